@@ -3,10 +3,10 @@
 //! The demo uses the same build as the tests.
 
 mod lab;
-mod moments;
 mod proc_drbd;
 mod screen;
 mod story;
+mod timeline;
 mod tutorial;
 mod work;
 
@@ -20,10 +20,10 @@ use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
 use lab::Lab;
-use moments::Moments;
 use screen::Screen;
 pub use story::Plot;
 use story::Story;
+use timeline::Timeline;
 
 /// The devices that the lab needs, each with the advice to print if it cannot be opened.
 const DEVICES: &[(&str, &str)] = &[
@@ -62,23 +62,23 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         None => workspace.build_programs(&["lockstep"], Profile::Dev)?.join("lockstep"),
     };
     let screen = Screen::begin();
-    let note_speeds = || prebuilt.is_none().then(|| screen.own(SPEED_NOTE));
+    let note_speeds = || prebuilt.is_none().then(|| screen.narrate(SPEED_NOTE));
     note_speeds();
-    let lab = Lab::named_freely(lockstep)?;
+    let lab = Lab::with_unused_name(lockstep)?;
     if lab.settle_disk(&screen).is_err() {
         return Ok(false);
     }
-    let mut moments = Moments::begin();
-    let told = Story::new(&lab, &screen, &mut moments, keep).tell(plot);
+    let mut moments = Timeline::begin();
+    let told = Story::new(&lab, &screen, &mut moments, keep).run(plot);
     if lab.is_interrupted() {
-        screen.own("Interrupted.");
+        screen.narrate("Interrupted.");
     }
     match told {
         Ok(()) => {
             moments.print(&screen);
             note_speeds();
             if keep {
-                screen.own(&lab.how_to_look_around(plot));
+                screen.narrate(&lab.how_to_look_around(plot));
             } else {
                 lab.take_down(&screen)?;
             }
@@ -91,7 +91,7 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         Err(error) => {
             screen.failure(&format!("{error:#}"));
             print_logs(&lab, &screen, plot);
-            screen.own(&lab.how_to_look_around(plot));
+            screen.narrate(&lab.how_to_look_around(plot));
             Ok(false)
         }
     }
@@ -130,7 +130,7 @@ fn print_logs(lab: &Lab, screen: &Screen, plot: Plot) {
         Plot::Gluster => (["webHead0", "webHead1"], tutorial::MOUNT_LOG),
     };
     for server in servers {
-        screen.own(&format!("The last lines of {server}'s daemon:"));
+        screen.narrate(&format!("The last lines of {server}'s daemon:"));
         let line = format!("{log} --lines {LOG_LINES}");
         match lab.run(lab.ssh(server, &line)) {
             Ok((_, log)) => screen.output(&log),

@@ -157,7 +157,10 @@ struct Binary {
 
 impl Binary {
     fn path(self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
-        self.binary.map_or_else(|| Ok(workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep")), Ok)
+        self.binary.map_or_else(
+            || Ok(workspace.build_programs(&["lockstep"], Profile::Release)?.join("lockstep")),
+            Ok,
+        )
     }
 }
 

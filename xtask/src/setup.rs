@@ -198,10 +198,11 @@ fn apt_get() -> Command {
 /// Returns the packages that apt can install. Uses one query, because each takes a second to read the lists.
 fn candidates(packages: &[&'static str]) -> BTreeSet<String> {
     let policy = Command::new("apt-cache").arg("policy").args(packages).env("LC_ALL", "C").output();
-    let said = policy.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let listing =
+        policy.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     let mut package = "";
     let mut available = BTreeSet::new();
-    for line in said.lines() {
+    for line in listing.lines() {
         if let Some(candidate) = line.trim().strip_prefix("Candidate: ") {
             if candidate != "(none)" {
                 available.insert(package.to_owned());

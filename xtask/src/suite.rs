@@ -86,8 +86,7 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
     }
     let mut passed = true;
     for release in RELEASES {
-        let old: PathBuf =
-            release.program(workspace.root(), workspace.target_dir())?;
+        let old: PathBuf = release.program(workspace.root(), workspace.target_dir())?;
         let mut interop: Command = scenarios(workspace, Some(RELEASE), options)?;
         interop.arg("--old").arg(old);
         if options.write_fixtures {

@@ -40,7 +40,8 @@ pub struct Workspace {
 
 impl Workspace {
     pub fn load() -> anyhow::Result<Self> {
-        let root: &Path = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has no parent directory")?;
+        let root: &Path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has no parent directory")?;
         let metadata: Metadata = MetadataCommand::new()
             .manifest_path(root.join("Cargo.toml"))
             .no_deps()

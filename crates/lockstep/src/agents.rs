@@ -8,10 +8,10 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command};
 
 /// The OCF exit status for invalid arguments.
-const MISUSED: u8 = 2;
+const OCF_ERR_ARGS: u8 = 2;
 
 /// The directory, below the prefix, of the agents' symlinks to this program.
-pub const FOLDER: &str = "lib/ocf/resource.d/lockstep";
+pub const DIRECTORY: &str = "lib/ocf/resource.d/lockstep";
 
 /// An agent's entry point. It takes the action, such as `start` or `monitor`.
 type Agent = fn(&str) -> ExitCode;
@@ -27,7 +27,7 @@ pub const AGENTS: &[(&str, Agent)] = &[
 
 /// If `program` is an agent's symlink, returns the arguments for [`ocf`].
 pub fn called_as(program: &Path, args: &[OsString]) -> Option<Vec<OsString>> {
-    let is_agent = program.parent().is_some_and(|folder| folder.ends_with(FOLDER));
+    let is_agent = program.parent().is_some_and(|directory| directory.ends_with(DIRECTORY));
     let name = program.file_name().filter(|_| is_agent)?;
     Some([&[name.to_owned()], args].concat())
 }
@@ -45,8 +45,8 @@ pub fn command_line() -> Command {
 
 /// Runs `lockstep ocf AGENT ACTION`.
 pub fn ocf(args: Vec<OsString>) -> ExitCode {
-    let matches = cli::matches(command_line(), args, MISUSED);
+    let matches = cli::matches(command_line(), args, OCF_ERR_ARGS);
     let word = |id| matches.get_one::<String>(id).map_or("", String::as_str);
     let agent = AGENTS.iter().find(|(name, _)| *name == word("AGENT"));
-    agent.map_or(ExitCode::from(MISUSED), |(_, agent)| agent(word("ACTION")))
+    agent.map_or(ExitCode::from(OCF_ERR_ARGS), |(_, agent)| agent(word("ACTION")))
 }

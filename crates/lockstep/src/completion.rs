@@ -113,8 +113,8 @@ fn options(command: &Command) -> Candidates {
 /// Returns the possible values of `arg`, each after `prefix`.
 fn values(arg: &Arg, prefix: &str) -> Candidates {
     let configured = match arg.get_id().as_str() {
-        "RESOURCE" => ask(&["drbdadm", "sh-resources"]) + " all",
-        "VOLNAME" => ask(&["gluster", "--timeout=1", "volume", "list"])
+        "RESOURCE" => command_output(&["drbdadm", "sh-resources"]) + " all",
+        "VOLNAME" => command_output(&["gluster", "--timeout=1", "volume", "list"])
             .lines()
             .filter(|line| !line.contains(' '))
             .collect::<Vec<_>>()
@@ -132,7 +132,7 @@ fn values(arg: &Arg, prefix: &str) -> Candidates {
 }
 
 /// Runs another `lockstep` command and returns its stdout, or an empty string if it fails.
-fn ask(words: &[&str]) -> String {
+fn command_output(words: &[&str]) -> String {
     let output = std::process::Command::new("/proc/self/exe").args(words).stdin(Stdio::null()).output();
     let output = output.ok().filter(|output| output.status.success());
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()

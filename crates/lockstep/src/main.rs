@@ -48,26 +48,26 @@ const AFTER_HELP: &str = "\
 that name: `drbdadm up r0` is `lockstep drbdadm up r0`.";
 
 /// Exit status of an invalid command line.
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 /// The exit status that a shell reports for SIGPIPE. Rust's runtime ignores the signal, which the daemons
 /// rely on.
-const BROKEN_PIPE: i32 = 128 + 13;
+const EXIT_BROKEN_PIPE: i32 = 128 + 13;
 
 /// `EX_IOERR` of sysexits(3).
-const OUTPUT_FAILED: i32 = 74;
+const EXIT_OUTPUT_FAILED: i32 = 74;
 
 /// Turns the panic of a failed `print!` into an exit: silent for a closed pipe (`… | head`), and with an
 /// error message otherwise, such as for a full disk.
-fn end_if_output_fails() {
+fn exit_if_output_fails() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        match panic.payload_as_str().and_then(|said| said.strip_prefix("failed printing to stdout: ")) {
-            Some(error) if error.starts_with("Broken pipe") => std::process::exit(BROKEN_PIPE),
+        match panic.payload_as_str().and_then(|message| message.strip_prefix("failed printing to stdout: ")) {
+            Some(error) if error.starts_with("Broken pipe") => std::process::exit(EXIT_BROKEN_PIPE),
             Some(error) => {
                 // Stderr may be on the same full disk.
                 let _ = writeln!(std::io::stderr(), "lockstep: cannot write the output: {error}");
-                std::process::exit(OUTPUT_FAILED);
+                std::process::exit(EXIT_OUTPUT_FAILED);
             }
             None => report(panic),
         }
@@ -76,7 +76,7 @@ fn end_if_output_fails() {
 
 fn main() -> ExitCode {
     logging::end_process_on_panic();
-    end_if_output_fails();
+    exit_if_output_fails();
     let mut args = std::env::args_os();
     let called_as = args.next().unwrap_or_default();
     let mut args: Vec<OsString> = args.collect();
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
             Some(personality) => (personality.entry)(args.split_off(1)),
             None => unknown(&word),
         },
-        _ => run(cli::parse(args, USAGE)),
+        _ => run(cli::parse(args, EXIT_USAGE)),
     }
 }
 
@@ -136,7 +136,7 @@ fn unknown(word: &str) -> ExitCode {
         eprintln!("hint: `lockstep {nearest}` exists");
     }
     eprintln!("hint: `lockstep --help` lists the commands");
-    ExitCode::from(USAGE)
+    ExitCode::from(EXIT_USAGE)
 }
 
 /// Builds the template of `--help` by hand, because clap cannot group subcommands under headings.
@@ -152,9 +152,9 @@ fn help_template() -> String {
 
 /// Returns one line per symlink to install: its name, and its directory below the prefix.
 fn names() -> String {
-    let agents = agents::AGENTS.iter().map(|(name, _)| (*name, agents::FOLDER));
+    let agents = agents::AGENTS.iter().map(|(name, _)| (*name, agents::DIRECTORY));
     let linked = PERSONALITIES.iter().filter_map(|p| Some((p.name, p.link?))).chain(agents);
-    linked.map(|(name, folder)| format!("{name} {folder}\n")).collect()
+    linked.map(|(name, directory)| format!("{name} {directory}\n")).collect()
 }
 
 /// Prints the text of `file` or, if it is `None`, the names of all `files`.
@@ -167,7 +167,7 @@ fn list_or_print(
     let Some(file) = file else { return print(&files.map(|file| file + "\n").collect::<String>()) };
     let Some(text) = text(&file) else {
         eprintln!("lockstep: there is no `{file}`\nhint: `lockstep {option}` lists the choices");
-        return ExitCode::from(USAGE);
+        return ExitCode::from(EXIT_USAGE);
     };
     print(&text)
 }

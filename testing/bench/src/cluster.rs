@@ -30,12 +30,12 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut figures: Vec<Figure> = IDLE.into_iter().flat_map(idle).collect();
     let site = Site::up("bench", Stack::Ours);
     for fault in FAULTS.iter().filter(|fault| MEASURED.contains(&fault.name)) {
-        figures.extend(silence(&site, fault, runs));
+        figures.extend(downtime(&site, fault, runs));
     }
     Ok(Report { figures, ..Report::new(effort.seconds) })
 }
 
-fn silence(site: &Site, fault: &Fault, runs: usize) -> [Figure; 2] {
+fn downtime(site: &Site, fault: &Fault, runs: usize) -> [Figure; 2] {
     let values: Vec<f64> = (0..runs).map(|_| site.survives(fault).as_secs_f64()).collect();
     let goal = Some(Goal::AtMost(SECONDS_MAX));
     let worst = values.iter().copied().fold(0.0, f64::max);
@@ -58,7 +58,7 @@ fn idle(nodes: usize) -> [Figure; 2] {
         names.iter().zip(&addresses).map(|(name, address)| (name.as_str(), address.as_str())).collect();
     cluster::start(&lab, &listed, None);
     let all = format!("test $(corosync-quorumtool -l | grep -c ' n[0-9]') = {nodes}");
-    lab.within(Duration::from_secs(60), &names[0], &all);
+    lab.wait_until(Duration::from_secs(60), &names[0], &all);
     // Reads user and system time, in 10 ms ticks, and the bytes sent.
     let used = || -> [f64; 2] {
         let script = "cut -d' ' -f14,15 /proc/$(pgrep -f '[c]luster daemon')/stat; cat /sys/class/net/eth0/statistics/tx_bytes";

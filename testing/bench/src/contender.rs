@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use crate::fio::{REGION_MIB, Subject};
+use crate::fio::{REGION_MIB, Target};
 use crate::program::output;
 
 /// How long a server may take to start serving.
@@ -19,7 +19,7 @@ pub struct Contender {
     /// The label in the report.
     pub name: &'static str,
     /// The device or socket that fio uses.
-    pub subject: Subject,
+    pub subject: Target,
     server: Server,
 }
 
@@ -30,31 +30,31 @@ enum Server {
 
 impl Contender {
     /// Starts the baseline: a loop device with direct I/O on the backing file.
-    pub fn raw(folder: &Path) -> anyhow::Result<Self> {
-        let file = backing(folder, "raw")?;
+    pub fn raw(directory: &Path) -> anyhow::Result<Self> {
+        let file = backing(directory, "raw")?;
         let mut losetup = Command::new("losetup");
         let device =
             output(losetup.args(["--find", "--show", "--direct-io=on"]).arg(&file))?.trim().to_owned();
-        Ok(Self { name: "raw disk", subject: Subject::Path(device.clone()), server: Server::Loop(device) })
+        Ok(Self { name: "raw disk", subject: Target::Path(device.clone()), server: Server::Loop(device) })
     }
 
     /// Starts qemu-storage-daemon with an NBD export on a Unix socket.
-    pub fn qemu_nbd(folder: &Path) -> anyhow::Result<Self> {
-        let file = backing(folder, "qemu-nbd")?;
-        let socket = folder.join("qemu-nbd.sock");
+    pub fn qemu_nbd(directory: &Path) -> anyhow::Result<Self> {
+        let file = backing(directory, "qemu-nbd")?;
+        let socket = directory.join("qemu-nbd.sock");
         let server = qemu(&file)
             .args(["--nbd-server", &format!("addr.type=unix,addr.path={}", socket.display())])
             .args(["--export", "nbd,id=e,node-name=disk,name=disk,writable=on"])
             .spawn()
             .context("cannot run qemu-storage-daemon")?;
-        let subject = Subject::Nbd { socket: socket.display().to_string(), export: "disk".to_owned() };
+        let subject = Target::Nbd { socket: socket.display().to_string(), export: "disk".to_owned() };
         Self { name: "qemu NBD", subject, server: Server::Process(server) }.serving(|| socket.exists())
     }
 
     /// Starts nbdkit's `file` plugin on a Unix socket. It always uses the page cache.
-    pub fn nbdkit(folder: &Path) -> anyhow::Result<Self> {
-        let file = backing(folder, "nbdkit")?;
-        let socket = folder.join("nbdkit.sock");
+    pub fn nbdkit(directory: &Path) -> anyhow::Result<Self> {
+        let file = backing(directory, "nbdkit")?;
+        let socket = directory.join("nbdkit.sock");
         let server = Command::new("nbdkit")
             .args(["--foreground", "--exit-with-parent", "--unix"])
             .arg(&socket)
@@ -64,14 +64,14 @@ impl Contender {
             .stdout(Stdio::null())
             .spawn()
             .context("cannot run nbdkit")?;
-        let subject = Subject::Nbd { socket: socket.display().to_string(), export: String::new() };
+        let subject = Target::Nbd { socket: socket.display().to_string(), export: String::new() };
         Self { name: "nbdkit, cached", subject, server: Server::Process(server) }.serving(|| socket.exists())
     }
 
     /// Starts qemu-storage-daemon with a FUSE export.
-    pub fn qemu_fuse(folder: &Path) -> anyhow::Result<Self> {
-        let file = backing(folder, "qemu-fuse")?;
-        let mount = folder.join("qemu-fuse.mount");
+    pub fn qemu_fuse(directory: &Path) -> anyhow::Result<Self> {
+        let file = backing(directory, "qemu-fuse")?;
+        let mount = directory.join("qemu-fuse.mount");
         File::create(&mount)?;
         let server = qemu(&file)
             .args([
@@ -80,7 +80,7 @@ impl Contender {
             ])
             .spawn()
             .context("cannot run qemu-storage-daemon")?;
-        let subject = Subject::Path(mount.display().to_string());
+        let subject = Target::Path(mount.display().to_string());
         let size = u64::from(REGION_MIB) << 20;
         Self { name: "qemu FUSE", subject, server: Server::Process(server) }
             .serving(|| mount.metadata().is_ok_and(|found| found.len() == size))
@@ -127,8 +127,8 @@ fn qemu(file: &Path) -> Command {
     qemu
 }
 
-fn backing(folder: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let path = folder.join(format!("{name}.img"));
+fn backing(directory: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    let path = directory.join(format!("{name}.img"));
     File::create(&path)?.set_len(u64::from(REGION_MIB) << 20)?;
     Ok(path)
 }

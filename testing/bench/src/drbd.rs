@@ -5,10 +5,10 @@ use std::process::Command;
 
 use crate::Effort;
 use crate::contender::Contender;
+use crate::drbd_lab::DrbdLab;
 use crate::figure::{Figure, Goal};
-use crate::fio::{BIG_READ, BIG_WRITE, Subject, WORKS, WRITE_1, WRITE_32};
+use crate::fio::{BIG_READ, BIG_WRITE, Target, WORKLOADS, WRITE_1, WRITE_32};
 use crate::machine::Machine;
-use crate::mirrored::Mirrored;
 use crate::report::{Ratio, Report};
 use crate::rounds::{Entrant, rounds};
 
@@ -20,17 +20,17 @@ const SLOW_ALONE: &str = "slow disk, no peer";
 const SLOW_MIRRORED: &str = "slow disk, mirrored";
 
 /// The label, frontend and minor number of each Lockstep configuration.
-const OURS: &[(&str, Door, u32)] = &[
-    (ALONE, Door::Device, 1),
-    (ALONE_NBD, Door::Nbd, 1),
-    (MIRRORED, Door::Device, 0),
-    (MIRRORED_NBD, Door::Nbd, 0),
-    (SLOW_ALONE, Door::SlowNbd, 3),
-    (SLOW_MIRRORED, Door::SlowNbd, 2),
+const OURS: &[(&str, Frontend, u32)] = &[
+    (ALONE, Frontend::Device, 1),
+    (ALONE_NBD, Frontend::Nbd, 1),
+    (MIRRORED, Frontend::Device, 0),
+    (MIRRORED_NBD, Frontend::Nbd, 0),
+    (SLOW_ALONE, Frontend::SlowNbd, 3),
+    (SLOW_MIRRORED, Frontend::SlowNbd, 2),
 ];
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Door {
+enum Frontend {
     Device,
     Nbd,
     /// NBD on a slow disk, where only two workloads are run.
@@ -42,12 +42,12 @@ const RATIOS: &[Ratio] = &[
         of: ALONE_NBD,
         to: "qemu NBD",
         goals: &[
-            (WORKS[0], 1.0),
-            (WORKS[1], 1.0),
-            (WORKS[2], 1.0),
-            (WORKS[3], 1.0),
-            (WORKS[4], 1.0),
-            (WORKS[5], 1.0),
+            (WORKLOADS[0], 1.0),
+            (WORKLOADS[1], 1.0),
+            (WORKLOADS[2], 1.0),
+            (WORKLOADS[3], 1.0),
+            (WORKLOADS[4], 1.0),
+            (WORKLOADS[5], 1.0),
         ],
     },
     Ratio { of: ALONE_NBD, to: "nbdkit, cached", goals: &[] },
@@ -67,32 +67,32 @@ const RESIDENT_MIB_MAX: f64 = 64.0;
 /// Runs all measurements. Contenders that cannot start are listed in the report.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     // Avoid /tmp, which may be a tmpfs.
-    let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
+    let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let mut absent = Vec::new();
     let mut others = Vec::new();
     for contender in [
-        Contender::raw(folder.path()),
-        Contender::qemu_nbd(folder.path()),
-        Contender::nbdkit(folder.path()),
-        Contender::qemu_fuse(folder.path()),
+        Contender::raw(directory.path()),
+        Contender::qemu_nbd(directory.path()),
+        Contender::nbdkit(directory.path()),
+        Contender::qemu_fuse(directory.path()),
     ] {
         match contender {
             Ok(contender) => others.push(contender),
             Err(error) => absent.push(format!("{error:#}")),
         }
     }
-    let ours = Mirrored::start().map_err(|error| absent.push(format!("ours: {error:#}"))).ok();
+    let ours = DrbdLab::start().map_err(|error| absent.push(format!("ours: {error:#}"))).ok();
     let mut entrants: Vec<Entrant> = others
         .iter()
         .map(|contender| Entrant {
             name: contender.name,
             subject: contender.subject.clone(),
             start: Box::new(|| Command::new("fio")),
-            works: WORKS,
+            works: WORKLOADS,
         })
         .collect();
     if let Some(lab) = &ours {
-        entrants.extend(OURS.iter().map(|&(name, door, minor)| entrant(lab, name, door, minor)));
+        entrants.extend(OURS.iter().map(|&(name, frontend, minor)| entrant(lab, name, frontend, minor)));
     }
     let rows = rounds(&entrants, effort)?;
     let mut report = Report {
@@ -111,10 +111,10 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-fn entrant<'a>(lab: &'a Mirrored, name: &'static str, door: Door, minor: u32) -> Entrant<'a> {
-    let subject = match door {
-        Door::Device => Subject::Path(format!("/dev/drbd{minor}")),
-        Door::Nbd | Door::SlowNbd => Subject::Nbd {
+fn entrant<'a>(lab: &'a DrbdLab, name: &'static str, frontend: Frontend, minor: u32) -> Entrant<'a> {
+    let subject = match frontend {
+        Frontend::Device => Target::Path(format!("/dev/drbd{minor}")),
+        Frontend::Nbd | Frontend::SlowNbd => Target::Nbd {
             socket: format!("/run/lockstep/drbd/drbd{minor}.nbd"),
             export: format!("drbd{minor}"),
         },
@@ -124,12 +124,12 @@ fn entrant<'a>(lab: &'a Mirrored, name: &'static str, door: Door, minor: u32) ->
         command.arg("fio");
         command
     };
-    let works = if door == Door::SlowNbd { &[WRITE_1, WRITE_32][..] } else { WORKS };
+    let works = if frontend == Frontend::SlowNbd { &[WRITE_1, WRITE_32][..] } else { WORKLOADS };
     Entrant { name, subject, start: Box::new(start), works }
 }
 
 /// Measures latency overhead, resync rate, idle CPU use and memory use.
-fn figures(lab: &Mirrored, report: &Report, rounds: usize) -> anyhow::Result<Vec<Figure>> {
+fn figures(lab: &DrbdLab, report: &Report, rounds: usize) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     let round_trip_us = lab.round_trip_us()?;
     figures.push(Figure::once("a round trip between the servers", round_trip_us, "us", None));

@@ -13,7 +13,7 @@ pub const REGION_MIB: u32 = 512;
 
 /// An fio workload: access pattern, block size and queue depth.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
-pub struct Work {
+pub struct Workload {
     /// The label in the report.
     pub name: &'static str,
     rw: &'static str,
@@ -22,29 +22,31 @@ pub struct Work {
 }
 
 /// All workloads in running order: reads while the page cache is warm, then writes after it is dropped.
-pub const WORKS: &[Work] = &[READ_1, READ_32, BIG_READ, WRITE_1, WRITE_32, BIG_WRITE];
+pub const WORKLOADS: &[Workload] = &[READ_1, READ_32, BIG_READ, WRITE_1, WRITE_32, BIG_WRITE];
 
 /// Random writes at a moderate depth, for slow machines such as User Mode Linux.
-pub const WRITE_16: Work =
-    Work { name: "4 KiB random write, depth 16", rw: "randwrite", block_kib: 4, depth: 16 };
+pub const WRITE_16: Workload =
+    Workload { name: "4 KiB random write, depth 16", rw: "randwrite", block_kib: 4, depth: 16 };
 
 /// Random writes, one at a time, which measure latency.
-pub const WRITE_1: Work =
-    Work { name: "4 KiB random write, depth 1", rw: "randwrite", block_kib: 4, depth: 1 };
+pub const WRITE_1: Workload =
+    Workload { name: "4 KiB random write, depth 1", rw: "randwrite", block_kib: 4, depth: 1 };
 /// Random writes at a high queue depth.
-pub const WRITE_32: Work =
-    Work { name: "4 KiB random write, depth 32", rw: "randwrite", block_kib: 4, depth: 32 };
+pub const WRITE_32: Workload =
+    Workload { name: "4 KiB random write, depth 32", rw: "randwrite", block_kib: 4, depth: 32 };
 /// Random reads at a moderate queue depth.
-pub const READ_16: Work =
-    Work { name: "4 KiB random read, depth 16", rw: "randread", block_kib: 4, depth: 16 };
-const READ_1: Work = Work { name: "4 KiB random read, depth 1", rw: "randread", block_kib: 4, depth: 1 };
-const READ_32: Work = Work { name: "4 KiB random read, depth 32", rw: "randread", block_kib: 4, depth: 32 };
+pub const READ_16: Workload =
+    Workload { name: "4 KiB random read, depth 16", rw: "randread", block_kib: 4, depth: 16 };
+const READ_1: Workload =
+    Workload { name: "4 KiB random read, depth 1", rw: "randread", block_kib: 4, depth: 1 };
+const READ_32: Workload =
+    Workload { name: "4 KiB random read, depth 32", rw: "randread", block_kib: 4, depth: 32 };
 /// Large sequential writes, as when copying a file to the disk.
-pub const BIG_WRITE: Work =
-    Work { name: "1 MiB sequential write, depth 4", rw: "write", block_kib: 1024, depth: 4 };
+pub const BIG_WRITE: Workload =
+    Workload { name: "1 MiB sequential write, depth 4", rw: "write", block_kib: 1024, depth: 4 };
 /// Large sequential reads, as when copying a file from the disk.
-pub const BIG_READ: Work =
-    Work { name: "1 MiB sequential read, depth 4", rw: "read", block_kib: 1024, depth: 4 };
+pub const BIG_READ: Workload =
+    Workload { name: "1 MiB sequential read, depth 4", rw: "read", block_kib: 1024, depth: 4 };
 
 /// The results of one fio run.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -57,32 +59,29 @@ pub struct Measured {
 
 /// The target of an fio run.
 #[derive(Clone, Debug)]
-pub enum Subject {
+pub enum Target {
     /// A file or block device, with direct I/O.
     Path(String),
     /// An NBD export on a Unix socket.
-    Nbd {
-        socket: String,
-        export: String,
-    },
+    Nbd { socket: String, export: String },
 }
 
-fn arguments(subject: &Subject, work: Work) -> Vec<String> {
+fn arguments(target: &Target, workload: Workload) -> Vec<String> {
     let mut arguments = vec![
         "--name=bench".to_owned(),
-        format!("--rw={}", work.rw),
-        format!("--bs={}k", work.block_kib),
-        format!("--iodepth={}", work.depth),
+        format!("--rw={}", workload.rw),
+        format!("--bs={}k", workload.block_kib),
+        format!("--iodepth={}", workload.depth),
         format!("--size={REGION_MIB}m"),
         "--randrepeat=0".to_owned(),
         "--norandommap".to_owned(),
         "--output-format=json".to_owned(),
     ];
-    match subject {
-        Subject::Path(path) => {
+    match target {
+        Target::Path(path) => {
             arguments.extend([format!("--filename={path}"), "--ioengine=libaio".into(), "--direct=1".into()]);
         }
-        Subject::Nbd { socket, export } => {
+        Target::Nbd { socket, export } => {
             arguments
                 .extend(["--ioengine=nbd".into(), format!("--uri=nbd+unix:///{export}?socket={socket}")]);
         }
@@ -93,33 +92,34 @@ fn arguments(subject: &Subject, work: Work) -> Vec<String> {
 /// Runs a workload for `seconds`. `start` returns the command to which fio's arguments are appended.
 pub fn measure(
     start: &dyn Fn() -> Command,
-    subject: &Subject,
-    work: Work,
+    target: &Target,
+    workload: Workload,
     seconds: u32,
 ) -> anyhow::Result<Measured> {
-    read_answer(&output(start().args(measuring(subject, work, seconds)))?, work)
+    parse_report(&output(start().args(run_arguments(target, workload, seconds)))?, workload)
 }
 
 /// Returns fio's arguments for a run of `seconds`.
-pub fn measuring(subject: &Subject, work: Work, seconds: u32) -> Vec<String> {
-    let mut arguments = arguments(subject, work);
+pub fn run_arguments(target: &Target, workload: Workload, seconds: u32) -> Vec<String> {
+    let mut arguments = arguments(target, workload);
     arguments.extend(["--time_based".to_owned(), format!("--runtime={seconds}")]);
     arguments
 }
 
 /// Parses fio's JSON report of a run.
-pub fn read_answer(text: &str, work: Work) -> anyhow::Result<Measured> {
-    measured(text, work.rw.ends_with("read")).with_context(|| format!("fio's answer to {}", work.name))
+pub fn parse_report(text: &str, workload: Workload) -> anyhow::Result<Measured> {
+    measured(text, workload.rw.ends_with("read"))
+        .with_context(|| format!("fio's answer to {}", workload.name))
 }
 
 /// Writes the whole region once, so that no contender allocates blocks during a measurement.
-pub fn prepare(start: &dyn Fn() -> Command, subject: &Subject) -> anyhow::Result<()> {
-    output(start().args(filling(subject))).map(drop)
+pub fn prepare(start: &dyn Fn() -> Command, target: &Target) -> anyhow::Result<()> {
+    output(start().args(fill_arguments(target))).map(drop)
 }
 
 /// Returns fio's arguments for writing the whole region once.
-pub fn filling(subject: &Subject) -> Vec<String> {
-    arguments(subject, Work { name: "fill", rw: "write", block_kib: 1024, depth: 4 })
+pub fn fill_arguments(target: &Target) -> Vec<String> {
+    arguments(target, Workload { name: "fill", rw: "write", block_kib: 1024, depth: 4 })
 }
 
 fn measured(text: &str, reads: bool) -> anyhow::Result<Measured> {

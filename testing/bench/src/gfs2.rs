@@ -22,7 +22,7 @@ use contender::{Contender, Kind};
 use files::{STEPS, Step};
 
 pub use contender::serve_floor;
-pub use files::Amount;
+pub use files::Scale;
 pub use uml::measure;
 
 /// The target for the daemon's peak memory: the default of the `memory` option plus the program itself.
@@ -35,11 +35,11 @@ const UML_PART: usize = 10;
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     // A private namespace, so that all mounts disappear when this process exits.
     let segment = Segment::enter()?;
-    let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
-    let amount = Amount::of(effort, folder.path())?;
+    let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
+    let amount = Scale::of(effort, directory.path())?;
     let mut contenders = Vec::new();
     for kind in Kind::all() {
-        contenders.push(Contender::new(kind, folder.path())?);
+        contenders.push(Contender::new(kind, directory.path())?);
     }
     let mut races: Vec<Race> = STEPS.iter().map(|step| race(step, &contenders)).collect();
     for round in 0..effort.rounds {
@@ -73,7 +73,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         Err(why) => absent.push(format!("requests: {why:#}")),
     }
     drop(contenders);
-    match uml::race(&segment, effort.rounds, folder.path(), &amount.part(UML_PART)) {
+    match uml::race(&segment, effort.rounds, directory.path(), &amount.part(UML_PART)) {
         Ok(beside_the_kernel) => races.extend(beside_the_kernel),
         Err(why) => absent.push(format!("beside the kernel's GFS2: {why:#}")),
     }
@@ -118,7 +118,7 @@ pub fn take_values(races: &mut [Race], entrant: usize, printed: &str) -> anyhow:
 }
 
 /// Syncs a file system and drops the kernel's caches.
-fn forget(directory: &Path) -> anyhow::Result<()> {
+fn drop_caches(directory: &Path) -> anyhow::Result<()> {
     const SWITCH: &str = "/proc/sys/vm/drop_caches";
     rustix::fs::syncfs(std::fs::File::open(directory)?)?;
     std::fs::write(SWITCH, "3").context(SWITCH)

@@ -6,12 +6,12 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use cluster_engine::dlm::{Effect, Flags, Lockspace, Mode, VALUE_BYTES};
-use interop::suites::gfs2_shared::{Course, NOTHING, Stage};
+use cluster_engine::dlm::{Effect, Flags, LVB_BYTES, Lockspace, Mode};
+use interop::suites::gfs2_shared::{NOTHING, Stage, TestPlan};
 
 use crate::Effort;
 use crate::figure::{Figure, Goal};
-use crate::gfs2::{Amount, take_values, warm_races};
+use crate::gfs2::{Scale, take_values, warm_races};
 use crate::race::Race;
 use crate::report::Report;
 
@@ -27,16 +27,16 @@ const TWO: &str = "lock_dlm, two nodes at once";
 const LOCKS_A_SECOND: f64 = 500_000.0;
 
 /// How long the DLM engine is measured.
-const WATCHED: Duration = Duration::from_secs(1);
+const ENGINE_TIME: Duration = Duration::from_secs(1);
 
 const ADDRESS: &str = "10.1.0.2:7001";
 
 /// Runs the file workloads on one and two nodes, and measures lock and write latencies.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
-    let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
-    let amount = Amount { large_mib: LARGE_MIB, ..Amount::of(effort, folder.path())?.part(PART) };
+    let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
+    let amount = Scale { large_mib: LARGE_MIB, ..Scale::of(effort, directory.path())?.part(PART) };
     let mut figures = vec![engine()];
-    let stage = Stage::up(&Course { nodes: 2, kinds: &[], fault: &NOTHING });
+    let stage = Stage::up(&TestPlan { nodes: 2, kinds: &[], fault: &NOTHING });
     stage.format(32)?;
     let names: Vec<&str> = ALONE.iter().map(|(name, _)| *name).chain([TWO]).collect();
     let mut races = warm_races("", &names);
@@ -53,12 +53,12 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     for _ in 0..effort.rounds {
         for (entrant, (_, options)) in ALONE.iter().enumerate() {
             stage.mount_with(0, options);
-            let said = stage.lab.inside("a", &files("/clustered/a"));
+            let outputs = stage.lab.inside("a", &files("/clustered/a"));
             stage.unmount(0);
-            take_values(&mut races, entrant, &said)?;
+            take_values(&mut races, entrant, &outputs)?;
         }
         [0, 1].iter().for_each(|node| stage.mount_with(*node, ALONE[0].1));
-        let said = std::thread::scope(|scope| {
+        let outputs = std::thread::scope(|scope| {
             let work = |server: &'static str| {
                 let words = files(&format!("/clustered/{server}"));
                 let lab = &stage.lab;
@@ -66,7 +66,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
             };
             ["a", "b"].map(work).map(|work| work.join().expect("it does not panic"))
         });
-        slower(&mut races, &said)?;
+        slower(&mut races, &outputs)?;
         [0, 1].iter().for_each(|node| stage.unmount(*node));
     }
     figures.extend(locks(&stage, &bench.display().to_string())?);
@@ -75,9 +75,9 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 }
 
 /// Records the slower node's result for each step.
-fn slower(races: &mut [Race], said: &[String; 2]) -> anyhow::Result<()> {
+fn slower(races: &mut [Race], outputs: &[String; 2]) -> anyhow::Result<()> {
     let entrant = ALONE.len();
-    for text in said {
+    for text in outputs {
         take_values(races, entrant, text)?;
     }
     for race in races {
@@ -94,19 +94,19 @@ fn engine() -> Figure {
     let mut space = Lockspace::new(1, vec![1]);
     let (begun, mut done) = (Instant::now(), 0_u64);
     let mut out: Vec<Effect> = Vec::new();
-    while begun.elapsed() < WATCHED {
+    while begun.elapsed() < ENGINE_TIME {
         for number in 0..1000_u32 {
             let name = format!("{:8x}{number:16x}", 2).into_bytes();
             let lock =
                 space.request(&name, Mode::Ex, Flags::default(), true, 1, &mut out).expect("it is free");
             space
-                .convert(lock, Mode::Pr, Flags::default(), [0; VALUE_BYTES], 1, &mut out)
+                .convert(lock, Mode::Pr, Flags::default(), [0; LVB_BYTES], 1, &mut out)
                 .expect("it is granted");
-            space.unlock(lock, Flags::default(), [0; VALUE_BYTES], 1, &mut out).expect("it is granted");
+            space.unlock(lock, Flags::default(), [0; LVB_BYTES], 1, &mut out).expect("it is granted");
             done += 2;
             out.clear();
         }
-        space.forget_unused(&mut out);
+        space.drop_unused_resources(&mut out);
     }
     let rate = done as f64 / begun.elapsed().as_secs_f64();
     Figure::once("locks and conversions in the engine", rate, "/s", Some(Goal::AtLeast(LOCKS_A_SECOND)))
@@ -123,11 +123,11 @@ fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let mut line = String::new();
     BufReader::new(other.stdout.take().context("it is piped")?).read_line(&mut line)?;
     ensure!(line.trim() == "ready", "the other node's locks: {line}");
-    let said = stage.lab.inside("a", &format!("{bench} plain locks"));
+    let outputs = stage.lab.inside("a", &format!("{bench} plain locks"));
     other.stdin.take().context("it is piped")?.write_all(b"\n")?;
     other.wait()?;
-    let times: Vec<f64> = said.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let [here, there] = times[..] else { anyhow::bail!("two times, not {said}") };
+    let times: Vec<f64> = outputs.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
+    let [here, there] = times[..] else { anyhow::bail!("two times, not {outputs}") };
     let goal = Some(Goal::AtMost(2.0 * round_trip_us + 50.0));
     Ok(vec![
         Figure::once("a packet to the other node and back", round_trip_us, "us", None),
@@ -144,7 +144,7 @@ fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let mut first = stage.lab.command("nova", &["ssh", "a", &words("--begins")]);
     let mut first = first.stdout(Stdio::piped()).spawn()?;
     BufReader::new(first.stdout.take().context("it is piped")?).read_line(&mut String::new())?;
-    let said = stage.lab.inside("b", &words(""));
+    let outputs = stage.lab.inside("b", &words(""));
     first.wait()?;
     let writes = |server: &str| -> anyhow::Result<f64> {
         Ok(stage.lab.inside(server, &format!("{bench} plain writes /clustered/turns")).trim().parse()?)
@@ -155,8 +155,8 @@ fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
         Ok::<_, anyhow::Error>(writes("a")? + other.join().expect("it does not panic")?)
     })?;
     [0, 1].iter().for_each(|node| stage.unmount(*node));
-    let times: Vec<f64> = said.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-    let [theirs, own] = times[..] else { anyhow::bail!("two times, not {said}") };
+    let times: Vec<f64> = outputs.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
+    let [theirs, own] = times[..] else { anyhow::bail!("two times, not {outputs}") };
     Ok(vec![
         Figure::once("a write to a file that the other node has written last", theirs / 1000.0, "ms", None),
         Figure::once("the next one", own / 1000.0, "ms", None),

@@ -14,11 +14,11 @@ mod steps;
 use std::path::Path;
 
 use anyhow::Context;
-use interop::suites::gluster_servers::Maker;
+use interop::suites::gluster_servers::Implementation;
 use interop::uml::Segment;
 
 use crate::Effort;
-use crate::beside::Beside;
+use crate::comparison::Comparison;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
 use deployment::{Contender, Deployment};
@@ -28,12 +28,21 @@ use steps::{Goals, Measure, STEPS};
 const BRICK_MIB: f64 = 40.0;
 const MOUNT_MIB: f64 = 256.0;
 
-const ORIGINAL: Contender = Contender::Volume { servers: Maker::Original, client: Maker::Original };
-const OURS: Contender = Contender::Volume { servers: Maker::Ours, client: Maker::Ours };
+const ORIGINAL: Contender =
+    Contender::Volume { servers: Implementation::GlusterFs, client: Implementation::GlusterFs };
+const OURS: Contender =
+    Contender::Volume { servers: Implementation::Lockstep, client: Implementation::Lockstep };
 
 /// Compares upstream's and Lockstep's servers under the upstream client.
 pub fn servers(effort: Effort) -> anyhow::Result<Report> {
-    run(effort, vec![ORIGINAL, Contender::Volume { servers: Maker::Ours, client: Maker::Original }], false)
+    run(
+        effort,
+        vec![
+            ORIGINAL,
+            Contender::Volume { servers: Implementation::Lockstep, client: Implementation::GlusterFs },
+        ],
+        false,
+    )
 }
 
 /// Compares the complete upstream and Lockstep stacks, with a local disk and FUSE's overhead as baselines.
@@ -80,7 +89,7 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
     for round in 1..=effort.rounds {
         for contender in &contenders {
             let deployment = Deployment::start(*contender, "")?;
-            if matches!(contender, Contender::Volume { servers: Maker::Ours, .. }) {
+            if matches!(contender, Contender::Volume { servers: Implementation::Lockstep, .. }) {
                 resident.values.push(deployment.resident_mib()?);
             }
             for (row, value) in beside.iter_mut().zip(deployment.measure(effort, with_client)?) {
@@ -88,8 +97,8 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
                 let column = match contender {
                     Contender::Disk => &mut row.disk,
                     Contender::Floor => &mut row.floor,
-                    Contender::Volume { servers: Maker::Original, .. } => &mut row.original,
-                    Contender::Volume { servers: Maker::Ours, .. } => &mut row.ours,
+                    Contender::Volume { servers: Implementation::GlusterFs, .. } => &mut row.original,
+                    Contender::Volume { servers: Implementation::Lockstep, .. } => &mut row.ours,
                 };
                 column.push(value);
             }
@@ -101,13 +110,13 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
 }
 
 /// Creates the rows of the comparison table, without results.
-fn rows(goal: impl Fn(&Goals) -> f64) -> Vec<Beside> {
-    let row = |what, unit, is_rate, goals: &Goals| Beside {
+fn rows(goal: impl Fn(&Goals) -> f64) -> Vec<Comparison> {
+    let row = |what, unit, is_rate, goals: &Goals| Comparison {
         what,
         unit,
         is_rate,
         goal: goal(goals),
-        ..Beside::default()
+        ..Comparison::default()
     };
     let of_client = STEPS.iter().map(|step| match step.measure {
         Measure::Seconds | Measure::Processor => row(step.what, "s", false, &step.goals),

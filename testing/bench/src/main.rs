@@ -3,10 +3,11 @@
 //! All contenders run the same workloads on the same host file system, in alternating rounds, so that
 //! background load affects them equally.
 
-mod beside;
 mod cluster;
+mod comparison;
 mod contender;
 mod drbd;
+mod drbd_lab;
 mod figure;
 mod fio;
 mod gfs2;
@@ -14,7 +15,6 @@ mod gfs2_shared;
 mod gluster;
 mod lab;
 mod machine;
-mod mirrored;
 mod plain;
 mod program;
 mod race;
@@ -35,7 +35,7 @@ use crate::report::Report;
 #[command(about, version)]
 struct Cli {
     #[command(subcommand)]
-    what: What,
+    what: Benchmark,
     /// Also write the results to this file as JSON
     #[arg(long, value_name = "FILE", global = true)]
     json: Option<PathBuf>,
@@ -51,7 +51,7 @@ struct Cli {
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Benchmark {
     /// Compare DRBD, with and without a peer, with the raw disk, qemu-storage-daemon and nbdkit
     Drbd,
     /// Compare DRBD with the kernel's, in User Mode Linux
@@ -78,7 +78,7 @@ enum What {
     Files { directory: PathBuf, tree: PathBuf, directories: usize, large_mib: usize },
     /// Probes that run inside servers
     #[command(subcommand, hide = true)]
-    Plain(plain::Part),
+    Plain(plain::Probe),
 }
 
 /// The duration and number of measurements.
@@ -101,26 +101,26 @@ fn main() -> ExitCode {
     let (seconds, rounds) = if cli.quick { (1, 1) } else { (4, 3) };
     let effort = Effort { seconds, rounds, limit_mbit: cli.limit_mbit };
     let (name, run) = match &cli.what {
-        What::Drbd => ("drbd", drbd::run as fn(Effort) -> anyhow::Result<Report>),
-        What::Uml => ("uml", uml::run as _),
-        What::Gluster => ("gluster", gluster::whole as _),
-        What::GlusterServers => ("gluster-servers", gluster::servers as _),
-        What::GlusterMemory => ("gluster-memory", gluster::memory as _),
-        What::Lab => ("lab", store::run as _),
-        What::Gfs2 => ("gfs2", gfs2::run as _),
-        What::Gfs2Shared => ("gfs2-shared", gfs2_shared::run as _),
-        What::Cluster => ("cluster", cluster::run as _),
-        What::Floor { directory } => return ended("floor", gfs2::serve_floor(directory)),
-        What::Files { directory, tree, directories, large_mib } => {
-            let amount = gfs2::Amount {
+        Benchmark::Drbd => ("drbd", drbd::run as fn(Effort) -> anyhow::Result<Report>),
+        Benchmark::Uml => ("uml", uml::run as _),
+        Benchmark::Gluster => ("gluster", gluster::whole as _),
+        Benchmark::GlusterServers => ("gluster-servers", gluster::servers as _),
+        Benchmark::GlusterMemory => ("gluster-memory", gluster::memory as _),
+        Benchmark::Lab => ("lab", store::run as _),
+        Benchmark::Gfs2 => ("gfs2", gfs2::run as _),
+        Benchmark::Gfs2Shared => ("gfs2-shared", gfs2_shared::run as _),
+        Benchmark::Cluster => ("cluster", cluster::run as _),
+        Benchmark::Floor { directory } => return exit_code("floor", gfs2::serve_floor(directory)),
+        Benchmark::Files { directory, tree, directories, large_mib } => {
+            let amount = gfs2::Scale {
                 directories: *directories,
                 large_mib: *large_mib,
                 tree: tree.clone(),
                 tree_files: 0,
             };
-            return ended("files", gfs2::measure(directory, &amount));
+            return exit_code("files", gfs2::measure(directory, &amount));
         }
-        What::Plain(part) => return ended("plain", plain::run(part)),
+        Benchmark::Plain(part) => return exit_code("plain", plain::run(part)),
     };
     if !rustix::process::geteuid().is_root() {
         eprintln!("bench {name}: loop devices and servers need root");
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn ended(name: &str, result: anyhow::Result<()>) -> ExitCode {
+fn exit_code(name: &str, result: anyhow::Result<()>) -> ExitCode {
     if let Err(error) = result {
         eprintln!("bench {name}: {error:#}");
         return ExitCode::FAILURE;

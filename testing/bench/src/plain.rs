@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use clap::Subcommand;
-use cluster_engine::dlm::{Answer, Flags, Mode, News, Order};
+use cluster_engine::dlm::{ClientEvent, ClientRequest, Flags, LockResult, Mode};
 use control::{Client, frame};
 
 /// The size of a request, which matches a replicated write.
-const QUESTION_BYTES: usize = 4096;
+const REQUEST_BYTES: usize = 4096;
 /// The size of a reply, which matches a DRBD acknowledgement.
-const ANSWER_BYTES: usize = 24;
-const QUESTIONS: usize = 5000;
+const REPLY_BYTES: usize = 24;
+const ROUND_TRIPS: usize = 5000;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A probe to run in one server.
 #[derive(Subcommand)]
-pub enum Part {
+pub enum Probe {
     /// Reply to each request of one client
     Echo { address: SocketAddr },
     /// Print the median round trip time, in microseconds
@@ -51,22 +51,22 @@ pub enum Part {
 }
 
 /// Runs a probe and prints its result.
-pub fn run(part: &Part) -> anyhow::Result<()> {
-    match part {
-        Part::Echo { address } => echo(*address),
-        Part::Ask { address } => ask(*address),
-        Part::Take { address, device } => take(*address, device),
-        Part::Give { address, device } => give(*address, device),
-        Part::Locks { keep } => locks(*keep),
-        Part::Turns { address, file, begins } => turns(*address, file, *begins),
-        Part::Writes { file } => writes(file),
+pub fn run(probe: &Probe) -> anyhow::Result<()> {
+    match probe {
+        Probe::Echo { address } => echo(*address),
+        Probe::Ask { address } => ask(*address),
+        Probe::Take { address, device } => take(*address, device),
+        Probe::Give { address, device } => give(*address, device),
+        Probe::Locks { keep } => locks(*keep),
+        Probe::Turns { address, file, begins } => turns(*address, file, *begins),
+        Probe::Writes { file } => writes(file),
     }
 }
 
 /// The number of lock resources per measurement.
 const NAMES: u64 = 2000;
 const TURNS: usize = 200;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn median_us(times: &mut [Duration]) -> f64 {
     times.sort();
@@ -74,11 +74,12 @@ fn median_us(times: &mut [Duration]) -> f64 {
 }
 
 fn locks(keep: bool) -> anyhow::Result<()> {
-    let mut to = Client::connect(&cluster_conf::programs_socket(), PATIENCE)?.into_stream();
+    let mut to = Client::connect(&cluster_conf::dlm_client_socket(), TIMEOUT)?.into_stream();
     let mut from = BufReader::new(to.try_clone()?);
-    frame::send(&mut to, "order", None, &Order::Join("bench".to_owned()))?;
-    let mut hear = || frame::receive(&mut from, "news", None).and_then(|news| frame::decode("news", &news));
-    ensure!(matches!(hear()?, News::Joined { .. }), "no lockspace");
+    frame::send(&mut to, "order", None, &ClientRequest::Join("bench".to_owned()))?;
+    let mut receive =
+        || frame::receive(&mut from, "news", None).and_then(|news| frame::decode("news", &news));
+    ensure!(matches!(receive()?, ClientEvent::Joined { .. }), "no lockspace");
     let mut lock = |number: u64, name: String, mode: Mode| {
         let (name, flags) = (name.into_bytes(), Flags::default());
         let begun = Instant::now();
@@ -86,10 +87,10 @@ fn locks(keep: bool) -> anyhow::Result<()> {
             &mut to,
             "order",
             None,
-            &Order::Lock { lock: number, name, mode, flags, wants_notice: false },
+            &ClientRequest::Lock { lock: number, name, mode, flags, wants_bast: false },
         )?;
-        let heard: News = hear()?;
-        ensure!(matches!(heard, News::Done { answer: Answer::Granted, .. }), "{heard:?}");
+        let event: ClientEvent = receive()?;
+        ensure!(matches!(event, ClientEvent::Completion { result: LockResult::Granted, .. }), "{event:?}");
         Ok(begun.elapsed())
     };
     if keep {
@@ -153,10 +154,10 @@ fn client(address: SocketAddr) -> anyhow::Result<TcpStream> {
 
 fn echo(address: SocketAddr) -> anyhow::Result<()> {
     let mut stream = client(address)?;
-    let mut question = vec![0; QUESTION_BYTES];
-    for _ in 0..QUESTIONS {
-        stream.read_exact(&mut question)?;
-        stream.write_all(&question[..ANSWER_BYTES])?;
+    let mut request = vec![0; REQUEST_BYTES];
+    for _ in 0..ROUND_TRIPS {
+        stream.read_exact(&mut request)?;
+        stream.write_all(&request[..REPLY_BYTES])?;
     }
     Ok(())
 }
@@ -164,17 +165,17 @@ fn echo(address: SocketAddr) -> anyhow::Result<()> {
 fn ask(address: SocketAddr) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
-    let question = vec![1; QUESTION_BYTES];
-    let mut answer = [0; ANSWER_BYTES];
-    let mut times = Vec::with_capacity(QUESTIONS);
-    for _ in 0..QUESTIONS {
-        let asked = Instant::now();
-        stream.write_all(&question)?;
+    let request = vec![1; REQUEST_BYTES];
+    let mut answer = [0; REPLY_BYTES];
+    let mut times = Vec::with_capacity(ROUND_TRIPS);
+    for _ in 0..ROUND_TRIPS {
+        let sent_at = Instant::now();
+        stream.write_all(&request)?;
         stream.read_exact(&mut answer)?;
-        times.push(asked.elapsed());
+        times.push(sent_at.elapsed());
     }
     times.sort();
-    println!("{:.1}", times[QUESTIONS / 2].as_secs_f64() * 1e6);
+    println!("{:.1}", times[ROUND_TRIPS / 2].as_secs_f64() * 1e6);
     Ok(())
 }
 

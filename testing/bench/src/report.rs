@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::Context;
 use serde::Serialize;
 
-use crate::beside::{Beside, HEAD};
+use crate::comparison::{Comparison, HEADER};
 use crate::figure::Figure;
-use crate::fio::{Measured, WORKS, WRITE_16, Work};
+use crate::fio::{Measured, WORKLOADS, WRITE_16, Workload};
 use crate::machine::Machine;
 use crate::race::Race;
 
@@ -31,7 +31,7 @@ pub struct Ratio {
     /// The baseline in the denominator.
     pub to: &'static str,
     /// The target ratio for each workload.
-    pub goals: &'static [(Work, f64)],
+    pub goals: &'static [(Workload, f64)],
 }
 
 /// All results of one benchmark.
@@ -45,7 +45,7 @@ pub struct Report {
     /// The fio results of every round.
     pub rows: Vec<Row>,
     /// The comparisons of upstream and Lockstep.
-    pub beside: Vec<Beside>,
+    pub beside: Vec<Comparison>,
     /// The workloads with several contenders.
     pub races: Vec<Race>,
     /// The results that fit no table.
@@ -112,8 +112,8 @@ impl Report {
                 .unwrap_or(0),
             self.seconds
         );
-        let is_measured = |work: &&Work| self.rows.iter().any(|row| row.work == work.name);
-        for work in WORKS.iter().chain([&WRITE_16]).filter(is_measured) {
+        let is_measured = |work: &&Workload| self.rows.iter().any(|row| row.work == work.name);
+        for work in WORKLOADS.iter().chain([&WRITE_16]).filter(is_measured) {
             println!("{}", work.name);
             for contender in self.contenders() {
                 if let Some(m) = self.median(contender, work.name) {
@@ -132,7 +132,7 @@ impl Report {
             }
         }
         if !self.beside.is_empty() {
-            println!("{HEAD}");
+            println!("{HEADER}");
         }
         for row in &self.beside {
             println!("{row}");

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::Context;
 
 use crate::Effort;
-use crate::fio::{self, Subject, WORKS, WRITE_1, Work};
+use crate::fio::{self, Target, WORKLOADS, WRITE_1, Workload};
 use crate::report::Row;
 
 /// A contender in the fio rounds.
@@ -13,11 +13,11 @@ pub struct Entrant<'a> {
     /// The label in the report.
     pub name: &'static str,
     /// The device or socket that fio uses.
-    pub subject: Subject,
+    pub subject: Target,
     /// Builds the fio command on the machine that has the target.
     pub start: Box<dyn Fn() -> Command + 'a>,
     /// The workloads that this contender runs.
-    pub works: &'static [Work],
+    pub works: &'static [Workload],
 }
 
 /// Fills each contender's device, and then runs every workload on each contender for all rounds.
@@ -27,9 +27,9 @@ pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> 
     }
     let mut rows = Vec::new();
     for round in 0..effort.rounds {
-        for work in WORKS {
+        for work in WORKLOADS {
             if *work == WRITE_1 {
-                forget_pages()?;
+                drop_page_cache()?;
             }
             for entrant in entrants.iter().filter(|entrant| entrant.works.contains(work)) {
                 let measured = fio::measure(&entrant.start, &entrant.subject, *work, effort.seconds)?;
@@ -45,7 +45,7 @@ pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> 
 ///
 /// Large writes leave large folios, and ext4 walks all blocks of a folio for each small write to it. No real
 /// disk has that cost, and a replicated device would pay it twice.
-fn forget_pages() -> anyhow::Result<()> {
+fn drop_page_cache() -> anyhow::Result<()> {
     const SWITCH: &str = "/proc/sys/vm/drop_caches";
     rustix::fs::sync();
     std::fs::write(SWITCH, "1").context(SWITCH)

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Context;
 
 use crate::Effort;
-use crate::fio::{Subject, WORKS};
+use crate::fio::{Target, WORKLOADS};
 use crate::lab::Lab;
 use crate::program::output;
 use crate::report::{Ratio, Report};
@@ -26,12 +26,12 @@ const RATIOS: &[Ratio] = &[
         of: STORE,
         to: CACHED_LOOP,
         goals: &[
-            (WORKS[0], 0.5),
-            (WORKS[1], 0.5),
-            (WORKS[2], 0.5),
-            (WORKS[3], 0.5),
-            (WORKS[4], 0.5),
-            (WORKS[5], 0.5),
+            (WORKLOADS[0], 0.5),
+            (WORKLOADS[1], 0.5),
+            (WORKLOADS[2], 0.5),
+            (WORKLOADS[3], 0.5),
+            (WORKLOADS[4], 0.5),
+            (WORKLOADS[5], 0.5),
         ],
     },
     Ratio { of: STORE, to: DIRECT_LOOP, goals: &[] },
@@ -60,13 +60,13 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     {
         lab.attach(SERVER, &device[5..], kind, device)?;
         if name == DIRECT_LOOP {
-            read_directly(&lab, device)?;
+            enable_direct_io(&lab, device)?;
         }
         entrants.push(Entrant {
             name,
-            subject: Subject::Path(device.to_owned()),
+            subject: Target::Path(device.to_owned()),
             start: Box::new(start),
-            works: WORKS,
+            works: WORKLOADS,
         });
     }
     let rows = rounds(&entrants, effort)?;
@@ -74,7 +74,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 }
 
 /// Enables direct I/O on the loop device that the server has as `device`.
-fn read_directly(lab: &Lab, device: &str) -> anyhow::Result<()> {
+fn enable_direct_io(lab: &Lab, device: &str) -> anyhow::Result<()> {
     let numbers = lab.sh(SERVER, &format!("printf %d:%d $(stat -c '0x%t 0x%T' {device})"))?;
     let link = std::fs::read_link(Path::new("/sys/dev/block").join(numbers.trim()))
         .with_context(|| format!("find the loop device {numbers}"))?;

@@ -5,13 +5,13 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use interop::side::Side;
-use interop::tutorial::{Seat, Wish};
+use interop::drbd_node::DrbdNode;
+use interop::tutorial::{Host, ResourceConfig};
 use interop::uml::{Node, Segment};
 use tempfile::TempDir;
 
 use crate::Effort;
-use crate::fio::{self, REGION_MIB, Subject, WRITE_16};
+use crate::fio::{self, REGION_MIB, Target, WRITE_16};
 use crate::report::{Ratio, Report, Row};
 
 const RAW: &str = "UML: raw disk";
@@ -37,7 +37,7 @@ const RATIOS: &[Ratio] = &[
 const DISK_MIB: u64 = REGION_MIB as u64 + 32;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Maker {
+enum Implementation {
     Kernel,
     Ours,
 }
@@ -58,28 +58,28 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 fn rows(effort: Effort) -> anyhow::Result<Vec<Row>> {
     let mut pair = Pair::boot()?;
     let mut rows = Vec::new();
-    let device = Subject::Path("/dev/drbd0".to_owned());
-    let nbd = Subject::Nbd { socket: "/run/lockstep/drbd/drbd0.nbd".to_owned(), export: "drbd0".to_owned() };
+    let device = Target::Path("/dev/drbd0".to_owned());
+    let nbd = Target::Nbd { socket: "/run/lockstep/drbd/drbd0.nbd".to_owned(), export: "drbd0".to_owned() };
     for round in 0..effort.rounds {
-        let mut measure = |pair: &mut Pair, contender, subject: &Subject| -> anyhow::Result<()> {
-            let words = fio::measuring(subject, WRITE_16, effort.seconds).join(" ");
+        let mut measure = |pair: &mut Pair, contender, subject: &Target| -> anyhow::Result<()> {
+            let words = fio::run_arguments(subject, WRITE_16, effort.seconds).join(" ");
             let text = pair.nodes[0].run(&format!("fio {words}"))?;
-            let measured = fio::read_answer(&text, WRITE_16)?;
+            let measured = fio::parse_report(&text, WRITE_16)?;
             eprintln!("round {} {}: {contender} {:.0} /s", round + 1, WRITE_16.name, measured.iops);
             rows.push(Row { contender, work: WRITE_16.name, round, measured });
             Ok(())
         };
-        measure(&mut pair, RAW, &Subject::Path("/dev/ubda".to_owned()))?;
+        measure(&mut pair, RAW, &Target::Path("/dev/ubda".to_owned()))?;
         for (protocol, kernel, ours, ours_nbd) in
             [('C', KERNEL_C, OURS_C, OURS_NBD_C), ('A', KERNEL_A, OURS_A, OURS_NBD_A)]
         {
-            pair.up(Maker::Kernel, protocol)?;
+            pair.up(Implementation::Kernel, protocol)?;
             measure(&mut pair, kernel, &device)?;
-            pair.down(Maker::Kernel)?;
-            pair.up(Maker::Ours, protocol)?;
+            pair.down(Implementation::Kernel)?;
+            pair.up(Implementation::Ours, protocol)?;
             measure(&mut pair, ours, &device)?;
             measure(&mut pair, ours_nbd, &nbd)?;
-            pair.down(Maker::Ours)?;
+            pair.down(Implementation::Ours)?;
         }
     }
     Ok(rows)
@@ -89,23 +89,23 @@ impl Pair {
     /// Boots both nodes, with disks that are fully written and in sync.
     fn boot() -> anyhow::Result<Self> {
         let segment = Segment::enter()?;
-        let folder = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
-        let node = |seat: Seat| {
-            let disk: PathBuf = folder.path().join(format!("{}.img", seat.name()));
+        let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
+        let node = |seat: Host| {
+            let disk: PathBuf = directory.path().join(format!("{}.img", seat.name()));
             File::create(&disk)?.set_len(DISK_MIB << 20)?;
-            Node::boot(&segment, seat, &folder.path().join(seat.name()), &disk)
+            Node::boot(&segment, seat, &directory.path().join(seat.name()), &disk)
         };
-        let nodes = [node(Seat::First)?, node(Seat::Second)?];
-        let mut pair = Self { nodes, _segment: segment, _folder: folder };
+        let nodes = [node(Host::First)?, node(Host::Second)?];
+        let mut pair = Self { nodes, _segment: segment, _folder: directory };
         for node in &mut pair.nodes {
             // The node cannot see all of the host's paths.
-            fs::copy(interop::program_under_test(), node.shelf().join("lockstep"))?;
-            let place = node.shelf_inside();
+            fs::copy(interop::program_under_test(), node.shared_dir().join("lockstep"))?;
+            let place = node.shared_dir_inside();
             node.run(&format!(
                 "modprobe fuse; mkdir -p /run/ours\n\
                  for name in drbdadm lockstep; do ln -s {place}/lockstep /run/ours/$name; done"
             ))?;
-            node.configure(&Wish::TUTORIAL)?;
+            node.configure(&ResourceConfig::TUTORIAL)?;
             node.run("drbdadm create-md --force r0")?;
         }
         for node in &mut pair.nodes {
@@ -116,34 +116,36 @@ impl Pair {
         first.run("drbdadm new-current-uuid --clear-bitmap r0/0")?;
         second.await_in_sync()?;
         first.run("drbdadm primary r0")?;
-        let words = fio::filling(&Subject::Path("/dev/drbd0".to_owned())).join(" ");
+        let words = fio::fill_arguments(&Target::Path("/dev/drbd0".to_owned())).join(" ");
         first.run(&format!("fio {words}")).context("filling the disks")?;
-        pair.down(Maker::Kernel)?;
+        pair.down(Implementation::Kernel)?;
         Ok(pair)
     }
 
-    fn up(&mut self, maker: Maker, protocol: char) -> anyhow::Result<()> {
+    fn up(&mut self, implementation: Implementation, protocol: char) -> anyhow::Result<()> {
         for node in &mut self.nodes {
-            node.configure(&Wish { protocol, ..Wish::TUTORIAL })?;
-            node.run(&format!("{}; drbdadm up r0", stage(maker)))?;
+            node.configure(&ResourceConfig { protocol, ..ResourceConfig::TUTORIAL })?;
+            node.run(&format!("{}; drbdadm up r0", stage(implementation)))?;
         }
         let state = "for i in $(seq 300); do [ \"$(drbdadm dstate r0)\" = UpToDate/UpToDate ] && exit 0; sleep 0.1; done; exit 1";
-        self.nodes[0].run(&format!("{}; {state}", stage(maker)))?;
-        self.nodes[0].run(&format!("{}; drbdadm primary r0", stage(maker))).map(drop)
+        self.nodes[0].run(&format!("{}; {state}", stage(implementation)))?;
+        self.nodes[0].run(&format!("{}; drbdadm primary r0", stage(implementation))).map(drop)
     }
 
-    fn down(&mut self, maker: Maker) -> anyhow::Result<()> {
+    fn down(&mut self, implementation: Implementation) -> anyhow::Result<()> {
         for node in &mut self.nodes {
-            node.run(&format!("{}; drbdadm down r0", stage(maker)))?;
+            node.run(&format!("{}; drbdadm down r0", stage(implementation)))?;
         }
         Ok(())
     }
 }
 
 /// Returns a shell prefix that selects an implementation's `drbdadm` and device node.
-fn stage(maker: Maker) -> &'static str {
-    match maker {
-        Maker::Kernel => "[ -b /dev/drbd0 ] || mknod /dev/drbd0 b 147 0",
-        Maker::Ours => "PATH=/run/ours:$PATH; [ \"$(stat -c %t /dev/drbd0)\" != 93 ] || rm /dev/drbd0",
+fn stage(implementation: Implementation) -> &'static str {
+    match implementation {
+        Implementation::Kernel => "[ -b /dev/drbd0 ] || mknod /dev/drbd0 b 147 0",
+        Implementation::Ours => {
+            "PATH=/run/ours:$PATH; [ \"$(stat -c %t /dev/drbd0)\" != 93 ] || rm /dev/drbd0"
+        }
     }
 }

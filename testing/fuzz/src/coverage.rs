@@ -19,7 +19,7 @@ extern "C" fn __sanitizer_cov_8bit_counters_init(first: *mut u8, end: *mut u8) {
     COUNT.store(end as usize - first as usize, Relaxed);
 }
 
-fn note(a: u64, b: u64) {
+fn record_comparison(a: u64, b: u64) {
     // A separate load and store: an atomic increment would dominate the run time, and a lost entry is
     // harmless.
     let next = COMPARED_NEXT.load(Relaxed);
@@ -35,13 +35,13 @@ macro_rules! comparisons {
             /// Records the operands of a comparison of two variables.
             #[unsafe(no_mangle)]
             extern "C" fn $name(a: $type, b: $type) {
-                note(a.into(), b.into());
+                record_comparison(a.into(), b.into());
             }
 
             /// Records the operands of a comparison with the constant `a`.
             #[unsafe(no_mangle)]
             extern "C" fn $constant(a: $type, b: $type) {
-                note(a.into(), b.into());
+                record_comparison(a.into(), b.into());
             }
         )*
     };
@@ -69,7 +69,7 @@ extern "C" fn __sanitizer_cov_trace_switch(value: u64, cases: *const u64) {
     let count = unsafe { *cases } as usize;
     let turn = COMPARED_NEXT.load(Relaxed).checked_rem(count).unwrap_or(0);
     // SAFETY: `turn` is below the number of cases, and an empty table still has its first two words.
-    note(value, unsafe { *cases.wrapping_add(turn + usize::from(count > 0) * 2) });
+    record_comparison(value, unsafe { *cases.wrapping_add(turn + usize::from(count > 0) * 2) });
 }
 
 /// The edge coverage accumulated over all inputs so far.
@@ -92,13 +92,13 @@ impl Coverage {
 
     /// Merges the counters into the coverage. Returns whether the run hit a new edge or a new hit count
     /// bucket.
-    pub fn has_news(&mut self) -> bool {
-        let mut news = false;
+    pub fn merge_run(&mut self) -> bool {
+        let mut is_new = false;
         let (words, rest) = counters().as_chunks::<64>();
         for (at, word) in words.iter().enumerate().filter(|(_, word)| **word != [0; 64]) {
-            news |= merge(&mut self.seen[at * 64..], word);
+            is_new |= merge(&mut self.seen[at * 64..], word);
         }
-        news | merge(&mut self.seen[words.len() * 64..], rest)
+        is_new | merge(&mut self.seen[words.len() * 64..], rest)
     }
 
     /// The number of distinct edges covered so far.
@@ -118,13 +118,13 @@ fn counters() -> &'static mut [u8] {
 }
 
 fn merge(seen: &mut [u8], counted: &[u8]) -> bool {
-    let mut news = false;
+    let mut is_new = false;
     for (seen, &count) in seen.iter_mut().zip(counted).filter(|(_, count)| **count != 0) {
         let magnitude = 1 << count.ilog2();
-        news |= *seen & magnitude == 0;
+        is_new |= *seen & magnitude == 0;
         *seen |= magnitude;
     }
-    news
+    is_new
 }
 
 /// Returns the operands of the recent comparison selected by `choice`, unless they are equal.

@@ -53,7 +53,7 @@ impl Executor {
     pub fn run(&self, input: &[u8]) -> Verdict {
         self.set(input);
         let run = || catch_unwind(AssertUnwindSafe(|| (self.target.run)(input)));
-        let (result, bytes) = memory::highest_of(run);
+        let (result, bytes) = memory::measure_peak(run);
         match result {
             Ok(()) if bytes > self.target.held_bytes_max => Verdict::Failed(format!("holds {bytes} bytes")),
             Ok(()) => Verdict::Fine,
@@ -84,7 +84,7 @@ fn watch(target: &str, watched: &Mutex<Current>) {
         if current.number != number {
             (number, since) = (current.number, processor_time());
         } else if processor_time() - since > INPUT_TIME_MAX {
-            match corpus::keep(target, &current.input) {
+            match corpus::save_failure(target, &current.input) {
                 Ok(path) => println!("fuzz {target}: hangs on {}", path.display()),
                 Err(error) => println!("fuzz {target}: hangs, and the input could not be saved: {error:#}"),
             }

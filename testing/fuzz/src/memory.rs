@@ -9,12 +9,12 @@ struct Counted;
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
 
-static HELD: AtomicIsize = AtomicIsize::new(0);
-static HIGHEST: AtomicIsize = AtomicIsize::new(0);
+static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
+static PEAK: AtomicIsize = AtomicIsize::new(0);
 
 fn grown(bytes: isize) {
-    let held = HELD.fetch_add(bytes, Relaxed) + bytes;
-    HIGHEST.fetch_max(held, Relaxed);
+    let held = ALLOCATED.fetch_add(bytes, Relaxed) + bytes;
+    PEAK.fetch_max(held, Relaxed);
 }
 
 // SAFETY: every call is forwarded unchanged to the system allocator; the counters do not touch allocated
@@ -32,34 +32,34 @@ unsafe impl GlobalAlloc for Counted {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size() as isize, Relaxed);
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        ALLOCATED.fetch_sub(layout.size() as isize, Relaxed);
         // SAFETY: the caller upholds the same contract that `System` requires.
-        unsafe { System.dealloc(place, layout) }
+        unsafe { System.dealloc(pointer, layout) }
     }
 
-    unsafe fn realloc(&self, place: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         grown(bytes as isize - layout.size() as isize);
         // SAFETY: the caller upholds the same contract that `System` requires.
-        unsafe { System.realloc(place, layout, bytes) }
+        unsafe { System.realloc(pointer, layout, bytes) }
     }
 }
 
 /// Calls `run`, and returns its result and its peak heap usage in bytes above the starting level.
-pub fn highest_of<R>(run: impl FnOnce() -> R) -> (R, usize) {
-    let before = HELD.load(Relaxed);
-    HIGHEST.store(before, Relaxed);
+pub fn measure_peak<R>(run: impl FnOnce() -> R) -> (R, usize) {
+    let before = ALLOCATED.load(Relaxed);
+    PEAK.store(before, Relaxed);
     let result = run();
-    (result, usize::try_from(HIGHEST.load(Relaxed) - before).unwrap_or(0))
+    (result, usize::try_from(PEAK.load(Relaxed) - before).unwrap_or(0))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::highest_of;
+    use super::measure_peak;
 
     #[test]
-    fn what_was_given_back_counts_too() {
-        let (_, bytes) = highest_of(|| drop(std::hint::black_box(vec![1_u8; 100 << 20])));
+    fn freed_memory_counts_toward_the_peak() {
+        let (_, bytes) = measure_peak(|| drop(std::hint::black_box(vec![1_u8; 100 << 20])));
         // Allow a margin, because other tests allocate concurrently.
         assert!((100 << 20..150 << 20).contains(&bytes), "{bytes}");
     }

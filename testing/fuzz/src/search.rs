@@ -22,7 +22,7 @@ impl Explorer {
         let Some(coverage) = &mut self.coverage else { return (self.executor.run(input), false) };
         coverage.begin();
         let verdict = self.executor.run(input);
-        (verdict, coverage.has_news())
+        (verdict, coverage.merge_run())
     }
 }
 
@@ -41,9 +41,9 @@ pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result
     }
     let checked_in = inputs.len();
     if explorer.coverage.is_some() {
-        for input in corpus::take_remembered(target.name)? {
+        for input in corpus::take_interesting(target.name)? {
             if explorer.run(&input).1 {
-                corpus::remember(target.name, &input)?;
+                corpus::save_interesting(target.name, &input)?;
                 inputs.push(input);
             }
         }
@@ -54,13 +54,13 @@ pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result
         // Read the clock once per batch, because that costs as much as decoding a small packet.
         for _ in 0..64 {
             mutator.next(&inputs, &mut input);
-            let (verdict, leads_on) = explorer.run(&input);
+            let (verdict, is_interesting) = explorer.run(&input);
             if let Verdict::Failed(why) = verdict {
                 report(target, &explorer.executor, &input, &why)?;
                 return Ok(false);
             }
-            if leads_on {
-                corpus::remember(target.name, &input)?;
+            if is_interesting {
+                corpus::save_interesting(target.name, &input)?;
                 inputs.push(input.clone());
             }
         }
@@ -80,7 +80,7 @@ pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result
 
 fn report(target: &Target, executor: &Executor, input: &[u8], why: &str) -> anyhow::Result<()> {
     let reduced = reduce::smallest(executor, input);
-    let path = corpus::keep(target.name, &reduced)?;
+    let path = corpus::save_failure(target.name, &reduced)?;
     println!("fuzz {}: fails: {why}", target.name);
     println!("input of {} bytes, reduced from {}: {}", reduced.len(), input.len(), path.display());
     println!("again: cargo run -p fuzz -- {} --input {}", target.name, path.display());

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::event::{Act, Event, Outcome, What};
-use crate::linear::{Object, Span, explain};
+use crate::event::{Event, EventKind, FileOperation, Outcome};
+use crate::linear::{Object, Span, linearize};
 
 /// An operation and its outcome, which is `None` if the worker failed before it returned.
-type Done = (Act, Option<Outcome>);
+type Completed = (FileOperation, Option<Outcome>);
 
 /// The times of an operation's call and, if it returned, its return.
 type Times = (u64, Option<u64>);
@@ -27,14 +27,21 @@ pub struct Summary {
 struct Register(u64);
 
 impl Object for Register {
-    type Operation = Done;
+    type Operation = Completed;
 
-    fn after(&self, (act, outcome): &Done) -> Option<Self> {
+    fn after(&self, (act, outcome): &Completed) -> Option<Self> {
         match (act, outcome) {
-            (Act::Write(_, value) | Act::Store(_, value) | Act::Chown(_, value), _) => Some(Self(*value)),
+            (
+                FileOperation::Write(_, value)
+                | FileOperation::Store(_, value)
+                | FileOperation::Chown(_, value),
+                _,
+            ) => Some(Self(*value)),
             // An increment returns the previous value.
-            (Act::Count(_), Some(Outcome::Value(before))) => (*before == self.0).then(|| Self(before + 1)),
-            (Act::Count(_), _) => Some(Self(self.0 + 1)),
+            (FileOperation::Count(_), Some(Outcome::Value(before))) => {
+                (*before == self.0).then(|| Self(before + 1))
+            }
+            (FileOperation::Count(_), _) => Some(Self(self.0 + 1)),
             (_, Some(Outcome::Value(value))) => (*value == self.0).then(|| self.clone()),
             _ => Some(self.clone()),
         }
@@ -46,32 +53,34 @@ impl Object for Register {
 struct Names(BTreeMap<u32, u64>);
 
 impl Object for Names {
-    type Operation = Done;
+    type Operation = Completed;
 
-    fn after(&self, (act, outcome): &Done) -> Option<Self> {
+    fn after(&self, (act, outcome): &Completed) -> Option<Self> {
         let mut names = self.0.clone();
         let done = match *act {
-            Act::Make(name, value) => match names.contains_key(&name) {
+            FileOperation::Make(name, value) => match names.contains_key(&name) {
                 true => Outcome::Refused,
                 false => {
                     names.insert(name, value);
                     Outcome::Done
                 }
             },
-            Act::Replace(name, value) => {
+            FileOperation::Replace(name, value) => {
                 names.insert(name, value);
                 Outcome::Done
             }
-            Act::Remove(name) => names.remove(&name).map_or(Outcome::Refused, |_| Outcome::Done),
-            Act::Rename(_, to) if names.contains_key(&to) => Outcome::Refused,
-            Act::Rename(from, to) => match names.remove(&from) {
+            FileOperation::Remove(name) => names.remove(&name).map_or(Outcome::Refused, |_| Outcome::Done),
+            FileOperation::Rename(_, to) if names.contains_key(&to) => Outcome::Refused,
+            FileOperation::Rename(from, to) => match names.remove(&from) {
                 Some(value) => {
                     names.insert(to, value);
                     Outcome::Done
                 }
                 None => Outcome::Refused,
             },
-            Act::Look(name) => names.get(&name).map_or(Outcome::Refused, |value| Outcome::Value(*value)),
+            FileOperation::Look(name) => {
+                names.get(&name).map_or(Outcome::Refused, |value| Outcome::Value(*value))
+            }
             _ => return None,
         };
         outcome.as_ref().is_none_or(|outcome| *outcome == done).then_some(Self(names))
@@ -85,23 +94,27 @@ impl Object for Names {
 /// A description of the first violation found.
 pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
     let spans = spans(events, broken)?;
-    let mut objects: BTreeMap<(u8, u32), Vec<Span<Done>>> = BTreeMap::new();
+    let mut objects: BTreeMap<(u8, u32), Vec<Span<Completed>>> = BTreeMap::new();
     for span in &spans {
         let object = match span.operation.0 {
-            Act::Write(file, _) | Act::Read(file) => (0, file),
-            Act::Store(file, _) | Act::Load(file) => (1, file),
-            Act::Make(..) | Act::Replace(..) | Act::Remove(_) | Act::Rename(..) | Act::Look(_) => (2, 0),
-            Act::Append(_) | Act::ReadLog => (3, 0),
-            Act::Enter(_) | Act::Leave(_) | Act::List => (4, 0),
-            Act::Count(shelter) => (5, shelter as u32),
-            Act::Chown(file, _) | Act::Stat(file) => (6, file),
+            FileOperation::Write(file, _) | FileOperation::Read(file) => (0, file),
+            FileOperation::Store(file, _) | FileOperation::Load(file) => (1, file),
+            FileOperation::Make(..)
+            | FileOperation::Replace(..)
+            | FileOperation::Remove(_)
+            | FileOperation::Rename(..)
+            | FileOperation::Look(_) => (2, 0),
+            FileOperation::Append(_) | FileOperation::ReadLog => (3, 0),
+            FileOperation::Enter(_) | FileOperation::Leave(_) | FileOperation::List => (4, 0),
+            FileOperation::Count(shelter) => (5, shelter as u32),
+            FileOperation::Chown(file, _) | FileOperation::Stat(file) => (6, file),
         };
         objects.entry(object).or_default().push(span.clone());
     }
     for ((kind, number), spans) in objects {
         let explained = match kind {
-            0 | 1 | 5 | 6 => explain(Register(0), &spans),
-            2 => explain(Names::default(), &spans),
+            0 | 1 | 5 | 6 => linearize(Register(0), &spans),
+            2 => linearize(Names::default(), &spans),
             3 => {
                 log(&spans)?;
                 Ok(())
@@ -118,14 +131,17 @@ pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
 }
 
 /// Describes a violation at operation `at`, listing the operations just before it and concurrent with it.
-fn contradiction(spans: &[Span<Done>], at: usize, number: u32) -> anyhow::Error {
+fn contradiction(spans: &[Span<Completed>], at: usize, number: u32) -> anyhow::Error {
     const SHOWN: usize = 12;
     let end = spans[at].returned_ns.unwrap_or(u64::MAX);
     let mut before: Vec<_> = spans.iter().filter(|span| span.called_ns <= end).collect();
     before.sort_by_key(|span| span.returned_ns.unwrap_or(u64::MAX));
     let last = &before[before.len().saturating_sub(SHOWN)..];
     let origin = last.iter().map(|span| span.called_ns).min().unwrap_or(0);
-    let mut text = format!("object {number}: {:?} is not linearizable; preceding operations, in µs:", spans[at].operation);
+    let mut text = format!(
+        "object {number}: {:?} is not linearizable; preceding operations, in µs:",
+        spans[at].operation
+    );
     for span in last {
         let after = |ns: u64| (ns - origin) / 1000;
         let until = span.returned_ns.map_or("…".to_owned(), |ns| after(ns).to_string());
@@ -134,26 +150,26 @@ fn contradiction(spans: &[Span<Done>], at: usize, number: u32) -> anyhow::Error 
     anyhow::anyhow!(text)
 }
 
-fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Done>>> {
-    let mut open: HashMap<(u32, u32), (u64, Act)> = HashMap::new();
+fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Completed>>> {
+    let mut open: HashMap<(u32, u32), (u64, FileOperation)> = HashMap::new();
     let mut spans = Vec::new();
     for event in events {
-        match &event.what {
-            What::Call(act) => {
-                let before = open.insert(event.who, (event.at_ns, *act));
-                ensure!(before.is_none(), "{:?} has two operations in progress", event.who);
+        match &event.kind {
+            EventKind::Call(act) => {
+                let before = open.insert(event.thread, (event.at_ns, *act));
+                ensure!(before.is_none(), "{:?} has two operations in progress", event.thread);
             }
-            What::Return(outcome) => {
-                let (called_ns, act) = open.remove(&event.who).context("a return without a call")?;
+            EventKind::Return(outcome) => {
+                let (called_ns, act) = open.remove(&event.thread).context("a return without a call")?;
                 let operation = (act, Some(outcome.clone()));
                 spans.push(Span { called_ns, returned_ns: Some(event.at_ns), operation });
             }
-            What::Broken(_) if broken.contains(&event.who.0) => {}
-            What::Broken(why) => bail!("{:?}: {why}", event.who),
+            EventKind::Broken(_) if broken.contains(&event.thread.0) => {}
+            EventKind::Broken(why) => bail!("{:?}: {why}", event.thread),
         }
     }
-    for (who, (called_ns, act)) in open {
-        ensure!(broken.contains(&who.0), "{who:?} has begun {act:?}, and never returned");
+    for (thread, (called_ns, act)) in open {
+        ensure!(broken.contains(&thread.0), "{thread:?} has begun {act:?}, and never returned");
         spans.push(Span { called_ns, returned_ns: None, operation: (act, None) });
     }
     Ok(spans)
@@ -161,9 +177,9 @@ fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Done>>> {
 
 /// Checks the append log: each value appears once, in an order consistent with real time, and each read sees
 /// a prefix with all appends that preceded it.
-fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
+fn log(spans: &[Span<Completed>]) -> anyhow::Result<()> {
     let reads = spans.iter().filter_map(|span| match &span.operation {
-        (Act::ReadLog, Some(Outcome::Values(values))) => Some((span, values)),
+        (FileOperation::ReadLog, Some(Outcome::Values(values))) => Some((span, values)),
         _ => None,
     });
     let mut reads: Vec<_> = reads.collect();
@@ -177,13 +193,13 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
             all.len()
         );
     }
-    let places: HashMap<u64, usize> = all.iter().zip(0..).map(|(value, at)| (*value, at)).collect();
-    ensure!(places.len() == all.len(), "a value is in the log twice");
+    let positions: HashMap<u64, usize> = all.iter().zip(0..).map(|(value, at)| (*value, at)).collect();
+    ensure!(positions.len() == all.len(), "a value is in the log twice");
     let mut appends = Vec::new();
     for span in spans {
-        let (Act::Append(value), _) = span.operation else { continue };
-        match places.get(&value) {
-            Some(place) => appends.push((span, *place)),
+        let (FileOperation::Append(value), _) = span.operation else { continue };
+        match positions.get(&value) {
+            Some(position) => appends.push((span, *position)),
             None => {
                 // The append may have come after the last read.
                 let is_lost = reads
@@ -194,23 +210,19 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
         }
     }
     for (read, values) in &reads {
-        for (append, place) in &appends {
-            let is_seen = *place < values.len();
+        for (append, position) in &appends {
+            let is_seen = *position < values.len();
             let was_before = append.returned_ns.is_some_and(|end| end < read.called_ns);
             let was_after = read.returned_ns.is_some_and(|end| end < append.called_ns);
-            ensure!(
-                is_seen || !was_before,
-                "a read of {} values missed an earlier append",
-                values.len()
-            );
+            ensure!(is_seen || !was_before, "a read of {} values missed an earlier append", values.len());
             ensure!(!is_seen || !was_after, "a value was read before it was appended");
         }
     }
-    appends.sort_by_key(|(_, place)| *place);
+    appends.sort_by_key(|(_, position)| *position);
     let mut latest_call = 0;
-    for (span, place) in appends {
+    for (span, position) in appends {
         let is_late = span.returned_ns.is_some_and(|end| end < latest_call);
-        ensure!(!is_late, "value {place} of the log was appended before one that is in front of it");
+        ensure!(!is_late, "value {position} of the log was appended before one that is in front of it");
         latest_call = latest_call.max(span.called_ns);
     }
     Ok(())
@@ -218,22 +230,22 @@ fn log(spans: &[Span<Done>]) -> anyhow::Result<()> {
 
 /// Checks directory listings: an entry that exists throughout a listing appears exactly once, and one absent
 /// throughout does not appear.
-fn listings(spans: &[Span<Done>]) -> anyhow::Result<()> {
-    let mut lives: HashMap<u64, [Option<Times>; 2]> = HashMap::new();
+fn listings(spans: &[Span<Completed>]) -> anyhow::Result<()> {
+    let mut lifetimes: HashMap<u64, [Option<Times>; 2]> = HashMap::new();
     for span in spans {
         let times = Some((span.called_ns, span.returned_ns));
         match span.operation.0 {
-            Act::Enter(name) => lives.entry(name).or_default()[0] = times,
-            Act::Leave(name) => lives.entry(name).or_default()[1] = times,
+            FileOperation::Enter(name) => lifetimes.entry(name).or_default()[0] = times,
+            FileOperation::Leave(name) => lifetimes.entry(name).or_default()[1] = times,
             _ => {}
         }
     }
     for span in spans {
-        let (Act::List, Some(Outcome::Values(names))) = &span.operation else { continue };
+        let (FileOperation::List, Some(Outcome::Values(names))) = &span.operation else { continue };
         let (begin, end) = (span.called_ns, span.returned_ns.unwrap_or(u64::MAX));
         let listed: HashSet<u64> = names.iter().copied().collect();
         ensure!(listed.len() == names.len(), "a name is listed twice");
-        for (name, [enter, leave]) in &lives {
+        for (name, [enter, leave]) in &lifetimes {
             let Some((entering, entered)) = *enter else { continue };
             let is_there = entered.is_some_and(|at| at < begin) && leave.is_none_or(|(at, _)| at > end);
             let is_gone = entering > end || leave.is_some_and(|(_, left)| left.is_some_and(|at| at < begin));

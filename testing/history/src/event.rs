@@ -6,17 +6,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Event {
     /// The numbers of the worker and of its thread.
-    pub who: (u32, u32),
+    #[serde(rename = "who")]
+    pub thread: (u32, u32),
     /// The time in nanoseconds, on `CLOCK_MONOTONIC` or the time stamp counter.
     pub at_ns: u64,
-    pub what: What,
+    #[serde(rename = "what")]
+    pub kind: EventKind,
 }
 
 /// The kind of an event. Each thread alternates between `Call` and `Return`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub enum What {
+pub enum EventKind {
     /// The thread is about to start this operation.
-    Call(Act),
+    Call(FileOperation),
     /// The thread's current operation returned this outcome.
     Return(Outcome),
     /// The operation failed unexpectedly, with this message, and the thread has stopped.
@@ -26,7 +28,7 @@ pub enum What {
 /// An operation on a shared object. A `u32` selects a file or name; each `u64` value is unique in the
 /// history.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
-pub enum Act {
+pub enum FileOperation {
     /// Overwrites a one-page file with a value, in one write.
     Write(u32, u64),
     /// Reads the value of a one-page file.
@@ -60,12 +62,12 @@ pub enum Act {
     /// Lists the directory in which `Enter` creates files.
     List,
     /// Increments a counter in a file while holding a lock on it.
-    Count(Shelter),
+    Count(LockKind),
 }
 
 /// The kind of lock that protects a counter.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum Shelter {
+pub enum LockKind {
     /// A whole-file lock with flock(2).
     Whole,
     /// A byte-range lock with fcntl(2).

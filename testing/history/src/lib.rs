@@ -11,5 +11,5 @@ mod linear;
 mod work;
 
 pub use check::{Summary, check};
-pub use event::{Act, Event, LOG_RECORD_BYTES, Outcome, Shelter, What};
+pub use event::{Event, EventKind, FileOperation, LOG_RECORD_BYTES, LockKind, Outcome};
 pub use work::{Kind, Work};

@@ -34,7 +34,7 @@ const OVERLAPS_MAX: usize = 64;
 ///
 /// # Panics
 /// If more than 64 operations overlap.
-pub fn explain<O: Object>(start: O, spans: &[Span<O::Operation>]) -> Result<(), usize> {
+pub fn linearize<O: Object>(start: O, spans: &[Span<O::Operation>]) -> Result<(), usize> {
     let calls = spans.iter().enumerate().map(|(at, span)| (span.called_ns, false, at));
     let returns = spans.iter().enumerate().filter_map(|(at, span)| Some((span.returned_ns?, true, at)));
     let mut events: Vec<_> = calls.chain(returns).collect();

@@ -16,7 +16,7 @@ use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, msync};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::counter;
-use crate::event::{Act, Event, LOG_RECORD_BYTES, Outcome, Shelter, What};
+use crate::event::{Event, EventKind, FileOperation, LOG_RECORD_BYTES, LockKind, Outcome};
 
 /// A workload: one family of operations on one kind of shared object.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -75,7 +75,7 @@ const PAUSE_US: u64 = 2000;
 
 struct Thread<'a> {
     work: &'a Work,
-    tell: &'a (dyn Fn(&Event) + Sync),
+    log: &'a (dyn Fn(&Event) + Sync),
     number: u32,
     values: u64,
     /// The entries that this thread has created in the listed directory.
@@ -92,8 +92,8 @@ impl Mapped {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let (access, shared) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
         // SAFETY: the kernel chooses the address, and the mapping is never unmapped.
-        let place = unsafe { mmap(std::ptr::null_mut(), FILE_BYTES, access, shared, &file, 0)? };
-        Ok(Self(NonNull::new(place.cast()).expect("mmap returns a non-null address")))
+        let address = unsafe { mmap(std::ptr::null_mut(), FILE_BYTES, access, shared, &file, 0)? };
+        Ok(Self(NonNull::new(address.cast()).expect("mmap returns a non-null address")))
     }
 
     fn number(&self) -> &AtomicU64 {
@@ -137,12 +137,12 @@ impl Work {
     ///
     /// # Errors
     /// If the files made by `prepare` cannot be opened.
-    pub fn run(&self, tell: impl Fn(&Event) + Sync) -> io::Result<()> {
-        let tell: &(dyn Fn(&Event) + Sync) = &tell;
+    pub fn run(&self, log: impl Fn(&Event) + Sync) -> io::Result<()> {
+        let log: &(dyn Fn(&Event) + Sync) = &log;
         let end = Instant::now() + Duration::from_millis(self.ms);
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..self.threads)
-                .map(|number| scope.spawn(move || Thread::new(self, number, tell)?.work_until(end)))
+                .map(|number| scope.spawn(move || Thread::new(self, number, log)?.work_until(end)))
                 .collect();
             threads.into_iter().try_for_each(|thread| thread.join().expect("worker threads do not panic"))
         })
@@ -150,13 +150,13 @@ impl Work {
 }
 
 impl<'a> Thread<'a> {
-    fn new(work: &'a Work, number: u32, tell: &'a (dyn Fn(&Event) + Sync)) -> io::Result<Self> {
+    fn new(work: &'a Work, number: u32, log: &'a (dyn Fn(&Event) + Sync)) -> io::Result<Self> {
         let readers = (0..FILES).map(|file| File::open(work.path("data", file)));
         let has_mapped = work.kinds.contains(&Kind::Mapped);
         let mapped = (0..FILES).filter(|_| has_mapped).map(|file| Mapped::open(&work.path("mapped", file)));
         Ok(Self {
             work,
-            tell,
+            log,
             number,
             values: 0,
             entered: Vec::new(),
@@ -165,7 +165,7 @@ impl<'a> Thread<'a> {
         })
     }
 
-    fn say(&self, what: What) {
+    fn record(&self, kind: EventKind) {
         let at_ns = self.work.counter_khz.map_or_else(
             || {
                 let now = clock_gettime(ClockId::Monotonic);
@@ -173,18 +173,18 @@ impl<'a> Thread<'a> {
             },
             counter::ns,
         );
-        (self.tell)(&Event { who: (self.work.worker, self.number), at_ns, what });
+        (self.log)(&Event { thread: (self.work.worker, self.number), at_ns, kind });
     }
 
     fn work_until(mut self, end: Instant) -> io::Result<()> {
         while Instant::now() < end {
-            let act = self.choose();
-            self.say(What::Call(act));
-            let done = self.act(act);
+            let operation = self.choose();
+            self.record(EventKind::Call(operation));
+            let done = self.execute(operation);
             match done {
-                Ok(outcome) => self.say(What::Return(outcome)),
+                Ok(outcome) => self.record(EventKind::Return(outcome)),
                 Err(why) => {
-                    self.say(What::Broken(format!("{act:?}: {why}")));
+                    self.record(EventKind::Broken(format!("{operation:?}: {why}")));
                     break;
                 }
             }
@@ -198,38 +198,38 @@ impl<'a> Thread<'a> {
         u64::from(self.work.worker) << 40 | u64::from(self.number) << 32 | self.values
     }
 
-    fn choose(&mut self) -> Act {
+    fn choose(&mut self) -> FileOperation {
         let (file, name) = (fastrand::u32(0..FILES), fastrand::u32(0..NAMES));
         let kind = self.work.kinds[fastrand::usize(0..self.work.kinds.len())];
         match kind {
-            Kind::Data if fastrand::bool() => Act::Write(file, self.new_value()),
-            Kind::Data => Act::Read(file),
-            Kind::Mapped if fastrand::bool() => Act::Store(file, self.new_value()),
-            Kind::Mapped => Act::Load(file),
-            Kind::Log if fastrand::u8(0..4) > 0 => Act::Append(self.new_value()),
-            Kind::Log => Act::ReadLog,
-            Kind::Owner if fastrand::bool() => Act::Chown(file, self.new_value()),
-            Kind::Owner => Act::Stat(file),
+            Kind::Data if fastrand::bool() => FileOperation::Write(file, self.new_value()),
+            Kind::Data => FileOperation::Read(file),
+            Kind::Mapped if fastrand::bool() => FileOperation::Store(file, self.new_value()),
+            Kind::Mapped => FileOperation::Load(file),
+            Kind::Log if fastrand::u8(0..4) > 0 => FileOperation::Append(self.new_value()),
+            Kind::Log => FileOperation::ReadLog,
+            Kind::Owner if fastrand::bool() => FileOperation::Chown(file, self.new_value()),
+            Kind::Owner => FileOperation::Stat(file),
             Kind::Names | Kind::Replace => match fastrand::u8(0..8) {
-                0..3 => Act::Look(name),
-                3..5 => Act::Make(name, self.new_value()),
-                5 => Act::Remove(name),
-                _ if kind == Kind::Replace => Act::Replace(name, self.new_value()),
-                _ => Act::Rename(name, (name + 1) % NAMES),
+                0..3 => FileOperation::Look(name),
+                3..5 => FileOperation::Make(name, self.new_value()),
+                5 => FileOperation::Remove(name),
+                _ if kind == Kind::Replace => FileOperation::Replace(name, self.new_value()),
+                _ => FileOperation::Rename(name, (name + 1) % NAMES),
             },
             Kind::Listing => match fastrand::u8(0..4) {
-                0 => Act::List,
+                0 => FileOperation::List,
                 1 if !self.entered.is_empty() => {
-                    Act::Leave(self.entered.swap_remove(fastrand::usize(0..self.entered.len())))
+                    FileOperation::Leave(self.entered.swap_remove(fastrand::usize(0..self.entered.len())))
                 }
                 _ => {
                     let name = self.new_value();
                     self.entered.push(name);
-                    Act::Enter(name)
+                    FileOperation::Enter(name)
                 }
             },
-            Kind::Locks if fastrand::bool() => Act::Count(Shelter::Whole),
-            Kind::Locks => Act::Count(Shelter::Bytes),
+            Kind::Locks if fastrand::bool() => FileOperation::Count(LockKind::Whole),
+            Kind::Locks => FileOperation::Count(LockKind::Bytes),
         }
     }
 
@@ -241,7 +241,7 @@ impl<'a> Thread<'a> {
         if self.work.stable { File::open(self.work.top.join(name))?.sync_all() } else { Ok(()) }
     }
 
-    fn act(&self, act: Act) -> io::Result<Outcome> {
+    fn execute(&self, operation: FileOperation) -> io::Result<Outcome> {
         let top = &self.work.top;
         let name = |number: u32| top.join(format!("names/{number}"));
         // EEXIST and ENOENT are valid outcomes.
@@ -252,13 +252,13 @@ impl<'a> Thread<'a> {
             }
             Err(why) => Err(why),
         };
-        match act {
-            Act::Write(file, value) => {
+        match operation {
+            FileOperation::Write(file, value) => {
                 let file = OpenOptions::new().write(true).open(self.work.path("data", file))?;
                 file.write_all_at(&value.to_le_bytes().repeat(FILE_BYTES / 8), 0)?;
                 self.sync(&file)?;
             }
-            Act::Read(file) => {
+            FileOperation::Read(file) => {
                 let mut bytes = [0; FILE_BYTES];
                 self.readers[file as usize].read_exact_at(&mut bytes, 0)?;
                 let values = numbers(&bytes);
@@ -267,70 +267,72 @@ impl<'a> Thread<'a> {
                 }
                 return Ok(Outcome::Value(values[0]));
             }
-            Act::Store(file, value) => {
+            FileOperation::Store(file, value) => {
                 let mapped = &self.mapped[file as usize];
                 mapped.number().store(value, SeqCst);
                 if self.work.stable {
                     mapped.sync()?;
                 }
             }
-            Act::Load(file) => return Ok(Outcome::Value(self.mapped[file as usize].number().load(SeqCst))),
-            Act::Chown(file, value) => {
+            FileOperation::Load(file) => {
+                return Ok(Outcome::Value(self.mapped[file as usize].number().load(SeqCst)));
+            }
+            FileOperation::Chown(file, value) => {
                 let path = self.work.path("data", file);
                 chown(path, Some((value >> 32) as u32), Some(value as u32))?;
                 self.sync(&self.readers[file as usize])?;
             }
-            Act::Stat(file) => {
+            FileOperation::Stat(file) => {
                 let found = self.work.path("data", file).metadata()?;
                 return Ok(Outcome::Value(u64::from(found.uid()) << 32 | u64::from(found.gid())));
             }
-            Act::Append(value) => {
+            FileOperation::Append(value) => {
                 let mut file = OpenOptions::new().append(true).open(top.join("log"))?;
                 file.write_all(&value.to_le_bytes())?;
                 self.sync(&file)?;
             }
-            Act::ReadLog => return Ok(Outcome::Values(numbers(&std::fs::read(top.join("log"))?))),
-            Act::Make(number, value) => return named(symlink(value.to_string(), name(number))),
-            Act::Replace(number, value) => {
+            FileOperation::ReadLog => return Ok(Outcome::Values(numbers(&std::fs::read(top.join("log"))?))),
+            FileOperation::Make(number, value) => return named(symlink(value.to_string(), name(number))),
+            FileOperation::Replace(number, value) => {
                 let draft = top.join(format!("names/draft-{value}"));
                 symlink(value.to_string(), &draft)?;
                 std::fs::rename(draft, name(number))?;
                 self.sync_directory("names")?;
             }
-            Act::Remove(number) => return named(std::fs::remove_file(name(number))),
-            Act::Rename(from, to) => {
+            FileOperation::Remove(number) => return named(std::fs::remove_file(name(number))),
+            FileOperation::Rename(from, to) => {
                 // A replacing rename is not atomic in the kernel: it does nothing if its two lookups find the
                 // same file.
                 let done = renameat_with(CWD, name(from), CWD, name(to), RenameFlags::NOREPLACE);
                 return named(done.map_err(Into::into));
             }
-            Act::Look(number) => {
+            FileOperation::Look(number) => {
                 return match std::fs::read_link(name(number)) {
                     Ok(target) => parse(&target).map(Outcome::Value),
                     Err(why) if why.kind() == ErrorKind::NotFound => Ok(Outcome::Refused),
                     // The link was replaced between the kernel's lookup and readlink, twice. Retry, since
                     // that reveals nothing about the name.
-                    Err(why) if why.kind() == ErrorKind::StaleNetworkFileHandle => self.act(act),
+                    Err(why) if why.kind() == ErrorKind::StaleNetworkFileHandle => self.execute(operation),
                     Err(why) => Err(why),
                 };
             }
-            Act::Enter(name) => {
+            FileOperation::Enter(name) => {
                 File::create_new(top.join(format!("list/{name}")))?;
                 self.sync_directory("list")?;
             }
-            Act::Leave(name) => {
+            FileOperation::Leave(name) => {
                 std::fs::remove_file(top.join(format!("list/{name}")))?;
                 self.sync_directory("list")?;
             }
-            Act::List => {
+            FileOperation::List => {
                 let names = std::fs::read_dir(top.join("list"))?;
                 let names = names.map(|entry| parse(Path::new(&entry?.file_name())));
                 return names.collect::<io::Result<_>>().map(Outcome::Values);
             }
-            Act::Count(shelter) => {
-                let path = self.work.path("count", shelter as u32);
+            FileOperation::Count(lock_kind) => {
+                let path = self.work.path("count", lock_kind as u32);
                 let file = OpenOptions::new().read(true).write(true).open(path)?;
-                lock(&file, shelter, true)?;
+                lock(&file, lock_kind, true)?;
                 let mut bytes = [0; 8];
                 file.read_exact_at(&mut bytes, 0)?;
                 let before = u64::from_le_bytes(bytes);
@@ -338,7 +340,7 @@ impl<'a> Thread<'a> {
                 self.sync(&file)?;
                 // Otherwise, closing the file releases the lock.
                 if fastrand::bool() {
-                    lock(&file, shelter, false)?;
+                    lock(&file, lock_kind, false)?;
                 }
                 return Ok(Outcome::Value(before));
             }
@@ -349,11 +351,11 @@ impl<'a> Thread<'a> {
 
 /// Takes or releases the lock, waiting if necessary. Uses open file description locks, because plain fcntl(2)
 /// locks do not distinguish threads.
-fn lock(file: &File, shelter: Shelter, is_wanted: bool) -> io::Result<()> {
-    match shelter {
-        Shelter::Whole if is_wanted => Ok(flock(file, FlockOperation::LockExclusive)?),
-        Shelter::Whole => Ok(flock(file, FlockOperation::Unlock)?),
-        Shelter::Bytes => {
+fn lock(file: &File, lock_kind: LockKind, is_wanted: bool) -> io::Result<()> {
+    match lock_kind {
+        LockKind::Whole if is_wanted => Ok(flock(file, FlockOperation::LockExclusive)?),
+        LockKind::Whole => Ok(flock(file, FlockOperation::Unlock)?),
+        LockKind::Bytes => {
             let l_type = if is_wanted { libc::F_WRLCK } else { libc::F_UNLCK } as i16;
             let l_whence = libc::SEEK_SET as i16;
             let wanted = libc::flock { l_type, l_whence, l_start: 2, l_len: 4, l_pid: 0 };

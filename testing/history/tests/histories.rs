@@ -2,17 +2,17 @@
 
 use std::sync::Mutex;
 
-use history::{Act, Event, Kind, Outcome, What, Work, check};
+use history::{Event, EventKind, FileOperation, Kind, Outcome, Work, check};
 
 /// Builds a history with one thread per operation, from call time, return time (0 for never), operation and
 /// outcome.
-fn history(things: &[(u64, u64, Act, Outcome)]) -> Vec<Event> {
+fn history(operations: &[(u64, u64, FileOperation, Outcome)]) -> Vec<Event> {
     let mut events = Vec::new();
-    for (number, (begin, end, act, outcome)) in things.iter().enumerate() {
-        let who = (number as u32, 0);
-        events.push(Event { who, at_ns: *begin, what: What::Call(*act) });
+    for (number, (begin, end, act, outcome)) in operations.iter().enumerate() {
+        let thread = (number as u32, 0);
+        events.push(Event { thread, at_ns: *begin, kind: EventKind::Call(*act) });
         if *end > 0 {
-            events.push(Event { who, at_ns: *end, what: What::Return(outcome.clone()) });
+            events.push(Event { thread, at_ns: *end, kind: EventKind::Return(outcome.clone()) });
         }
     }
     events
@@ -20,9 +20,9 @@ fn history(things: &[(u64, u64, Act, Outcome)]) -> Vec<Event> {
 
 #[test]
 fn what_overlaps_may_come_in_any_order() {
-    use Act::{Look, Make, Read, Rename, Write};
+    use FileOperation::{Look, Make, Read, Rename, Write};
     use Outcome::{Done, Refused, Value};
-    type Things = &'static [(u64, u64, Act, Outcome)];
+    type Things = &'static [(u64, u64, FileOperation, Outcome)];
     let cases: [(bool, Things); 8] = [
         (true, &[(1, 4, Write(0, 7), Done), (2, 3, Read(0), Value(0))]),
         (true, &[(1, 4, Write(0, 7), Done), (2, 3, Read(0), Value(7))]),
@@ -34,14 +34,14 @@ fn what_overlaps_may_come_in_any_order() {
         (false, &[(1, 2, Make(0, 7), Done), (3, 4, Rename(0, 1), Done), (5, 6, Look(0), Value(7))]),
         (false, &[(1, 2, Make(0, 7), Done), (3, 4, Make(0, 8), Done), (5, 6, Look(0), Refused)]),
     ];
-    for (is_possible, things) in cases {
-        assert_eq!(check(&history(things), &[0]).is_ok(), is_possible, "{things:?}");
+    for (is_possible, operations) in cases {
+        assert_eq!(check(&history(operations), &[0]).is_ok(), is_possible, "{operations:?}");
     }
 }
 
 #[test]
 fn logs_and_lists() {
-    use Act::{Append, Enter, Leave, List, ReadLog};
+    use FileOperation::{Append, Enter, Leave, List, ReadLog};
     use Outcome::{Done, Values};
     let values = |values: &[u64]| Values(values.to_vec());
     let cases = [
@@ -54,20 +54,20 @@ fn logs_and_lists() {
         (false, vec![(1, 2, Enter(7), Done), (3, 4, Leave(7), Done), (5, 6, List, values(&[7]))]),
         (false, vec![(1, 2, Enter(7), Done), (3, 4, List, values(&[7, 7]))]),
     ];
-    for (is_possible, things) in cases {
-        assert_eq!(check(&history(&things), &[]).is_ok(), is_possible, "{things:?}");
+    for (is_possible, operations) in cases {
+        assert_eq!(check(&history(&operations), &[]).is_ok(), is_possible, "{operations:?}");
     }
 }
 
 /// Threads on the local file system must produce a linearizable history. `Kind::Data` is omitted, because
 /// page reads there are not atomic.
 #[test]
-fn a_local_file_system_has_one_order() {
-    let folder = tempfile::tempdir().unwrap();
-    Work::prepare(folder.path()).unwrap();
+fn a_local_file_system_is_linearizable() {
+    let directory = tempfile::tempdir().unwrap();
+    Work::prepare(directory.path()).unwrap();
     let kinds = vec![Kind::Mapped, Kind::Log, Kind::Names, Kind::Listing, Kind::Locks];
     let work = Work {
-        top: folder.path().to_owned(),
+        top: directory.path().to_owned(),
         worker: 1,
         ms: 500,
         threads: 6,

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::program::{self, Finished};
+use crate::subprocess::{self, Finished};
 
 /// A set of namespaces. Dropping it kills all its processes, like a power cut except that the page cache
 /// survives.
 pub struct Container {
     /// The `unshare` process. Killing it kills the container's init.
-    holder: Child,
+    unshare: Child,
     /// The pid of the container's init, as seen from outside.
     init: u32,
 }
@@ -21,10 +21,9 @@ pub struct Container {
 impl Container {
     /// Starts a container. Its init runs the shell script `setup` with `arguments` as `$1` and so on, and
     /// then reaps orphans.
-    pub fn start(furnish: &str, arguments: &[&str]) -> anyhow::Result<Self> {
-        let first =
-            format!("set -e\n{furnish}\necho ready\nexec >&-\nwhile :; do sleep 86400 & wait $!; done");
-        let mut holder = Command::new("unshare")
+    pub fn start(setup: &str, arguments: &[&str]) -> anyhow::Result<Self> {
+        let first = format!("set -e\n{setup}\necho ready\nexec >&-\nwhile :; do sleep 86400 & wait $!; done");
+        let mut unshare = Command::new("unshare")
             .args(["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["--propagation", "private", "bash", "-c", &first, "init"])
             .args(arguments)
@@ -32,13 +31,13 @@ impl Container {
             .stdout(Stdio::piped())
             .spawn()
             .context("cannot run `unshare`")?;
-        let mut said = String::new();
-        if let Some(stdout) = holder.stdout.take() {
-            BufReader::new(stdout).read_line(&mut said)?;
+        let mut first_line = String::new();
+        if let Some(stdout) = unshare.stdout.take() {
+            BufReader::new(stdout).read_line(&mut first_line)?;
         }
-        let init = child_of(holder.id()).unwrap_or_default();
-        let container = Self { holder, init };
-        ensure!(said.trim() == "ready" && init != 0, "the container {arguments:?} did not start");
+        let init = child_of(unshare.id()).unwrap_or_default();
+        let container = Self { unshare, init };
+        ensure!(first_line.trim() == "ready" && init != 0, "the container {arguments:?} did not start");
         Ok(container)
     }
 
@@ -75,15 +74,15 @@ impl Container {
             .env("PATH", "/run/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .env("LC_ALL", "C")
             .envs(environment.iter().map(|(key, value)| (key, value)));
-        program::finish(&mut command, limit).with_context(|| format!("in a container: {script}"))
+        subprocess::finish(&mut command, limit).with_context(|| format!("in a container: {script}"))
     }
 }
 
 impl Drop for Container {
     fn drop(&mut self) {
         // Killing `unshare` kills init, and with it every process in the pid namespace.
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
+        let _ = self.unshare.kill();
+        let _ = self.unshare.wait();
     }
 }
 

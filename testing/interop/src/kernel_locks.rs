@@ -24,7 +24,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode as FileMode, makedev, mknodat};
 
 /// The name of the lockspace that the tests use.
-pub const SPACE: &str = "test";
+pub const LOCKSPACE: &str = "test";
 
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
 
@@ -42,7 +42,7 @@ const FORCE: u32 = 2;
 
 /// Lock flags (`DLM_LKF_…`).
 const CONVERT: u32 = 0x4;
-const VALUE: u32 = 0x8;
+const VALBLK: u32 = 0x8;
 
 const MODES: [&str; 6] = ["NL", "CR", "CW", "PR", "PW", "EX"];
 
@@ -59,7 +59,7 @@ pub struct Nodes {
 }
 
 /// The locks by callback tag, each with its resource name and the kernel's lock id.
-type Known = Arc<Mutex<BTreeMap<u64, (String, u32)>>>;
+type LockTable = Arc<Mutex<BTreeMap<u64, (String, u32)>>>;
 
 impl Nodes {
     /// Configures the kernel's DLM, then executes commands from standard input until it ends.
@@ -67,39 +67,39 @@ impl Nodes {
         fs::create_dir(CLUSTER).context(CLUSTER)?;
         for node in &self.nodes {
             let (number, address) = node.split_once(':').context("NUMBER:ADDRESS")?;
-            let folder = format!("{CLUSTER}/comms/{number}");
-            fs::create_dir(&folder)?;
-            put(&format!("{folder}/nodeid"), number)?;
+            let directory = format!("{CLUSTER}/comms/{number}");
+            fs::create_dir(&directory)?;
+            put(&format!("{directory}/nodeid"), number)?;
             // struct sockaddr_storage
-            let mut place = vec![2, 0, 0, 0];
-            place.extend(address.parse::<Ipv4Addr>()?.octets());
-            place.resize(128, 0);
-            put(&format!("{folder}/addr"), place)?;
+            let mut sockaddr = vec![2, 0, 0, 0];
+            sockaddr.extend(address.parse::<Ipv4Addr>()?.octets());
+            sockaddr.resize(128, 0);
+            put(&format!("{directory}/addr"), sockaddr)?;
             if number.parse() == Ok(self.me) {
-                put(&format!("{folder}/local"), "1")?;
+                put(&format!("{directory}/local"), "1")?;
             }
         }
         // The kernel creates lockspaces only while a process has this device open.
         let _monitor = device("dlm-monitor")?;
         let mut lines = std::io::stdin().lock().lines().map_while(Result::ok);
-        while self.take_part(&mut lines)? {}
+        while self.run_lockspace(&mut lines)? {}
         Ok(())
     }
 
     /// Joins the lockspace and executes commands until `leave`. Returns `false` if the input ends first.
-    fn take_part(&self, lines: &mut impl Iterator<Item = String>) -> anyhow::Result<bool> {
-        fs::create_dir(format!("{CLUSTER}/spaces/{SPACE}"))?;
+    fn run_lockspace(&self, lines: &mut impl Iterator<Item = String>) -> anyhow::Result<bool> {
+        fs::create_dir(format!("{CLUSTER}/spaces/{LOCKSPACE}"))?;
         let mut control = device("dlm-control")?;
         let minor = {
             let mut control = control.try_clone()?;
             std::thread::spawn(move || {
                 let params =
-                    [&0_u32.to_le_bytes()[..], &0_u32.to_le_bytes(), SPACE.as_bytes(), &[0]].concat();
+                    [&0_u32.to_le_bytes()[..], &0_u32.to_le_bytes(), LOCKSPACE.as_bytes(), &[0]].concat();
                 // The minor is what write(2) returns.
                 control.write(&request(CREATE, &params))
             })
         };
-        let space = PathBuf::from(format!("/sys/kernel/dlm/{SPACE}"));
+        let space = PathBuf::from(format!("/sys/kernel/dlm/{LOCKSPACE}"));
         while !space.join("control").exists() {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -111,12 +111,12 @@ impl Nodes {
         put(&format!("{}/event_done", space.display()), "0")?;
         let minor = minor.join().expect("it does not panic").context("a lockspace")? as u32;
         println!("joined");
-        let mut locks = device(&format!("dlm_{SPACE}"))?;
-        let known = Known::default();
+        let mut locks = device(&format!("dlm_{LOCKSPACE}"))?;
+        let known = LockTable::default();
         let (mut results, names) = (locks.try_clone()?, Arc::clone(&known));
         let ends = Arc::new(AtomicBool::new(false));
-        let told_to_end = Arc::clone(&ends);
-        let teller = std::thread::spawn(move || tell(&mut results, &names, &told_to_end));
+        let shutdown_flag = Arc::clone(&ends);
+        let printer = std::thread::spawn(move || print_results(&mut results, &names, &shutdown_flag));
         for line in lines {
             let words: Vec<&str> = line.split(' ').collect();
             match words[..] {
@@ -128,7 +128,7 @@ impl Nodes {
                 ["lose", node] => fs::remove_dir(format!("{CLUSTER}/comms/{node}"))?,
                 ["leave"] => {
                     ends.store(true, Relaxed);
-                    teller.join().expect("it does not panic")?;
+                    printer.join().expect("it does not panic")?;
                     drop(locks);
                     let params = [&FORCE.to_le_bytes()[..], &minor.to_le_bytes()].concat();
                     let removed = std::thread::spawn(move || control.write(&request(REMOVE, &params)));
@@ -137,12 +137,12 @@ impl Nodes {
                     let _ = put(&format!("{}/event_done", space.display()), "0");
                     removed.join().expect("it does not panic").context("leaving")?;
                     set_members([].into_iter())?;
-                    fs::remove_dir(format!("{CLUSTER}/spaces/{SPACE}"))?;
+                    fs::remove_dir(format!("{CLUSTER}/spaces/{LOCKSPACE}"))?;
                     println!("left");
                     return Ok(true);
                 }
                 [what, name, ..] => {
-                    let order = order(what, name, &words[2..], &known)?;
+                    let order = lock_request(what, name, &words[2..], &known)?;
                     if let Err(why) = locks.write(&order) {
                         println!("{name} refused {why}");
                     }
@@ -164,18 +164,18 @@ fn put(path: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
 
 fn set_members<'a>(members: impl Iterator<Item = &'a str>) -> anyhow::Result<()> {
     let members: Vec<&str> = members.collect();
-    let folder = format!("{CLUSTER}/spaces/{SPACE}/nodes");
-    for known in fs::read_dir(&folder)? {
+    let directory = format!("{CLUSTER}/spaces/{LOCKSPACE}/nodes");
+    for known in fs::read_dir(&directory)? {
         let known = known?;
         if !members.contains(&&*known.file_name().to_string_lossy()) {
             fs::remove_dir(known.path())?;
         }
     }
     for member in members {
-        let folder = format!("{folder}/{member}");
-        if !Path::new(&folder).exists() {
-            fs::create_dir(&folder)?;
-            put(&format!("{folder}/nodeid"), member)?;
+        let directory = format!("{directory}/{member}");
+        if !Path::new(&directory).exists() {
+            fs::create_dir(&directory)?;
+            put(&format!("{directory}/nodeid"), member)?;
         }
     }
     Ok(())
@@ -203,7 +203,7 @@ fn request(command: u8, rest: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a lock command as `struct dlm_lock_params`. Its callbacks carry a tag that identifies the lock.
-fn order(what: &str, name: &str, words: &[&str], known: &Known) -> anyhow::Result<Vec<u8>> {
+fn lock_request(what: &str, name: &str, words: &[&str], known: &LockTable) -> anyhow::Result<Vec<u8>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     let found = known.iter().find(|(_, (other, _))| other == name).map(|(tag, (_, id))| (*tag, *id));
     let mode = words.first().and_then(|mode| MODES.iter().position(|known| known == mode)).unwrap_or(0) as u8;
@@ -211,9 +211,9 @@ fn order(what: &str, name: &str, words: &[&str], known: &Known) -> anyhow::Resul
         ("lock", None) => {
             let tag = known.keys().next_back().map_or(1, |last| last + 1);
             known.insert(tag, (name.to_owned(), 0));
-            (LOCK, VALUE, (tag, 0))
+            (LOCK, VALBLK, (tag, 0))
         }
-        ("convert", Some(found)) => (LOCK, CONVERT | VALUE, found),
+        ("convert", Some(found)) => (LOCK, CONVERT | VALBLK, found),
         ("unlock", Some(found)) => (UNLOCK, 0, found),
         _ => bail!("invalid command `{what} {name}`"),
     };
@@ -229,11 +229,11 @@ fn order(what: &str, name: &str, words: &[&str], known: &Known) -> anyhow::Resul
 }
 
 /// Reads `struct dlm_lock_result`s from the device and prints them, until shutdown.
-fn tell(results: &mut File, known: &Known, ends: &AtomicBool) -> anyhow::Result<()> {
+fn print_results(results: &mut File, known: &LockTable, ends: &AtomicBool) -> anyhow::Result<()> {
     let mut bytes = [0; 4096];
-    let patience = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+    let timeout = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
     while !ends.load(Relaxed) {
-        if poll(&mut [PollFd::new(results, PollFlags::IN)], Some(&patience))? == 0 {
+        if poll(&mut [PollFd::new(results, PollFlags::IN)], Some(&timeout))? == 0 {
             continue;
         }
         let length = results.read(&mut bytes)?;

@@ -7,8 +7,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
 /// The subcommand of this program that runs [`serve`].
@@ -40,9 +40,9 @@ impl KernelReader {
     /// node.
     pub fn read(&mut self, disk: &Path) -> anyhow::Result<()> {
         writeln!(self.to, "{}", disk.display())?;
-        let mut said = String::new();
-        self.from.read_line(&mut said)?;
-        ensure!(said.trim() == DONE, "the kernel's GFS2 cannot read the image: {said}");
+        let mut reply = String::new();
+        self.from.read_line(&mut reply)?;
+        ensure!(reply.trim() == DONE, "the kernel's GFS2 cannot read the image: {reply}");
         Ok(())
     }
 }
@@ -58,10 +58,10 @@ impl Drop for KernelReader {
 /// The helper's main loop: reads one image path per line and prints the result for each.
 pub fn serve() -> anyhow::Result<()> {
     let segment = Segment::enter()?;
-    let folder = tempfile::tempdir()?;
-    let own = folder.path().join("disk");
+    let directory = tempfile::tempdir()?;
+    let own = directory.path().join("disk");
     File::create(&own)?.set_len(1 << 20)?;
-    let mut node = Node::boot(&segment, Seat::First, folder.path(), &own)?;
+    let mut node = Node::boot(&segment, Host::First, directory.path(), &own)?;
     node.run("modprobe gfs2 && mkdir /run/top")?;
     for disk in std::io::stdin().lines() {
         let script = format!(
@@ -71,7 +71,7 @@ pub fn serve() -> anyhow::Result<()> {
         );
         match node.run(&script) {
             Ok(_) => println!("{DONE}"),
-            Err(why) => println!("{}", format!("{why:#}").replace('\n', " ")),
+            Err(error) => println!("{}", format!("{error:#}").replace('\n', " ")),
         }
     }
     Ok(())

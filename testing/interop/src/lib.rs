@@ -7,15 +7,15 @@
 //! The benchmarks reuse this crate's nodes and network segments.
 
 mod container;
+pub mod drbd_node;
 pub mod kernel_locks;
 pub mod kernel_reader;
 mod lockstep;
+mod lockstep_node;
 pub mod loop_device;
-mod ours;
-mod program;
 mod relay;
 pub mod scenario;
-pub mod side;
+mod subprocess;
 pub mod suites;
 pub mod tutorial;
 pub mod uml;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::program;
+use crate::subprocess;
 
 /// The path in the variable `LOCKSTEP`, or else `lockstep` beside this program.
 pub fn path() -> PathBuf {
@@ -22,6 +22,6 @@ pub fn personality(name: &str) -> Command {
 
 /// Whether the executable has a program of this name.
 pub fn has(name: &str) -> bool {
-    program::output(Command::new(path()).arg("--help"))
+    subprocess::output(Command::new(path()).arg("--help"))
         .is_ok_and(|text| text.lines().any(|line| line.split_whitespace().next() == Some(name)))
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::program::output;
+use crate::subprocess::output;
 
 /// A loop device that detaches itself when its last user closes it, so it does not outlive a killed test.
 pub struct LoopDevice {

@@ -60,7 +60,7 @@ enum Program {
 }
 
 /// Prints an event with a single write, so that threads do not interleave and a killed worker loses no line.
-fn say(event: &Event) {
+fn print_event(event: &Event) {
     let line = serde_json::to_string(event).expect("an event always serializes") + "\n";
     let _ = std::io::stdout().lock().write_all(line.as_bytes());
 }
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
         let ran = match program {
             Program::Tree(command) => command.run(),
             Program::Prepare { top } => Work::prepare(&top).map_err(Into::into),
-            Program::Work(work) => work.run(say).map_err(Into::into),
+            Program::Work(work) => work.run(print_event).map_err(Into::into),
             Program::KernelReader => interop::kernel_reader::serve(),
             Program::KernelLocks(nodes) => nodes.serve(),
         };

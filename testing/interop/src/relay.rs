@@ -8,7 +8,7 @@ use std::thread;
 
 use anyhow::Context;
 
-use crate::tutorial::{PORT, Seat};
+use crate::tutorial::{Host, PORT};
 use crate::uml::Segment;
 
 /// The pattern that the relay corrupts. A block filled with it contains a whole copy however the stream is
@@ -19,29 +19,29 @@ pub const MARK: &str = "spoil-me-on-the-wire\n";
 const ADDRESS: &str = "172.16.16.9";
 
 #[derive(Default)]
-struct Orders {
+struct Controls {
     /// Corrupt the next mark that passes. Cleared once that has happened.
-    spoil: AtomicBool,
+    corrupt: AtomicBool,
     end: AtomicBool,
 }
 
 /// Relays connections to both nodes until dropped.
 pub struct Relay {
-    orders: Arc<Orders>,
+    controls: Arc<Controls>,
 }
 
 impl Relay {
     /// Starts listening on the segment.
     pub fn start(segment: &Segment) -> anyhow::Result<Self> {
-        segment.sit_at(ADDRESS)?;
-        let relay = Self { orders: Arc::default() };
-        for seat in Seat::ALL {
+        segment.add_address(ADDRESS)?;
+        let relay = Self { controls: Arc::default() };
+        for seat in Host::ALL {
             let listener = TcpListener::bind(address_for(seat)).context("the relay's address")?;
-            let orders = Arc::clone(&relay.orders);
+            let controls = Arc::clone(&relay.controls);
             thread::spawn(move || {
-                for dialled in listener.incoming().take_while(|_| !orders.end.load(Ordering::Relaxed)) {
+                for accepted in listener.incoming().take_while(|_| !controls.end.load(Ordering::Relaxed)) {
                     // If the target is unreachable, the caller's connection is simply closed.
-                    let _ = dialled.and_then(|dialled| connect(dialled, seat, &orders));
+                    let _ = accepted.and_then(|accepted| connect(accepted, seat, &controls));
                 }
             });
         }
@@ -49,52 +49,52 @@ impl Relay {
     }
 
     /// Flips a bit in the next [`MARK`] that passes.
-    pub fn spoil_next(&self) {
-        self.orders.spoil.store(true, Ordering::Relaxed);
+    pub fn corrupt_next(&self) {
+        self.controls.corrupt.store(true, Ordering::Relaxed);
     }
 
     /// Whether the corruption requested by [`Self::corrupt_next`] has happened.
-    pub fn has_spoilt(&self) -> bool {
-        !self.orders.spoil.load(Ordering::Relaxed)
+    pub fn has_corrupted(&self) -> bool {
+        !self.controls.corrupt.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        self.orders.end.store(true, Ordering::Relaxed);
+        self.controls.end.store(true, Ordering::Relaxed);
         // Connect once, to wake each listener from accept(2).
-        for seat in Seat::ALL {
+        for seat in Host::ALL {
             let _ = TcpStream::connect(address_for(seat));
         }
     }
 }
 
 /// The address at which the relay forwards to this node.
-pub fn address_for(seat: Seat) -> SocketAddr {
+pub fn address_for(seat: Host) -> SocketAddr {
     let address = ADDRESS.parse().expect("an address");
     SocketAddr::new(address, PORT + 1 + seat as u16)
 }
 
-fn connect(dialled: TcpStream, seat: Seat, orders: &Arc<Orders>) -> io::Result<()> {
+fn connect(accepted: TcpStream, seat: Host, controls: &Arc<Controls>) -> io::Result<()> {
     let onward = TcpStream::connect((seat.address(), PORT))?;
-    for stream in [&dialled, &onward] {
+    for stream in [&accepted, &onward] {
         stream.set_nodelay(true)?;
     }
-    for (from, to) in [(dialled.try_clone()?, onward.try_clone()?), (onward, dialled)] {
-        let orders = Arc::clone(orders);
-        thread::spawn(move || carry(from, to, &orders));
+    for (from, to) in [(accepted.try_clone()?, onward.try_clone()?), (onward, accepted)] {
+        let controls = Arc::clone(controls);
+        thread::spawn(move || forward(from, to, &controls));
     }
     Ok(())
 }
 
 /// Copies bytes until either end closes, then shuts both down.
-fn carry(mut from: TcpStream, mut to: TcpStream, orders: &Orders) {
+fn forward(mut from: TcpStream, mut to: TcpStream, controls: &Controls) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(count @ 1..) = from.read(&mut bytes) {
         let passing = &mut bytes[..count];
-        if orders.spoil.load(Ordering::Relaxed)
+        if controls.corrupt.load(Ordering::Relaxed)
             && let Some(at) = passing.windows(MARK.len()).position(|window| window == MARK.as_bytes())
-            && orders.spoil.swap(false, Ordering::Relaxed)
+            && controls.corrupt.swap(false, Ordering::Relaxed)
         {
             passing[at] ^= 1;
         }

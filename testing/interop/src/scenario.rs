@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Instant;
 
 use crate::lockstep;
-use crate::program;
+use crate::subprocess;
 
 /// One test, which runs on its suite's shared context `C`.
 pub struct Scenario<C> {
@@ -40,15 +40,15 @@ pub enum Need {
 impl Need {
     /// Describes the prerequisite if it is not met.
     fn missing(self) -> Option<String> {
-        let (there, what) = match self {
+        let (is_met, what) = match self {
             Self::Root => (rustix::process::geteuid().is_root(), "not root".to_owned()),
-            Self::Program(name) => (program::is_installed(name), format!("no program `{name}`")),
+            Self::Program(name) => (subprocess::is_installed(name), format!("no program `{name}`")),
             Self::Path(path) => (Path::new(path).exists(), format!("no {path}")),
             Self::Absent(what) => return Some(what.to_owned()),
             Self::All(needs) => return needs.iter().find_map(|need| need.missing()),
             Self::Personality(name) => (lockstep::has(name), format!("lockstep has no `{name}`")),
         };
-        (!there).then_some(what)
+        (!is_met).then_some(what)
     }
 }
 
@@ -135,13 +135,13 @@ pub fn run<'a, C: 'a>(
             tally.skipped += 1;
             continue;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         if let Some(prepare) = prepare.take() {
             context = Some(prepare()?);
         }
         let Some(context) = context.as_mut() else { continue };
         let result = (scenario.run)(context);
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         match result {
             Ok(()) => {
                 println!("ok {} {seconds:.1}", scenario.name);

@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 /// Identifies one of the tutorial's two servers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Seat {
+pub enum Host {
     /// The server `drbd0`.
     First,
     /// The server `drbd1`.
     Second,
 }
 
-impl Seat {
+impl Host {
     pub const ALL: [Self; 2] = [Self::First, Self::Second];
 
     pub fn name(self) -> &'static str {
@@ -50,7 +50,7 @@ pub const USABLE_BYTES: u64 = 130_992 * 512;
 
 /// The settings of the resource `r0` that scenarios vary.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct ResourceConfig {
     /// The replication protocol: A, B or C.
     pub protocol: char,
     /// Additional statements for the `net` section.
@@ -67,7 +67,7 @@ pub struct Wish {
     pub protocol_max: Option<u32>,
 }
 
-impl Wish {
+impl ResourceConfig {
     /// The tutorial's own settings.
     pub const TUTORIAL: Self = Self {
         protocol: 'C',
@@ -87,7 +87,7 @@ impl Wish {
              \x20 net {{ cram-hmac-alg {digest}; shared-secret \"{secret}\"; ping-int 3; connect-int 1; {net} }}\n\
              \x20 disk {{ c-plan-ahead 0; c-min-rate 0; resync-rate 1G; {disk} }}\n"
         );
-        for seat in Seat::ALL {
+        for seat in Host::ALL {
             let address =
                 if *ipv6 { format!("ipv6 [{}]", seat.address_v6()) } else { seat.address().to_owned() };
             let _ = writeln!(

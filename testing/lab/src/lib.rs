@@ -5,7 +5,7 @@
 //! use them are in `tests/`.
 
 pub mod cluster;
-mod traces;
+mod leftovers;
 pub mod tutorial;
 
 use std::path::{Path, PathBuf};
@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 
 /// The exit status and output of a finished command.
 #[derive(Debug)]
-pub struct Answer {
+pub struct CommandOutput {
     /// The exit status, or -1 if a signal killed the command.
     pub status: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
 }
 
-impl Answer {
+impl CommandOutput {
     /// Returns stdout as text, replacing invalid UTF-8.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
@@ -86,55 +86,55 @@ impl TestLab {
         command
     }
 
-    fn run(&self, personality: &str, words: &[&str]) -> Answer {
+    fn run(&self, personality: &str, words: &[&str]) -> CommandOutput {
         let Output { status, stdout, stderr } =
             self.command(personality, words).output().expect("the program starts");
         let stderr = String::from_utf8_lossy(&stderr).into_owned();
-        Answer { status: status.code().unwrap_or(-1), stdout, stderr }
+        CommandOutput { status: status.code().unwrap_or(-1), stdout, stderr }
     }
 
     /// Runs `nova`, asserts success, and returns stdout.
     #[track_caller]
     pub fn nova(&self, words: &[&str]) -> String {
-        let answer = self.run("nova", words);
-        assert_eq!(answer.status, 0, "nova {}: {}", words.join(" "), answer.stderr);
-        answer.text()
+        let result = self.run("nova", words);
+        assert_eq!(result.status, 0, "nova {}: {}", words.join(" "), result.stderr);
+        result.text()
     }
 
     /// Runs `nova` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
     #[track_caller]
-    pub fn nova_refuses(&self, words: &[&str], mistake: &str) {
-        self.refuses("nova", words, mistake);
+    pub fn nova_refuses(&self, words: &[&str], message: &str) {
+        self.refuses("nova", words, message);
     }
 
     /// Runs `lockstep lab` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
     #[track_caller]
-    pub fn lab_refuses(&self, words: &[&str], mistake: &str) {
-        self.refuses("lab", words, mistake);
+    pub fn lab_refuses(&self, words: &[&str], message: &str) {
+        self.refuses("lab", words, message);
     }
 
     #[track_caller]
-    fn refuses(&self, personality: &str, words: &[&str], mistake: &str) {
-        let answer = self.run(personality, words);
-        let stdout = answer.text();
-        let said =
-            format!("{personality} {}: status {}\n{stdout}{}", words.join(" "), answer.status, answer.stderr);
-        assert_eq!(answer.status, 1, "{said}");
-        assert!(answer.stderr.contains(mistake), "{said}does not contain {mistake:?}");
-        assert_eq!(stdout, "", "{said}");
+    fn refuses(&self, personality: &str, words: &[&str], message: &str) {
+        let result = self.run(personality, words);
+        let stdout = result.text();
+        let output =
+            format!("{personality} {}: status {}\n{stdout}{}", words.join(" "), result.status, result.stderr);
+        assert_eq!(result.status, 1, "{output}");
+        assert!(result.stderr.contains(message), "{output}does not contain {message:?}");
+        assert_eq!(stdout, "", "{output}");
     }
 
     /// Runs `lockstep lab`, asserts success, and returns stdout.
     #[track_caller]
     pub fn lab(&self, words: &[&str]) -> String {
-        let answer = self.run("lab", words);
-        assert_eq!(answer.status, 0, "lab {}: {}", words.join(" "), answer.stderr);
-        answer.text()
+        let result = self.run("lab", words);
+        assert_eq!(result.status, 0, "lab {}: {}", words.join(" "), result.stderr);
+        result.text()
     }
 
     /// Starts `lockstep lab api`, through which servers can fence each other until the result is dropped.
-    pub fn cloud(&self) -> Cloud {
-        Cloud(self.command("lab", &["api"]).stdout(Stdio::null()).spawn().expect("the program starts"))
+    pub fn cloud(&self) -> CloudApi {
+        CloudApi(self.command("lab", &["api"]).stdout(Stdio::null()).spawn().expect("the program starts"))
     }
 
     /// Runs `lockstep lab fault` and asserts success.
@@ -163,41 +163,41 @@ impl TestLab {
     }
 
     /// Whether `server` reaches `address` within ten attempts. A loaded machine can lose single packets.
-    pub fn comes_to_hear(&self, server: &str, address: &str) -> bool {
-        (0..10).any(|_| self.hears(server, address))
+    pub fn eventually_reaches(&self, server: &str, address: &str) -> bool {
+        (0..10).any(|_| self.reaches(server, address))
     }
 
     /// Whether packets pass between `server` and `address` in both directions, probed by connecting to a
     /// closed TCP port.
-    pub fn hears(&self, server: &str, address: &str) -> bool {
-        let answer = self.ssh(server, &format!("timeout 1 bash -c '</dev/tcp/{address}/9'"));
-        answer.stderr.contains("Connection refused")
+    pub fn reaches(&self, server: &str, address: &str) -> bool {
+        let result = self.ssh(server, &format!("timeout 1 bash -c '</dev/tcp/{address}/9'"));
+        result.stderr.contains("Connection refused")
     }
 
     /// Lists everything of this lab that exists on the host.
-    pub fn traces(&self) -> Vec<String> {
-        traces::of(&self.name)
+    pub fn leftovers(&self) -> Vec<String> {
+        leftovers::of(&self.name)
     }
 
     /// Runs a shell command in a server, whatever its exit status.
-    pub fn ssh(&self, server: &str, words: &str) -> Answer {
+    pub fn ssh(&self, server: &str, words: &str) -> CommandOutput {
         self.run("nova", &["ssh", server, words])
     }
 
     /// Runs a shell command in a server, asserts success, and returns stdout.
     #[track_caller]
     pub fn inside(&self, server: &str, words: &str) -> String {
-        let answer = self.ssh(server, words);
-        assert_eq!(answer.status, 0, "{server}# {words}\n{}{}", answer.text(), answer.stderr);
-        answer.text()
+        let result = self.ssh(server, words);
+        assert_eq!(result.status, 0, "{server}# {words}\n{}{}", result.text(), result.stderr);
+        result.text()
     }
 
     /// Runs a shell command in a server and asserts that it succeeds before the timeout, even if it cannot be
     /// killed.
     #[track_caller]
-    pub fn inside_within(&self, patience: Duration, server: &str, words: &str) {
+    pub fn inside_with_timeout(&self, timeout: Duration, server: &str, words: &str) {
         let mut child = self.command("nova", &["ssh", server, words]).spawn().expect("nova starts");
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         let status = loop {
             if let Some(status) = child.try_wait().expect("wait for the child") {
                 break status;
@@ -205,7 +205,7 @@ impl TestLab {
             if Instant::now() >= end {
                 // Do not wait: the command may be unkillable until its server stops.
                 let _ = child.kill();
-                panic!("{server}# {words}: not within {patience:?}");
+                panic!("{server}# {words}: not within {timeout:?}");
             }
             std::thread::sleep(Duration::from_millis(20));
         };
@@ -214,11 +214,11 @@ impl TestLab {
 
     /// Runs a shell command in a server, asserts its exit status, and returns stdout followed by stderr.
     #[track_caller]
-    pub fn refused(&self, server: &str, words: &str, status: i32) -> String {
-        let answer = self.ssh(server, words);
-        let said = format!("{}{}", answer.text(), answer.stderr);
-        assert_eq!(answer.status, status, "{server}# {words}\n{said}");
-        said
+    pub fn expect_status(&self, server: &str, words: &str, status: i32) -> String {
+        let result = self.ssh(server, words);
+        let output = format!("{}{}", result.text(), result.stderr);
+        assert_eq!(result.status, status, "{server}# {words}\n{output}");
+        output
     }
 
     /// Sets the memory limit of every server. Fails if the host has no memory cgroup for them.
@@ -246,15 +246,15 @@ impl TestLab {
 
     /// Repeats a shell command in a server until it succeeds. Panics with its last output after the timeout.
     #[track_caller]
-    pub fn within(&self, patience: Duration, server: &str, words: &str) {
-        let end = Instant::now() + patience;
+    pub fn wait_until(&self, timeout: Duration, server: &str, words: &str) {
+        let end = Instant::now() + timeout;
         loop {
-            let answer = self.ssh(server, words);
-            if answer.status == 0 {
+            let result = self.ssh(server, words);
+            if result.status == 0 {
                 return;
             }
-            let said = format!("{}{}", answer.text(), answer.stderr);
-            assert!(Instant::now() < end, "{server}# {words}: not within {patience:?}\n{said}");
+            let output = format!("{}{}", result.text(), result.stderr);
+            assert!(Instant::now() < end, "{server}# {words}: not within {timeout:?}\n{output}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -263,9 +263,9 @@ impl TestLab {
 /// A running `lockstep lab api`, which servers reach at http://127.0.0.1:5000/v3 with any credentials. Killed
 /// on drop.
 #[derive(Debug)]
-pub struct Cloud(Child);
+pub struct CloudApi(Child);
 
-impl Drop for Cloud {
+impl Drop for CloudApi {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -277,7 +277,7 @@ impl Drop for TestLab {
         let gone = self.run("lab", &["down"]);
         if !std::thread::panicking() {
             assert_eq!(gone.status, 0, "down: {}", gone.stderr);
-            assert_eq!(self.traces(), Vec::<String>::new(), "left behind");
+            assert_eq!(self.leftovers(), Vec::<String>::new(), "left behind");
         }
     }
 }

@@ -20,11 +20,11 @@ const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 
 /// Whether a row's command works in Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Now {
+pub enum RowStatus {
     /// The command works.
-    Yes,
+    Works,
     /// The original command must fail, and the corrected one works.
-    Instead,
+    Corrected,
     /// The feature is not implemented, so the command, if there is one, must fail.
     NotYet,
     /// The original command is impossible in user space. Its replacement, if there is one, works.
@@ -46,12 +46,12 @@ pub struct Row {
     /// Where the command runs: `cloud` (the host), a server, a group of servers, or a program's prompt.
     pub place: String,
     /// The command of the 2013 tutorial. `None` if it has none or only opens an editor.
-    pub tutorial: Option<Line>,
+    pub original: Option<Line>,
     /// The command to run in Lockstep, if there is one.
-    pub today: Option<Line>,
-    pub now: Now,
+    pub command: Option<Line>,
+    pub status: RowStatus,
     /// The row's notes, which can name expected output.
-    pub about: String,
+    pub notes: String,
 }
 
 impl Row {
@@ -70,14 +70,14 @@ impl Row {
     }
 
     /// Returns the texts that the notes mark with "Says", which the output must contain.
-    pub fn says(&self) -> Vec<&str> {
-        after(&self.about, "Says `")
+    pub fn expected_output(&self) -> Vec<&str> {
+        after(&self.notes, "Says `")
     }
 
     /// Returns the texts that the notes mark with "wait until it says". The command is repeated until it
     /// prints them.
     pub fn waits_for(&self) -> Vec<&str> {
-        after(&self.about, "ait until it says `")
+        after(&self.notes, "ait until it says `")
     }
 }
 
@@ -89,15 +89,15 @@ pub struct Step<'a> {
     /// The answers to the command's prompts, for its stdin.
     pub answers: String,
     /// The texts that the output must contain, from all of the step's rows.
-    pub says: Vec<&'a str>,
+    pub expected_output: Vec<&'a str>,
 }
 
 /// Groups rows into commands and their answers.
 pub fn steps(rows: &[Row]) -> impl Iterator<Item = Step<'_>> {
     rows.chunk_by(|_, next| next.is_at_prompt()).map(|rows| Step {
         row: &rows[0],
-        answers: rows[1..].iter().filter_map(|row| Some(row.today.clone()? + "\n")).collect(),
-        says: rows.iter().flat_map(Row::says).collect(),
+        answers: rows[1..].iter().filter_map(|row| Some(row.command.clone()? + "\n")).collect(),
+        expected_output: rows.iter().flat_map(Row::expected_output).collect(),
     })
 }
 
@@ -155,12 +155,12 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
         .map(|cell| cell.trim().replace('\u{1}', "|"))
         .collect();
     let [place, tutorial, today, now, about] = &cells[..] else { panic!("line {number}: not five cells") };
-    let now = match now.as_str() {
-        "yes" => Now::Yes,
-        "corrected" | "partly" => Now::Instead,
-        "not yet" => Now::NotYet,
-        "cannot" => Now::Cannot,
-        "not needed" => Now::NotNeeded,
+    let status = match now.as_str() {
+        "yes" => RowStatus::Works,
+        "corrected" | "partly" => RowStatus::Corrected,
+        "not yet" => RowStatus::NotYet,
+        "cannot" => RowStatus::Cannot,
+        "not needed" => RowStatus::NotNeeded,
         other => panic!("line {number}: unknown status {other:?}"),
     };
     let typed = |cell: &str| -> Option<Line> {
@@ -173,9 +173,9 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
         let line = line.filter(|line| !line.contains('`')).map(str::to_owned);
         line.or_else(|| (cell == "*Enter*").then(String::new))
     };
-    let tutorial = typed(tutorial);
-    let today = match today.as_str() {
-        "same" => tutorial.clone(),
+    let original = typed(tutorial);
+    let command = match today.as_str() {
+        "same" => original.clone(),
         "—" => None,
         cell => Some(typed(cell).unwrap_or_else(|| panic!("line {number}: the cell has no command"))),
     };
@@ -183,9 +183,9 @@ fn row(number: usize, chapter: &str, line: &str, blocks: &BTreeMap<&str, Line>) 
         number,
         chapter: chapter.to_owned(),
         place: place.clone(),
-        tutorial,
-        today,
-        now,
-        about: about.clone(),
+        original,
+        command,
+        status,
+        notes: about.clone(),
     }
 }

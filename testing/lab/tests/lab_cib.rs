@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
 
@@ -51,19 +51,19 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
         );
         cluster::daemon(&lab, server, "cluster daemon");
     }
-    let told =
+    let variables =
         "CRM_meta_interval=200 CRM_meta_clone=1 CRM_meta_clone_max=2 CRM_meta_on_node=b OCF_CHECK_LEVEL=10";
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "b",
-        &format!("for v in {told}; do grep -q \"$v$\" /run/web.monitor || exit 1; done"),
+        &format!("for v in {variables}; do grep -q \"$v$\" /run/web.monitor || exit 1; done"),
     );
     lab.inside("b", "! grep 1-instance_attributes /var/lib/pacemaker/cib/cib.xml");
     lab.inside(
         "a",
         "! crm configure verify 2> /run/said && grep 'pingd.*unsupported.*held as they are: db' /run/said",
     );
-    lab.within(PATIENCE, "a", "lockstep status | grep pingd");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep pingd");
 
     lab.inside("a", "cibadmin -Q > /run/before; ! crm configure property enable-acl=true 2> /run/said");
     lab.inside("a", "grep 'enable-acl=true.*unsupported' /run/said && cibadmin -Q | cmp - /run/before");
@@ -73,5 +73,5 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
 
     lab.inside("a", "crm -w configure primitive power stonith:fence_test op monitor interval=200ms");
     lab.inside("a", "crm status | grep 'power.*Started a' && touch /run/broken");
-    lab.within(PATIENCE, "a", "crm status | grep 'power start on a returned'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep 'power start on a returned'");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use testing_lab::cluster::{self, TOKEN_MS, Witness};
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 const QUORATE: &str = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'";
 const BLOCKED: &str = "corosync-quorumtool -s | grep -q 'Activity blocked'";
@@ -23,77 +23,89 @@ fn a_witness_decides_between_two() {
     lab.boot("w", &["net"]);
     cluster::start(&lab, &NODES, Some(&Witness { server: "w", address: "10.1.0.4" }));
     for server in ["a", "b"] {
-        lab.within(PATIENCE, server, &format!("{QUORATE} && corosync-quorumtool -l | grep -q ' b'"));
-        lab.within(PATIENCE, server, "test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2");
+        lab.wait_until(TIMEOUT, server, &format!("{QUORATE} && corosync-quorumtool -l | grep -q ' b'"));
+        lab.wait_until(TIMEOUT, server, "test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2");
     }
 
-    lab.within(PATIENCE, "w", "lockstep status | grep '^OK .* hears 2 of 2 nodes'");
+    lab.wait_until(TIMEOUT, "w", "lockstep status | grep '^OK .* hears 2 of 2 nodes'");
 
     // Both nodes reach the witness but not each other: exactly one keeps quorum.
     lab.fault(&["partition", "a", "b"]);
-    lab.within(PATIENCE, "a", "corosync-cfgtool -s | grep -q disconnected");
+    lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -s | grep -q disconnected");
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
-    let goes_on = |server| lab.ssh(server, QUORATE).status == 0;
-    let (a, b) = (goes_on("a"), goes_on("b"));
+    let is_quorate = |server| lab.ssh(server, QUORATE).status == 0;
+    let (a, b) = (is_quorate("a"), is_quorate("b"));
     assert!(a != b, "a: {a}, b: {b}");
     lab.fault(&["heal"]);
     for server in ["a", "b"] {
-        lab.within(PATIENCE, server, &format!("{QUORATE} && corosync-cfgtool -s | grep -qw connected"));
+        lab.wait_until(TIMEOUT, server, &format!("{QUORATE} && corosync-cfgtool -s | grep -qw connected"));
     }
 
     lab.fault(&["power-cut", "b"]);
-    lab.within(PATIENCE, "a", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"));
-    lab.within(PATIENCE, "w", "lockstep status | grep 'no heartbeats from b'");
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"),
+    );
+    lab.wait_until(TIMEOUT, "w", "lockstep status | grep 'no heartbeats from b'");
     lab.fault(&["power-on", "b"]);
     lab.inside("b", "lockstep status | grep 'cluster  *not running'");
     cluster::daemon(&lab, "b", "cluster daemon");
-    lab.within(PATIENCE, "b", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"));
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"),
+    );
 
     // A witness with a different key logs the mismatch.
     lab.inside(
         "w",
         "kill $(pgrep -f '[l]ockstep witness') && rm /etc/corosync/authkey && lockstep cluster keygen",
     );
-    lab.within(PATIENCE, "w", "! pgrep -f '[l]ockstep witness'");
+    lab.wait_until(TIMEOUT, "w", "! pgrep -f '[l]ockstep witness'");
     cluster::daemon(&lab, "w", "witness");
-    lab.within(PATIENCE, "w", "grep -q 'it has another key' /var/log/cluster");
-    lab.within(PATIENCE, "a", "lockstep status | grep cluster-witness-down");
+    lab.wait_until(TIMEOUT, "w", "grep -q 'it has another key' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep cluster-witness-down");
 }
 
 #[test]
-fn two_without_a_witness_wait_for_somebody_who_has_looked() {
+fn two_nodes_without_a_witness_wait_for_confirm_off() {
     if !can_run("two_nodes_without_a_witness_wait_for_confirm_off") {
         return;
     }
     let lab = TestLab::pair("cluster-pair");
     cluster::start(&lab, &NODES, None);
     for server in ["a", "b"] {
-        lab.within(PATIENCE, server, QUORATE);
+        lab.wait_until(TIMEOUT, server, QUORATE);
     }
-    let said = lab.refused("a", "lockstep cluster confirm-off 2", 1);
-    assert!(said.contains("node 2 is here, and not off"), "{said}");
-    lab.within(PATIENCE, "a", "crm node fence b 2>&1 | grep -q 'no way to turn it off'");
+    let output = lab.expect_status("a", "lockstep cluster confirm-off 2", 1);
+    assert!(output.contains("node 2 is here, and not off"), "{output}");
+    lab.wait_until(TIMEOUT, "a", "crm node fence b 2>&1 | grep -q 'no way to turn it off'");
     lab.fault(&["power-cut", "b"]);
-    lab.within(PATIENCE, "a", BLOCKED);
+    lab.wait_until(TIMEOUT, "a", BLOCKED);
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
-    lab.refused("a", "corosync-quorumtool -s", 2);
+    lab.expect_status("a", "corosync-quorumtool -s", 2);
     lab.inside("a", "lockstep cluster confirm-off 2");
-    lab.within(PATIENCE, "a", QUORATE);
+    lab.wait_until(TIMEOUT, "a", QUORATE);
 
     // A node that leaves cleanly needs no fencing.
     lab.fault(&["power-on", "b"]);
     cluster::daemon(&lab, "b", "cluster daemon");
-    lab.within(PATIENCE, "b", QUORATE);
+    lab.wait_until(TIMEOUT, "b", QUORATE);
     lab.inside("b", "kill $(pgrep -f '[c]luster daemon')");
-    lab.within(PATIENCE, "b", "! pgrep -f '[c]luster daemon'");
-    lab.within(PATIENCE, "a", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"));
+    lab.wait_until(TIMEOUT, "b", "! pgrep -f '[c]luster daemon'");
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"),
+    );
 
     // A node with a different key is not admitted, and both nodes log the mismatch.
     lab.inside("b", "rm /etc/corosync/authkey && lockstep cluster keygen");
     cluster::daemon(&lab, "b", "cluster daemon");
-    lab.within(PATIENCE, "a", "grep -q 'it has another key' /var/log/cluster");
-    lab.within(PATIENCE, "b", "grep -q 'it has another key' /var/log/cluster");
-    lab.refused("b", "corosync-quorumtool -s", 2);
+    lab.wait_until(TIMEOUT, "a", "grep -q 'it has another key' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "b", "grep -q 'it has another key' /var/log/cluster");
+    lab.expect_status("b", "corosync-quorumtool -s", 2);
     lab.inside("a", QUORATE);
 }
 
@@ -109,7 +121,7 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
 </cluster>"#;
 
 #[test]
-fn who_fences_goes_on() {
+fn the_node_that_fences_its_peer_regains_quorum() {
     if !can_run("the_node_that_fences_its_peer_regains_quorum") {
         return;
     }
@@ -125,16 +137,16 @@ fn who_fences_goes_on() {
     }
     cluster::start(&lab, &NODES, None);
     for (server, _) in NODES {
-        lab.within(PATIENCE, server, QUORATE);
+        lab.wait_until(TIMEOUT, server, QUORATE);
     }
     // Each node tries to fence the other, and the first node wins the race.
     lab.fault(&["partition", "a", "b"]);
-    lab.within(PATIENCE, "a", "test -s /run/asked");
+    lab.wait_until(TIMEOUT, "a", "test -s /run/asked");
     assert_eq!(lab.inside("a", "sort /run/asked"), "action=off\nnodename=b\nport=2\n");
-    lab.refused("a", "corosync-quorumtool -s", 2);
+    lab.expect_status("a", "corosync-quorumtool -s", 2);
     lab.fault(&["power-cut", "b"]);
     lab.inside("a", "touch /run/off");
-    lab.within(PATIENCE, "a", QUORATE);
+    lab.wait_until(TIMEOUT, "a", QUORATE);
 }
 
 /// A loop device on the host, which several servers can open.
@@ -172,38 +184,42 @@ fn a_shared_disk_decides_between_two() {
         lab.inside(server, &format!("mknod /dev/witness b 7 {}", disk.number()));
     }
     cluster::configure_with_disk(&lab, &NODES, "/dev/witness");
-    let said = lab.refused("a", "lockstep cluster daemon", 1);
-    assert!(said.contains("`lockstep cluster make-witness /dev/witness` makes it one"), "{said}");
+    let output = lab.expect_status("a", "lockstep cluster daemon", 1);
+    assert!(output.contains("`lockstep cluster make-witness /dev/witness` makes it one"), "{output}");
     lab.inside("a", "lockstep cluster make-witness /dev/witness");
-    let said = lab.refused("a", "lockstep cluster make-witness /dev/witness", 1);
-    assert!(said.contains("`--force` overwrites it"), "{said}");
+    let output = lab.expect_status("a", "lockstep cluster make-witness /dev/witness", 1);
+    assert!(output.contains("`--force` overwrites it"), "{output}");
     for (server, _) in NODES {
         cluster::daemon(&lab, server, "cluster daemon");
     }
     for (server, _) in NODES {
-        lab.within(
-            PATIENCE,
+        lab.wait_until(
+            TIMEOUT,
             server,
             &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"),
         );
     }
 
     lab.fault(&["partition", "a", "b"]);
-    let goes_on = |server| lab.ssh(server, QUORATE).status == 0;
-    lab.within(PATIENCE, "a", "corosync-cfgtool -s | grep -q disconnected");
+    let is_quorate = |server| lab.ssh(server, QUORATE).status == 0;
+    lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -s | grep -q disconnected");
     std::thread::sleep(Duration::from_millis(6 * TOKEN_MS));
-    let (a, b) = (goes_on("a"), goes_on("b"));
+    let (a, b) = (is_quorate("a"), is_quorate("b"));
     assert!(a != b, "a: {a}, b: {b}");
     lab.fault(&["heal"]);
     for (server, _) in NODES {
-        lab.within(PATIENCE, server, &format!("{QUORATE} && corosync-cfgtool -s | grep -qw connected"));
+        lab.wait_until(TIMEOUT, server, &format!("{QUORATE} && corosync-cfgtool -s | grep -qw connected"));
     }
     lab.fault(&["power-cut", "a"]);
-    lab.within(PATIENCE, "b", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"));
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 1"),
+    );
 }
 
 #[test]
-fn who_cannot_let_go_is_reset() {
+fn a_failed_stop_lets_the_watchdog_expire() {
     if !can_run("a_failed_stop_lets_the_watchdog_expire") {
         return;
     }
@@ -211,14 +227,14 @@ fn who_cannot_let_go_is_reset() {
     lab.boot("w", &["net"]);
     cluster::start(&lab, &NODES, Some(&Witness { server: "w", address: "10.1.0.4" }));
     for (server, _) in NODES {
-        lab.within(PATIENCE, server, QUORATE);
+        lab.wait_until(TIMEOUT, server, QUORATE);
         // A regular file stands in for the watchdog device and records the keepalives.
         lab.inside(
             server,
             "pkill -TERM -f '[c]luster daemon'; touch /run/watchdog; \
              printf 'resources {\\n  watchdog_device: /run/watchdog\\n}\\n' >> /etc/corosync/corosync.conf",
         );
-        lab.within(PATIENCE, server, "! pgrep -f '[c]luster daemon'");
+        lab.wait_until(TIMEOUT, server, "! pgrep -f '[c]luster daemon'");
         lab.inside(server, "test \"$(cat /run/watchdog)\" = ''");
         cluster::daemon(&lab, server, "cluster daemon");
     }
@@ -226,20 +242,22 @@ fn who_cannot_let_go_is_reset() {
     // This resource starts, but fails to stop.
     let agent = "#!/bin/sh\ncase $1 in start) touch /run/up;; stop) exit 1;; monitor) test -e /run/up || exit 7;; esac\n";
     for (server, _) in NODES {
-        let folder = "/usr/lib/ocf/resource.d/test";
+        let directory = "/usr/lib/ocf/resource.d/test";
         lab.inside(
             server,
-            &format!("mkdir -p {folder}; printf '{agent}' > {folder}/stays; chmod +x {folder}/stays"),
+            &format!(
+                "mkdir -p {directory}; printf '{agent}' > {directory}/stays; chmod +x {directory}/stays"
+            ),
         );
     }
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "a",
         "crm -w configure primitive it ocf:test:stays && crm configure location here it inf: a",
     );
-    lab.within(PATIENCE, "a", "test -e /run/up");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/up");
     lab.fault(&["link-down", "a"]);
-    lab.within(PATIENCE, "a", "grep -q 'stop: failed' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "a", "grep -q 'stop: failed' /var/log/cluster");
     std::thread::sleep(Duration::from_secs(1));
     let before = size();
     std::thread::sleep(Duration::from_secs(3));
@@ -259,7 +277,11 @@ fn debians_fence_agents_are_devices() {
     }
     let lab = TestLab::pair("cluster-agents");
     cluster::start(&lab, &NODES, None);
-    lab.within(PATIENCE, "a", &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"));
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        &format!("{QUORATE} && test $(corosync-quorumtool -l | grep -c '1 [ab]') = 2"),
+    );
     let device = |node| {
         format!(
             "crm configure primitive st-{node} stonith:fence_dummy params pcmk_host_list={node} status_file=/run/plug-{node}"
@@ -273,9 +295,9 @@ fn debians_fence_agents_are_devices() {
             device("b")
         ),
     );
-    lab.within(PATIENCE, "a", "crm status | grep -q 'st-b.*Started'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'st-b.*Started'");
     lab.fault(&["power-cut", "b"]);
-    lab.within(PATIENCE, "a", "grep -q 'INFO fenced' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "a", "grep -q 'INFO fenced' /var/log/cluster");
     assert_eq!(lab.inside("a", "cat /run/plug-b"), "off");
-    lab.within(PATIENCE, "a", QUORATE);
+    lab.wait_until(TIMEOUT, "a", QUORATE);
 }

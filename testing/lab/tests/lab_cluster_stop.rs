@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NODES: [(&str, &str); 2] = [("a", "10.1.0.2"), ("b", "10.1.0.3")];
 
@@ -45,19 +45,19 @@ fn services_outlive_the_daemon() {
     }
     let lab = start("outlive", &NODES[..1]);
     let found = "crm status | grep -q 'service.*Started a'";
-    lab.within(PATIENCE, "a", &format!("crm configure primitive service {SERVICE}"));
-    lab.within(PATIENCE, "a", found);
+    lab.wait_until(TIMEOUT, "a", &format!("crm configure primitive service {SERVICE}"));
+    lab.wait_until(TIMEOUT, "a", found);
     let pid = lab.inside("a", "pgrep -fx '/bin/sleep 600'");
 
     lab.inside("a", "kill -KILL $(systemctl show --value -p MainPID corosync)");
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "a",
         &format!("test $(systemctl show --value -p NRestarts corosync) = 1 && {found}"),
     );
-    lab.within(PATIENCE, "a", "crm configure property maintenance-mode=true");
+    lab.wait_until(TIMEOUT, "a", "crm configure property maintenance-mode=true");
     lab.inside("a", "systemctl restart corosync");
-    lab.within(PATIENCE, "a", "crm -w configure property maintenance-mode=false");
+    lab.wait_until(TIMEOUT, "a", "crm -w configure property maintenance-mode=false");
     lab.inside("a", found);
     assert_eq!(lab.inside("a", "pgrep -fx '/bin/sleep 600'"), pid);
 
@@ -96,41 +96,41 @@ fn gfs2_is_unmounted_before_the_node_leaves() {
     let lab = start("stop-gfs2", &NODES);
     let _disks = NODES.map(|(server, _)| Disk::attach(&lab, server, file.path()));
     lab.inside("a", "mkfs.gfs2 -O -K -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
-    lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.wait_until(TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
     lab.inside("a", "crm -w configure clone dlms dlm");
-    lab.within(PATIENCE, "a", MOUNT);
+    lab.wait_until(TIMEOUT, "a", MOUNT);
     let has_left = |text: &str| {
         let writes = format!("grep -qx {text} /shared/file && echo a >> /shared/file && sync /shared/file");
-        lab.inside_within(PATIENCE, "a", &writes);
-        lab.within(PATIENCE, "a", "lockstep status | grep -q 'b (nodeid 2) has left'");
+        lab.inside_with_timeout(TIMEOUT, "a", &writes);
+        lab.wait_until(TIMEOUT, "a", "lockstep status | grep -q 'b (nodeid 2) has left'");
     };
     let occupy = "(cd /shared; setsid sleep 600 > /dev/null 2>&1 < /dev/null &)";
 
     // While the mount is busy, the node stays a member despite repeated SIGTERMs.
-    lab.within(PATIENCE, "b", MOUNT);
+    lab.wait_until(TIMEOUT, "b", MOUNT);
     lab.inside("b", &format!("{occupy}; systemctl stop --no-block corosync"));
-    lab.within(PATIENCE, "b", "systemctl status corosync | grep -q 'Not stopping while in use: /shared'");
+    lab.wait_until(TIMEOUT, "b", "systemctl status corosync | grep -q 'Not stopping while in use: /shared'");
     lab.inside(
         "b",
         "kill $(systemctl show --value -p MainPID corosync); sleep 0.5; echo busy >> /shared/file",
     );
-    lab.inside_within(
-        PATIENCE,
+    lab.inside_with_timeout(
+        TIMEOUT,
         "b",
         "pkill -fx 'sleep 600'; systemctl stop corosync; ! mountpoint -q /shared",
     );
     has_left("busy");
 
     lab.inside("b", "systemctl start corosync");
-    lab.within(PATIENCE, "b", MOUNT);
+    lab.wait_until(TIMEOUT, "b", MOUNT);
     lab.inside("b", "crm configure property maintenance-mode=true; echo maintenance >> /shared/file");
-    lab.inside_within(PATIENCE, "b", "systemctl stop corosync; ! mountpoint -q /shared");
+    lab.inside_with_timeout(TIMEOUT, "b", "systemctl stop corosync; ! mountpoint -q /shared");
     has_left("maintenance");
     lab.inside("a", "crm configure property maintenance-mode=false");
 
     // At shutdown a process that no unit has stopped is terminated.
     lab.inside("b", "systemctl start corosync");
-    lab.within(PATIENCE, "b", MOUNT);
+    lab.wait_until(TIMEOUT, "b", MOUNT);
     lab.inside("b", &format!("{occupy}; echo shutdown >> /shared/file; poweroff"));
     has_left("shutdown");
 }

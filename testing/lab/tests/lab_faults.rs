@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the active faults, each as its command arguments.
 #[track_caller]
-fn in_force(lab: &TestLab) -> Vec<String> {
+fn active_faults(lab: &TestLab) -> Vec<String> {
     let list: serde_json::Value = serde_json::from_str(&lab.lab(&["fault", "list", "--json"])).expect("JSON");
     let faults = list.as_array().expect("a list").iter();
     let words = |fault: &serde_json::Value| {
@@ -19,7 +19,7 @@ fn in_force(lab: &TestLab) -> Vec<String> {
 }
 
 /// Whether packets from `a` arrive at `b`, regardless of the return path. Uses `b`'s receive counter.
-fn reaches(lab: &TestLab) -> bool {
+fn a_reaches_b(lab: &TestLab) -> bool {
     const BYTES: u64 = 20 << 10;
     let came = || {
         let count = lab.inside("b", "cat /sys/class/net/eth0/statistics/rx_bytes");
@@ -36,39 +36,39 @@ fn reaches(lab: &TestLab) -> bool {
 }
 
 #[test]
-fn silence_one_way_and_both() {
+fn one_way_and_two_way_partitions() {
     if !can_run("one_way_and_two_way_partitions") {
         return;
     }
     let lab = TestLab::pair("silence");
     let address = lab.inside("b", "cat /sys/class/net/eth0/address");
     lab.inside("a", &format!("echo {} > /root/b", address.trim()));
-    assert!(lab.comes_to_hear("a", "10.1.0.3") && reaches(&lab));
+    assert!(lab.eventually_reaches("a", "10.1.0.3") && a_reaches_b(&lab));
 
     lab.fault(&["partition", "b", "a", "--one-way"]);
-    assert!(!lab.hears("a", "10.1.0.3"), "a does not hear b");
-    assert!(reaches(&lab), "b still hears a");
-    assert_eq!(in_force(&lab), ["partition b a --one-way"]);
+    assert!(!lab.reaches("a", "10.1.0.3"), "a does not hear b");
+    assert!(a_reaches_b(&lab), "b still hears a");
+    assert_eq!(active_faults(&lab), ["partition b a --one-way"]);
     lab.fault(&["partition", "a", "b", "--one-way"]);
-    assert!(!reaches(&lab));
-    assert_eq!(in_force(&lab).len(), 1, "two ways are one partition");
+    assert!(!a_reaches_b(&lab));
+    assert_eq!(active_faults(&lab).len(), 1, "two ways are one partition");
     lab.fault(&["heal", "a", "b"]);
-    assert!(lab.comes_to_hear("a", "10.1.0.3"));
+    assert!(lab.eventually_reaches("a", "10.1.0.3"));
 
     lab.fault(&["cut", "net"]);
-    assert!(!lab.hears("a", "10.1.0.3") && !reaches(&lab));
+    assert!(!lab.reaches("a", "10.1.0.3") && !a_reaches_b(&lab));
     assert_eq!(lab.inside("a", "cat /sys/class/net/eth0/carrier"), "1\n", "a cut must not drop the carrier");
-    assert_eq!(in_force(&lab), ["cut net"]);
+    assert_eq!(active_faults(&lab), ["cut net"]);
     lab.nova(&["reboot", "--hard", "a"]);
-    assert!(!lab.hears("a", "10.1.0.3"), "a cut lasts over reboots");
+    assert!(!lab.reaches("a", "10.1.0.3"), "a cut lasts over reboots");
     lab.fault(&["mend", "net"]);
-    assert!(lab.comes_to_hear("a", "10.1.0.3"));
+    assert!(lab.eventually_reaches("a", "10.1.0.3"));
 
     lab.fault(&["link-down", "b:net"]);
     assert_eq!(lab.inside("b", "cat /sys/class/net/eth0/carrier"), "0\n");
-    assert_eq!(in_force(&lab), ["link-down b:net"]);
+    assert_eq!(active_faults(&lab), ["link-down b:net"]);
     assert_eq!(lab.lab(&["fault", "heal", "--all", "--json"]).trim(), "[]");
-    assert!(lab.comes_to_hear("a", "10.1.0.3"));
+    assert!(lab.eventually_reaches("a", "10.1.0.3"));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_paused_server_stands_still() {
     }
     let lab = TestLab::pair("pause");
     lab.inside("a", "(setsid sh -c 'while :; do date +%N > /tmp/now; sleep 0.01; done' >/dev/null 2>&1 &)");
-    lab.within(PATIENCE, "a", "test -s /tmp/now");
+    lab.wait_until(TIMEOUT, "a", "test -s /tmp/now");
     let server: serde_json::Value = serde_json::from_str(&lab.nova(&["show", "--json", "a"])).expect("JSON");
     let now = format!("/proc/{}/root/tmp/now", server["pid"]);
     let read = || std::fs::read_to_string(&now).expect("the server's file");
@@ -86,21 +86,21 @@ fn a_paused_server_stands_still() {
     let before = read();
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(read(), before, "a process of a paused server went on");
-    assert_eq!(in_force(&lab), ["pause a"]);
+    assert_eq!(active_faults(&lab), ["pause a"]);
     lab.lab_refuses(&["fault", "pause", "a"], "server a is paused already");
     lab.fault(&["resume", "a"]);
-    lab.within(PATIENCE, "a", &format!("test \"$(cat /tmp/now)\" != {:?}", before.trim()));
+    lab.wait_until(TIMEOUT, "a", &format!("test \"$(cat /tmp/now)\" != {:?}", before.trim()));
     lab.lab_refuses(&["fault", "resume", "a"], "server a is not paused");
 
     // A paused server can lose power, and is not paused after the next boot.
     lab.fault(&["pause", "a"]);
     lab.fault(&["power-cut", "a"]);
-    assert_eq!(in_force(&lab), ["power-cut a"]);
+    assert_eq!(active_faults(&lab), ["power-cut a"]);
     lab.lab_refuses(&["fault", "pause", "a"], "server a is off");
     lab.fault(&["pause", "b"]);
     assert_eq!(lab.lab(&["fault", "heal", "--all"]), "booted server a\n");
-    assert_eq!(in_force(&lab), Vec::<String>::new());
-    assert!(lab.comes_to_hear("a", "10.1.0.3") && lab.comes_to_hear("b", "10.1.0.2"));
+    assert_eq!(active_faults(&lab), Vec::<String>::new());
+    assert!(lab.eventually_reaches("a", "10.1.0.3") && lab.eventually_reaches("b", "10.1.0.2"));
 }
 
 #[test]
@@ -113,25 +113,25 @@ fn a_killed_server_loses_nothing_that_it_wrote() {
     lab.nova(&["volume-create", "--display-name", "v", "1"]);
     lab.nova(&["volume-attach", "a", "v", "/dev/xvdb"]);
     lab.inside("a", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt");
-    for (fall, expected) in [("kill", "x\n"), ("power-cut", "")] {
+    for (fault, expected) in [("kill", "x\n"), ("power-cut", "")] {
         lab.inside("a", "rm -f /mnt/x && sync && echo x > /mnt/x");
-        lab.fault(&[fall, "a"]);
-        assert_eq!(in_force(&lab), [format!("{fall} a")]);
-        lab.lab_refuses(&["fault", fall, "a"], "server a is off");
+        lab.fault(&[fault, "a"]);
+        assert_eq!(active_faults(&lab), [format!("{fault} a")]);
+        lab.lab_refuses(&["fault", fault, "a"], "server a is off");
         lab.fault(&["power-on", "a"]);
-        assert_eq!(in_force(&lab), Vec::<String>::new());
+        assert_eq!(active_faults(&lab), Vec::<String>::new());
         assert_eq!(
             lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/x 2>/dev/null; true"),
             expected,
-            "{fall}"
+            "{fault}"
         );
     }
     let log = std::fs::read_to_string(format!("/var/lib/lockstep/lab/{}/events.jsonl", lab.name()));
     let events: Vec<serde_json::Value> =
         log.expect("a log").lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let told: Vec<String> = events.iter().map(|e| format!("{} {}", e["event"], e["words"])).collect();
+    let summary: Vec<String> = events.iter().map(|e| format!("{} {}", e["event"], e["words"])).collect();
     let boot = r#""boot" ["a"]"#;
-    assert_eq!(told, [boot, r#""fault" ["kill","a"]"#, boot, r#""fault" ["power-cut","a"]"#, boot]);
+    assert_eq!(summary, [boot, r#""fault" ["kill","a"]"#, boot, r#""fault" ["power-cut","a"]"#, boot]);
     assert!(events.is_sorted_by_key(|event| event["at_unix_ns"].as_u64()));
 }
 
@@ -142,7 +142,7 @@ fn mistakes_change_nothing() {
     }
     let lab = TestLab::pair("wrong");
     lab.nova(&["network-create", "other", "10.2.0.0/24"]);
-    for (words, mistake) in [
+    for (words, message) in [
         (&["power-cut", "c"][..], "no server has the id or name \"c\"; servers: "),
         (&["partition", "a", "a"], "both arguments name a; give two different servers"),
         (&["partition", "a", "net"], "net is the name of a network, not of a server"),
@@ -154,22 +154,22 @@ fn mistakes_change_nothing() {
         (&["loss", "c", "5"], "no server has the id or name \"c\""),
         (&["delay", "a", "5", "--jitter", "6"], "use at most the delay itself"),
     ] {
-        lab.lab_refuses(&[&["fault"], words].concat(), mistake);
-        assert_eq!(in_force(&lab), Vec::<String>::new(), "{words:?}");
+        lab.lab_refuses(&[&["fault"], words].concat(), message);
+        assert_eq!(active_faults(&lab), Vec::<String>::new(), "{words:?}");
     }
     for words in [&["loss", "a", "101"][..], &["delay", "a", "soon"], &["rate", "a"], &["burn", "a"]] {
         let status = lab.command("lab", &[&["fault"], words].concat()).output().expect("it starts").status;
         assert_eq!(status.code(), Some(2), "{words:?}");
-        assert_eq!(in_force(&lab), Vec::<String>::new(), "{words:?}");
+        assert_eq!(active_faults(&lab), Vec::<String>::new(), "{words:?}");
     }
-    assert!(lab.comes_to_hear("a", "10.1.0.3"));
+    assert!(lab.eventually_reaches("a", "10.1.0.3"));
 }
 
 /// Returns the shortest of three round trips from `a` to `b`, in milliseconds.
 #[track_caller]
 fn round_trip_ms(lab: &TestLab) -> f64 {
-    let said = lab.inside("a", "ping -c 3 -i 0.2 -q 10.1.0.3");
-    let times = said.lines().find_map(|line| line.strip_prefix("rtt min/avg/max/mdev = "));
+    let output = lab.inside("a", "ping -c 3 -i 0.2 -q 10.1.0.3");
+    let times = output.lines().find_map(|line| line.strip_prefix("rtt min/avg/max/mdev = "));
     let shortest = times.and_then(|times| times.split('/').next()).expect("ping's last line");
     shortest.parse().expect("a number")
 }
@@ -185,14 +185,14 @@ fn sends(lab: &TestLab, mib: u32) -> (f64, bool) {
          print(s.recv(64).decode() == hashlib.sha256(d).hexdigest(), time.time() - t)"
     );
     lab.inside("b", &format!("rm -f ready; (setsid python3 -c '{receiver}' >/root/said 2>&1 &)"));
-    lab.within(PATIENCE, "b", "test -e ready");
-    let said = lab.inside("a", &format!("timeout 100 python3 -c '{sender}'"));
-    let (intact, took_s) = said.trim().split_once(' ').expect("two words");
+    lab.wait_until(TIMEOUT, "b", "test -e ready");
+    let output = lab.inside("a", &format!("timeout 100 python3 -c '{sender}'"));
+    let (intact, took_s) = output.trim().split_once(' ').expect("two words");
     (took_s.parse().expect("a number"), intact == "True")
 }
 
 #[test]
-fn a_bad_cable_is_as_bad_as_said() {
+fn an_impaired_link_has_the_configured_loss_delay_and_rate() {
     if !can_run("an_impaired_link_has_the_configured_loss_delay_and_rate") {
         return;
     }
@@ -202,23 +202,23 @@ fn a_bad_cable_is_as_bad_as_said() {
 
     lab.fault(&["delay", "a:net", "25", "--jitter", "5"]);
     assert!((40.0..1000.0).contains(&round_trip_ms(&lab)), "25 ms each way, 5 more or less");
-    assert_eq!(in_force(&lab), ["delay a:net 25 --jitter 5"]);
+    assert_eq!(active_faults(&lab), ["delay a:net 25 --jitter 5"]);
     lab.nova(&["reboot", "--hard", "a"]);
     assert!(round_trip_ms(&lab) >= 40.0, "a bad cable stays bad over reboots");
     lab.fault(&["delay", "a", "0"]);
-    assert_eq!(in_force(&lab), Vec::<String>::new());
+    assert_eq!(active_faults(&lab), Vec::<String>::new());
     assert!(round_trip_ms(&lab) < 40.0);
 
     lab.inside("a", &format!("echo {} > /root/b", address.trim()));
     lab.fault(&["loss", "a", "100", "--in"]);
-    assert_eq!(in_force(&lab), ["loss a:net 100 --in"]);
-    assert!(!lab.hears("a", "10.1.0.3"), "a hears nothing");
-    assert!(reaches(&lab), "a is heard");
+    assert_eq!(active_faults(&lab), ["loss a:net 100 --in"]);
+    assert!(!lab.reaches("a", "10.1.0.3"), "a hears nothing");
+    assert!(a_reaches_b(&lab), "a is heard");
     lab.fault(&["loss", "a", "0"]);
     lab.fault(&["loss", "b", "100", "--in"]);
-    assert!(!reaches(&lab));
+    assert!(!a_reaches_b(&lab));
     lab.fault(&["heal", "--all"]);
-    assert!(lab.comes_to_hear("a", "10.1.0.3") && reaches(&lab));
+    assert!(lab.eventually_reaches("a", "10.1.0.3") && a_reaches_b(&lab));
 
     lab.fault(&["loss", "a", "2"]);
     lab.fault(&["delay", "a", "5"]);
@@ -232,7 +232,7 @@ fn a_bad_cable_is_as_bad_as_said() {
 }
 
 #[test]
-fn a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends() {
+fn a_dead_relay_is_restarted_and_an_unused_one_exits() {
     if !can_run("a_dead_relay_is_restarted_and_an_unused_one_exits") {
         return;
     }
@@ -246,21 +246,21 @@ fn a_relay_that_died_is_noticed_and_one_that_nobody_needs_ends() {
     lab.fault(&["delay", "a", "10"]);
     let first = relay().expect("the relay is running");
     rustix::process::kill_process(first, rustix::process::Signal::KILL).expect("kill it");
-    assert!(!lab.hears("a", "10.1.0.3"));
-    assert_eq!(in_force(&lab), ["delay a:net 10"]);
+    assert!(!lab.reaches("a", "10.1.0.3"));
+    assert_eq!(active_faults(&lab), ["delay a:net 10"]);
     assert_ne!(relay().expect("it runs again"), first);
     assert!(round_trip_ms(&lab) >= 20.0);
     lab.fault(&["heal", "--all"]);
     assert_eq!(relay(), None);
-    assert!(lab.comes_to_hear("a", "10.1.0.3"));
+    assert!(lab.eventually_reaches("a", "10.1.0.3"));
 }
 
 /// Returns how many seconds the time that `command` prints in a server is ahead of the host's.
 #[track_caller]
 fn ahead_s(lab: &TestLab, server: &str, command: &str) -> i64 {
-    let said = lab.inside(server, command);
+    let output = lab.inside(server, command);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
-    said.trim().parse::<i64>().expect("seconds since 1970") - now.as_secs() as i64
+    output.trim().parse::<i64>().expect("seconds since 1970") - now.as_secs() as i64
 }
 
 /// Returns the accepted range around an expected clock offset, with slack for a loaded machine.
@@ -275,15 +275,15 @@ fn a_clock_jumps_in_one_server_only() {
         return;
     }
     let lab = TestLab::pair("clock");
-    let answer = lab.command("lab", &["fault", "clock", "a", "+1h"]).output().expect("it starts");
-    let said = String::from_utf8_lossy(&answer.stderr).into_owned();
-    if said.contains("install the package libfaketime") {
-        assert_eq!(in_force(&lab), Vec::<String>::new());
-        eprintln!("skip {NAME}: {said}");
+    let result = lab.command("lab", &["fault", "clock", "a", "+1h"]).output().expect("it starts");
+    let output = String::from_utf8_lossy(&result.stderr).into_owned();
+    if output.contains("install the package libfaketime") {
+        assert_eq!(active_faults(&lab), Vec::<String>::new());
+        eprintln!("skip {NAME}: {output}");
         return;
     }
-    assert!(answer.status.success(), "{said}");
-    assert_eq!(in_force(&lab), ["clock a +1h"]);
+    assert!(result.status.success(), "{output}");
+    assert_eq!(active_faults(&lab), ["clock a +1h"]);
     assert!(about(3600).contains(&ahead_s(&lab, "a", "date +%s")));
     assert!(about(0).contains(&ahead_s(&lab, "b", "date +%s")), "another server's clock");
     // A running program sees the next jump, but its monotonic clock does not.
@@ -296,23 +296,23 @@ while True:
     __import__(\"os\").rename(\"/tmp/new\", \"/tmp/now\")
     time.sleep(0.02)' >/dev/null 2>&1 &)",
     );
-    lab.within(PATIENCE, "a", "test -s /tmp/now");
+    lab.wait_until(TIMEOUT, "a", "test -s /tmp/now");
     let up_s = |lab: &TestLab| -> f64 {
-        let said = lab.inside("a", "cat /proc/uptime; cut -d' ' -f2 /tmp/now");
-        let mut numbers = said.split_ascii_whitespace();
+        let output = lab.inside("a", "cat /proc/uptime; cut -d' ' -f2 /tmp/now");
+        let mut numbers = output.split_ascii_whitespace();
         let uptime: f64 = numbers.next().expect("a number").parse().expect("a number");
         numbers.last().expect("a number").parse::<f64>().expect("a number") - uptime
     };
     let before = up_s(&lab);
     lab.fault(&["clock", "a", "-2h"]);
-    assert_eq!(in_force(&lab), ["clock a -1h"]);
-    lab.within(PATIENCE, "a", "test $(cut -d' ' -f1 /tmp/now) -le $(date +%s)");
+    assert_eq!(active_faults(&lab), ["clock a -1h"]);
+    lab.wait_until(TIMEOUT, "a", "test $(cut -d' ' -f1 /tmp/now) -le $(date +%s)");
     assert!(about(-3600).contains(&ahead_s(&lab, "a", "cut -d' ' -f1 /tmp/now")));
     assert!((up_s(&lab) - before).abs() < 60.0, "the monotonic clock jumped");
     lab.nova(&["reboot", "--hard", "a"]);
     assert!(about(-3600).contains(&ahead_s(&lab, "a", "date +%s")), "a wrong clock stays wrong over reboots");
     lab.fault(&["clock", "a", "true"]);
-    assert_eq!(in_force(&lab), Vec::<String>::new());
+    assert_eq!(active_faults(&lab), Vec::<String>::new());
     assert!(about(0).contains(&ahead_s(&lab, "a", "date +%s")));
     assert_eq!(lab.inside("a", "env | grep -c -e FAKETIME -e LD_PRELOAD; true").trim(), "0");
 }
@@ -329,18 +329,18 @@ fn systemd_lives_with_a_wrong_clock() {
     let booted = booted.expect("it starts");
     let jumped = lab.command("lab", &["fault", "clock", "a", "+5h"]).output().expect("it starts");
     if !booted.status.success() || !jumped.status.success() {
-        let said = [booted.stderr, jumped.stderr].concat();
-        eprintln!("skip {NAME}: {}", String::from_utf8_lossy(&said));
+        let output = [booted.stderr, jumped.stderr].concat();
+        eprintln!("skip {NAME}: {}", String::from_utf8_lossy(&output));
         return;
     }
     // systemd reads its configuration a moment later.
-    lab.within(PATIENCE, "a", "systemctl show -p Environment | grep -q FAKETIME");
+    lab.wait_until(TIMEOUT, "a", "systemctl show -p Environment | grep -q FAKETIME");
     assert!(about(5 * 3600).contains(&ahead_s(&lab, "a", "systemd-run -q --wait --pipe date +%s")));
     lab.nova(&["reboot", "a"]);
     lab.inside("a", "systemctl is-system-running --wait || systemctl --failed");
     assert!(about(5 * 3600).contains(&ahead_s(&lab, "a", "systemd-run -q --wait --pipe date +%s")));
     assert_eq!(lab.inside("a", "systemctl --failed --no-legend"), "");
     lab.fault(&["heal", "--all"]);
-    lab.within(PATIENCE, "a", "! systemctl show -p Environment | grep -q FAKETIME");
+    lab.wait_until(TIMEOUT, "a", "! systemctl show -p Environment | grep -q FAKETIME");
     assert!(about(0).contains(&ahead_s(&lab, "a", "systemd-run -q --wait --pipe date +%s")));
 }

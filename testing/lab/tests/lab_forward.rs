@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use testing_lab::{TestLab, can_run};
 
 /// A generous timeout, for loaded machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of concurrent connections that a forward allows.
 const CONNECTIONS_MAX: usize = 64;
@@ -22,9 +22,9 @@ fn booted(test: &str) -> TestLab {
     lab
 }
 
-fn offer(lab: &TestLab) {
+fn start_echo_server(lab: &TestLab) {
     lab.inside("web", ECHO);
-    lab.within(PATIENCE, "web", "ss -Hltn 'sport = 80' | grep -q .");
+    lab.wait_until(TIMEOUT, "web", "ss -Hltn 'sport = 80' | grep -q .");
 }
 
 /// Returns a TCP port that is currently unused.
@@ -35,7 +35,7 @@ fn free_port() -> u16 {
 
 fn connected(port: u16) -> TcpStream {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream
 }
 
@@ -79,11 +79,11 @@ fn a_port_of_the_loopback_leads_into_a_server() {
         return;
     }
     let lab = booted("forward");
-    offer(&lab);
+    start_echo_server(&lab);
     let port = free_port();
     let text = port.to_string();
-    let said = lab.lab(&["forward", &text, "web:80", "--background"]);
-    assert!(said.contains(&format!("127.0.0.1:{port}")) && said.contains("lead to web:80"), "{said}");
+    let output = lab.lab(&["forward", &text, "web:80", "--background"]);
+    assert!(output.contains(&format!("127.0.0.1:{port}")) && output.contains("lead to web:80"), "{output}");
 
     // The data exceeds every buffer on the path, and the half-close must not cut off the response.
     let big: Vec<u8> = (0_u32..1 << 20).flat_map(u32::to_le_bytes).collect();
@@ -99,7 +99,10 @@ fn a_port_of_the_loopback_leads_into_a_server() {
     assert_eq!(listed(&lab), [text.as_str()]);
     lab.lab_refuses(
         &["forward", &text, "web:80"],
-        &format!("it leads to web:80, `lockstep lab --lab {} forward --stop {port}` stops that forward", lab.name()),
+        &format!(
+            "it leads to web:80, `lockstep lab --lab {} forward --stop {port}` stops that forward",
+            lab.name()
+        ),
     );
     lab.lab_refuses(&["forward", &text, "web:80", "--background"], "in use");
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
@@ -112,7 +115,7 @@ fn a_port_of_the_loopback_leads_into_a_server() {
     assert!(is_refused(port), "it is off");
     lab.nova(&["start", "web"]);
     assert!(is_refused(port), "the server has no listener");
-    offer(&lab);
+    start_echo_server(&lab);
     assert_eq!(echoed(connected(port), b"again"), b"again");
 
     lab.lab(&["forward", "--stop", &text]);
@@ -154,7 +157,7 @@ fn ctrl_c_ends_one_in_the_foreground() {
         return;
     }
     let lab = booted("ctrlc");
-    offer(&lab);
+    start_echo_server(&lab);
     let port = free_port();
     let mut child = foreground(&lab, port);
     assert_eq!(echoed(connected(port), b"x"), b"x");
@@ -175,7 +178,7 @@ fn connections_are_limited() {
         return;
     }
     let lab = booted("limit");
-    offer(&lab);
+    start_echo_server(&lab);
     let port = free_port();
     lab.lab(&["forward", &port.to_string(), "web:80", "--background"]);
     let answers = |stream: &mut TcpStream| {
@@ -193,6 +196,6 @@ fn connections_are_limited() {
     assert!(answers(&mut one_more).is_err(), "it has to wait");
     let begin = Instant::now();
     drop(streams.pop());
-    one_more.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    one_more.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     assert!(answers(&mut one_more).expect("a slot is free now"), "after {:?}", begin.elapsed());
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use testing_lab::{TestLab, can_run};
 
 /// A generous timeout, for loaded machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn what_bricks_have_to_do() {
+fn bricks_support_profile_top_and_statedump() {
     if !can_run("bricks_support_profile_top_and_statedump") {
         return;
     }
@@ -28,17 +28,17 @@ fn what_bricks_have_to_do() {
          gluster volume start v && mkdir -p /mnt/v && glusterfs -s 10.1.0.2 --volfile-id v /mnt/v",
     );
 
-    let refused = lab.refused("a", "gluster volume profile v info", 1);
+    let refused = lab.expect_status("a", "gluster volume profile v info", 1);
     assert_eq!(refused.trim(), "Profile on Volume v is not started");
     let started = lab.inside("a", "gluster volume profile v start");
     assert_eq!(started, "Starting volume profile on v has been successful \n");
     lab.inside("a", "dd if=/dev/zero of=/mnt/v/file bs=64k count=16 conv=fsync; cp /mnt/v/file /mnt/v/copy");
     // Query the server that does not run the client.
     let info = lab.inside("b", "gluster volume profile v info");
-    for said in
+    for output in
         ["Brick: 10.1.0.2:/bricks/v\n", "Brick: 10.1.0.3:/bricks/v\n", "Interval 0 Stats:", "      WRITE\n"]
     {
-        assert!(info.contains(said), "{said:?} in {info}");
+        assert!(info.contains(output), "{output:?} in {info}");
     }
     assert_eq!(
         info.matches("Data Written: 2097152 bytes").count(),
@@ -54,19 +54,19 @@ fn what_bricks_have_to_do() {
     assert!(lines.len() == 4 && (lines[3].ends_with("\t/file") || lines[3].ends_with("\t/copy")), "{top}");
 
     assert_eq!(lab.inside("a", "gluster volume log v rotate"), "volume log-rotate: success\n");
-    lab.within(PATIENCE, "b", "test -e /var/log/glusterfs/bricks/bricks-v.log");
+    lab.wait_until(TIMEOUT, "b", "test -e /var/log/glusterfs/bricks/bricks-v.log");
     lab.inside("b", "ls /var/log/glusterfs/bricks/bricks-v.log.[0-9]*");
 
     // A statedump shows the locks that are held.
     lab.inside("a", "(flock -x 9; sleep 5) 9> /mnt/v/locked & sleep 1; gluster volume statedump v");
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "b",
         "grep -A9 '^path=/locked' /var/run/gluster/bricks-v.*.dump.* | grep 'ACTIVE.*type=WRITE'",
     );
 
-    let said = lab.inside("a", "gluster get-state odir /tmp file state");
-    assert_eq!(said, "glusterd state dumped to /tmp/state\n");
+    let output = lab.inside("a", "gluster get-state odir /tmp file state");
+    assert_eq!(output, "glusterd state dumped to /tmp/state\n");
     let state = lab.inside("a", "cat /tmp/state");
     for line in
         ["Volume1.profile_enabled: 1", "Peer1.primary_hostname: 10.1.0.3", "Volume1.Brick1.status: Started"]

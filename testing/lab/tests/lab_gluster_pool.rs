@@ -6,7 +6,7 @@ use std::time::Duration;
 use testing_lab::{TestLab, can_run};
 
 /// A generous timeout, for loaded machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_pool_of_two() {
@@ -33,7 +33,7 @@ fn a_pool_of_two() {
     lab.inside("a", create);
 
     // An outside host can neither join the pool nor mount a volume that `auth.allow` denies it.
-    let refused = lab.refused("client", "glusterd && gluster peer probe 10.1.0.2", 1);
+    let refused = lab.expect_status("client", "glusterd && gluster peer probe 10.1.0.2", 1);
     assert!(
         refused.contains("10.1.0.2 is either already part of another cluster or having volumes"),
         "{refused}"
@@ -43,17 +43,17 @@ fn a_pool_of_two() {
         "client",
         "mkdir /v && ! (glusterfs -s 10.1.0.2 --volfile-id v /v && ls /v); umount /v 2>&1 || true",
     );
-    lab.within(PATIENCE, "a", "grep 'Authentication failed' /var/log/glusterfs/bricks/bricks-v.log");
+    lab.wait_until(TIMEOUT, "a", "grep 'Authentication failed' /var/log/glusterfs/bricks/bricks-v.log");
     let allow = "gluster volume set v auth.allow 10.1.0.4 && gluster --mode=script volume stop v && gluster volume start v";
     lab.inside("a", allow);
     lab.inside("client", "glusterfs -s 10.1.0.2 --volfile-id v /v && echo kept > /v/kept");
 
     let fill = "fallocate -l 850M /v/big && dd if=/dev/zero of=/v/rest bs=1M count=200 conv=fsync";
-    let full = lab.refused("client", fill, 1);
+    let full = lab.expect_status("client", fill, 1);
     assert!(full.contains("No space left on device"), "{full}");
     let kib = || -> u64 {
-        let said = lab.inside("client", "df --output=size /v | tail -n 1");
-        said.trim().parse().expect("a size")
+        let output = lab.inside("client", "df --output=size /v | tail -n 1");
+        output.trim().parse().expect("a size")
     };
     let before = kib();
     for server in ["a", "b"] {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const GLUSTER: &str = "gluster --mode=script";
 
@@ -41,20 +41,24 @@ fn gluster(lab: &TestLab, server: &str, words: &str) -> String {
 fn refuses(lab: &TestLab, words: &str, reason: &str) {
     let state = || lab.inside("a", "gluster volume info v; cat /var/run/gluster/vols/v/*.pid; true");
     let before = state();
-    let said = lab.refused("a", &format!("{GLUSTER} {words}"), 1);
-    assert!(said.contains(reason), "{words}: {said}");
+    let output = lab.expect_status("a", &format!("{GLUSTER} {words}"), 1);
+    assert!(output.contains(reason), "{words}: {output}");
     assert_eq!(state(), before, "{words}");
 }
 
 fn kill_brick(lab: &TestLab, server: &str, brick: &str) {
     lab.inside(server, &format!("kill -9 $(cat /var/run/gluster/vols/v/{server}-bricks-{brick}.pid)"));
-    lab.within(PATIENCE, server, &format!("gluster volume status v | grep '{server}:/bricks/{brick} .* N '"));
+    lab.wait_until(
+        TIMEOUT,
+        server,
+        &format!("gluster volume status v | grep '{server}:/bricks/{brick} .* N '"),
+    );
 }
 
 #[track_caller]
 fn await_healed(lab: &TestLab, server: &str, bricks: usize) {
     let count = "gluster volume heal v info | grep -c '^Number of entries: 0$'";
-    lab.within(PATIENCE, server, &format!("gluster volume heal v; test $({count}) = {bricks}"));
+    lab.wait_until(TIMEOUT, server, &format!("gluster volume heal v; test $({count}) = {bricks}"));
 }
 
 #[test]
@@ -119,9 +123,9 @@ fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
         "pid=$(cat /var/run/gluster/vols/v/a-bricks-{brick}.pid); kill -STOP $pid; {GLUSTER} {words} & \
          timeout 20 sh -c \"until grep -q '^ShdPnd:.*4000$' /proc/$pid/status; do sleep 0.02; done\"; {write}; kill -CONT $pid; wait $!"
     );
-    let said = lab.refused("a", &script, 1);
+    let output = lab.expect_status("a", &script, 1);
     lab.inside("a", &format!("gluster volume status v | grep 'a:/bricks/{brick} .* Y '"));
-    said
+    output
 }
 
 #[test]
@@ -137,14 +141,14 @@ fn a_write_after_the_check_keeps_its_brick() {
 
     let removal = "volume remove-brick v a:/bricks/3 a:/bricks/4";
     gluster(&lab, "a", &format!("{removal} start"));
-    lab.within(PATIENCE, "a", &format!("{GLUSTER} {removal} status | grep completed"));
-    let said = races(&lab, "3", &format!("{removal} commit"), "echo late > /bricks/3/d/f");
-    assert!(said.contains("/bricks/3/d/f has not been migrated"), "{said}");
+    lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} {removal} status | grep completed"));
+    let output = races(&lab, "3", &format!("{removal} commit"), "echo late > /bricks/3/d/f");
+    assert!(output.contains("/bricks/3/d/f has not been migrated"), "{output}");
     gluster(&lab, "a", &format!("{removal} force"));
 
     let blame = "setfattr -n trusted.afr.v-client-1 -v 0x000000000000000000000001 /bricks/1";
-    let said = races(&lab, "1", "volume replace-brick v a:/bricks/1 a:/bricks/5 commit force", blame);
-    assert!(said.contains("a:/bricks/2 lacks changes to 1 file (/)"), "{said}");
+    let output = races(&lab, "1", "volume replace-brick v a:/bricks/1 a:/bricks/5 commit force", blame);
+    assert!(output.contains("a:/bricks/2 lacks changes to 1 file (/)"), "{output}");
 }
 
 #[test]
@@ -164,8 +168,8 @@ fn an_empty_replica_resolves_no_split_brain() {
     }
     // Without a majority quorum no brick is forgiven.
     gluster(&lab, "a", "volume set v cluster.quorum-type none");
-    let said = lab.ssh("a", "gluster volume heal v split-brain source-brick a:/bricks/2 /f");
-    assert_ne!(said.status, 0, "{}", said.text());
+    let output = lab.ssh("a", "gluster volume heal v split-brain source-brick a:/bricks/2 /f");
+    assert_ne!(output.status, 0, "{}", output.text());
     assert_eq!(lab.inside("a", "cat /bricks/?/f"), "first\nsecond\n");
     gluster(&lab, "a", "volume heal v split-brain source-brick a:/bricks/1 /f");
     assert_eq!(lab.inside("a", "cat /bricks/?/f"), "second\n".repeat(3));
@@ -188,9 +192,13 @@ fn reinstall(lab: &TestLab, server: &str) {
 }
 
 #[track_caller]
-fn is_whole(lab: &TestLab, server: &str) {
-    lab.within(PATIENCE, server, "test $(gluster peer status | grep -c 'Peer in Cluster (Connected)') = 2");
-    lab.within(PATIENCE, server, "gluster volume info v | grep -x 'network.ping-timeout: 5'");
+fn assert_rejoined(lab: &TestLab, server: &str) {
+    lab.wait_until(
+        TIMEOUT,
+        server,
+        "test $(gluster peer status | grep -c 'Peer in Cluster (Connected)') = 2",
+    );
+    lab.wait_until(TIMEOUT, server, "gluster volume info v | grep -x 'network.ping-timeout: 5'");
     await_healed(lab, server, 3);
     assert_eq!(lab.inside(server, "cat /bricks/v/d/f"), "kept\n");
 }
@@ -218,8 +226,8 @@ fn a_reinstalled_server_rejoins() {
     };
     reinstall(&lab, "c");
     restart_d_as(&borrowed);
-    let said = lab.refused("d", "gluster peer probe a", 1);
-    assert!(said.contains("this server has the UUID of c, but"), "{said}");
+    let output = lab.expect_status("d", "gluster peer probe a", 1);
+    assert!(output.contains("this server has the UUID of c, but"), "{output}");
     restart_d_as(&own);
 
     // With its peer files and the volume id restored, the server rejoins without a command.
@@ -232,22 +240,22 @@ fn a_reinstalled_server_rejoins() {
         "c",
         &format!("setfattr -n trusted.glusterfs.volume-id -v 0x{volume_id} /bricks/v && {START_GLUSTERD}"),
     );
-    is_whole(&lab, "c");
+    assert_rejoined(&lab, "c");
 
     // With only its UUID, the server can probe, but not while a missing server may have the only copy of a
     // change.
     reinstall(&lab, "a");
     lab.inside("a", START_GLUSTERD);
     lab.inside("c", STOP_GLUSTERD);
-    let said = lab.refused("a", "gluster peer probe b", 1);
-    assert!(said.contains("needs it from 2 of the pool's 3 servers"), "{said}");
+    let output = lab.expect_status("a", "gluster peer probe b", 1);
+    assert!(output.contains("needs it from 2 of the pool's 3 servers"), "{output}");
     lab.inside("c", START_GLUSTERD);
     assert_eq!(gluster(&lab, "a", "peer probe b"), "peer probe: success\n");
     assert_eq!(gluster(&lab, "a", "volume sync b all"), "volume sync: success\n");
     lab.inside("a", "gluster volume status v | grep 'a:/bricks/v .* N '");
     gluster(&lab, "a", "volume reset-brick v a:/bricks/v start");
     gluster(&lab, "a", "volume reset-brick v a:/bricks/v a:/bricks/v commit");
-    is_whole(&lab, "a");
+    assert_rejoined(&lab, "a");
 
     // The usual recovery of a rejected peer keeps the brick. Here a pool member probes the peer.
     lab.inside("b", STOP_GLUSTERD);
@@ -256,14 +264,14 @@ fn a_reinstalled_server_rejoins() {
         &format!("cd /var/lib/glusterd && rm -r $(ls | grep -vx glusterd.info) && {START_GLUSTERD}"),
     );
     assert_eq!(gluster(&lab, "c", "peer probe b"), "peer probe: success\n");
-    is_whole(&lab, "b");
+    assert_rejoined(&lab, "b");
 
     // A server with another name takes the place of a dead one.
     lab.fault(&["power-cut", "c"]);
-    lab.within(PATIENCE, "a", "gluster peer probe d");
+    lab.wait_until(TIMEOUT, "a", "gluster peer probe d");
     gluster(&lab, "a", "volume replace-brick v c:/bricks/v d:/bricks/v commit force");
     gluster(&lab, "a", "peer detach c force");
-    is_whole(&lab, "d");
+    assert_rejoined(&lab, "d");
 }
 
 #[test]
@@ -284,7 +292,7 @@ fn an_empty_brick_waits_for_its_replica() {
         &format!("setfattr -n trusted.glusterfs.volume-id -v 0x{volume_id} /bricks/v && {START_GLUSTERD}"),
     );
     gluster(&lab, "b", "volume sync a all");
-    lab.within(PATIENCE, "b", "grep 'is empty, and waits for a replica' /var/log/glusterfs/glusterd.log");
+    lab.wait_until(TIMEOUT, "b", "grep 'is empty, and waits for a replica' /var/log/glusterfs/glusterd.log");
     lab.inside("b", "test ! -e /bricks/v/.glusterfs");
     refuses(
         &lab,
@@ -300,7 +308,7 @@ fn an_empty_brick_waits_for_its_replica() {
     lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} --force-new-pool"));
     lab.inside("b", START_GLUSTERD);
     assert_eq!(gluster(&lab, "a", "peer probe b"), "peer probe: success\n");
-    lab.within(PATIENCE, "b", "gluster volume info v");
+    lab.wait_until(TIMEOUT, "b", "gluster volume info v");
     gluster(&lab, "b", "volume start v force");
     await_healed(&lab, "b", 2);
     assert_eq!(lab.inside("b", "cat /bricks/v/d/f"), "kept\n");

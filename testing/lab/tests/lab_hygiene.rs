@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run, program};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Collects all paths below `directory`, down to a depth of `levels`.
 fn tree(directory: &str, levels: usize, found: &mut BTreeSet<String>) {
@@ -78,7 +78,7 @@ fn alone() -> bool {
 /// name `labs`.
 #[track_caller]
 fn assert_nothing_new(before: &BTreeSet<String>, labs: &[&TestLab], was_alone: bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let mut new: Vec<String> = host().difference(before).cloned().collect();
         if !was_alone || !alone() {
@@ -112,14 +112,14 @@ fn processes(lab: &TestLab, word: &str) -> Vec<i32> {
 }
 
 /// Fills a lab with a network, two servers, a mounted volume and a process that writes to it.
-fn furnish(lab: &TestLab) {
+fn populate(lab: &TestLab) {
     lab.nova(&["network-create", "net", "10.99.0.0/24"]);
     lab.boot("one", &["net"]);
     lab.boot("two", &["net"]);
     lab.nova(&["volume-create", "--display-name", "v", "--volume-type", "volatile", "1"]);
     lab.nova(&["volume-attach", "one", "v", "/dev/xvdb"]);
     lab.inside("one", "echo ,500M | sfdisk -q /dev/xvdb");
-    lab.within(PATIENCE, "one", "test -b /dev/xvdb1");
+    lab.wait_until(TIMEOUT, "one", "test -b /dev/xvdb1");
     lab.inside("one", "mkfs.ext4 -q /dev/xvdb1 && mount /dev/xvdb1 /mnt");
     lab.inside("one", "(setsid sh -c 'while echo x >> /mnt/log; do sync /mnt/log; done' >/dev/null 2>&1 &)");
 }
@@ -131,7 +131,7 @@ fn down_leaves_nothing() {
     }
     let (was_alone, before) = (alone(), host());
     let lab = TestLab::new("leaves");
-    furnish(&lab);
+    populate(&lab);
     lab.nova(&["volume-create", "--display-name", "r", "--volume-type", "raw", "1"]);
     lab.nova(&["volume-attach", "two", "r", "/dev/xvdb"]);
     lab.fault(&["partition", "one", "two"]);
@@ -150,7 +150,7 @@ fn down_leaves_nothing_of_what_was_killed() {
     let (was_alone, before) = (alone(), host());
     for (index, word) in ["server", "store", "server-init"].into_iter().enumerate() {
         let lab = TestLab::new(&format!("killed{index}"));
-        furnish(&lab);
+        populate(&lab);
         // First kill a command in the middle of its work.
         let mut boot = lab.command("nova", &["boot", "--image", "This system", "--flavor", "2", "three"]);
         let mut boot = boot.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
@@ -172,7 +172,7 @@ fn two_labs_do_not_meet() {
     }
     let (a, b) = (TestLab::new("meet-a"), TestLab::new("meet-b"));
     for (lab, word) in [(&a, "first"), (&b, "second")] {
-        furnish(lab);
+        populate(lab);
         lab.inside("one", &format!("echo {word} > /mnt/name && sync && echo {word} > /etc/name"));
     }
     let address = |lab: &TestLab, server: &str| {
@@ -181,11 +181,13 @@ fn two_labs_do_not_meet() {
     };
     // Both labs use the same addresses, and each server answers only in its own lab.
     assert_eq!(address(&a, "two"), address(&b, "two"));
-    assert!(a.comes_to_hear("one", &address(&a, "two")) && b.comes_to_hear("one", &address(&b, "two")));
+    assert!(
+        a.eventually_reaches("one", &address(&a, "two")) && b.eventually_reaches("one", &address(&b, "two"))
+    );
     let two = address(&b, "two");
     b.fault(&["power-cut", "two"]);
-    assert!(a.comes_to_hear("one", &two), "the other lab's server was cut");
-    assert!(!b.hears("one", &two), "the other lab's server answered");
+    assert!(a.eventually_reaches("one", &two), "the other lab's server was cut");
+    assert!(!b.reaches("one", &two), "the other lab's server answered");
     for (lab, word) in [(&a, "first\n"), (&b, "second\n")] {
         assert_eq!(lab.inside("one", "cat /mnt/name"), word);
         assert_eq!(lab.inside("one", "cat /etc/name"), word);
@@ -196,7 +198,7 @@ fn two_labs_do_not_meet() {
 
 /// Runs `udevadm test` on a device, `with` or `without` the rules. Uses a private mount namespace, so the
 /// host's udev is unaffected.
-fn udev_says(device: &Path, rules: &Path, with: &str) -> String {
+fn udevadm_test(device: &Path, rules: &Path, with: &str) -> String {
     let script = format!(
         "mount -t tmpfs none /run && mkdir -p /run/udev/rules.d /run/udev/data && \
          {{ test $1 = without || cp {} /run/udev/rules.d/; }} && udevadm test --action=change {} 2>&1",
@@ -213,8 +215,8 @@ fn udev_says(device: &Path, rules: &Path, with: &str) -> String {
 #[track_caller]
 fn output(program: &str, words: &[&str]) -> String {
     let output = Command::new(program).args(words).output().expect("it is there");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {}: {said}", words.join(" "));
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {}: {text}", words.join(" "));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
@@ -268,7 +270,7 @@ fn udev_does_not_probe_the_mirror() {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operations/lab/udev/50-lockstep-lab.rules");
     let backing = Backing::formatted();
     let device = PathBuf::from(backing.node.replace("/dev/", "/sys/block/"));
-    let (with, without) = (udev_says(&device, &rules, "with"), udev_says(&device, &rules, "without"));
+    let (with, without) = (udevadm_test(&device, &rules, "with"), udevadm_test(&device, &rules, "without"));
     drop(backing);
     assert!(without.contains("ID_FS_TYPE=ext4"), "the test would not see a probe:\n{without}");
     assert!(with.contains("UDISKS_IGNORE=1") && !with.contains("ID_FS_TYPE"), "{with}");
@@ -285,7 +287,7 @@ fn udev_leaves_volumes_alone() {
         return;
     }
     let lab = TestLab::new("udev");
-    furnish(&lab);
+    populate(&lab);
     let rules =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/operations/lab/udev/50-lockstep-lab.rules");
     let mut bound = fs::read_dir("/sys/block").expect("sysfs").flatten().map(|entry| entry.path());
@@ -295,13 +297,13 @@ fn udev_leaves_volumes_alone() {
     let disk = bound.find(is_ours).expect("the volume's loop device");
     let partition = disk.join(format!("{}p1", disk.file_name().expect("a name").to_string_lossy()));
     for device in [&disk, &partition] {
-        let test = |with: &str| udev_says(device, &rules, with);
-        let said = test("with");
+        let test = |with: &str| udevadm_test(device, &rules, with);
+        let output = test("with");
         for property in ["UDISKS_IGNORE=1", "SYSTEMD_READY=0", "UDEV_DISABLE_PERSISTENT_STORAGE_RULES_FLAG=1"]
         {
-            assert!(said.contains(property), "{property} is not set for {}:\n{said}", device.display());
+            assert!(output.contains(property), "{property} is not set for {}:\n{output}", device.display());
         }
-        assert!(!said.contains("ID_FS_TYPE") && !said.contains("by-uuid"), "it was probed:\n{said}");
+        assert!(!output.contains("ID_FS_TYPE") && !output.contains("by-uuid"), "it was probed:\n{output}");
         if device == &partition {
             assert!(test("without").contains("ID_FS_TYPE=ext4"), "the test would not see a probe");
         }
@@ -309,14 +311,14 @@ fn udev_leaves_volumes_alone() {
 }
 
 #[test]
-fn a_lab_of_another_version_is_told_and_removed() {
+fn a_lab_of_another_version_is_reported_and_removed() {
     if !can_run("a_lab_of_another_version_is_reported_and_removed") {
         return;
     }
     let (was_alone, before) = (alone(), host());
     for (index, record) in ["lab.json", "servers", "store"].into_iter().enumerate() {
         let lab = TestLab::new(&format!("other{index}"));
-        furnish(&lab);
+        populate(&lab);
         lab.nova(&["volume-create", "--display-name", "w", "1"]);
         lab.nova(&["volume-attach", "two", "w", "/dev/xvdb"]);
         lab.fault(&["volume", "w", "hang"]);

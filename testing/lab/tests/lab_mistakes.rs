@@ -30,8 +30,8 @@ fn mistakes_are_named_and_change_nothing() {
     let boot = |words: &[&'static str]| [&boot[..], words].concat();
 
     // The 2013 tutorial makes this mistake: it passes the server's id as the volume.
-    let mistake = format!("volume-attach: {server} is the id of server drbd0, not of a volume; volumes: ");
-    lab.nova_refuses(&["volume-attach", &server, &server, "/dev/xvdb"], &mistake);
+    let message = format!("volume-attach: {server} is the id of server drbd0, not of a volume; volumes: ");
+    lab.nova_refuses(&["volume-attach", &server, &server, "/dev/xvdb"], &message);
     lab.nova_refuses(
         &["volume-attach", &volume, &volume, "/dev/xvdc"],
         "is the id of volume drbd0, not of a server",
@@ -91,7 +91,10 @@ fn mistakes_are_named_and_change_nothing() {
         "is taken by server drbd0",
     );
     lab.nova_refuses(&boot(&["--nic", "net-id=drbd0,v4-fixed-ip=172.16.16.255", "x"]), "broadcast address");
-    lab.nova_refuses(&boot(&["--nic", "net-id=drbd0,v4-fixed-ip=172.16.16.400", "x"]), "is not an IPv4 address");
+    lab.nova_refuses(
+        &boot(&["--nic", "net-id=drbd0,v4-fixed-ip=172.16.16.400", "x"]),
+        "is not an IPv4 address",
+    );
     lab.nova_refuses(&boot(&["--file", "/x=/does/not/exist", "x"]), "/does/not/exist: No such file");
     lab.nova_refuses(&boot(&["--file", "x=/etc/hostname", "x"]), "not an absolute path");
     lab.nova_refuses(

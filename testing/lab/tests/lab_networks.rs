@@ -47,8 +47,8 @@ fn json(program: &str, words: &[&str]) -> Vec<Value> {
 /// Connects to a port without a listener and returns the error: `Connection refused` if the server was
 /// reached.
 fn connect(lab: &TestLab, from: &str, address: &str, port: u16) -> String {
-    let answer = lab.ssh(from, &format!("timeout 5 bash -c '</dev/tcp/{address}/{port}'"));
-    answer.stderr
+    let result = lab.ssh(from, &format!("timeout 5 bash -c '</dev/tcp/{address}/{port}'"));
+    result.stderr
 }
 
 #[test]
@@ -83,14 +83,14 @@ fn interfaces_are_the_tutorials() {
     );
 
     let boot = |nic: &'static str| ["boot", "--image", "This system", "--flavor", "2", "--nic", nic, "x"];
-    for (nic, mistake) in [
+    for (nic, message) in [
         ("net-id=drbd0,v6-fixed-ip=fd00:17::1", "fd00:17::1 is not in fd00:16::/64 of network drbd0"),
         ("net-id=drbd0,v6-fixed-ip=fd00:16::a", "fd00:16::a is taken by server drbd1"),
         ("net-id=drbd0,v6-fixed-ip=fd00:16::", "is the subnet-router anycast address of fd00:16::/64"),
         ("net-id=private,v6-fixed-ip=fd00:16::b", "network private has no IPv6"),
         ("net-id=drbd0,v6-fixed-ip=172.16.16.9", "not an IPv6 address"),
     ] {
-        lab.nova_refuses(&boot(nic), mistake);
+        lab.nova_refuses(&boot(nic), message);
     }
     lab.nova_refuses(&["network-create", "public", "10.9.0.0/24"], "network public is the cloud's own");
     lab.nova_refuses(
@@ -150,7 +150,7 @@ fn nothing_is_reached_from_the_lab_or_reaches_it() {
 fn send(lab: &TestLab, from: &str, to: &str, address: &str) -> Duration {
     let receive = "socat -u TCP-LISTEN:9000,reuseaddr - | wc -c > /tmp/count";
     let mut receiver = lab.command("nova", &["ssh", to, receive]).spawn().expect("nova starts");
-    lab.within(Duration::from_secs(30), to, "ss -Hltn 'sport = 9000' | grep -q .");
+    lab.wait_until(Duration::from_secs(30), to, "ss -Hltn 'sport = 9000' | grep -q .");
     let begin = Instant::now();
     lab.inside(from, &format!("head -c {SENT_BYTES} /dev/zero | socat -u - TCP:{address}:9000"));
     assert!(receiver.wait().expect("it is ours").success());

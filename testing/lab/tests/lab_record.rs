@@ -50,7 +50,7 @@ fn json(path: &Path) -> Value {
 }
 
 /// Boots `drbd0` and `drbd1` on one network.
-fn two(lab: &TestLab) {
+fn boot_two_servers(lab: &TestLab) {
     lab.nova(&["network-create", "storage", "172.16.16.0/24"]);
     for server in ["drbd0", "drbd1"] {
         lab.boot(server, &["storage"]);
@@ -63,7 +63,7 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
         return;
     }
     let lab = TestLab::new("record");
-    two(&lab);
+    boot_two_servers(&lab);
     let directory = tempfile::tempdir().expect("a directory");
     let evidence = directory.path().join("evidence");
     let lockstep = program().display().to_string();
@@ -94,8 +94,8 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
             assert_eq!(ways, [!requests_to_it, requests_to_it], "{server}: {echoes:?}");
         }
         // While the link is down no echo arrives. The sender may not even have resolved the address.
-        let heard = echoes.iter().filter(between).filter(|echo| !echo.outbound || requests_to_it).count();
-        assert_eq!(heard, 0, "{server}: {echoes:?}");
+        let received = echoes.iter().filter(between).filter(|echo| !echo.outbound || requests_to_it).count();
+        assert_eq!(received, 0, "{server}: {echoes:?}");
         wireshark_agrees(&evidence.join(format!("captures/{server}-eth0.pcapng")), server, echoes.len());
     }
 
@@ -105,8 +105,8 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
     assert_eq!(run["topology"]["servers"][1]["name"], "drbd1", "{run}");
     let time = |name: &str| run[name].as_u64().unwrap_or_default();
     assert!(time("begin_unix_ns") < fault && heal < time("end_unix_ns"), "{run}");
-    let said = std::fs::read_to_string(evidence.join("consoles/drbd1.log")).expect("a console");
-    assert!(said.ends_with("said\n"), "{said}");
+    let output = std::fs::read_to_string(evidence.join("consoles/drbd1.log")).expect("a console");
+    assert!(output.ends_with("said\n"), "{output}");
 }
 
 /// Checks that tshark, if it is installed, finds the same packets.
@@ -125,7 +125,7 @@ fn an_interrupt_closes_the_files() {
         return;
     }
     let lab = TestLab::new("interrupt");
-    two(&lab);
+    boot_two_servers(&lab);
     let directory = tempfile::tempdir().expect("a directory");
     let evidence = directory.path().to_str().expect("a path");
     let mut recorder = lab
@@ -133,13 +133,13 @@ fn an_interrupt_closes_the_files() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("it starts");
-    let mut said = BufReader::new(recorder.stderr.take().expect("piped"));
+    let mut output = BufReader::new(recorder.stderr.take().expect("piped"));
     let mut line = String::new();
-    said.read_line(&mut line).expect("it says that it records");
+    output.read_line(&mut line).expect("it says that it records");
     assert!(line.starts_with("recording lab "), "{line}");
     // The capture continues across a reboot.
     lab.nova(&["reboot", "drbd1"]);
-    lab.within(std::time::Duration::from_secs(20), "drbd0", "ping -c 1 -W 1 172.16.16.3");
+    lab.wait_until(std::time::Duration::from_secs(20), "drbd0", "ping -c 1 -W 1 172.16.16.3");
     lab.inside("drbd0", "ping -c 30 -i 0.002 -s 60000 172.16.16.3 >/dev/null");
     let recorder_pid = rustix::process::Pid::from_raw(recorder.id() as i32).expect("a process");
     rustix::process::kill_process(recorder_pid, rustix::process::Signal::INT).expect("it runs");
@@ -172,12 +172,12 @@ fn a_mistake_writes_nothing() {
     lab.lab_refuses(&["record", fresh_path, "--network", "storage"], "network");
     lab.lab_refuses(&["record", fresh_path, "--server", "drbd0"], "server");
     assert!(!fresh.exists());
-    let answer = lab.command("lab", &["record", fresh_path, "--", "no-such-program"]).output();
-    let answer = answer.expect("it starts");
-    assert_eq!(answer.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&answer.stderr).contains("run no-such-program"), "{answer:?}");
+    let result = lab.command("lab", &["record", fresh_path, "--", "no-such-program"]).output();
+    let result = result.expect("it starts");
+    assert_eq!(result.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&result.stderr).contains("run no-such-program"), "{result:?}");
     assert!(!fresh.exists(), "the next try starts from nothing");
-    assert_eq!(lab.traces(), Vec::<String>::new(), "recording makes no lab");
+    assert_eq!(lab.leftovers(), Vec::<String>::new(), "recording makes no lab");
 }
 
 #[test]
@@ -200,9 +200,9 @@ fn a_server_that_was_made_and_deleted_meanwhile_leaves_its_journal() {
          timeout 30 sh -c 'until grep -q \"it was here\" {evidence}/journals/short.log; do sleep 0.1; done' && \
          {lockstep} nova delete short"
     );
-    let answer = lab.command("lab", &["record", evidence, "--", "/bin/sh", "-c", &script]).output();
-    let answer = answer.expect("it starts");
-    assert!(answer.status.success(), "{answer:?}");
+    let result = lab.command("lab", &["record", evidence, "--", "/bin/sh", "-c", &script]).output();
+    let result = result.expect("it starts");
+    assert!(result.status.success(), "{result:?}");
     let journal = std::fs::read_to_string(directory.path().join("journals/short.log")).expect("a journal");
     assert!(journal.contains("systemd[1]"), "{journal}");
     assert!(journal.contains("it was here"), "{journal}");

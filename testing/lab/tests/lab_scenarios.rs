@@ -19,7 +19,7 @@ end
 ";
 
 /// How late a step may run on a loaded machine.
-const TARDINESS_NS: u64 = 20_000_000_000;
+const LATENESS_NS_MAX: u64 = 20_000_000_000;
 
 fn scenario(text: &str) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().expect("a file");
@@ -76,7 +76,7 @@ fn one_seed_gives_the_same_faults_at_the_same_times() {
             assert_eq!(&event["words"], *words);
             let after = event["at_unix_ns"].as_u64().expect("a time") - begun;
             let due = at_ms * 1_000_000;
-            assert!((due..due + TARDINESS_NS).contains(&after), "{words}: {after} ns, planned for {due}");
+            assert!((due..due + LATENESS_NS_MAX).contains(&after), "{words}: {after} ns, planned for {due}");
         }
     }
 }
@@ -88,7 +88,7 @@ fn a_mistake_is_refused_before_anything_starts() {
     }
     let lab = TestLab::pair("mistake");
     let before = events(&lab).len();
-    for (line, mistake) in [
+    for (line, message) in [
         ("at 2s explode a", ":2: unrecognized subcommand 'explode'"),
         ("at 2s power-cut c", ":2: fault: no server has the id or name \"c\""),
         ("at 2s one-of a c: power-cut $1", ":2: fault: no server has the id or name \"c\""),
@@ -98,7 +98,7 @@ fn a_mistake_is_refused_before_anything_starts() {
     ] {
         let file = scenario(&format!("at 0s pause a\n{line}\n"));
         let path = file.path().to_str().expect("text");
-        lab.lab_refuses(&["play", path], &format!("{path}{mistake}"));
+        lab.lab_refuses(&["play", path], &format!("{path}{message}"));
         assert_eq!(events(&lab).len(), before, "{line}");
     }
     lab.lab_refuses(&["play", "/nowhere"], "read /nowhere");
@@ -116,17 +116,20 @@ fn an_interrupted_play_says_what_is_in_force() {
         let mut command = play(&lab, &file, options);
         command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
         let child = command.spawn().expect("it starts");
-        let patience_ends = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(20);
         while events(&lab).len() < before + 2 {
-            assert!(Instant::now() < patience_ends, "the partition never came");
+            assert!(Instant::now() < deadline, "the partition never came");
             std::thread::sleep(Duration::from_millis(10));
         }
         let pid = rustix::process::Pid::from_raw(child.id() as i32).expect("a pid");
         rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("interrupt it");
         let Output { status, stderr, .. } = child.wait_with_output().expect("it ends");
-        let said = String::from_utf8_lossy(&stderr);
-        assert_eq!(status.code(), Some(130), "{said}");
-        assert!(said.contains(":1: fault power-on: server a is already running"), "the failed step must be reported: {said}");
-        assert!(said.contains("2 of 3 faults were done") && said.contains(in_force), "{said}");
+        let output = String::from_utf8_lossy(&stderr);
+        assert_eq!(status.code(), Some(130), "{output}");
+        assert!(
+            output.contains(":1: fault power-on: server a is already running"),
+            "the failed step must be reported: {output}"
+        );
+        assert!(output.contains("2 of 3 faults were done") && output.contains(in_force), "{output}");
     }
 }

@@ -3,7 +3,7 @@
 use testing_lab::{TestLab, can_run};
 
 #[test]
-fn servers_hear_each_other_and_nobody_else() {
+fn servers_reach_only_their_own_networks() {
     if !can_run("servers_reach_only_their_own_networks") {
         return;
     }
@@ -13,22 +13,22 @@ fn servers_hear_each_other_and_nobody_else() {
     lab.boot("drbd0", &["drbd0"]);
     lab.boot("drbd1", &["drbd0"]);
     lab.boot("third", &["other"]);
-    assert!(lab.comes_to_hear("drbd0", "172.16.16.3") && lab.comes_to_hear("drbd1", "172.16.16.4"));
-    assert!(lab.comes_to_hear("third", "10.77.0.2"), "a server hears itself");
-    assert!(!lab.hears("third", "172.16.16.3") && !lab.hears("drbd0", "10.77.0.2"));
+    assert!(lab.eventually_reaches("drbd0", "172.16.16.3") && lab.eventually_reaches("drbd1", "172.16.16.4"));
+    assert!(lab.eventually_reaches("third", "10.77.0.2"), "a server hears itself");
+    assert!(!lab.reaches("third", "172.16.16.3") && !lab.reaches("drbd0", "10.77.0.2"));
     let routes = lab.inside("drbd0", "ip route");
     assert_eq!(routes.trim(), "172.16.16.0/24 dev eth0 proto kernel scope link src 172.16.16.4");
 
     lab.lab(&["fault", "link-down", "drbd1", "drbd0"]);
-    assert!(!lab.hears("drbd0", "172.16.16.3"));
+    assert!(!lab.reaches("drbd0", "172.16.16.3"));
     lab.lab(&["fault", "link-up", "drbd1"]);
-    assert!(lab.comes_to_hear("drbd0", "172.16.16.3"));
+    assert!(lab.eventually_reaches("drbd0", "172.16.16.3"));
     lab.lab(&["fault", "partition", "drbd1", "drbd0"]);
-    assert!(!lab.hears("drbd0", "172.16.16.3"));
+    assert!(!lab.reaches("drbd0", "172.16.16.3"));
     lab.nova(&["reboot", "--hard", "drbd0"]);
-    assert!(!lab.hears("drbd0", "172.16.16.3"), "a partition lasts over a reboot");
+    assert!(!lab.reaches("drbd0", "172.16.16.3"), "a partition lasts over a reboot");
     lab.lab(&["fault", "heal"]);
-    assert!(lab.comes_to_hear("drbd0", "172.16.16.3"));
+    assert!(lab.eventually_reaches("drbd0", "172.16.16.3"));
 }
 
 #[test]
@@ -57,15 +57,15 @@ fn a_server_is_its_own_machine() {
     // Orphans are reaped, the root survives a reboot, /tmp and /run do not.
     lab.inside("drbd0", "echo kept > /etc/kept; touch /run/lost; (setsid sleep 0.01 &) ; sleep 0.1");
     assert_eq!(lab.inside("drbd0", "ps ax -o stat= | grep -c Z; true").trim(), "0");
-    let answer = lab.ssh("drbd0", "apt-get update && apt-get upgrade -y && reboot");
-    assert_eq!(answer.status, 0, "{}", answer.stderr);
+    let result = lab.ssh("drbd0", "apt-get update && apt-get upgrade -y && reboot");
+    assert_eq!(result.status, 0, "{}", result.stderr);
     assert_eq!(lab.inside("drbd0", "cat /etc/kept; ls /tmp; ls /run | grep lost; true"), "kept\n");
 
-    let said = lab.inside("drbd0", "apt-get install drbd8-utils linux-image-extra-virtual -y");
-    assert!(said.contains("drbd8-utils is already the newest version."), "{said}");
+    let output = lab.inside("drbd0", "apt-get install drbd8-utils linux-image-extra-virtual -y");
+    assert!(output.contains("drbd8-utils is already the newest version."), "{output}");
 
-    let answer = lab.ssh("drbd0", "poweroff; sleep 60");
-    assert_eq!(answer.status, 255, "{}", answer.stderr);
+    let result = lab.ssh("drbd0", "poweroff; sleep 60");
+    assert_eq!(result.status, 255, "{}", result.stderr);
     lab.nova(&["reboot", "drbd0"]);
     assert!(lab.nova(&["list"]).contains("ACTIVE"));
     lab.nova(&["delete", "drbd0"]);
@@ -85,8 +85,8 @@ fn memory_is_the_flavors() {
         return;
     }
     // The OOM killer kills the process that exceeds the limit, and nothing else.
-    let answer = lab.ssh("small", "head -c 900m /dev/zero | tail -c 900m >/dev/null");
-    assert_ne!(answer.status, 0, "900 MB fit into 512: {}", answer.stderr);
+    let result = lab.ssh("small", "head -c 900m /dev/zero | tail -c 900m >/dev/null");
+    assert_ne!(result.status, 0, "900 MB fit into 512: {}", result.stderr);
     assert_eq!(lab.inside("small", "echo alive"), "alive\n");
 }
 
@@ -101,11 +101,11 @@ fn two_labs_side_by_side() {
         lab.boot("drbd0", &["drbd0"]);
     }
     two.boot("drbd1", &["drbd0"]);
-    assert!(two.comes_to_hear("drbd0", "172.16.16.3"));
-    assert!(!one.hears("drbd0", "172.16.16.3"), "labs are apart");
+    assert!(two.eventually_reaches("drbd0", "172.16.16.3"));
+    assert!(!one.reaches("drbd0", "172.16.16.3"), "labs are apart");
     one.lab(&["down"]);
-    assert_eq!(one.traces(), Vec::<String>::new());
-    assert!(two.comes_to_hear("drbd0", "172.16.16.3"), "the other lab goes on");
+    assert_eq!(one.leftovers(), Vec::<String>::new());
+    assert!(two.eventually_reaches("drbd0", "172.16.16.3"), "the other lab goes on");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn down_finds_everything_after_crashes() {
     };
     assert_eq!(bound(), 2);
     lab.lab(&["down"]);
-    assert_eq!(lab.traces(), Vec::<String>::new());
+    assert_eq!(lab.leftovers(), Vec::<String>::new());
     assert_eq!(bound(), 0);
 }
 
@@ -182,7 +182,7 @@ fn a_killed_server_is_off_and_boots_again() {
     let pid = rustix::process::Pid::from_raw(shown["pid"].as_i64().expect("it runs") as i32).expect("a pid");
     // A command that `nova ssh` started dies with the server.
     let mut inside = lab.command("nova", &["ssh", "a", "sleep", "600"]).spawn().expect("nova starts");
-    lab.within(std::time::Duration::from_secs(5), "a", "pgrep -x sleep");
+    lab.wait_until(std::time::Duration::from_secs(5), "a", "pgrep -x sleep");
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("kill init");
     assert_eq!(inside.wait().expect("it is ours").code(), Some(255));
     lab.nova(&["reboot", "a"]);
@@ -240,7 +240,11 @@ fn a_lost_store_is_replaced() {
     let store = ours.expect("this lab is listed")["store_pid"].as_i64().expect("a store runs");
     let store = rustix::process::Pid::from_raw(store as i32).expect("a pid");
     rustix::process::kill_process(store, rustix::process::Signal::KILL).expect("kill the store");
-    lab.within(std::time::Duration::from_secs(5), "a", "! dd if=/dev/xvdb of=/dev/null iflag=direct count=1");
+    lab.wait_until(
+        std::time::Duration::from_secs(5),
+        "a",
+        "! dd if=/dev/xvdb of=/dev/null iflag=direct count=1",
+    );
     // The dead store must not keep another server from booting.
     lab.boot("b", &[]);
     lab.nova(&["reboot", "--hard", "a"]);

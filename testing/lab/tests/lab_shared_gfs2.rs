@@ -7,7 +7,7 @@ use std::time::Duration;
 use testing_lab::cluster;
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
@@ -54,40 +54,40 @@ fn three_servers_share_a_file_system_and_survive_one() {
     let _disk = Disk::new(&lab, file.path());
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
     lab.inside("a", "mkfs.gfs2 -O -J 8 -p lock_nolock /dev/shared");
-    let said = lab.refused("a", &format!("{mount} -o lockproto=lock_dlm,locktable=lab:g"), 32);
-    assert!(said.contains("whose daemon does not run on this node"), "{said}");
+    let output = lab.expect_status("a", &format!("{mount} -o lockproto=lock_dlm,locktable=lab:g"), 32);
+    assert!(output.contains("whose daemon does not run on this node"), "{output}");
     lab.inside("a", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
-    let said = lab.refused("a", mount, 32);
-    assert!(said.contains("whose daemon does not run on this node"), "{said}");
+    let output = lab.expect_status("a", mount, 32);
+    assert!(output.contains("whose daemon does not run on this node"), "{output}");
     cluster::start(&lab, &NODES, None);
-    lab.within(PATIENCE, "a", "test $(corosync-quorumtool -l | grep -c '1 [abc]') = 3");
-    let said = lab.refused("a", mount, 32);
-    assert!(said.contains("`ocf:pacemaker:controld` starts it"), "{said}");
-    lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.wait_until(TIMEOUT, "a", "test $(corosync-quorumtool -l | grep -c '1 [abc]') = 3");
+    let output = lab.expect_status("a", mount, 32);
+    assert!(output.contains("`ocf:pacemaker:controld` starts it"), "{output}");
+    lab.wait_until(TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
     lab.inside("a", "crm -w configure clone dlms dlm");
-    let said = lab.refused("a", &format!("{mount} -o locktable=other:g"), 32);
-    assert!(said.contains("it belongs to the cluster `other`, and this is `lab`"), "{said}");
+    let output = lab.expect_status("a", &format!("{mount} -o locktable=other:g"), 32);
+    assert!(output.contains("it belongs to the cluster `other`, and this is `lab`"), "{output}");
     // `lock_nolock` and `lock_dlm` mounts exclude each other.
     let alone = "mount -t gfs2 -o lockproto=lock_nolock /dev/shared /clustered";
-    lab.within(PATIENCE, "b", "dlm_tool ls");
+    lab.wait_until(TIMEOUT, "b", "dlm_tool ls");
     lab.inside("a", alone);
-    let said = lab.refused("b", mount, 32);
-    assert!(said.contains("another node has it mounted with lock_nolock"), "{said}");
+    let output = lab.expect_status("b", mount, 32);
+    assert!(output.contains("another node has it mounted with lock_nolock"), "{output}");
     lab.inside("a", "umount /clustered");
     for (server, _) in &NODES[..2] {
-        lab.within(PATIENCE, server, mount);
+        lab.wait_until(TIMEOUT, server, mount);
     }
-    let said = lab.refused("c", alone, 32);
-    assert!(said.contains("other nodes of the cluster have it mounted"), "{said}");
-    let said = lab.refused("c", mount, 32);
-    assert!(said.contains("gfs2_jadd"), "{said}");
+    let output = lab.expect_status("c", alone, 32);
+    assert!(output.contains("other nodes of the cluster have it mounted"), "{output}");
+    let output = lab.expect_status("c", mount, 32);
+    assert!(output.contains("gfs2_jadd"), "{output}");
     lab.inside("a", "gfs2_jadd -J 32 -j 1 /clustered");
-    lab.within(PATIENCE, "c", mount);
+    lab.wait_until(TIMEOUT, "c", mount);
 
     std::thread::scope(|scope| {
         for (server, _) in NODES {
             let lab = &lab;
-            scope.spawn(move || lab.inside_within(PATIENCE * 2, server, &WORK.replace("LINES", "150")));
+            scope.spawn(move || lab.inside_with_timeout(TIMEOUT * 2, server, &WORK.replace("LINES", "150")));
         }
     });
     for (server, _) in NODES {
@@ -98,39 +98,39 @@ fn three_servers_share_a_file_system_and_survive_one() {
 
     // flock(2) locks are cluster-wide.
     lab.inside("a", "(flock /clustered/log sleep 2 >/dev/null 2>&1 &); sleep 0.3");
-    lab.refused("b", "flock --nonblock /clustered/log true", 1);
-    lab.refused("b", "flock --wait 0.2 /clustered/log true", 1);
+    lab.expect_status("b", "flock --nonblock /clustered/log true", 1);
+    lab.expect_status("b", "flock --wait 0.2 /clustered/log true", 1);
     // A signal cancels a waiting flock(2), whenever it arrives.
     lab.inside(
         "b",
         "for i in $(seq 50); do timeout 0.00$((i % 9 + 1)) flock /clustered/log true; done; true",
     );
-    lab.inside_within(PATIENCE, "b", "flock /clustered/log true");
+    lab.inside_with_timeout(TIMEOUT, "b", "flock /clustered/log true");
 
     // The dead node's journal is replayed before the other nodes continue.
     lab.inside("c", &format!("({}) >/dev/null 2>&1 &", WORK.replace("LINES", "100000")));
     std::thread::sleep(Duration::from_secs(1));
     lab.fault(&["power-cut", "c"]);
-    lab.within(PATIENCE, "a", "echo after >> /clustered/log");
+    lab.wait_until(TIMEOUT, "a", "echo after >> /clustered/log");
     assert_eq!(lab.inside("b", "tail -1 /clustered/log"), "after\n");
     // A daemon that dies affects only its own mount.
     lab.inside("b", "kill -9 $(pgrep -f '[m]ount.gfs2 --holder') $(pgrep -f '[m]ount.gfs2 --worker')");
-    lab.within(PATIENCE, "a", "echo last >> /clustered/log && ls /clustered >/dev/null");
+    lab.wait_until(TIMEOUT, "a", "echo last >> /clustered/log && ls /clustered >/dev/null");
     lab.inside("a", "umount /clustered");
-    lab.within(PATIENCE, "a", "dlm_tool ls && ! dlm_tool ls g");
-    let said = lab.inside("a", "fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
-    assert!(said.contains("status 0"), "{said}");
+    lab.wait_until(TIMEOUT, "a", "dlm_tool ls && ! dlm_tool ls g");
+    let output = lab.inside("a", "fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
+    assert!(output.contains("status 0"), "{output}");
 
     // The last of three nodes has no quorum: a mount waits for it, and reports that.
     lab.fault(&["power-cut", "a"]);
-    lab.within(PATIENCE, "b", "corosync-quorumtool -s | grep -q 'Quorate: *No'");
-    let said = lab.refused("b", mount, 32);
-    assert!(said.contains("has lost its daemon: unmount it first"), "{said}");
+    lab.wait_until(TIMEOUT, "b", "corosync-quorumtool -s | grep -q 'Quorate: *No'");
+    let output = lab.expect_status("b", mount, 32);
+    assert!(output.contains("has lost its daemon: unmount it first"), "{output}");
     lab.inside("b", "umount /clustered");
-    let said = lab.refused("b", &format!("{mount} -o nowait"), 32);
-    assert!(said.contains("no majority on this node"), "{said}");
-    let said = lab.refused("b", &format!("timeout 1 {mount}"), 124);
-    assert!(said.contains("waiting until the cluster has a majority"), "{said}");
+    let output = lab.expect_status("b", &format!("{mount} -o nowait"), 32);
+    assert!(output.contains("no majority on this node"), "{output}");
+    let output = lab.expect_status("b", &format!("timeout 1 {mount}"), 124);
+    assert!(output.contains("waiting until the cluster has a majority"), "{output}");
 }
 
 #[test]
@@ -150,18 +150,18 @@ fn small_blocks_are_shared_unless_a_sector_holds_several() {
         assert!(status.expect("losetup runs").success());
     };
     set_sector("4096");
-    let said = lab.refused("a", mount, 32);
+    let output = lab.expect_status("a", mount, 32);
     assert!(
-        said.contains("block size (512) is smaller than the device's logical sector size (4096)"),
-        "{said}"
+        output.contains("block size (512) is smaller than the device's logical sector size (4096)"),
+        "{output}"
     );
     set_sector("512");
 
     cluster::start(&lab, &NODES, None);
-    lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+    lab.wait_until(TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
     lab.inside("a", "crm -w configure clone dlms dlm");
     for server in ["a", "b"] {
-        lab.within(PATIENCE, server, mount);
+        lab.wait_until(TIMEOUT, server, mount);
     }
     // Files that are created in sequence are adjacent on the disk.
     lab.inside(
@@ -174,13 +174,13 @@ fn small_blocks_are_shared_unless_a_sector_holds_several() {
     std::thread::scope(|scope| {
         for server in ["a", "b"] {
             let lab = &lab;
-            scope.spawn(move || lab.inside_within(PATIENCE * 2, server, rewrite));
+            scope.spawn(move || lab.inside_with_timeout(TIMEOUT * 2, server, rewrite));
         }
     });
     for server in ["a", "b"] {
         assert_eq!(lab.inside(server, "echo $(cat /clustered/?.?)"), "15 15 15 15 15 15\n");
         lab.inside(server, "umount /clustered");
     }
-    lab.within(PATIENCE, "a", "dlm_tool ls && ! dlm_tool ls g");
+    lab.wait_until(TIMEOUT, "a", "dlm_tool ls && ! dlm_tool ls g");
     lab.inside("a", "fsck.gfs2 -n /dev/shared");
 }

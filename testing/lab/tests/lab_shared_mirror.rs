@@ -4,15 +4,15 @@
 use std::time::{Duration, Instant};
 
 use testing_lab::tutorial::block;
-use testing_lab::{Cloud, TestLab, can_run};
+use testing_lab::{CloudApi, TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 const SERVERS: [&str; 2] = ["drbd0", "drbd1"];
 
 /// The longest acceptable stall: the tutorial's `token` and `consensus`, a fence agent, and slack for a
 /// loaded machine.
-const SILENCE_MAX: Duration = Duration::from_secs(9);
+const STALL_MAX: Duration = Duration::from_secs(9);
 
 /// Writes numbered files, and logs each in /root/acked once it is on both disks. Resumes from that log after
 /// a reboot.
@@ -24,12 +24,12 @@ const WRITER: &str = "cd /clustered && mkdir -p $(hostname) && i=$(cat /root/ack
 const VISITOR: &str = "while sleep 0.05; do \
     echo $(curl -sf -m 20 http://drbd0 | grep -c 'one tree') $(date +%s%N) >> /root/served; done";
 
-const IS_WHOLE: &str = "lockstep proc drbd | grep -q 'cs:Connected ro:Primary/Primary ds:UpToDate/UpToDate' && \
+const IS_HEALTHY: &str = "lockstep proc drbd | grep -q 'cs:Connected ro:Primary/Primary ds:UpToDate/UpToDate' && \
     mountpoint -q /clustered && curl -sf http://$(hostname) | grep -q 'one tree'";
 
 struct Site {
     /// Declared before `lab` so that it is dropped first: dropping the lab checks for leftover processes.
-    _cloud: Cloud,
+    _cloud: CloudApi,
     lab: TestLab,
 }
 
@@ -54,20 +54,20 @@ impl Site {
         site.both("sed -i 's/syncer {/& rate 1G;/' /etc/drbd.d/global_common.conf && drbdadm create-md r0");
         site.both("drbdadm up r0 && drbdadm wait-connect r0");
         site.lab.inside("drbd0", "drbdadm -- --overwrite-data-of-peer primary all");
-        site.lab.within(PATIENCE, "drbd0", "drbdadm dstate r0 | grep -qx UpToDate/UpToDate");
+        site.lab.wait_until(TIMEOUT, "drbd0", "drbdadm dstate r0 | grep -qx UpToDate/UpToDate");
         site.both("drbdadm primary r0");
         site.both("service cman start");
         site.both("for name in drbd cman nginx; do update-rc.d $name enable; done");
         site.lab.inside("drbd0", &block("crm"));
         site.lab.inside("drbd0", &block("crm-fencing"));
         site.both(&block("r0-fencing"));
-        site.lab.within(PATIENCE, "drbd0", "test $(crm status | grep -c 'Started: . drbd0 drbd1 .') = 2");
+        site.lab.wait_until(TIMEOUT, "drbd0", "test $(crm status | grep -c 'Started: . drbd0 drbd1 .') = 2");
         site.lab.inside("drbd0", "mkfs.gfs2 -O -J 16 -t pacemaker:pcmk -p lock_dlm -j 2 /dev/drbd0");
         site.both(&block("fstab-clustered"));
         site.both("mkdir /clustered && mount /clustered");
         site.lab.inside("drbd0", "echo one tree > /clustered/index.html");
         site.both("sed -i 's#root /var/www/html;#root /clustered;#' /etc/nginx/sites-available/default && service nginx start");
-        site.is_whole();
+        site.wait_until_healthy();
         site
     }
 
@@ -80,20 +80,20 @@ impl Site {
         });
     }
 
-    fn starts(&self, server: &str, script: &str) {
+    fn start_background(&self, server: &str, script: &str) {
         self.lab.inside(
             server,
             &format!("setsid bash -c '{}' >/dev/null 2>&1 </dev/null &", script.replace('\'', "'\\''")),
         );
     }
 
-    fn is_whole(&self) {
-        SERVERS.iter().for_each(|server| self.lab.within(PATIENCE, server, IS_WHOLE));
+    fn wait_until_healthy(&self) {
+        SERVERS.iter().for_each(|server| self.lab.wait_until(TIMEOUT, server, IS_HEALTHY));
     }
 
     /// Waits until one server is powered off, and returns its name.
-    fn turned_off(&self) -> &'static str {
-        let end = Instant::now() + PATIENCE;
+    fn wait_for_fencing(&self) -> &'static str {
+        let end = Instant::now() + TIMEOUT;
         let is_off = |server: &&str| self.lab.nova(&["show", "--json", server]).contains("\"SHUTOFF\"");
         loop {
             if let Some(server) = SERVERS.into_iter().find(is_off) {
@@ -115,13 +115,17 @@ impl Site {
     }
 
     /// Waits until a server has acknowledged 20 more files.
-    fn goes_on(&self, server: &str) {
+    fn wait_for_writes(&self, server: &str) {
         let count = self.log(server, "acked").len();
-        self.lab.within(PATIENCE, server, &format!("test $(cat /root/acked | wc -l) -gt $(({count} + 20))"));
+        self.lab.wait_until(
+            TIMEOUT,
+            server,
+            &format!("test $(cat /root/acked | wc -l) -gt $(({count} + 20))"),
+        );
     }
 
     /// Asserts that both servers see every acknowledged file.
-    fn has_all(&self) {
+    fn assert_nothing_lost(&self) {
         for writer in SERVERS {
             let numbers = self.log(writer, "acked");
             assert!(numbers.len() > 20, "{writer} has acknowledged {} files", numbers.len());
@@ -154,29 +158,29 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     }
     let site = Site::up("shared-mirror");
     let lab = &site.lab;
-    SERVERS.iter().for_each(|server| site.starts(server, WRITER));
-    site.starts("drbd0", VISITOR);
-    SERVERS.iter().for_each(|server| site.goes_on(server));
+    SERVERS.iter().for_each(|server| site.start_background(server, WRITER));
+    site.start_background("drbd0", VISITOR);
+    SERVERS.iter().for_each(|server| site.wait_for_writes(server));
 
-    lab.within(PATIENCE, "drbd0", "lockstep status");
+    lab.wait_until(TIMEOUT, "drbd0", "lockstep status");
     lab.inside("drbd0", r"printf '#!/bin/sh\necho $LOCKSTEP_EVENT\n' > /root/hook && install -D /root/hook /etc/lockstep/hooks.d/log");
     lab.inside("drbd0", "systemctl start lockstep-hooks");
 
     lab.fault(&["power-cut", "drbd1"]);
-    site.goes_on("drbd0");
-    let said = lab.inside("drbd0", "journalctl --boot --output cat --unit corosync");
-    assert!(said.contains("fenced node=\"drbd1\""), "{said}");
-    lab.within(PATIENCE, "drbd0", "journalctl --boot --output cat | grep -x node-fenced");
+    site.wait_for_writes("drbd0");
+    let output = lab.inside("drbd0", "journalctl --boot --output cat --unit corosync");
+    assert!(output.contains("fenced node=\"drbd1\""), "{output}");
+    lab.wait_until(TIMEOUT, "drbd0", "journalctl --boot --output cat | grep -x node-fenced");
     lab.fault(&["power-on", "drbd1"]);
     // drbd1 resyncs while both servers have the file system mounted and write.
-    lab.within(PATIENCE, "drbd1", "mountpoint -q /clustered");
-    site.starts("drbd1", WRITER);
-    SERVERS.iter().for_each(|server| site.goes_on(server));
-    site.is_whole();
-    site.has_all();
+    lab.wait_until(TIMEOUT, "drbd1", "mountpoint -q /clustered");
+    site.start_background("drbd1", WRITER);
+    SERVERS.iter().for_each(|server| site.wait_for_writes(server));
+    site.wait_until_healthy();
+    site.assert_nothing_lost();
     let (writes, pages) = (longest_gap(&site.log("drbd0", "acked")), site.log("drbd0", "served"));
     println!("drbd0 wrote nothing for {writes:?}, and served nothing for {:?}", longest_gap(&pages));
-    assert!(writes < SILENCE_MAX && longest_gap(&pages) < SILENCE_MAX);
+    assert!(writes < STALL_MAX && longest_gap(&pages) < STALL_MAX);
     assert_eq!(
         pages.iter().filter(|(served, _)| *served == 0).count(),
         0,
@@ -187,22 +191,22 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     // A rebooted server comes back completely and is not fenced.
     for server in SERVERS {
         lab.ssh(server, "reboot");
-        lab.within(PATIENCE, server, IS_WHOLE);
-        site.starts(server, WRITER);
-        site.is_whole();
+        lab.wait_until(TIMEOUT, server, IS_HEALTHY);
+        site.start_background(server, WRITER);
+        site.wait_until_healthy();
     }
-    let said = lab.inside("drbd0", "journalctl --output cat --unit corosync | grep -c 'fenced node'");
-    assert_eq!(said, "1\n", "a server was fenced for a clean reboot");
+    let output = lab.inside("drbd0", "journalctl --output cat --unit corosync | grep -c 'fenced node'");
+    assert_eq!(output, "1\n", "a server was fenced for a clean reboot");
 
     // In a partition, one server is fenced and the other continues.
     lab.fault(&["partition", "drbd0", "drbd1"]);
-    let lost = site.turned_off();
-    site.goes_on(SERVERS[usize::from(lost == SERVERS[0])]);
+    let lost = site.wait_for_fencing();
+    site.wait_for_writes(SERVERS[usize::from(lost == SERVERS[0])]);
     lab.fault(&["heal"]);
     lab.fault(&["power-on", lost]);
-    site.is_whole();
-    site.starts(lost, WRITER);
-    site.goes_on(lost);
+    site.wait_until_healthy();
+    site.start_background(lost, WRITER);
+    site.wait_for_writes(lost);
 
     // Both servers lose power at once, so neither has newer data.
     std::thread::scope(|scope| {
@@ -215,9 +219,9 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
             scope.spawn(move || lab.fault(&["power-on", server]));
         }
     });
-    site.is_whole();
-    site.has_all();
+    site.wait_until_healthy();
+    site.assert_nothing_lost();
     site.both("umount /clustered");
-    let said = lab.inside("drbd0", "fsck.gfs2 -n /dev/drbd0 2>&1; echo status $?");
-    assert!(said.contains("status 0"), "{said}");
+    let output = lab.inside("drbd0", "fsck.gfs2 -n /dev/drbd0 2>&1; echo status $?");
+    assert!(output.contains("status 0"), "{output}");
 }

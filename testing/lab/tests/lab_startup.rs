@@ -6,7 +6,7 @@ use std::time::Duration;
 use testing_lab::{TestLab, can_run};
 
 /// The time for a reboot on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RESOURCE: &str = "resource r0 {
     protocol C;
@@ -26,7 +26,7 @@ fn boot(lab: &TestLab, name: &str, address: &str) {
     lab.nova(&[&words[..], &["--init", "systemd", "--nic", &nic, name]].concat());
     lab.nova(&["volume-attach", name, name, "/dev/xvdb"]);
     lab.inside(name, "printf 'n\\np\\n1\\n2048\\n+40M\\nw\\n' | fdisk /dev/xvdb > /dev/null; true");
-    lab.within(PATIENCE, name, "test -b /dev/xvdb1");
+    lab.wait_until(TIMEOUT, name, "test -b /dev/xvdb1");
     let write =
         format!("rm -rf /etc/drbd.d/*.res; umask 077; cat > /etc/drbd.d/r0.res << EOT\n{RESOURCE}EOT");
     lab.inside(name, &write);
@@ -50,17 +50,17 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
 
     // Without a peer or UpToDate data, the service waits for `wfc-timeout`, fails to promote, and leaves the
     // resource up.
-    lab.inside_within(PATIENCE, "one", "service drbd start");
-    let said = lab.inside("one", "journalctl -u drbd -o cat --no-pager");
-    assert!(said.contains("r0: the peer of volume 0 has not appeared in time"), "{said}");
-    assert!(said.contains("(-2) Need access to UpToDate data"), "{said}");
-    assert!(!said.contains("dupersupersecret"), "{said}");
+    lab.inside_with_timeout(TIMEOUT, "one", "service drbd start");
+    let output = lab.inside("one", "journalctl -u drbd -o cat --no-pager");
+    assert!(output.contains("r0: the peer of volume 0 has not appeared in time"), "{output}");
+    assert!(output.contains("(-2) Need access to UpToDate data"), "{output}");
+    assert!(!output.contains("dupersupersecret"), "{output}");
     assert_eq!(lab.inside("one", "drbdadm cstate r0"), "WFConnection\n");
 
     // A manual `drbdadm up` also starts the daemon in its unit, so it outlives this session.
     lab.inside("two", "drbdadm up r0 && drbdadm wait-connect r0 && systemctl is-active lockstep-drbd");
     lab.inside("one", "drbdadm primary --force r0 && drbdsetup wait-sync 0");
-    lab.within(PATIENCE, "two", "test \"$(drbdadm dstate r0)\" = UpToDate/UpToDate");
+    lab.wait_until(TIMEOUT, "two", "test \"$(drbdadm dstate r0)\" = UpToDate/UpToDate");
     lab.inside("one", "dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 oflag=direct status=none");
     lab.inside("one", "drbdadm net-options --ping-timeout=9 r0");
     let shown = lab.inside("one", "drbdsetup show r0");
@@ -74,13 +74,13 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     let before = lab.inside("one", "cat /proc/sys/kernel/random/boot_id");
     lab.nova(&["reboot", "one"]);
     let is_next = format!("test \"$(cat /proc/sys/kernel/random/boot_id)\" != {}", before.trim());
-    lab.within(PATIENCE, "one", &is_next);
-    lab.within(PATIENCE, "one", "test \"$(drbdadm role r0)\" = Primary/Secondary");
+    lab.wait_until(TIMEOUT, "one", &is_next);
+    lab.wait_until(TIMEOUT, "one", "test \"$(drbdadm role r0)\" = Primary/Secondary");
     let proc = lab.inside("one", "lockstep proc drbd");
     assert!(proc.contains("ds:UpToDate/UpToDate") && proc.contains(" oos:0"), "{proc}");
 
     // A device that is open cannot be taken down; a closed one can.
-    lab.refused("one", "exec 3< /dev/drbd0; drbdadm down r0", 11);
+    lab.expect_status("one", "exec 3< /dev/drbd0; drbdadm down r0", 11);
     lab.inside("one", "service drbd stop && ! systemctl is-active drbd");
     lab.inside("one", "drbdadm status r0 2>&1 | grep -q 'No such resource'");
 }

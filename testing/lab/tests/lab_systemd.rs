@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use testing_lab::{TestLab, can_run, cluster};
 
 /// The time for a reboot on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn can_run_systemd(test: &str) -> bool {
     if !Path::new("/lib/systemd/systemd").exists() {
@@ -17,22 +17,22 @@ fn can_run_systemd(test: &str) -> bool {
 }
 
 /// Returns the server's boot id, or an empty string while it is down.
-fn life(lab: &TestLab, server: &str) -> String {
+fn boot_id(lab: &TestLab, server: &str) -> String {
     lab.ssh(server, "cat /proc/sys/kernel/random/boot_id").text()
 }
 
 /// Runs `end`, which must reboot the server, and waits for a new boot id.
 #[track_caller]
-fn next_life(lab: &TestLab, server: &str, end: impl FnOnce()) {
-    let before = life(lab, server);
+fn wait_for_reboot(lab: &TestLab, server: &str, end: impl FnOnce()) {
+    let before = boot_id(lab, server);
     end();
-    let patience_ends = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let now = life(lab, server);
+        let now = boot_id(lab, server);
         if !now.is_empty() && now != before {
             return;
         }
-        assert!(Instant::now() < patience_ends, "{server} does not come back");
+        assert!(Instant::now() < deadline, "{server} does not come back");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -50,7 +50,7 @@ fn systemd_runs_a_server() {
     }
     let lab = TestLab::new("runs");
     lab.boot_with("This system", "systemd", "one", &[]);
-    lab.within(PATIENCE, "one", "systemctl is-system-running");
+    lab.wait_until(TIMEOUT, "one", "systemctl is-system-running");
     assert_eq!(lab.inside("one", "cat /proc/1/comm; hostname"), "systemd\none\n");
     // None of the host's services is enabled.
     assert_eq!(
@@ -66,17 +66,17 @@ fn systemd_runs_a_server() {
     );
     // Devices and kernel settings belong to the host and are read-only. Network settings belong to the
     // server.
-    lab.refused("one", "echo 1 > /proc/sys/kernel/panic", 2);
-    lab.refused("one", "mkdir /sys/fs/x", 1);
+    lab.expect_status("one", "echo 1 > /proc/sys/kernel/panic", 2);
+    lab.expect_status("one", "mkdir /sys/fs/x", 1);
     lab.inside("one", "echo 0 > /proc/sys/net/ipv4/ip_forward");
-    lab.within(PATIENCE, "one", "journalctl --no-pager | grep -q 'Reached target.*multi-user'");
+    lab.wait_until(TIMEOUT, "one", "journalctl --no-pager | grep -q 'Reached target.*multi-user'");
     // A `nova ssh` command runs in the sessions unit, and gets SIGPIPE when its reader exits.
     assert_eq!(lab.inside("one", "tail -1 /proc/self/cgroup | grep -c lab-sessions"), "1\n");
     assert_eq!(lab.inside("one", "yes | head -1; systemctl is-active lab-sessions"), "y\nactive\n");
     let other = TestLab::new("runs-too");
     other.boot_with("This system", "systemd", "one", &[]);
     assert_ne!(lab.inside("one", "cat /etc/machine-id"), other.inside("one", "cat /etc/machine-id"));
-    assert_ne!(life(&lab, "one"), life(&other, "one"));
+    assert_ne!(boot_id(&lab, "one"), boot_id(&other, "one"));
 }
 
 #[test]
@@ -105,54 +105,54 @@ fn what_is_enabled_starts_and_what_is_listed_is_mounted() {
     );
     let check = "systemctl is-active first second third && grep -q '^/dev/xvdb /data .*noatime' /proc/mounts && \
                  ! grep -q '/absent\\|/later' /proc/mounts";
-    next_life(&lab, "one", || assert_eq!(lab.ssh("one", "reboot").status, 0));
-    lab.within(PATIENCE, "one", check);
+    wait_for_reboot(&lab, "one", || assert_eq!(lab.ssh("one", "reboot").status, 0));
+    lab.wait_until(TIMEOUT, "one", check);
     lab.inside(
         "one",
         "echo kept > /data/file && sync && mkdir /later && mount /later && cat /later/file && umount /later",
     );
-    next_life(&lab, "one", || drop(lab.nova(&["reboot", "--hard", "one"])));
-    lab.within(PATIENCE, "one", check);
+    wait_for_reboot(&lab, "one", || drop(lab.nova(&["reboot", "--hard", "one"])));
+    lab.wait_until(TIMEOUT, "one", check);
     assert_eq!(lab.inside("one", "cat /data/file"), "kept\n");
     // A service that started after the mount must not keep it busy.
     lab.inside("one", "umount /data && e2fsck -fp /dev/xvdb && mount /data");
     // A shutdown writes back mounted file systems and leaves them clean.
     lab.inside("one", "cd /data && echo late > late && systemctl -q disable first && shutdown -h now");
-    let patience_ends = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while status(&lab, "one") != "SHUTOFF" {
-        assert!(Instant::now() < patience_ends, "it does not go down");
+        assert!(Instant::now() < deadline, "it does not go down");
         std::thread::sleep(Duration::from_millis(20));
     }
     lab.nova(&["start", "one"]);
-    lab.within(PATIENCE, "one", "systemctl is-active second third && cat /data/late");
+    lab.wait_until(TIMEOUT, "one", "systemctl is-active second third && cat /data/late");
     assert_eq!(lab.ssh("one", "systemctl is-active first").text(), "inactive\n");
     assert_eq!(
         lab.inside("one", "journalctl --list-boots | grep -vc BOOT"),
         "4\n",
         "the journal must list every boot"
     );
-    next_life(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
-    lab.within(PATIENCE, "one", "cat /data/late");
+    wait_for_reboot(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
+    lab.wait_until(TIMEOUT, "one", "cat /data/late");
 }
 
 #[test]
-fn after_an_order_to_reboot_the_next_command_meets_the_next_life() {
+fn a_command_after_reboot_waits_for_the_next_boot() {
     if !can_run_systemd("a_command_after_reboot_waits_for_the_next_boot") {
         return;
     }
     let lab = TestLab::new("order-to-reboot");
     lab.boot_with("This system", "systemd", "one", &[]);
-    for order in ["reboot", "systemctl reboot", "shutdown -r now", "init 6"] {
-        let before = life(&lab, "one");
+    for command in ["reboot", "systemctl reboot", "shutdown -r now", "init 6"] {
+        let before = boot_id(&lab, "one");
         // Keep systemd busy, so that its first unit stops late.
         lab.inside("one", "for n in 1 2 3 4; do setsid sh -c 'while :; do :; done' > /dev/null 2>&1 & done");
-        assert_eq!(lab.ssh("one", order).status, 0, "{order}");
+        assert_eq!(lab.ssh("one", command).status, 0, "{command}");
         let after = lab.inside("one", "cat /proc/sys/kernel/random/boot_id");
-        assert_ne!(before, after, "{order}");
+        assert_ne!(before, after, "{command}");
     }
     // After `poweroff` the server stays off, and `nova ssh` reports that.
     lab.inside("one", "poweroff");
-    assert!(lab.refused("one", "true", 1).contains("server one is off"));
+    assert!(lab.expect_status("one", "true", 1).contains("server one is off"));
 }
 
 /// A DRBD device without a peer is enough to test the shutdown order.
@@ -182,7 +182,7 @@ resource r0 {
 }
 EOT",
     );
-    lab.within(PATIENCE, "one", "test -b /dev/xvdb1");
+    lab.wait_until(TIMEOUT, "one", "test -b /dev/xvdb1");
     lab.inside("one", "drbdadm create-md --force r0 && systemctl start drbd && drbdadm primary --force r0");
     lab.inside("one", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /by-hand && mount /dev/drbd0 /by-hand");
     let free = "test ! -e /run/lockstep/cgroup.procs || grep -q block-daemons /proc/$(pgrep -fo 'drbd daemon')/cgroup";
@@ -196,13 +196,13 @@ EOT",
         "one",
         "echo written > /by-hand/file; setsid sleep 1000 < /by-hand/file > /dev/null 2>&1 & sleep 0.2",
     );
-    next_life(&lab, "one", || assert_eq!(lab.ssh("one", "cd /by-hand && reboot").status, 0));
+    wait_for_reboot(&lab, "one", || assert_eq!(lab.ssh("one", "cd /by-hand && reboot").status, 0));
     // An fstab mount, ordered after the service that promotes the device.
     lab.inside("one", "echo '/dev/drbd0 /listed ext4 defaults 0 0' >> /etc/fstab; update-rc.d drbd enable");
-    next_life(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
-    lab.within(PATIENCE, "one", "grep -q written /listed/file");
-    next_life(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
-    lab.within(PATIENCE, "one", "grep -q written /listed/file");
+    wait_for_reboot(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
+    lab.wait_until(TIMEOUT, "one", "grep -q written /listed/file");
+    wait_for_reboot(&lab, "one", || drop(lab.nova(&["reboot", "one"])));
+    lab.wait_until(TIMEOUT, "one", "grep -q written /listed/file");
     let log = lab.inside("one", "journalctl -b -1 -o cat --no-pager");
     let at = |text: &str| log.rfind(text).unwrap_or_else(|| panic!("no {text:?} in\n{log}"));
     assert!(at("Unmounted listed.mount") < at("Stopped drbd.service"), "{log}");
@@ -260,14 +260,14 @@ fn services_are_resources_of_the_cluster() {
     let unit = "[Service]\nExecStart=/bin/sleep 1000000\n";
     lab.inside("a", &format!("printf '{unit}' >/etc/systemd/system/site.service && systemctl daemon-reload"));
     cluster::start(&lab, &[("a", "10.1.0.2")], None);
-    lab.within(PATIENCE, "a", "crm configure primitive site systemd:site op monitor interval=1s");
-    lab.within(PATIENCE, "a", "crm status | grep -q 'site.*Started a' && systemctl is-active site");
+    lab.wait_until(TIMEOUT, "a", "crm configure primitive site systemd:site op monitor interval=1s");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'site.*Started a' && systemctl is-active site");
     lab.inside("a", "systemctl kill -s KILL site");
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "a",
         "crm status | grep -q \"site 1s-interval monitor on a returned 'not running' (failed)\" && systemctl is-active site",
     );
     lab.inside("a", "crm resource stop site");
-    lab.within(PATIENCE, "a", "crm status | grep -q 'site.*Stopped' && ! systemctl is-active site");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'site.*Stopped' && ! systemctl is-active site");
 }

@@ -7,19 +7,19 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::tutorial::{GROUPS, Now, Row, Step, parts, steps};
+use testing_lab::tutorial::{GROUPS, Row, RowStatus, Step, parts, steps};
 use testing_lab::{TestLab, can_run, program};
 
 /// The timeout for steps that the document says to wait for, such as a full sync of 1 GB.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command's success, and its stdout and stderr combined.
-struct Said {
+struct Outcome {
     success: bool,
     text: String,
 }
 
-impl From<Output> for Said {
+impl From<Output> for Outcome {
     fn from(output: Output) -> Self {
         let text = [output.stdout, output.stderr].concat();
         Self { success: output.status.success(), text: String::from_utf8_lossy(&text).into_owned() }
@@ -45,7 +45,7 @@ impl Reader {
     }
 
     /// Runs a command on the host, with `nova` and `lockstep` in `PATH`.
-    fn in_the_cloud(&self, line: &str) -> Said {
+    fn on_host(&self, line: &str) -> Outcome {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("/bin/bash");
         shell.args(["-c", line]).stdin(Stdio::null());
@@ -56,7 +56,7 @@ impl Reader {
 
     /// Runs a command in a server with `answers` on stdin. After a `reboot`, waits for the server to come
     /// back.
-    fn in_server(&self, server: &str, line: &str, answers: &str) -> Said {
+    fn in_server(&self, server: &str, line: &str, answers: &str) -> Outcome {
         let before = self.process_1(server);
         let mut nova = self.lab.command("nova", &["ssh", server, line]);
         nova.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -65,21 +65,21 @@ impl Reader {
         // A program that does not prompt may have exited already.
         let _ = stdin.write_all(answers.as_bytes());
         drop(stdin);
-        let mut said = Said::from(nova.wait_with_output().expect("it ends"));
+        let mut output = Outcome::from(nova.wait_with_output().expect("it ends"));
         if line.ends_with("reboot") {
-            let patience_ends = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while self.process_1(server).is_none_or(|now| Some(now) == before) {
                 assert!(
-                    Instant::now() < patience_ends,
+                    Instant::now() < deadline,
                     "{server} does not come back from: {line}\n{}",
-                    said.text
+                    output.text
                 );
                 std::thread::sleep(Duration::from_millis(100));
             }
             // The reboot may close the connection, which is not a failure.
-            said.success = true;
+            output.success = true;
         }
-        said
+        output
     }
 
     /// Returns the host's id of a server's process 1, if the server is up.
@@ -100,9 +100,9 @@ impl Reader {
     }
 
     /// Runs a command where the row says, concurrently if that is several servers.
-    fn types(&self, row: &Row, line: &str, answers: &str) -> BTreeMap<String, Said> {
+    fn run(&self, row: &Row, line: &str, answers: &str) -> BTreeMap<String, Outcome> {
         if row.place == "cloud" {
-            return [("cloud".to_owned(), self.in_the_cloud(&self.with_ids(line)))].into();
+            return [("cloud".to_owned(), self.on_host(&self.with_ids(line)))].into();
         }
         let servers = row.servers();
         std::thread::scope(|scope| {
@@ -110,52 +110,53 @@ impl Reader {
                 .iter()
                 .map(|server| (*server, scope.spawn(|| self.in_server(server, line, answers))))
                 .collect();
-            let said = |(server, thread): (&str, std::thread::ScopedJoinHandle<'_, Said>)| {
+            let output = |(server, thread): (&str, std::thread::ScopedJoinHandle<'_, Outcome>)| {
                 (server.to_owned(), thread.join().expect("typing does not panic"))
             };
-            threads.into_iter().map(said).collect()
+            threads.into_iter().map(output).collect()
         })
     }
 
     /// Runs a command and asserts its success or failure and its expected output.
-    fn holds(&self, row: &Row, line: &str, answers: &str, succeeds: bool, says: &[&str]) {
-        let patience_ends = Instant::now() + PATIENCE;
+    fn check(&self, row: &Row, line: &str, answers: &str, succeeds: bool, expected_output: &[&str]) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let answered = self.types(row, line, answers);
+            let answered = self.run(row, line, answers);
             let waits = row.waits_for();
-            let said_all = |said: &Said| waits.iter().all(|text| said.text.contains(text));
-            if succeeds && !answered.values().all(said_all) && Instant::now() < patience_ends {
+            let has_all = |output: &Outcome| waits.iter().all(|text| output.text.contains(text));
+            if succeeds && !answered.values().all(has_all) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(200));
                 continue;
             }
-            for (place, Said { success, text }) in &answered {
-                let told = format!("docs/tutorial.md:{}: {place}# {line}\n{text}", row.number);
-                assert_eq!(*success, succeeds, "{told}\n({})", row.about);
-                for expected in says.iter().chain(if succeeds { &waits[..] } else { &[] }) {
-                    assert!(text.contains(expected), "{told}\ndoes not say {expected:?}");
+            for (place, Outcome { success, text }) in &answered {
+                let context = format!("docs/tutorial.md:{}: {place}# {line}\n{text}", row.number);
+                assert_eq!(*success, succeeds, "{context}\n({})", row.notes);
+                for expected in expected_output.iter().chain(if succeeds { &waits[..] } else { &[] }) {
+                    assert!(text.contains(expected), "{context}\ndoes not say {expected:?}");
                 }
             }
             return;
         }
     }
 
-    fn follows(&self, rows: &[Row]) {
-        for Step { row, answers, says } in steps(rows) {
+    fn follow(&self, rows: &[Row]) {
+        for Step { row, answers, expected_output } in steps(rows) {
             let begun = Instant::now();
-            if row.now == Now::Instead {
-                let line = row.tutorial.as_ref().expect("a corrected row has an original command");
-                self.holds(row, line, "", false, &says);
+            if row.status == RowStatus::Corrected {
+                let line = row.original.as_ref().expect("a corrected row has an original command");
+                self.check(row, line, "", false, &expected_output);
             }
-            if let Some(line) = &row.today {
-                let says = if row.now == Now::Instead { &[][..] } else { &says };
-                self.holds(row, line, &answers, row.now != Now::NotYet, says);
+            if let Some(line) = &row.command {
+                let expected_output =
+                    if row.status == RowStatus::Corrected { &[][..] } else { &expected_output };
+                self.check(row, line, &answers, row.status != RowStatus::NotYet, expected_output);
             }
             eprintln!(
                 "{:4} {:5.1} s  {}: {:?}",
                 row.number,
                 begun.elapsed().as_secs_f64(),
                 row.place,
-                row.now
+                row.status
             );
         }
     }
@@ -169,10 +170,10 @@ fn every_row_is_typed_or_says_why_not() {
         let at = format!("docs/tutorial.md:{}", row.number);
         let known = GROUPS.iter().any(|(name, servers)| *name == row.place || servers.contains(&&*row.place));
         assert!(known || row.place == "cloud" || row.is_at_prompt(), "{at}: where is {}?", row.place);
-        let works = matches!(row.now, Now::Yes | Now::Instead);
-        assert!(row.today.is_some() || !works, "{at}: works, and is not typed");
-        assert!(row.today.is_none() || row.now != Now::NotNeeded, "{at}: not needed, and typed");
-        assert!(row.now == Now::Yes || row.about.len() >= 15, "{at}: gives no reason");
+        let works = matches!(row.status, RowStatus::Works | RowStatus::Corrected);
+        assert!(row.command.is_some() || !works, "{at}: works, and is not typed");
+        assert!(row.command.is_none() || row.status != RowStatus::NotNeeded, "{at}: not needed, and typed");
+        assert!(row.status == RowStatus::Works || row.notes.len() >= 15, "{at}: gives no reason");
     }
 }
 
@@ -181,7 +182,7 @@ fn part_a() {
     if !can_run("part_a") {
         return;
     }
-    Reader::new("tutorial-a").follows(&parts()[0]);
+    Reader::new("tutorial-a").follow(&parts()[0]);
 }
 
 #[test]
@@ -200,9 +201,9 @@ fn part_b() {
     }
     let mut rows = parts().swap_remove(1);
     // Shorten the first siege, which only measures. The second must last as long as the faults.
-    for line in rows.iter_mut().filter_map(|row| row.today.as_mut()) {
+    for line in rows.iter_mut().filter_map(|row| row.command.as_mut()) {
         *line = line
             .replace("-c30 http://g.niko.im/2mbR -i --time=30S", "-c2 http://g.niko.im/2mbR -i --time=3S");
     }
-    Reader::new("tutorial-b").follows(&rows);
+    Reader::new("tutorial-b").follow(&rows);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run, cluster};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
@@ -43,9 +43,9 @@ fn cluster(name: &str, running: usize) -> TestLab {
         );
     }
     NODES[..running].iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
-    lab.within(PATIENCE, "a", &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {running}"));
-    lab.within(
-        PATIENCE,
+    lab.wait_until(TIMEOUT, "a", &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {running}"));
+    lab.wait_until(
+        TIMEOUT,
         "a",
         "crm configure <<END
          primitive db ocf:test:db op monitor interval=200ms
@@ -59,15 +59,15 @@ fn cluster(name: &str, running: usize) -> TestLab {
 #[track_caller]
 fn waits_for(lab: &TestLab, server: &str, node: &str) {
     let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");
-    lab.within(PATIENCE, server, &reported);
-    lab.within(PATIENCE, server, &format!("crm status | grep -q 'Node {node}: UNCLEAN'"));
-    lab.within(PATIENCE, server, "timeout 20 crm -w resource cleanup db");
+    lab.wait_until(TIMEOUT, server, &reported);
+    lab.wait_until(TIMEOUT, server, &format!("crm status | grep -q 'Node {node}: UNCLEAN'"));
+    lab.wait_until(TIMEOUT, server, "timeout 20 crm -w resource cleanup db");
     lab.inside(server, "sleep 0.5; test ! -e /run/db");
 }
 
 fn stop_daemon(lab: &TestLab, server: &str, signal: &str) {
     lab.inside(server, &format!("pkill -{signal} {DAEMON}"));
-    lab.within(PATIENCE, server, &format!("! pgrep {DAEMON}"));
+    lab.wait_until(TIMEOUT, server, &format!("! pgrep {DAEMON}"));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
         return;
     }
     let lab = cluster("unclean", 3);
-    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
     lab.fault(&["pause", "a"]);
     waits_for(&lab, "b", "a");
 
@@ -86,15 +86,15 @@ fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
     waits_for(&lab, "b", "a");
 
     lab.inside("b", DEVICE);
-    lab.within(PATIENCE, "c", "test -e /run/asked");
+    lab.wait_until(TIMEOUT, "c", "test -e /run/asked");
     waits_for(&lab, "b", "a");
     lab.inside("c", "touch /run/works");
-    lab.within(PATIENCE, "b", "test -e /run/db && ! lockstep status | grep cluster-node-unclean");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db && ! lockstep status | grep cluster-node-unclean");
 
     // The fence device lied: the node returns, and only its own instance is stopped.
     lab.inside("b", "crm -w resource move db b; : > /run/calls");
     lab.fault(&["resume", "a"]);
-    lab.within(PATIENCE, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
+    lab.wait_until(TIMEOUT, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
     lab.inside("b", "test -e /run/db && ! grep stop /run/calls");
 }
 
@@ -106,27 +106,27 @@ fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
     let lab = cluster("clean", 2);
     waits_for(&lab, "a", "c");
     lab.inside("b", "lockstep cluster confirm-off 3");
-    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
     cluster::daemon(&lab, "c", "cluster daemon");
-    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b c'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b c'");
 
     stop_daemon(&lab, "a", "TERM");
-    lab.within(PATIENCE, "b", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db");
     // A starting node learns from the others which nodes left cleanly.
     stop_daemon(&lab, "c", "TERM");
     cluster::daemon(&lab, "a", "cluster daemon");
-    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
     cluster::daemon(&lab, "c", "cluster daemon");
-    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b c'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b c'");
 
     // In maintenance mode, monitors pause and a leaving node keeps its resources running.
     lab.inside("a", "crm -w configure property maintenance-mode=true; sleep 0.3; : > /run/calls");
     lab.inside("a", "sleep 1; test ! -s /run/calls");
     stop_daemon(&lab, "a", "TERM");
-    lab.within(PATIENCE, "b", "crm configure property maintenance-mode=false");
+    lab.wait_until(TIMEOUT, "b", "crm configure property maintenance-mode=false");
     waits_for(&lab, "b", "a");
     lab.inside("b", "crm configure property stonith-enabled=false");
-    lab.within(PATIENCE, "b", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db");
 }
 
 #[test]
@@ -135,15 +135,15 @@ fn a_crashed_daemon_finds_what_it_was_starting() {
         return;
     }
     let lab = cluster("crash", 3);
-    lab.within(PATIENCE, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
     lab.inside("a", "crm -w resource stop db && touch /run/slow && : > /run/calls && crm resource start db");
-    lab.within(PATIENCE, "a", "grep -q start /run/calls");
+    lab.wait_until(TIMEOUT, "a", "grep -q start /run/calls");
     stop_daemon(&lab, "a", "KILL");
     waits_for(&lab, "b", "a");
     cluster::daemon(&lab, "a", "cluster daemon");
-    lab.within(PATIENCE, "b", "crm status | grep -q 'Online: . a b c'");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'Online: . a b c'");
     lab.inside("a", "sleep 0.5; rm /run/slow");
-    lab.within(PATIENCE, "b", "crm status | grep -q 'db.*Started a'");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*Started a'");
     assert_eq!(lab.inside("a", "grep -v monitor /run/calls"), "start\n");
     lab.inside("b", "! grep start /run/calls");
 }
@@ -162,14 +162,14 @@ fn a_node_with_the_witness_fences_the_other() {
             &format!("echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x /usr/sbin/fence_test"),
         );
     }
-    lab.within(PATIENCE, "a", "crm status | grep -q 'Online: . a b'");
-    lab.within(PATIENCE, "a", DEVICE);
-    lab.within(PATIENCE, "a", &format!("crm configure primitive db {SLEEPER}"));
-    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b'");
+    lab.wait_until(TIMEOUT, "a", DEVICE);
+    lab.wait_until(TIMEOUT, "a", &format!("crm configure primitive db {SLEEPER}"));
+    lab.wait_until(TIMEOUT, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
     lab.fault(&["power-cut", "a"]);
-    lab.within(PATIENCE, "b", "test -e /run/asked && lockstep status | grep -q cluster-node-unclean");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/asked && lockstep status | grep -q cluster-node-unclean");
     lab.inside("b", "! pgrep -fx '/bin/sleep 600' && touch /run/works");
-    lab.within(PATIENCE, "b", "pgrep -fx '/bin/sleep 600'");
+    lab.wait_until(TIMEOUT, "b", "pgrep -fx '/bin/sleep 600'");
 }
 
 #[test]
@@ -179,12 +179,12 @@ fn one_of_two_takes_over_when_fencing_is_disabled() {
     }
     let lab = TestLab::pair("unfenced-pair");
     cluster::start(&lab, &NODES[..2], None);
-    lab.within(PATIENCE, "a", &format!("crm configure primitive db {SLEEPER}"));
-    lab.within(PATIENCE, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
+    lab.wait_until(TIMEOUT, "a", &format!("crm configure primitive db {SLEEPER}"));
+    lab.wait_until(TIMEOUT, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
     lab.fault(&["power-cut", "a"]);
-    lab.within(PATIENCE, "b", "lockstep status | grep -q cluster-node-unclean");
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q cluster-node-unclean");
     lab.inside("b", "! pgrep -fx '/bin/sleep 600' && crm configure property stonith-enabled=false");
-    lab.within(PATIENCE, "b", "pgrep -fx '/bin/sleep 600'");
+    lab.wait_until(TIMEOUT, "b", "pgrep -fx '/bin/sleep 600'");
 }
 
 #[test]
@@ -198,8 +198,8 @@ fn a_stored_configuration_is_reported_or_refused_but_never_replaced() {
     let start =
         r#"<cib epoch="1" admin_epoch="0" num_updates="0" validate-with="pacemaker-3.0"><configuration>"#;
     lab.inside("a", &format!("mkdir -p $(dirname {file}); echo '{start}' > {file}"));
-    let said = lab.refused("a", "lockstep cluster daemon", 1);
-    assert!(said.contains(file), "{said}");
+    let output = lab.expect_status("a", "lockstep cluster daemon", 1);
+    assert!(output.contains(file), "{output}");
     assert_eq!(lab.inside("a", &format!("cat {file}")), format!("{start}\n"));
 
     let rest = r#"<crm_config/><nodes/>
@@ -207,7 +207,7 @@ fn a_stored_configuration_is_reported_or_refused_but_never_replaced() {
         <constraints><rsc_ticket id="site" rsc="db" ticket="site"/></constraints></configuration></cib>"#;
     lab.inside("a", &format!("echo '{rest}' >> {file}"));
     cluster::daemon(&lab, "a", "cluster daemon");
-    lab.within(PATIENCE, "a", "lockstep status | grep -A2 'rsc_ticket site' | grep -q setting-held");
-    lab.within(PATIENCE, "a", "crm node standby a");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep -A2 'rsc_ticket site' | grep -q setting-held");
+    lab.wait_until(TIMEOUT, "a", "crm node standby a");
     lab.inside("a", "crm configure delete site && ! lockstep status | grep setting-held");
 }

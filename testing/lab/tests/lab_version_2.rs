@@ -9,7 +9,7 @@ use testing_lab::{can_run, program};
 const KERNEL: &str = "/usr/bin/linux.uml";
 
 /// The time to boot the guest kernel and a server inside it.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 fn limits_hold_with_version_2() {
@@ -50,8 +50,8 @@ fn limits_hold_with_version_2() {
         .stderr(Stdio::null())
         .spawn()
         .expect("the kernel starts");
-    let patience_ends = Instant::now() + PATIENCE;
-    while kernel.try_wait().expect("it is ours").is_none() && Instant::now() < patience_ends {
+    let deadline = Instant::now() + TIMEOUT;
+    while kernel.try_wait().expect("it is ours").is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
     }
     if kernel.try_wait().expect("it is ours").is_none() {

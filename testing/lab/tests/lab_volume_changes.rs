@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn with_volume(test: &str, kind: &str) -> TestLab {
     let lab = TestLab::new(test);
@@ -23,7 +23,7 @@ fn a_volume_grows_under_a_mounted_file_system() {
     for kind in ["SATA", "raw"] {
         let lab = with_volume(&format!("grows-{}", kind.to_lowercase()), kind);
         lab.inside("server", "echo ,512M | sfdisk -q /dev/xvdb");
-        lab.within(PATIENCE, "server", "test -b /dev/xvdb1");
+        lab.wait_until(TIMEOUT, "server", "test -b /dev/xvdb1");
         lab.inside("server", "mkfs.ext4 -q /dev/xvdb1 && mount /dev/xvdb1 /mnt && echo kept > /mnt/file");
         lab.nova_refuses(&["volume-extend", "v", "1"], "the new size must be more");
         lab.nova_refuses(&["volume-extend", "v", "0"], "sizes are 1 to");
@@ -33,7 +33,7 @@ fn a_volume_grows_under_a_mounted_file_system() {
         lab.inside("server", "grep -q xvdb1 /proc/mounts && cat /mnt/file && test -b /dev/xvdb1");
         lab.inside("server", "echo last | dd of=/dev/xvdb bs=1M seek=3071 conv=fsync status=none");
         lab.inside("server", "umount /mnt && echo ,+ | sfdisk -q -N 2 /dev/xvdb --append");
-        lab.within(PATIENCE, "server", "test $(blockdev --getsize64 /dev/xvdb2) -gt 2600000000");
+        lab.wait_until(TIMEOUT, "server", "test $(blockdev --getsize64 /dev/xvdb2) -gt 2600000000");
         lab.nova(&["reboot", "--hard", "server"]);
         lab.inside("server", size);
         assert_eq!(
@@ -59,7 +59,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
         &["ssh", "server", "exec 3</dev/xvdb; while sleep 0.01; do echo more >> /mnt/log; done"],
     );
     let mut holder = holder.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
-    lab.within(PATIENCE, "server", "test -s /mnt/log");
+    lab.wait_until(TIMEOUT, "server", "test -s /mnt/log");
     lab.nova_refuses(&["volume-detach", "server", "v"], "in use");
     // A hung volume can be forcibly detached too.
     lab.fault(&["volume", "v", "hang", "--write"]);
@@ -75,7 +75,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     assert_eq!(lab.inside("other", "cat /mnt/file"), "flushed\n");
     // The old mount gets errors and cannot reach the volume.
     lab.inside("other", "echo new > /mnt/file && sync");
-    lab.within(PATIENCE, "server", "! sh -c 'echo old > /mnt/file && sync /mnt/file'");
+    lab.wait_until(TIMEOUT, "server", "! sh -c 'echo old > /mnt/file && sync /mnt/file'");
     assert_eq!(lab.inside("other", "echo 3 > /proc/sys/vm/drop_caches 2>/dev/null; cat /mnt/file"), "new\n");
     // The first server can get another disk under the same name, and reboot.
     lab.nova(&["volume-create", "--display-name", "w", "1"]);
@@ -103,10 +103,10 @@ fn snapshots_are_of_one_instant() {
         "i=0; while :; do i=$((i+1)); echo $i > /mnt/a; sync /mnt/a; echo $i > /mnt/b; sync /mnt/b; done";
     let mut writer = lab.command("nova", &["ssh", "server", write]);
     let mut writer = writer.stderr(Stdio::null()).spawn().expect("nova starts");
-    lab.within(PATIENCE, "server", "test -s /mnt/b");
+    lab.wait_until(TIMEOUT, "server", "test -s /mnt/b");
     lab.nova(&["volume-snapshot-create", "--display-name", "s", "--force", "True", "v"]);
     let seen: u64 = lab.inside("server", "cat /mnt/b").trim().parse().unwrap_or(u64::MAX);
-    lab.within(PATIENCE, "server", &format!("test $(cat /mnt/b) -gt {seen}"));
+    lab.wait_until(TIMEOUT, "server", &format!("test $(cat /mnt/b) -gt {seen}"));
     lab.lab(&["fault", "power-cut", "server"]);
     writer.wait().expect("it is ours");
     lab.nova(&["start", "server"]);
@@ -142,7 +142,7 @@ fn an_interrupted_copy_leaves_nothing() {
     let mut copy = lab.command("nova", &["volume-snapshot-create", "--force", "True", "v"]);
     let mut copy = copy.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
     let snapshots = || std::fs::read_dir(format!("{directory}/snapshots")).into_iter().flatten().count();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while snapshots() == 0 && Instant::now() < end {
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -154,8 +154,8 @@ fn an_interrupted_copy_leaves_nothing() {
     assert_eq!(snapshots(), usize::from(listed));
     assert!(file.exists());
     // The volume must accept writes again.
-    lab.inside_within(
-        PATIENCE,
+    lab.inside_with_timeout(
+        TIMEOUT,
         "server",
         "dd if=/dev/zero of=/dev/xvdb bs=4k count=1 oflag=direct status=none",
     );

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a lab with one server that has the 1 GB volume `v` as /dev/xvdb.
 fn with_volume(test: &str, kind: &str) -> TestLab {
@@ -65,8 +65,8 @@ fn requests_fail_where_the_fault_is() {
     lab.inside("server", &dd("if=/dev/urandom of=/dev/xvdb", 100, 1));
     lab.fault(&["volume", "v", "full"]);
     assert!(works(writing(100)));
-    let said = lab.refused("server", &dd("if=/dev/urandom of=/dev/xvdb", 5000, 1), 1);
-    assert!(said.contains("No space left on device"), "{said}");
+    let output = lab.expect_status("server", &dd("if=/dev/urandom of=/dev/xvdb", 5000, 1), 1);
+    assert!(output.contains("No space left on device"), "{output}");
     let listed = lab.lab(&["fault", "list"]);
     assert!(listed.contains("volume v full"), "{listed}");
     let json = lab.lab(&["fault", "volume", "v", "heal", "--json"]);
@@ -94,9 +94,9 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
         &lab,
         "for i in $(seq 100); do dd if=/dev/xvdb of=/dev/null bs=4k skip=$((i*97)) count=1 iflag=direct & done; wait; echo done",
     );
-    lab.within(PATIENCE, "server", "test $(pgrep -c -x dd) = 100");
-    lab.inside_within(
-        PATIENCE,
+    lab.wait_until(TIMEOUT, "server", "test $(pgrep -c -x dd) = 100");
+    lab.inside_with_timeout(
+        TIMEOUT,
         "server",
         "dd if=/dev/zero of=/dev/xvdc bs=1M count=64 oflag=direct status=none",
     );
@@ -106,9 +106,9 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     assert!(hanging.try_wait().expect("it is ours").is_none(), "it did not hang");
     lab.fault(&["volume", "v", "heal"]);
     for child in [&mut hanging, &mut many] {
-        let mut said = String::new();
-        child.stdout.take().expect("piped").read_to_string(&mut said).expect("text");
-        assert!(child.wait().expect("it is ours").success() && said.contains("done"), "{said}");
+        let mut output = String::new();
+        child.stdout.take().expect("piped").read_to_string(&mut output).expect("text");
+        assert!(child.wait().expect("it is ours").success() && output.contains("done"), "{output}");
     }
     assert_eq!(lab.inside("server", "cat /mnt/file"), "during\n");
 
@@ -124,7 +124,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     // Remove the lab while requests hang. Dropping it checks for leftovers.
     lab.fault(&["volume", "v", "hang"]);
     let mut last = begin(&lab, &reading(3));
-    lab.within(PATIENCE, "server", "pgrep -x dd");
+    lab.wait_until(TIMEOUT, "server", "pgrep -x dd");
     lab.lab(&["down"]);
     last.wait().expect("it is ours");
 }
@@ -215,27 +215,27 @@ fn a_killed_store_is_taken_over() {
     );
     for _ in 0..3 {
         let before = store(&lab);
-        let [keeper, serving] = before[..] else { panic!("two processes: {before:?}") };
-        kill(serving);
-        let end = Instant::now() + PATIENCE;
-        while !matches!(store(&lab)[..], [first, second] if first == keeper && second != serving) {
+        let [supervisor, worker] = before[..] else { panic!("two processes: {before:?}") };
+        kill(worker);
+        let end = Instant::now() + TIMEOUT;
+        while !matches!(store(&lab)[..], [first, second] if first == supervisor && second != worker) {
             assert!(Instant::now() < end, "no new worker started: {:?}", store(&lab));
             std::thread::sleep(Duration::from_millis(20));
         }
         // A worker that lives less than a second would count as a failed start.
         std::thread::sleep(Duration::from_millis(1100));
     }
-    let mut said = String::new();
-    writer.stdout.take().expect("piped").read_to_string(&mut said).expect("text");
-    assert!(writer.wait().expect("it is ours").success() && said == "same\n", "{said}");
+    let mut output = String::new();
+    writer.stdout.take().expect("piped").read_to_string(&mut output).expect("text");
+    assert!(writer.wait().expect("it is ours").success() && output == "same\n", "{output}");
     // The new worker still applies the faults and watches partition tables.
     assert_ne!(lab.ssh("server", &reading(131_072)).status, 0);
     lab.inside("server", "echo ,100M | sfdisk -q /dev/xvdb");
-    lab.within(PATIENCE, "server", "test -b /dev/xvdb1");
+    lab.wait_until(TIMEOUT, "server", "test -b /dev/xvdb1");
 
     // Without the supervisor, requests fail instead of hanging, and a power cycle recovers.
     kill(store(&lab)[0]);
-    lab.within(PATIENCE, "server", &format!("! {}", reading(0)));
+    lab.wait_until(TIMEOUT, "server", &format!("! {}", reading(0)));
     lab.nova(&["reboot", "--hard", "server"]);
     lab.inside("server", &reading(0));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use testing_lab::{TestLab, can_run};
 
 /// A generous timeout, for loaded machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const STOP_GLUSTERD: &str =
     "pid=$(cat /run/glusterd.pid); kill $pid; while grep -qs glusterd /proc/$pid/cmdline; do sleep 0.1; done";
@@ -43,8 +43,8 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
     );
     let before = lab.inside("a", sums);
     lab.inside("a", "glusterd -p /run/glusterd.pid");
-    lab.within(PATIENCE, "a", &runs("plain"));
-    lab.refused("a", &runs("kept"), 1);
+    lab.wait_until(TIMEOUT, "a", &runs("plain"));
+    lab.expect_status("a", &runs("kept"), 1);
     let status = lab.ssh("a", "lockstep status --json").text();
     for word in [
         "setting-held",
@@ -56,7 +56,7 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         assert!(status.contains(word), "{word} in {status}");
     }
     for command in ["adopt", "adopt force", "volume start kept force"] {
-        let refused = lab.refused("a", &format!("gluster {command}"), 1);
+        let refused = lab.expect_status("a", &format!("gluster {command}"), 1);
         assert!(refused.contains("features.worm-file-level=on is unsupported"), "{refused}");
     }
     assert_eq!(lab.inside("a", sums), before);
@@ -65,15 +65,15 @@ fn a_pool_of_glusterfs_is_held_repaired_and_adopted() {
         "a",
         "gluster volume set kept features.worm-file-level off && gluster volume reset plain features.trash",
     );
-    lab.within(PATIENCE, "a", &runs("kept"));
-    let refused = lab.refused("a", "touch /var/lib/glusterd/secure-access && gluster adopt", 1);
+    lab.wait_until(TIMEOUT, "a", &runs("kept"));
+    let refused = lab.expect_status("a", "touch /var/lib/glusterd/secure-access && gluster adopt", 1);
     assert!(refused.contains("secure-access is unsupported"), "{refused}");
-    let refused = lab.refused("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/plain /v", 32);
+    let refused = lab.expect_status("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/plain /v", 32);
     assert!(refused.contains("Permission denied"), "{refused}");
     lab.inside("a", "rm /var/lib/glusterd/secure-access && gluster adopt");
 
     let info = lab.inside("a", "gluster volume info plain");
-    let refused = lab.refused("a", "gluster volume set plain group virt", 1);
+    let refused = lab.expect_status("a", "gluster volume set plain group virt", 1);
     assert!(refused.contains("features.shard=on is unsupported"), "{refused}");
     assert_eq!(lab.inside("a", "gluster volume info plain"), info);
     lab.inside(
@@ -106,12 +106,12 @@ fn server_quorum_and_groups_of_the_server() {
     lab.inside("b", "mkdir /v && mount -t glusterfs 10.1.0.2:/v /v && install -d -m 770 -g 4001 /v/own && install -d -m 770 -g 4002 /v/other");
     let touch = "setpriv --reuid 4000 --regid 4000 --groups 4001,4002 touch";
     lab.inside("b", &format!("{touch} /v/own/file"));
-    let refused = lab.refused("b", &format!("{touch} /v/other/file"), 1);
+    let refused = lab.expect_status("b", &format!("{touch} /v/other/file"), 1);
     assert!(refused.contains("Permission denied"), "{refused}");
     lab.inside("b", "umount /v");
 
     lab.inside("b", STOP_GLUSTERD);
-    lab.within(PATIENCE, "a", &format!("! {}", runs("v")));
+    lab.wait_until(TIMEOUT, "a", &format!("! {}", runs("v")));
     lab.inside("b", "glusterd");
-    lab.within(PATIENCE, "a", &runs("v"));
+    lab.wait_until(TIMEOUT, "a", &runs("v"));
 }

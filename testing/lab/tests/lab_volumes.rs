@@ -26,8 +26,8 @@ fn a_volume_moves_between_running_servers() {
         assert_eq!(lab.inside("two", "mount /dev/xvdb /mnt && cat /mnt/file && umount /mnt"), "moved\n");
         let mut holder = lab.command("nova", &["ssh", "two", "exec 3</dev/xvdb; echo open; read x"]);
         let mut holder = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("nova starts");
-        let mut said = [0; 5];
-        std::io::Read::read_exact(holder.stdout.as_mut().expect("piped"), &mut said).expect("it says open");
+        let mut output = [0; 5];
+        std::io::Read::read_exact(holder.stdout.as_mut().expect("piped"), &mut output).expect("it says open");
         lab.nova_refuses(&["volume-detach", "two", kind], "has it open");
         drop(holder.stdin.take());
         holder.wait().expect("it is ours");
@@ -47,8 +47,8 @@ fn type_into(lab: &TestLab, server: &str, words: &str, lines: &str) -> String {
         .expect("nova starts");
     child.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("it reads");
     let output = child.wait_with_output().expect("it is ours");
-    let said = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&said).into_owned()
+    let bytes = [output.stdout, output.stderr].concat();
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[test]
@@ -61,15 +61,15 @@ fn partitions_appear_within_a_second() {
     lab.nova(&["volume-create", "--display-name", "drbd0", "100"]);
     lab.nova(&["volume-attach", "drbd0", "drbd0", "/dev/xvdb"]);
     let second = Duration::from_secs(1);
-    let said = type_into(&lab, "drbd0", "fdisk /dev/xvdb", "p\nn\np\n\n\n+1GB\np\nw\n");
-    assert!(said.contains("107374182400 bytes") && said.contains("altered"), "{said}");
-    lab.within(second, "drbd0", "test -b /dev/xvdb1");
+    let output = type_into(&lab, "drbd0", "fdisk /dev/xvdb", "p\nn\np\n\n\n+1GB\np\nw\n");
+    assert!(output.contains("107374182400 bytes") && output.contains("altered"), "{output}");
+    lab.wait_until(second, "drbd0", "test -b /dev/xvdb1");
     assert_eq!(lab.inside("drbd0", "blockdev --getsz /dev/xvdb1").trim(), "1953792");
     lab.inside("drbd0", "mkfs.ext4 -q /dev/xvdb1 && mount /dev/xvdb1 /mnt && touch /mnt/.woot");
 
     // Adding a second partition while the first is mounted leaves the first intact.
     type_into(&lab, "drbd0", "fdisk /dev/xvdb", "n\np\n2\n\n+100M\nw\n");
-    lab.within(second, "drbd0", "test -b /dev/xvdb2");
+    lab.wait_until(second, "drbd0", "test -b /dev/xvdb2");
     lab.inside("drbd0", "test -e /mnt/.woot && umount /mnt && mkfs.ext4 -q /dev/xvdb2");
 
     // The partitions reappear after a reboot, and in another server.
@@ -82,10 +82,10 @@ fn partitions_appear_within_a_second() {
 
     // A GPT replaces the MBR, and wiping the table removes all partitions.
     type_into(&lab, "drbd1", "sfdisk -q /dev/xvdf", "label: gpt\n,100M\n,200M\n,300M\n");
-    lab.within(second, "drbd1", "test -b /dev/xvdf3");
+    lab.wait_until(second, "drbd1", "test -b /dev/xvdf3");
     assert_eq!(lab.inside("drbd1", "blockdev --getsz /dev/xvdf2").trim(), "409600");
     lab.inside("drbd1", "mkfs.ext4 -qF /dev/xvdf && wipefs -qa /dev/xvdf");
-    lab.within(second, "drbd1", "! test -e /dev/xvdf1 && ! test -e /dev/xvdf3");
+    lab.wait_until(second, "drbd1", "! test -e /dev/xvdf1 && ! test -e /dev/xvdf3");
 }
 
 /// Checks, for one volume type, that a power cut loses unsynced data and keeps synced data.

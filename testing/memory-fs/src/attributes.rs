@@ -12,7 +12,7 @@ use fuse::abi::{
 use fuse::{Answer, Errno};
 
 use crate::node::{Body, State, now};
-use crate::{MemoryFs, Outcome, REQUESTS_ATTRIBUTE, VALID};
+use crate::{CACHE_TIMEOUT, MemoryFs, Outcome, REQUESTS_ATTRIBUTE};
 
 /// The new value of one timestamp in a SETATTR: now if the bit `present` is set, `at` if the bit `given` is
 /// set, otherwise `None`.
@@ -51,10 +51,10 @@ fn apply(state: &mut State, set: &SetattrIn) -> Result<(), Errno> {
 }
 
 /// Builds an xattr reply: the length if `size` is 0, otherwise the bytes, or ERANGE if they exceed `size`.
-fn sized(value: &[u8], room: u32) -> Outcome {
-    match room as usize {
+fn sized(value: &[u8], size: u32) -> Outcome {
+    match size as usize {
         0 => Ok(Answer::XattrSize(value.len() as u32)),
-        room if room < value.len() => Err(Errno::RANGE),
+        size if size < value.len() => Err(Errno::RANGE),
         _ => Ok(Answer::Bytes(value.to_vec())),
     }
 }
@@ -62,7 +62,7 @@ fn sized(value: &[u8], room: u32) -> Outcome {
 impl MemoryFs {
     pub(crate) fn attributes(&self, node: u64) -> Outcome {
         let attr = self.nodes.get(node)?.lock().attributes(node);
-        Ok(Answer::Attr(AttrOut::new(attr, VALID)))
+        Ok(Answer::Attr(AttrOut::new(attr, CACHE_TIMEOUT)))
     }
 
     pub(crate) fn set_attributes(&self, node: u64, set: &SetattrIn) -> Outcome {
@@ -70,20 +70,20 @@ impl MemoryFs {
         self.attributes(node)
     }
 
-    pub(crate) fn get_xattr(&self, node: u64, name: &OsStr, room: u32) -> Outcome {
+    pub(crate) fn get_xattr(&self, node: u64, name: &OsStr, size: u32) -> Outcome {
         if node == ROOT_ID && name == REQUESTS_ATTRIBUTE {
-            return sized(&self.requests(), room);
+            return sized(&self.requests(), size);
         }
         let node = self.nodes.get(node)?;
         let state = node.lock();
-        sized(state.xattrs.get(name).ok_or(Errno::NODATA)?, room)
+        sized(state.xattrs.get(name).ok_or(Errno::NODATA)?, size)
     }
 
-    pub(crate) fn list_xattrs(&self, node: u64, room: u32) -> Outcome {
+    pub(crate) fn list_xattrs(&self, node: u64, size: u32) -> Outcome {
         let node = self.nodes.get(node)?;
         let state = node.lock();
         let names: Vec<u8> = state.xattrs.keys().flat_map(|name| [name.as_bytes(), b"\0"].concat()).collect();
-        sized(&names, room)
+        sized(&names, size)
     }
 
     pub(crate) fn set_xattr(&self, node: u64, name: &OsStr, value: &[u8], flags: u32) -> Outcome {

@@ -8,12 +8,12 @@ use std::ffi::{OsStr, OsString};
 #[derive(Debug, Default)]
 pub struct Entries {
     by_name: HashMap<OsString, (u64, u64)>,
-    by_place: BTreeMap<u64, (OsString, u64)>,
-    last_place: u64,
+    by_offset: BTreeMap<u64, (OsString, u64)>,
+    last_offset: u64,
 }
 
 /// The readdir offsets up to this value belong to `.` and `..`.
-const PLACES_RESERVED: u64 = 2;
+const RESERVED_OFFSETS: u64 = 2;
 
 impl Entries {
     /// Returns the inode number of the entry `name`.
@@ -24,15 +24,15 @@ impl Entries {
     /// Adds an entry, replacing any existing one of the same name.
     pub fn insert(&mut self, name: &OsStr, node: u64) {
         self.remove(name);
-        self.last_place = self.last_place.max(PLACES_RESERVED) + 1;
-        self.by_name.insert(name.to_owned(), (self.last_place, node));
-        self.by_place.insert(self.last_place, (name.to_owned(), node));
+        self.last_offset = self.last_offset.max(RESERVED_OFFSETS) + 1;
+        self.by_name.insert(name.to_owned(), (self.last_offset, node));
+        self.by_offset.insert(self.last_offset, (name.to_owned(), node));
     }
 
     /// Removes an entry and returns its inode number.
     pub fn remove(&mut self, name: &OsStr) -> Option<u64> {
-        let (place, node) = self.by_name.remove(name)?;
-        self.by_place.remove(&place);
+        let (offset, node) = self.by_name.remove(name)?;
+        self.by_offset.remove(&offset);
         Some(node)
     }
 
@@ -42,7 +42,7 @@ impl Entries {
     }
 
     /// Iterates over the offset, name and inode of each entry after the readdir offset `offset`.
-    pub fn after(&self, place: u64) -> impl Iterator<Item = (u64, &OsStr, u64)> {
-        self.by_place.range(place + 1..).map(|(&place, (name, node))| (place, name.as_os_str(), *node))
+    pub fn after(&self, offset: u64) -> impl Iterator<Item = (u64, &OsStr, u64)> {
+        self.by_offset.range(offset + 1..).map(|(&offset, (name, node))| (offset, name.as_os_str(), *node))
     }
 }

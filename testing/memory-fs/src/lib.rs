@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fuse::abi::{InitFlags, OpenOut, StatfsOut, opcode};
-use fuse::{Answer, Call, Errno, Mount, MountFlags, Operation, Request, Wishes};
+use fuse::{Answer, Call, Errno, InitOptions, Mount, MountFlags, Operation, Request};
 
 use crate::table::Table;
 
 /// The timeout of cached attributes and entries. It can be long, because all changes go through the kernel.
-const VALID: Duration = Duration::from_secs(3600);
+const CACHE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The reply to a request, or its error number.
 type Outcome = Result<Answer, Errno>;
@@ -31,7 +31,7 @@ pub const REQUESTS_ATTRIBUTE: &str = "user.memory-fs.requests";
 
 /// The optional FUSE features that the file system negotiates.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Manner {
+pub struct Features {
     /// The kernel opens and closes files without OPEN and RELEASE requests.
     pub stateless: bool,
     /// The kernel's writeback cache is enabled.
@@ -42,18 +42,18 @@ pub struct Manner {
 #[derive(Debug)]
 pub struct MemoryFs {
     nodes: Table,
-    manner: Manner,
+    features: Features,
     requests: [AtomicU64; 64],
 }
 
 impl MemoryFs {
     /// Creates a file system with an empty root directory.
-    pub fn new(manner: Manner) -> Self {
-        Self { nodes: Table::new(), manner, requests: [const { AtomicU64::new(0) }; 64] }
+    pub fn new(features: Features) -> Self {
+        Self { nodes: Table::new(), features, requests: [const { AtomicU64::new(0) }; 64] }
     }
 
     /// The features and limits to request in the INIT reply.
-    pub fn wishes(&self) -> Wishes {
+    pub fn init_options(&self) -> InitOptions {
         let mut flags = InitFlags::ASYNC_READ
             .or(InitFlags::ASYNC_DIO)
             .or(InitFlags::CACHE_SYMLINKS)
@@ -66,16 +66,16 @@ impl MemoryFs {
             .or(InitFlags::PARALLEL_DIROPS)
             .or(InitFlags::POSIX_ACL)
             .or(InitFlags::READDIRPLUS_AUTO);
-        if self.manner.writeback {
+        if self.features.writeback {
             flags = flags.or(InitFlags::WRITEBACK_CACHE);
         }
         // Atomic `O_TRUNC` needs OPEN requests.
-        flags = flags.or(if self.manner.stateless {
+        flags = flags.or(if self.features.stateless {
             InitFlags::NO_OPEN_SUPPORT
         } else {
             InitFlags::ATOMIC_O_TRUNC
         });
-        Wishes {
+        InitOptions {
             flags,
             max_write_bytes: 1 << 20,
             max_readahead_bytes: 1 << 20,
@@ -149,7 +149,7 @@ impl MemoryFs {
             Operation::Lseek(seek) => self.seek(node, seek),
             Operation::Mkdir(make, name) => self.make_directory(request, make, name),
             Operation::Mknod(make, name) => self.make_node(request, make, name),
-            Operation::Open(open) if !self.manner.stateless => self.open(node, open),
+            Operation::Open(open) if !self.features.stateless => self.open(node, open),
             Operation::Readdir(read) => self.list(node, read, false),
             Operation::Readdirplus(read) => self.list(node, read, true),
             Operation::Readlink => self.read_link(node),
@@ -163,7 +163,7 @@ impl MemoryFs {
             Operation::Setxattr { name, value, flags, .. } => self.set_xattr(node, name, value, flags),
             Operation::Statfs => Ok(Answer::Statfs(self.usage())),
             Operation::Symlink { name, target } => self.make_symlink(request, name, target),
-            Operation::Tmpfile(create) => self.make_nameless(request, create),
+            Operation::Tmpfile(create) => self.make_tmpfile(request, create),
             Operation::Unlink(name) => self.unlink(node, name),
             Operation::Write(write, bytes) => self.write(node, write, bytes),
             // After ENOSYS, the kernel stops sending FLUSH, FSYNC, ACCESS and OPENDIR, none of which is

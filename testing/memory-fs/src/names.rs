@@ -10,7 +10,7 @@ use fuse::{Answer, Directory, Entry, Errno, Request};
 use crate::content::Content;
 use crate::entries::Entries;
 use crate::node::{Body, Node, State, now};
-use crate::{MemoryFs, Outcome, VALID};
+use crate::{CACHE_TIMEOUT, MemoryFs, Outcome};
 
 const NAME_BYTES_MAX: usize = 255;
 
@@ -29,7 +29,7 @@ fn is_directory(state: &State) -> bool {
 fn found(node: &Node) -> EntryOut {
     let mut state = node.lock();
     state.lookups += 1;
-    EntryOut::found(state.attributes(node.ino), 0, VALID)
+    EntryOut::found(state.attributes(node.ino), 0, CACHE_TIMEOUT)
 }
 
 impl MemoryFs {
@@ -38,7 +38,7 @@ impl MemoryFs {
         let child = entries(&mut parent.lock())?.get(name);
         Ok(Answer::Entry(match child {
             Some(child) => found(&*self.nodes.get(child)?),
-            None => EntryOut::absent(VALID),
+            None => EntryOut::absent(CACHE_TIMEOUT),
         }))
     }
 
@@ -57,8 +57,8 @@ impl MemoryFs {
             mode |= if matches!(body, Body::Directory(..)) { libc::S_ISGID } else { 0 };
         }
         let Some(name) = name else {
-            let nameless = State { nlink: 0, ..State::new(body, mode, request.uid, gid) };
-            return Ok(self.nodes.insert(nameless));
+            let unlinked = State { nlink: 0, ..State::new(body, mode, request.uid, gid) };
+            return Ok(self.nodes.insert(unlinked));
         };
         if name.len() > NAME_BYTES_MAX {
             return Err(Errno::NAMETOOLONG);
@@ -99,7 +99,7 @@ impl MemoryFs {
         self.make_open(request, create, Some(name))
     }
 
-    pub(crate) fn make_nameless(&self, request: &Request<'_>, create: &CreateIn) -> Outcome {
+    pub(crate) fn make_tmpfile(&self, request: &Request<'_>, create: &CreateIn) -> Outcome {
         self.make_open(request, create, None)
     }
 
@@ -188,14 +188,14 @@ impl MemoryFs {
                 self.release(&replaced);
             }
             (libc::RENAME_NOREPLACE, Some(_)) => return Err(Errno::EXIST),
-            (libc::RENAME_EXCHANGE, Some(replaced)) => self.place(replaced, &new, (&old, from.1))?,
+            (libc::RENAME_EXCHANGE, Some(replaced)) => self.move_entry(replaced, &new, (&old, from.1))?,
             (libc::RENAME_EXCHANGE, None) => return Err(Errno::NOENT),
             _ => return Err(Errno::INVAL),
         }
         if flags != libc::RENAME_EXCHANGE {
             entries(&mut old.lock())?.remove(from.1);
         }
-        self.place(moved, &old, (&new, to.1))?;
+        self.move_entry(moved, &old, (&new, to.1))?;
         for directory in [old, new] {
             directory.lock().modified();
         }
@@ -204,7 +204,7 @@ impl MemoryFs {
 
     /// Adds the entry for `child` to the directory `to`. For a directory, also moves its `..` link there from
     /// `from`.
-    fn place(&self, child: u64, from: &Node, to: (&Node, &OsStr)) -> Result<(), Errno> {
+    fn move_entry(&self, child: u64, from: &Node, to: (&Node, &OsStr)) -> Result<(), Errno> {
         entries(&mut to.0.lock())?.insert(to.1, child);
         let child = self.nodes.get(child)?;
         let mut state = child.lock();
@@ -237,7 +237,8 @@ impl MemoryFs {
                 None => list.push_plus(&EntryOut::default(), &entry),
                 Some(child) => {
                     let mut state = child.lock();
-                    let fits = list.push_plus(&EntryOut::found(state.attributes(ino), 0, VALID), &entry);
+                    let fits =
+                        list.push_plus(&EntryOut::found(state.attributes(ino), 0, CACHE_TIMEOUT), &entry);
                     state.lookups += u64::from(fits);
                     fits
                 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::thread::JoinHandle;
 
 use fuse::{Errno, MountFlags, Server};
-use memory_fs::{Manner, MemoryFs, REQUESTS_ATTRIBUTE};
+use memory_fs::{Features, MemoryFs, REQUESTS_ATTRIBUTE};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, SeekFrom, StatxFlags, XattrFlags};
 
 /// A mounted file system that is unmounted on drop.
@@ -18,14 +18,15 @@ struct Mounted {
 
 impl Mounted {
     /// Mounts a new file system. Without root or /dev/fuse, prints a skip message and returns `None`.
-    fn new(test: &str, manner: Manner) -> Option<Self> {
+    fn new(test: &str, features: Features) -> Option<Self> {
         if !rustix::process::geteuid().is_root() || !Path::new("/dev/fuse").exists() {
             eprintln!("skip {test}: needs root and /dev/fuse");
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
-        let memory = MemoryFs::new(manner);
-        let server = Server::start(MemoryFs::attach(directory.path()).unwrap(), &memory.wishes()).unwrap();
+        let memory = MemoryFs::new(features);
+        let server =
+            Server::start(MemoryFs::attach(directory.path()).unwrap(), &memory.init_options()).unwrap();
         let server = std::thread::spawn(move || server.run(|call| memory.serve(call)));
         Some(Self { directory, server: Some(server) })
     }
@@ -50,7 +51,7 @@ impl Drop for Mounted {
 
 #[test]
 fn names() {
-    let Some(fs) = Mounted::new("names", Manner::default()) else { return };
+    let Some(fs) = Mounted::new("names", Features::default()) else { return };
     let (a, b) = (fs.path("a"), fs.path("b"));
     fs::create_dir(&a).unwrap();
     fs::create_dir(&b).unwrap();
@@ -93,7 +94,7 @@ fn names() {
 /// A listing that spans many requests returns every unchanged entry, even while others are removed.
 #[test]
 fn a_large_directory() {
-    let Some(fs) = Mounted::new("a_large_directory", Manner::default()) else { return };
+    let Some(fs) = Mounted::new("a_large_directory", Features::default()) else { return };
     let names: Vec<String> = (0..3000).map(|number| format!("{number:0>100}")).collect();
     for name in &names {
         File::create(fs.path(name)).unwrap();
@@ -113,7 +114,7 @@ fn a_large_directory() {
 
 #[test]
 fn content() {
-    let Some(fs) = Mounted::new("content", Manner::default()) else { return };
+    let Some(fs) = Mounted::new("content", Features::default()) else { return };
     let path = fs.path("file");
     let file = File::options().read(true).write(true).create_new(true).open(&path).unwrap();
     let bytes: Vec<u8> = (0..3 << 20_u32).map(|at| (at / 4096) as u8 ^ at as u8).collect();
@@ -143,17 +144,17 @@ fn content() {
     assert_eq!(&back, b"still open");
 
     let flags = OFlags::TMPFILE | OFlags::RDWR;
-    let nameless = rustix::fs::open(fs.directory.path(), flags, Mode::from_raw_mode(0o600)).unwrap();
-    rustix::io::write(&nameless, b"named later").unwrap();
-    let proc = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&nameless));
+    let tmpfile = rustix::fs::open(fs.directory.path(), flags, Mode::from_raw_mode(0o600)).unwrap();
+    rustix::io::write(&tmpfile, b"named later").unwrap();
+    let proc = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&tmpfile));
     rustix::fs::linkat(CWD, proc, CWD, fs.path("named"), AtFlags::SYMLINK_FOLLOW).unwrap();
     assert_eq!(fs::read(fs.path("named")).unwrap(), b"named later");
-    rustix::fs::syncfs(&nameless).unwrap();
+    rustix::fs::syncfs(&tmpfile).unwrap();
 }
 
 #[test]
 fn attributes() {
-    let Some(fs) = Mounted::new("attributes", Manner::default()) else { return };
+    let Some(fs) = Mounted::new("attributes", Features::default()) else { return };
     let path = fs.path("file");
     let file = File::create(&path).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o6755)).unwrap();
@@ -190,7 +191,7 @@ fn attributes() {
 /// The mount appears in /proc/mounts as the documentation of `fuse::Mount` describes.
 #[test]
 fn the_mount_table() {
-    let Some(fs) = Mounted::new("the_mount_table", Manner::default()) else { return };
+    let Some(fs) = Mounted::new("the_mount_table", Features::default()) else { return };
     let line = |table: &str| {
         let table = fs::read_to_string(table).unwrap();
         let path = fs.directory.path().to_str().unwrap().to_owned();
@@ -208,17 +209,17 @@ fn the_mount_table() {
 /// Files behave the same with each set of features, and the stateless mode sends no further OPEN requests.
 #[test]
 fn manners() {
-    let stateless = Manner { stateless: true, writeback: false };
-    let writeback = Manner { stateless: false, writeback: true };
-    for manner in [Manner::default(), stateless, writeback] {
-        let Some(fs) = Mounted::new("manners", manner) else { return };
+    let stateless = Features { stateless: true, writeback: false };
+    let writeback = Features { stateless: false, writeback: true };
+    for features in [Features::default(), stateless, writeback] {
+        let Some(fs) = Mounted::new("manners", features) else { return };
         for round in 0..3 {
             fs::write(fs.path("file"), format!("round {round}")).unwrap();
             assert_eq!(fs::read(fs.path("file")).unwrap(), format!("round {round}").as_bytes());
         }
         let opens = fs.requests().lines().find_map(|line| line.strip_prefix("OPEN ").map(str::to_owned));
         // The first OPEN gets ENOSYS, and the kernel sends no more.
-        assert_eq!(opens.as_deref() == Some("1"), manner.stateless, "{manner:?}: {}", fs.requests());
+        assert_eq!(opens.as_deref() == Some("1"), features.stateless, "{features:?}: {}", fs.requests());
         assert!(fs::symlink_metadata(fs.path(OsStr::new("none").to_str().unwrap())).is_err());
     }
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use testing_lab::TestLab;
 
 use crate::load::Load;
-use crate::pair::{Pair, Wish};
+use crate::pair::{Pair, PairOptions};
 use crate::random::SplitMix64;
 
 /// Longer than a worker takes to restart and reconnect to its peer.
-const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(20);
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Allows for the supervisor's restart delay of up to five seconds after repeated crashes.
-const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(45);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A pause before every fifth kill on a server, because the supervisor gives up after ten workers that each
 /// ran for less than ten seconds.
@@ -40,7 +40,7 @@ pub fn kills(rounds: usize, random: &mut SplitMix64) -> Vec<(&'static str, Death
 #[track_caller]
 fn await_successor(lab: &TestLab, server: &str, before: &str) {
     let is_new = format!("now=$({WORKER}) && test \"$now\" != {before}");
-    lab.within(SUCCESSOR_PATIENCE, server, &is_new);
+    lab.wait_until(RESTART_TIMEOUT, server, &is_new);
 }
 
 /// Terminates workers in turn while records are appended to a file, then checks every record.
@@ -48,16 +48,16 @@ fn await_successor(lab: &TestLab, server: &str, before: &str) {
 /// # Panics
 /// If the writer stalls, a record is missing or duplicated, or the disks differ.
 pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64, mirror_load: &str) {
-    let pair = Pair::mirrored(Wish::small(name), mirror_load);
+    let pair = Pair::mirrored(PairOptions::small(name), mirror_load);
     let lab = &pair.lab;
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /drbd && mount /dev/drbd0 /drbd");
     let mut load = Load::start(lab, "drbd0", "append /drbd/log");
-    let mut told = load.told(ACKNOWLEDGE_PATIENCE);
+    let mut acknowledged = load.next_lines(ACKNOWLEDGE_TIMEOUT);
     for (round, (server, death)) in (1_usize..).zip(deaths) {
         let earlier = deaths[..round - 1].iter().filter(|(other, _)| other == server).count();
         let rests = earlier % KILLS_BEFORE_REST == KILLS_BEFORE_REST - 1;
         let rest = if rests { REST } else { Duration::from_millis(random.below(400)) };
-        told.extend(load.told_for(rest));
+        acknowledged.extend(load.lines_during(rest));
         let worker = lab.inside(server, WORKER);
         let words = match death {
             Death::Kill => format!("kill -9 {}", worker.trim()),
@@ -66,18 +66,18 @@ pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64
         lab.inside(server, &words);
         await_successor(lab, server, worker.trim());
         // The writer blocks and then continues. Anything it reports from now on was served by the new worker.
-        told.extend(load.told(ACKNOWLEDGE_PATIENCE));
+        acknowledged.extend(load.next_lines(ACKNOWLEDGE_TIMEOUT));
         pair.await_in_sync("drbd0", "Primary/Secondary");
-        let before = told.len();
-        told.extend(load.told(ACKNOWLEDGE_PATIENCE));
-        assert!(told.len() > before, "{server}# {words}: the load is stalled");
-        eprintln!("round {round}: {death:?} on {server}; {} records acknowledged so far", told.len());
+        let before = acknowledged.len();
+        acknowledged.extend(load.next_lines(ACKNOWLEDGE_TIMEOUT));
+        assert!(acknowledged.len() > before, "{server}# {words}: the load is stalled");
+        eprintln!("round {round}: {death:?} on {server}; {} records acknowledged so far", acknowledged.len());
     }
-    told.extend(load.end());
+    acknowledged.extend(load.stop());
     assert_eq!(lab.inside("drbd0", "grep -c ' /drbd ext4 rw' /proc/mounts"), "1\n", "remounted read-only");
     let log = lab.inside("drbd0", "cat /drbd/log");
-    let expected: Vec<String> = (0..told.len()).map(|number| number.to_string()).collect();
-    assert!(told == expected, "acknowledgements are missing or doubled");
+    let expected: Vec<String> = (0..acknowledged.len()).map(|number| number.to_string()).collect();
+    assert!(acknowledged == expected, "acknowledgements are missing or doubled");
     assert!(log.lines().eq(expected.iter().map(String::as_str)), "records are missing or doubled");
     lab.inside("drbd0", "umount /drbd && e2fsck -fn /dev/drbd0 && drbdadm secondary r0");
     let disks = pair.down_and_read();

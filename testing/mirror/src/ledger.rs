@@ -26,7 +26,7 @@ impl Ledger {
     /// # Panics
     /// If the line is malformed.
     #[track_caller]
-    pub fn take(&mut self, line: &str) {
+    pub fn record(&mut self, line: &str) {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| -> u64 {
             words
@@ -93,7 +93,7 @@ mod tests {
     fn an_older_stamp_is_a_loss_and_a_later_one_is_not() {
         let mut ledger = Ledger::default();
         for line in ["w 0 2 5", "s 1", "w 1 1 6", "f 1", "s 2"] {
-            ledger.take(line);
+            ledger.record(line);
         }
         assert_eq!(ledger.faults(&disk([5, 6])), Vec::<String>::new());
         assert_eq!(ledger.faults(&disk([9, 9])), Vec::<String>::new());

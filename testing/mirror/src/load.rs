@@ -46,25 +46,25 @@ impl Load {
     /// # Panics
     /// If none arrives within `timeout`, or the writer has exited.
     #[track_caller]
-    pub fn told(&mut self, patience: Duration) -> Vec<String> {
-        match self.lines.recv_timeout(patience) {
+    pub fn next_lines(&mut self, timeout: Duration) -> Vec<String> {
+        match self.lines.recv_timeout(timeout) {
             Ok(line) => [line].into_iter().chain(self.lines.try_iter()).collect(),
-            Err(RecvTimeoutError::Timeout) => panic!("nothing was acknowledged within {patience:?}"),
-            Err(RecvTimeoutError::Disconnected) => panic!("the load ended: {}", self.complaint()),
+            Err(RecvTimeoutError::Timeout) => panic!("nothing was acknowledged within {timeout:?}"),
+            Err(RecvTimeoutError::Disconnected) => panic!("the load ended: {}", self.stderr_text()),
         }
     }
 
     /// Collects the lines that arrive during `time`.
-    pub fn told_for(&mut self, time: Duration) -> Vec<String> {
+    pub fn lines_during(&mut self, time: Duration) -> Vec<String> {
         let end = Instant::now() + time;
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         while let Ok(line) = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
-            told.push(line);
+            output.push(line);
         }
-        told
+        output
     }
 
-    fn complaint(&mut self) -> String {
+    fn stderr_text(&mut self) -> String {
         let mut text = String::new();
         if let Some(mut stderr) = self.child.stderr.take() {
             let _ = stderr.read_to_string(&mut text);
@@ -77,12 +77,12 @@ impl Load {
     /// # Panics
     /// If it failed.
     #[track_caller]
-    pub fn end(mut self) -> Vec<String> {
+    pub fn stop(mut self) -> Vec<String> {
         drop(self.child.stdin.take());
-        let told = self.rest();
+        let output = self.remaining_lines();
         let status = self.child.wait().expect("the child can be waited for");
-        assert!(status.success(), "the load failed: {}", self.complaint());
-        told
+        assert!(status.success(), "the load failed: {}", self.stderr_text());
+        output
     }
 
     /// Returns the writer's remaining lines after its server has lost power.
@@ -90,19 +90,19 @@ impl Load {
     /// # Panics
     /// If it does not exit.
     #[track_caller]
-    pub fn cut(mut self) -> Vec<String> {
-        let told = self.rest();
+    pub fn lines_after_power_cut(mut self) -> Vec<String> {
+        let output = self.remaining_lines();
         self.child.wait().expect("the child can be waited for");
-        told
+        output
     }
 
     #[track_caller]
-    fn rest(&self) -> Vec<String> {
-        let mut told = Vec::new();
+    fn remaining_lines(&self) -> Vec<String> {
+        let mut output = Vec::new();
         loop {
             match self.lines.recv_timeout(Duration::from_secs(30)) {
-                Ok(line) => told.push(line),
-                Err(RecvTimeoutError::Disconnected) => return told,
+                Ok(line) => output.push(line),
+                Err(RecvTimeoutError::Disconnected) => return output,
                 Err(RecvTimeoutError::Timeout) => panic!("the load does not end"),
             }
         }

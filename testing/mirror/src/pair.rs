@@ -35,11 +35,11 @@ pub const TUTORIAL_RES: &str = r#"    resource r0 {
 "#;
 
 /// How long to wait for an expected state.
-const STATE_PATIENCE: Duration = Duration::from_secs(45);
+const STATE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The parameters of a [`Pair`].
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct PairOptions {
     /// Part of the lab's name.
     pub test: &'static str,
     /// Image of the servers.
@@ -52,7 +52,7 @@ pub struct Wish {
     pub partition_mib: u32,
 }
 
-impl Wish {
+impl PairOptions {
     /// A small pair with 64 MiB partitions, for fast tests.
     pub fn small(test: &'static str) -> Self {
         Self { test, image: "This system", flavor: "2", volume_type: "SATA", partition_mib: 64 }
@@ -71,8 +71,8 @@ impl Pair {
     /// # Panics
     /// If a lab command fails.
     #[track_caller]
-    pub fn booted(wish: Wish, mirror_load: &str) -> Self {
-        Self::with_files(wish, &["--file", &format!("{LOAD}={mirror_load}")])
+    pub fn booted(options: PairOptions, mirror_load: &str) -> Self {
+        Self::with_files(options, &["--file", &format!("{LOAD}={mirror_load}")])
     }
 
     /// Like [`booted`](Self::booted), but without `mirror-load`.
@@ -80,26 +80,26 @@ impl Pair {
     /// # Panics
     /// If a lab command fails.
     #[track_caller]
-    pub fn bare(wish: Wish) -> Self {
-        Self::with_files(wish, &[])
+    pub fn bare(options: PairOptions) -> Self {
+        Self::with_files(options, &[])
     }
 
     #[track_caller]
-    fn with_files(wish: Wish, files: &[&str]) -> Self {
-        let lab = TestLab::new(wish.test);
+    fn with_files(options: PairOptions, files: &[&str]) -> Self {
+        let lab = TestLab::new(options.test);
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"]);
         for (server, device) in SERVERS.into_iter().zip(["/dev/xvdb", "/dev/xvdf"]) {
-            let kind = wish.volume_type;
+            let kind = options.volume_type;
             lab.nova(&["volume-create", "--display-name", server, "--volume-type", kind, "1"]);
             let network = ["--init", "tiny", "--no-public", "--no-service-net", "--nic", "net-id=drbd0"];
-            let boot = ["boot", "--image", wish.image, "--flavor", wish.flavor];
+            let boot = ["boot", "--image", options.image, "--flavor", options.flavor];
             lab.nova(&[&boot, &network[..], files, &[server]].concat());
             lab.nova(&["volume-attach", server, server, device]);
             // The root file system is a view of the host's, which may have its own DRBD log and resources.
             lab.inside(server, "rm -rf /var/log/lockstep /etc/drbd.d/*.res");
-            let typed = format!("n\\np\\n1\\n2048\\n+{}M\\nw\\n", wish.partition_mib);
+            let typed = format!("n\\np\\n1\\n2048\\n+{}M\\nw\\n", options.partition_mib);
             lab.inside(server, &format!("printf '{typed}' | fdisk {device}"));
-            lab.within(Duration::from_secs(1), server, &format!("test -b {device}1"));
+            lab.wait_until(Duration::from_secs(1), server, &format!("test -b {device}1"));
         }
         Self { lab }
     }
@@ -132,8 +132,8 @@ impl Pair {
     /// # Panics
     /// If that state is not reached.
     #[track_caller]
-    pub fn mirrored(wish: Wish, mirror_load: &str) -> Self {
-        let pair = Self::booted(wish, mirror_load);
+    pub fn mirrored(options: PairOptions, mirror_load: &str) -> Self {
+        let pair = Self::booted(options, mirror_load);
         pair.mirror(&quick_resource());
         pair
     }
@@ -186,7 +186,7 @@ impl Pair {
     /// On timeout.
     #[track_caller]
     pub fn await_any(&self, server: &str, wanted: &str, is_wanted: impl Fn(&str) -> bool) {
-        let end = Instant::now() + STATE_PATIENCE;
+        let end = Instant::now() + STATE_TIMEOUT;
         loop {
             let found = self.state(server);
             if is_wanted(&found) {
@@ -233,10 +233,10 @@ impl Drop for Pair {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for server in SERVERS {
-                let said = self
+                let output = self
                     .lab
                     .ssh(server, "timeout 3 lockstep proc drbd; tail -n 60 /var/log/lockstep/drbd.log");
-                eprintln!("--- {server}\n{}{}", said.text(), said.stderr);
+                eprintln!("--- {server}\n{}{}", output.text(), output.stderr);
             }
         }
     }
@@ -251,8 +251,10 @@ pub fn quick_resource() -> String {
     for (server, disk, address) in
         [("drbd0", "/dev/xvdb1", "172.16.16.4"), ("drbd1", "/dev/xvdf1", "172.16.16.3")]
     {
-        write!(text, "  on {server} {{ device /dev/drbd0; disk {disk}; ").expect("writing to a String cannot fail");
-        writeln!(text, "address {address}:7788; meta-disk internal; }}").expect("writing to a String cannot fail");
+        write!(text, "  on {server} {{ device /dev/drbd0; disk {disk}; ")
+            .expect("writing to a String cannot fail");
+        writeln!(text, "address {address}:7788; meta-disk internal; }}")
+            .expect("writing to a String cannot fail");
     }
     text + "}\n"
 }

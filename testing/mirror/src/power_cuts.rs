@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::ledger::Ledger;
 use crate::load::Load;
-use crate::pair::{Pair, SERVERS, Wish};
+use crate::pair::{Pair, PairOptions, SERVERS};
 use crate::random::SplitMix64;
 
 /// Longer than it takes to detect the loss of the peer.
-const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(15);
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Victim {
@@ -46,10 +46,10 @@ pub struct PowerCuts {
 ///
 /// # Panics
 /// If a write is lost or the disks differ.
-pub fn run(wish: PowerCuts, mirror_load: &str) {
-    let PowerCuts { name, volume_type, rounds, seed } = wish;
+pub fn run(options: PowerCuts, mirror_load: &str) {
+    let PowerCuts { name, volume_type, rounds, seed } = options;
     let mut random = SplitMix64(seed);
-    let pair = Pair::mirrored(Wish { volume_type, ..Wish::small(name) }, mirror_load);
+    let pair = Pair::mirrored(PairOptions { volume_type, ..PairOptions::small(name) }, mirror_load);
     let mut ledger = Ledger::default();
     let mut primary = 0;
     for (round, victim) in (1_u64..).zip(victims(rounds, &mut random)) {
@@ -58,43 +58,43 @@ pub fn run(wish: PowerCuts, mirror_load: &str) {
             Load::start(&pair.lab, SERVERS[primary], &words)
         };
         let mut load_now = load(primary, 0, &mut random);
-        let mut told = load_now.told(ACKNOWLEDGE_PATIENCE);
+        let mut lines = load_now.next_lines(ACKNOWLEDGE_TIMEOUT);
         let time = Duration::from_millis(200 + random.below(1200));
-        told.extend(load_now.told_for(time));
+        lines.extend(load_now.lines_during(time));
         let (first, second) = (SERVERS[primary], SERVERS[1 - primary]);
         match victim {
             Victim::Primary => {
                 pair.lab.fault(&["power-cut", first]);
-                told.extend(load_now.cut());
-                told.drain(..).for_each(|line| ledger.take(&line));
+                lines.extend(load_now.lines_after_power_cut());
+                lines.drain(..).for_each(|line| ledger.record(&line));
                 // The peer must detect the loss before it can be promoted.
                 pair.await_any(second, "alone", |found| found.starts_with("WFConnection"));
                 pair.lab.inside(second, "drbdadm primary r0");
                 load_now = load(1 - primary, 1, &mut random);
-                told.extend(load_now.told(ACKNOWLEDGE_PATIENCE));
-                come_back(&pair, first);
+                lines.extend(load_now.next_lines(ACKNOWLEDGE_TIMEOUT));
+                restart(&pair, first);
                 primary = 1 - primary;
-                told.extend(load_now.told_for(Duration::from_millis(random.below(600))));
-                told.extend(load_now.end());
+                lines.extend(load_now.lines_during(Duration::from_millis(random.below(600))));
+                lines.extend(load_now.stop());
             }
             Victim::Secondary => {
                 pair.lab.fault(&["power-cut", second]);
-                told.extend(load_now.told_for(Duration::from_millis(random.below(2500))));
-                come_back(&pair, second);
-                told.extend(load_now.told_for(Duration::from_millis(random.below(600))));
-                told.extend(load_now.end());
+                lines.extend(load_now.lines_during(Duration::from_millis(random.below(2500))));
+                restart(&pair, second);
+                lines.extend(load_now.lines_during(Duration::from_millis(random.below(600))));
+                lines.extend(load_now.stop());
             }
             Victim::Both => {
                 pair.lab.fault(&["power-cut", first]);
                 pair.lab.fault(&["power-cut", second]);
-                told.extend(load_now.cut());
-                told.drain(..).for_each(|line| ledger.take(&line));
+                lines.extend(load_now.lines_after_power_cut());
+                lines.drain(..).for_each(|line| ledger.record(&line));
                 ledger.forget_unflushed();
-                come_back(&pair, first);
-                come_back(&pair, second);
+                restart(&pair, first);
+                restart(&pair, second);
             }
         }
-        told.iter().for_each(|line| ledger.take(line));
+        lines.iter().for_each(|line| ledger.record(line));
         pair.await_any(SERVERS[primary], "in sync", |found| {
             found.starts_with("Connected") && found.ends_with("UpToDate/UpToDate")
         });
@@ -131,7 +131,7 @@ fn first_difference(disks: &[Vec<u8>; 2]) -> String {
     format!("{} blocks, {:?}…", differing.len(), &differing[..differing.len().min(8)])
 }
 
-fn come_back(pair: &Pair, server: &str) {
+fn restart(pair: &Pair, server: &str) {
     pair.lab.fault(&["power-on", server]);
     pair.lab.inside(server, "drbdadm up r0");
 }

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use cluster_cib::{Element, crm};
 use conf::Sources;
-use testing_lab::Cloud;
+use testing_lab::CloudApi;
 use testing_lab::cluster::{self, Witness};
 
-use crate::pair::{Pair, SERVERS, Wish, quick_resource};
+use crate::pair::{Pair, PairOptions, SERVERS, quick_resource};
 
 const NODES: [(&str, &str); 3] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3"), ("w", "172.16.16.2")];
 
 const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  disk { fencing resource-and-stonith; disk-timeout 10; ";
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NGINX: &str =
     "user root; worker_processes 1; pid /run/nginx.pid; error_log /var/log/nginx/error.log; events {}
@@ -37,7 +37,7 @@ order data-before-site inf: disks:promote site:start
 
 /// Additional configuration for stacks in which the third server is a full node and lost nodes must be
 /// fenced.
-const AMONG_THREE: &str = "
+const THREE_NODE_CONFIG: &str = "
 primitive cloud stonith:fence_openstack params auth_url=http://127.0.0.1:5000/v3 username=lab password=lab pcmk_host_list=\"drbd0 drbd1 w\"
 location disks-not-there disks -inf: w
 location site-not-there site -inf: w
@@ -71,7 +71,7 @@ const CLIENT: &str = "i=0; while test ! -e /run/enough; do i=$((i+1));
 /// A running site: two servers, and a third that is the client and the witness or third node.
 pub struct Site {
     stack: Stack,
-    _cloud: Cloud,
+    _cloud: CloudApi,
     /// The two servers that can host the site.
     pub pair: Pair,
 }
@@ -83,7 +83,7 @@ impl Site {
     /// If anything fails to start.
     #[track_caller]
     pub fn up(test: &'static str, stack: Stack) -> Self {
-        let pair = Pair::bare(Wish::small(test));
+        let pair = Pair::bare(PairOptions::small(test));
         let lab = &pair.lab;
         lab.boot("w", &["drbd0"]);
         pair.mirror(&quick_resource().replacen("  disk { ", FENCING, 1));
@@ -100,13 +100,13 @@ impl Site {
             cluster::start(lab, &NODES[..2], Some(&Witness { server: "w", address: NODES[2].1 }));
         } else {
             cluster::corosync(lab, &NODES);
-            NODES.iter().for_each(|(server, _)| site.manages(server));
+            NODES.iter().for_each(|(server, _)| site.start_manager(server));
         }
         let (mon, third) = (site.mon(), if stack.has_witness() { "" } else { " w" });
         let whole = format!(
             "{mon} > /tmp/mon; grep -q 'with quorum' /tmp/mon && grep -q 'Online: . drbd0 drbd1{third} ' /tmp/mon"
         );
-        lab.within(PATIENCE, "drbd0", &whole);
+        lab.wait_until(TIMEOUT, "drbd0", &whole);
         match stack {
             Stack::Ours => site.configure(RESOURCES),
             Stack::OursAlone => {
@@ -118,18 +118,18 @@ impl Site {
                     &own.replace("nginx params configfile=/etc/site.conf", &format!("ocf:lockstep:{web}")),
                 );
             }
-            Stack::OursOnCorosync => site.configure(&format!("{RESOURCES}{AMONG_THREE}")),
-            Stack::Pacemaker => site.configure_pacemaker(&format!("{RESOURCES}{AMONG_THREE}")),
+            Stack::OursOnCorosync => site.configure(&format!("{RESOURCES}{THREE_NODE_CONFIG}")),
+            Stack::Pacemaker => site.configure_pacemaker(&format!("{RESOURCES}{THREE_NODE_CONFIG}")),
         }
         lab.inside("w", &format!(": > /var/log/acked; cat > /root/client.sh <<'END'\n{CLIENT}\nEND"));
         lab.inside("w", "setsid bash /root/client.sh > /dev/null 2>&1 < /dev/null &");
-        site.goes_on(0);
+        site.await_progress(0);
         site
     }
 
     fn configure(&self, resources: &str) {
-        let told = format!("crm -w configure <<'END'\n{resources}END");
-        self.pair.lab.inside_within(PATIENCE, "drbd0", &told);
+        let command = format!("crm -w configure <<'END'\n{resources}END");
+        self.pair.lab.inside_with_timeout(TIMEOUT, "drbd0", &command);
     }
 
     /// Converts the crm shell syntax to XML and loads it with Pacemaker's cibadmin, which validates it.
@@ -142,7 +142,8 @@ impl Site {
         crm::update(&mut cib, statements).expect("nothing is there yet");
         let configuration = cib.child("configuration").expect("every CIB has this section");
         for section in ["crm_config", "resources", "constraints"] {
-            let text = configuration.child(section).map(Element::to_string).expect("every CIB has this section");
+            let text =
+                configuration.child(section).map(Element::to_string).expect("every CIB has this section");
             let take =
                 format!("/usr/sbin/cibadmin --replace --scope {section} --xml-pipe <<'END'\n{text}\nEND");
             self.pair.lab.inside("drbd0", &take);
@@ -155,7 +156,7 @@ impl Site {
     }
 
     /// Starts the resource manager, or the witness, on a server.
-    fn manages(&self, server: &str) {
+    fn start_manager(&self, server: &str) {
         let lab = &self.pair.lab;
         match self.stack {
             Stack::Ours | Stack::OursAlone if server == "w" => cluster::daemon(lab, server, "witness"),
@@ -194,16 +195,16 @@ impl Site {
     }
 
     /// Waits until ten records beyond the first `since` have been acknowledged.
-    fn goes_on(&self, since: usize) {
+    fn await_progress(&self, since: usize) {
         let began = Instant::now();
         while self.acknowledged().len() < since + 10 {
-            assert!(began.elapsed() < PATIENCE, "nothing is acknowledged");
+            assert!(began.elapsed() < TIMEOUT, "nothing is acknowledged");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
     /// Asserts that the active server has every acknowledged record.
-    fn has_all(&self) {
+    fn assert_no_record_lost(&self) {
         let acknowledged = self.acknowledged();
         let there = self.pair.lab.inside(self.active(), "cd /srv/site/r && grep -H . *");
         let there: BTreeSet<&str> = there.lines().collect();
@@ -213,15 +214,15 @@ impl Site {
     }
 
     /// Waits until both servers are online and in sync, with one of them promoted.
-    fn is_whole(&self) {
-        self.is_whole_by(self.mon());
+    fn await_healthy(&self) {
+        self.await_healthy_with(self.mon());
     }
 
-    fn is_whole_by(&self, mon: &str) {
+    fn await_healthy_with(&self, mon: &str) {
         for server in SERVERS {
-            let looks = "grep -q 'Online: . drbd0 drbd1' /tmp/mon && grep -q ' Promoted: .' /tmp/mon && \
+            let check = "grep -q 'Online: . drbd0 drbd1' /tmp/mon && grep -q ' Promoted: .' /tmp/mon && \
                 grep -q ' Unpromoted: .' /tmp/mon && drbdadm dstate r0 | grep -qx UpToDate/UpToDate";
-            self.pair.lab.within(PATIENCE, server, &format!("{mon} > /tmp/mon; {looks}"));
+            self.pair.lab.wait_until(TIMEOUT, server, &format!("{mon} > /tmp/mon; {check}"));
         }
     }
 
@@ -234,20 +235,20 @@ impl Site {
     pub fn survives(&self, fault: &Fault) -> Duration {
         let (active, other) = (self.active(), self.other());
         let before = self.acknowledged().len();
-        (fault.breaks)(self, active, other);
+        (fault.inject)(self, active, other);
         // Let acknowledgements from before the fault arrive.
         std::thread::sleep(Duration::from_millis(300));
-        self.goes_on(self.acknowledged().len());
+        self.await_progress(self.acknowledged().len());
         let gap = self.gap_since(before);
-        self.has_all();
+        self.assert_no_record_lost();
         if self.stack.has_witness() {
-            (fault.mends)(self, active, other);
+            (fault.repair)(self, active, other);
         } else {
             self.revive(active);
         }
-        self.is_whole();
-        self.goes_on(self.acknowledged().len());
-        self.has_all();
+        self.await_healthy();
+        self.await_progress(self.acknowledged().len());
+        self.assert_no_record_lost();
         gap
     }
 
@@ -257,19 +258,19 @@ impl Site {
     /// # Panics
     /// If a change is lost.
     #[track_caller]
-    pub fn remembers(&self) {
+    pub fn check_configuration_survives(&self) {
         let active = self.active();
         let other = SERVERS[usize::from(active == SERVERS[0])];
         self.inside(active, "crm configure primitive told ocf:heartbeat:Dummy meta target-role=Stopped");
         self.fault(&["power-cut", active]);
-        let patience = Duration::from_secs(5);
-        self.pair.lab.within(patience, other, "crm configure show told | grep -q Dummy");
-        self.pair.lab.within(patience, other, "crm configure property told=later");
-        self.boots(active);
-        self.is_whole();
+        let timeout = Duration::from_secs(5);
+        self.pair.lab.wait_until(timeout, other, "crm configure show told | grep -q Dummy");
+        self.pair.lab.wait_until(timeout, other, "crm configure property told=later");
+        self.boot(active);
+        self.await_healthy();
         for server in SERVERS {
-            let looks = "crm configure show | grep -q told=later && grep -q 'name=\"told\" value=\"later\"' /var/lib/pacemaker/cib/cib.xml";
-            self.pair.lab.within(patience, server, looks);
+            let check = "crm configure show | grep -q told=later && grep -q 'name=\"told\" value=\"later\"' /var/lib/pacemaker/cib/cib.xml";
+            self.pair.lab.wait_until(timeout, server, check);
         }
         self.inside(active, "crm configure delete told");
     }
@@ -280,43 +281,43 @@ impl Site {
     /// # Panics
     /// If the new manager does not adopt the resources or a record is lost.
     #[track_caller]
-    pub fn changes_hands(&self) -> Duration {
+    pub fn hand_over_and_back(&self) -> Duration {
         let before = self.acknowledged().len();
         let maintain = |is_on: bool| format!("/usr/sbin/crm_attribute -n maintenance-mode -v {is_on}");
         self.inside("drbd0", &maintain(true));
-        self.pair.lab.within(PATIENCE, "drbd1", "/usr/sbin/crm_mon -1 | grep -q '(unmanaged)'");
-        self.all_end("pacemakerd");
+        self.pair.lab.wait_until(TIMEOUT, "drbd1", "/usr/sbin/crm_mon -1 | grep -q '(unmanaged)'");
+        self.stop_everywhere("pacemakerd");
         for (server, _) in NODES {
             cluster::daemon(&self.pair.lab, server, "cluster daemon --corosync");
         }
-        self.pair.lab.within(PATIENCE, "drbd0", "crm_mon -1 | grep -q 'web.* Started .* (unmanaged)'");
+        self.pair.lab.wait_until(TIMEOUT, "drbd0", "crm_mon -1 | grep -q 'web.* Started .* (unmanaged)'");
         self.inside("drbd0", "crm -w configure property maintenance-mode=false");
-        self.is_whole_by("crm_mon -1");
-        self.goes_on(self.acknowledged().len());
+        self.await_healthy_with("crm_mon -1");
+        self.await_progress(self.acknowledged().len());
 
         self.inside("drbd0", "crm -w configure property maintenance-mode=true");
-        self.all_end("lockstep");
-        NODES.iter().for_each(|(server, _)| self.manages(server));
-        self.pair.lab.within(
-            PATIENCE,
+        self.stop_everywhere("lockstep");
+        NODES.iter().for_each(|(server, _)| self.start_manager(server));
+        self.pair.lab.wait_until(
+            TIMEOUT,
             "drbd0",
             "/usr/sbin/crm_mon -1 | grep -q 'web.* Started .* (unmanaged)'",
         );
         self.inside("drbd0", &maintain(false));
-        self.is_whole();
-        self.goes_on(self.acknowledged().len());
-        self.has_all();
+        self.await_healthy();
+        self.await_progress(self.acknowledged().len());
+        self.assert_no_record_lost();
         self.gap_since(before)
     }
 
     /// Stops the named cluster manager cleanly on every node.
-    fn all_end(&self, program: &str) {
+    fn stop_everywhere(&self, program: &str) {
         let own = format!("pgrep -f '^{program} (cluster daemon|-f)'");
         for (server, _) in NODES {
             self.inside(server, &format!("kill $({own})"));
         }
         for (server, _) in NODES {
-            self.pair.lab.within(PATIENCE, server, &format!("! {own}"));
+            self.pair.lab.wait_until(TIMEOUT, server, &format!("! {own}"));
         }
     }
 
@@ -331,9 +332,9 @@ impl Site {
         self.pair.lab.fault(words);
     }
 
-    fn boots(&self, server: &str) {
+    fn boot(&self, server: &str) {
         self.fault(&["power-on", server]);
-        self.manages(server);
+        self.start_manager(server);
     }
 
     /// Repairs all faults and, if the server was fenced, restarts its cluster stack.
@@ -341,7 +342,7 @@ impl Site {
         self.fault(&["heal", "--all"]);
         if self.pair.lab.ssh(server, "pgrep -x corosync").status != 0 {
             cluster::start_corosync(&self.pair.lab, server);
-            self.manages(server);
+            self.start_manager(server);
         }
     }
 
@@ -355,33 +356,33 @@ pub struct Fault {
     /// The name by which the fault is reported and selected.
     pub name: &'static str,
     /// Injects the fault, given the site, the active server and the other server.
-    breaks: fn(&Site, &str, &str),
+    inject: fn(&Site, &str, &str),
     /// Repairs the fault. Takes the same arguments as `inject`.
-    mends: fn(&Site, &str, &str),
+    repair: fn(&Site, &str, &str),
 }
 
-const fn fault(name: &'static str, breaks: fn(&Site, &str, &str), mends: fn(&Site, &str, &str)) -> Fault {
-    Fault { name, breaks, mends }
+const fn fault(name: &'static str, inject: fn(&Site, &str, &str), repair: fn(&Site, &str, &str)) -> Fault {
+    Fault { name, inject, repair }
 }
 
 /// The repair for faults that the cluster recovers from by itself.
-const ITSELF: fn(&Site, &str, &str) = |_, _, _| {};
+const NO_REPAIR: fn(&Site, &str, &str) = |_, _, _| {};
 
-const HEALS: fn(&Site, &str, &str) = |site, _, _| site.fault(&["heal", "--all"]);
+const HEAL_ALL: fn(&Site, &str, &str) = |site, _, _| site.fault(&["heal", "--all"]);
 
 /// All faults that a site must survive.
 pub const FAULTS: &[Fault] = &[
     fault(
         "power-cut",
         |site, active, _| site.fault(&["power-cut", active]),
-        |site, active, _| site.boots(active),
+        |site, active, _| site.boot(active),
     ),
     fault(
         "killed-server",
         |site, active, _| site.fault(&["kill", active]),
-        |site, active, _| site.boots(active),
+        |site, active, _| site.boot(active),
     ),
-    fault("partition", |site, active, other| site.fault(&["partition", active, other]), HEALS),
+    fault("partition", |site, active, other| site.fault(&["partition", active, other]), HEAL_ALL),
     fault(
         "cables-pulled",
         |site, active, _| site.fault(&["link-down", active]),
@@ -405,12 +406,16 @@ pub const FAULTS: &[Fault] = &[
             site.inside(active, "drbdadm attach r0 || drbdadm adjust r0");
         },
     ),
-    fault("mirror-killed", |site, active, _| site.inside(active, "pkill -KILL -f '[d]rbd daemon'"), ITSELF),
-    fault("web-server-killed", |site, active, _| site.inside(active, "pkill -KILL nginx"), ITSELF),
+    fault(
+        "mirror-killed",
+        |site, active, _| site.inside(active, "pkill -KILL -f '[d]rbd daemon'"),
+        NO_REPAIR,
+    ),
+    fault("web-server-killed", |site, active, _| site.inside(active, "pkill -KILL nginx"), NO_REPAIR),
     fault(
         "address-gone",
         |site, active, _| site.inside(active, "ip addr del 172.16.16.99/24 dev eth0"),
-        ITSELF,
+        NO_REPAIR,
     ),
     fault(
         "cluster-daemon-killed",
@@ -430,7 +435,7 @@ pub const FAULTS: &[Fault] = &[
     fault(
         "other-power-cut",
         |site, _, other| site.fault(&["power-cut", other]),
-        |site, _, other| site.boots(other),
+        |site, _, other| site.boot(other),
     ),
     fault(
         "other-hung",
@@ -445,7 +450,7 @@ pub const FAULTS: &[Fault] = &[
     fault(
         "other-mirror-killed",
         |site, _, other| site.inside(other, "pkill -KILL -f '[d]rbd daemon'"),
-        ITSELF,
+        NO_REPAIR,
     ),
     fault(
         "witness-killed",
@@ -454,9 +459,9 @@ pub const FAULTS: &[Fault] = &[
             cluster::daemon(&site.pair.lab, "w", "witness");
         },
     ),
-    fault("frames-are-lost", |site, active, _| site.fault(&["loss", active, "2"]), HEALS),
-    fault("late-frames", |site, active, _| site.fault(&["delay", active, "5"]), HEALS),
-    fault("clock-jumps", |site, active, _| site.fault(&["clock", active, "+1h"]), HEALS),
+    fault("frames-are-lost", |site, active, _| site.fault(&["loss", active, "2"]), HEAL_ALL),
+    fault("late-frames", |site, active, _| site.fault(&["delay", active, "5"]), HEAL_ALL),
+    fault("clock-jumps", |site, active, _| site.fault(&["clock", active, "+1h"]), HEAL_ALL),
 ];
 
 impl Drop for Site {

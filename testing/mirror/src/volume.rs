@@ -18,7 +18,7 @@ pub const CLIENT: &str = "client";
 pub const MOUNT: &str = "/mnt/v";
 
 /// A generous timeout for steps whose duration depends on the machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The servers, with the volume `v` mounted.
 #[derive(Debug)]
@@ -60,9 +60,9 @@ impl Volume {
 
     /// Lists the files that `mirror-load files` wrote under a directory, as lines of `PATH:CONTENT`. Fails on
     /// a client that has not reconnected to its bricks.
-    fn contents(&self, server: &str, folder: &str) -> Result<String, String> {
+    fn contents(&self, server: &str, directory: &str) -> Result<String, String> {
         let words = "find . -path './.glusterfs*' -prune -o -type f -exec grep -H '' {} + | sort";
-        let answer = self.lab.ssh(server, &format!("cd {folder} && {words}"));
+        let answer = self.lab.ssh(server, &format!("cd {directory} && {words}"));
         if answer.status == 0 { Ok(answer.text()) } else { Err(format!("{server}: {}", answer.stderr)) }
     }
 
@@ -74,11 +74,11 @@ impl Volume {
     /// # Panics
     /// On timeout.
     #[track_caller]
-    pub fn check(&self, acknowledged: &[String], looks_through_all: bool) {
-        let until = Instant::now() + PATIENCE;
+    pub fn check(&self, acknowledged: &[String], full_heal: bool) {
+        let until = Instant::now() + TIMEOUT;
         while let Err(why) = self.compare(acknowledged) {
             assert!(Instant::now() < until, "{why}");
-            if looks_through_all {
+            if full_heal {
                 // The heal is refused or incomplete until the bricks have reconnected.
                 self.lab.ssh(CLIENT, "gluster volume heal v full");
             }
@@ -127,8 +127,8 @@ impl Drop for Volume {
         if std::thread::panicking() {
             for server in BRICKS.into_iter().chain([CLIENT]) {
                 let words = "gluster volume heal v info; cd /var/log/glusterfs; tail -n 25 glusterd.log bricks/*.log mnt-v.log";
-                let said = self.lab.ssh(server, words);
-                eprintln!("--- {server}\n{}{}", said.text(), said.stderr);
+                let output = self.lab.ssh(server, words);
+                eprintln!("--- {server}\n{}{}", output.text(), output.stderr);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::load::Load;
 use crate::random::SplitMix64;
-use crate::volume::{BRICKS, CLIENT, MOUNT, PATIENCE, Volume};
+use crate::volume::{BRICKS, CLIENT, MOUNT, TIMEOUT, Volume};
 
 /// The pgrep(1) pattern for a brick process.
 const BRICK: &str = "'^[^ ]*glusterfsd '";
@@ -42,7 +42,7 @@ pub const FAULTS: [Fault; 7] = [
 
 /// Injects a fault and repairs it after `meanwhile`, which lets the client make progress and returns an
 /// increasing number.
-fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() -> usize) {
+fn inject(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() -> usize) {
     let lab = &volume.lab;
     match fault {
         Fault::BrickKilled => {
@@ -54,7 +54,7 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
             let brick = lab.inside(server, &format!("pgrep -f {BRICK}"));
             lab.inside(server, "kill -9 $(cat /run/glusterd.pid)");
             meanwhile();
-            lab.within(PATIENCE, server, "gluster volume status v");
+            lab.wait_until(TIMEOUT, server, "gluster volume status v");
             assert_eq!(
                 lab.inside(server, &format!("pgrep -f {BRICK}")),
                 brick,
@@ -71,12 +71,12 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
             lab.fault(&["link-down", server]);
             // Use a different value each time.
             let option = format!("cluster.heal-timeout {}", 600 + meanwhile());
-            lab.within(PATIENCE, CLIENT, &format!("gluster volume set v {option}"));
-            let refused = lab.refused(server, "gluster volume set v performance.readdir-ahead on", 1);
+            lab.wait_until(TIMEOUT, CLIENT, &format!("gluster volume set v {option}"));
+            let refused = lab.expect_status(server, "gluster volume set v performance.readdir-ahead on", 1);
             assert!(refused.contains("no majority of them can be reached from here"), "{refused}");
             lab.fault(&["link-up", server]);
             let knows = format!("gluster volume info v | grep -x '{}'", option.replace(' ', ": "));
-            lab.within(PATIENCE, server, &knows);
+            lab.wait_until(TIMEOUT, server, &knows);
         }
         Fault::DiskFails => {
             lab.fault(&["volume", server, "error"]);
@@ -84,17 +84,17 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
             // Unmount before healing the disk, so that the kernel cannot write its failed blocks later. The
             // journal then holds exactly what was flushed.
             lab.inside(server, &format!("pkill -9 -f {BRICK}"));
-            lab.within(PATIENCE, server, "umount /bricks");
+            lab.wait_until(TIMEOUT, server, "umount /bricks");
             lab.fault(&["volume", server, "heal"]);
             // The disk stays busy until the brick's last thread has exited.
-            lab.within(PATIENCE, server, "e2fsck -fy /dev/xvdb; test $? -lt 4");
+            lab.wait_until(TIMEOUT, server, "e2fsck -fy /dev/xvdb; test $? -lt 4");
             lab.inside(server, "mount /bricks");
             lab.inside(CLIENT, "gluster volume start v force");
         }
         Fault::ClockJumps => {
             lab.fault(&["clock", server, "+1h"]);
             lab.inside(server, &format!("service glusterd restart; pkill -9 -f {BRICK}"));
-            lab.within(PATIENCE, CLIENT, "gluster volume start v force");
+            lab.wait_until(TIMEOUT, CLIENT, "gluster volume start v force");
             meanwhile();
             lab.fault(&["clock", server, "true"]);
         }
@@ -108,30 +108,30 @@ fn strike(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
 /// up.
 pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut SplitMix64, mirror_load: &str) {
     let volume = Volume::mounted(name, image, mirror_load);
-    let mut told: Vec<String> = Vec::new();
+    let mut acknowledged: Vec<String> = Vec::new();
     for (round, &fault) in (1_u32..).zip(faults) {
         let server = BRICKS[usize::try_from(random.below(2)).expect("small")];
         let mut load = Load::start(&volume.lab, CLIENT, &format!("files {MOUNT} {}", u64::from(round) << 20));
-        let before = told.len();
-        told.extend(load.told(PATIENCE));
-        told.extend(load.told_for(Duration::from_millis(random.below(1000))));
+        let before = acknowledged.len();
+        acknowledged.extend(load.next_lines(TIMEOUT));
+        acknowledged.extend(load.lines_during(Duration::from_millis(random.below(1000))));
         let pause = Duration::from_millis(random.below(1500));
-        strike(&volume, fault, server, || {
-            told.extend(load.told_for(Duration::from_millis(100)));
-            told.extend(load.told(PATIENCE));
-            told.extend(load.told_for(pause));
-            told.len()
+        inject(&volume, fault, server, || {
+            acknowledged.extend(load.lines_during(Duration::from_millis(100)));
+            acknowledged.extend(load.next_lines(TIMEOUT));
+            acknowledged.extend(load.lines_during(pause));
+            acknowledged.len()
         });
         if fault == Fault::AllPowerCut {
-            told.extend(load.cut());
+            acknowledged.extend(load.lines_after_power_cut());
             // Do not write until both are back: the first may lack what the other accepted alone, and two
             // replicas have no quorum to detect that.
             BRICKS.iter().for_each(|server| volume.lab.fault(&["power-on", server]));
         } else {
-            told.extend(load.end());
+            acknowledged.extend(load.stop());
         }
-        eprintln!("round {round}: {fault:?} on {server}; {} files more", told.len() - before);
+        eprintln!("round {round}: {fault:?} on {server}; {} files more", acknowledged.len() - before);
         let loses_names = matches!(fault, Fault::PowerCut | Fault::AllPowerCut | Fault::DiskFails);
-        volume.check(&told, loses_names);
+        volume.check(&acknowledged, loses_names);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 use testing_lab::cluster::{self, TOKEN_MS, Witness};
 
@@ -23,7 +23,7 @@ fn of_two_that_lose_each_other_one_writes() {
     if !can_run("of_two_that_lose_each_other_one_writes") {
         return;
     }
-    let pair = Pair::booted(Wish::small("cluster"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("cluster"), MIRROR_LOAD);
     let lab = &pair.lab;
     lab.boot("w", &["drbd0"]);
     cluster::start(lab, &NODES, Some(&Witness { server: "w", address: "172.16.16.2" }));
@@ -31,14 +31,14 @@ fn of_two_that_lose_each_other_one_writes() {
 
     lab.fault(&["power-cut", "drbd1"]);
     let cut = Instant::now();
-    lab.inside_within(FAILOVER_MAX, "drbd0", &format!("sleep 2; {WRITE}"));
+    lab.inside_with_timeout(FAILOVER_MAX, "drbd0", &format!("sleep 2; {WRITE}"));
     println!("writes {:.1} s after the cut", cut.elapsed().as_secs_f64());
     lab.fault(&["power-on", "drbd1"]);
     cluster::daemon(lab, "drbd1", "cluster daemon");
     lab.inside("drbd1", "drbdadm up r0");
     pair.await_in_sync("drbd0", "Primary/Secondary");
     for server in SERVERS {
-        lab.within(
+        lab.wait_until(
             Duration::from_secs(20),
             server,
             "corosync-quorumtool -s && corosync-quorumtool -l | grep -q drbd1",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mirror::kills::{self, Death};
-use mirror::pair::{Pair, SERVERS, Wish};
+use mirror::pair::{Pair, PairOptions, SERVERS};
 use mirror::random::{SplitMix64, seed};
 use testing_lab::can_run;
 
@@ -31,15 +31,15 @@ const MEMORY_MIB: u64 = 128;
 
 /// Bounds the write, because a deadlocked daemon would block every sync on the machine until the lab is
 /// removed.
-const WRITE_PATIENCE: Duration = Duration::from_secs(150);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 fn twice_the_memory_dirty() {
     if !can_run("twice_the_memory_dirty") {
         return;
     }
-    let wish = Wish { partition_mib: 384, ..Wish::small("dirty") };
-    let pair = Pair::mirrored(wish, MIRROR_LOAD);
+    let options = PairOptions { partition_mib: 384, ..PairOptions::small("dirty") };
+    let pair = Pair::mirrored(options, MIRROR_LOAD);
     let lab = &pair.lab;
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /drbd && mount /dev/drbd0 /drbd");
     if let Err(why) = lab.limit_memory(MEMORY_MIB) {
@@ -49,7 +49,7 @@ fn twice_the_memory_dirty() {
     // The data can be regenerated from its position, so no copy needs to be kept in memory.
     let stream = format!("seq -f '%015.0f' {} {}", 1, 2 * MEMORY_MIB * (1 << 20) / 16);
     let write = format!("{stream} | dd of=/drbd/big bs=1M iflag=fullblock conv=fsync status=none");
-    lab.inside_within(WRITE_PATIENCE, "drbd0", &write);
+    lab.inside_with_timeout(WRITE_TIMEOUT, "drbd0", &write);
     lab.inside("drbd0", &format!("{stream} | cmp - /drbd/big"));
     pair.await_in_sync("drbd0", "Primary/Secondary");
     for server in SERVERS {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 
 const DISKS: [(&str, &str); 2] = [("drbd0", "/dev/xvdb1"), ("drbd1", "/dev/xvdf1")];
@@ -33,16 +33,19 @@ fn names_last_from_up_until_down() {
     if !can_run("names_last_from_up_until_down") {
         return;
     }
-    let pair = Pair::bare(Wish::small("names"));
+    let pair = Pair::bare(PairOptions::small("names"));
     let lab = &pair.lab;
     pair.configure_one("drbd0", &quick_resource().replace("/dev/drbd0;", "/dev/drbd_web minor 0;"));
     lab.inside("drbd0", "echo 'global { udev-always-use-vnr; }' > /etc/drbd.d/global_common.conf");
-    let said = lab.inside("drbd0", "echo image > /dev/drbd0; drbdadm create-md r0 && drbdadm up r0 2>&1");
-    assert!(said.contains("/dev/drbd0 is a plain file") && said.contains("/dev/drbd0.stray-1"), "{said}");
+    let output = lab.inside("drbd0", "echo image > /dev/drbd0; drbdadm create-md r0 && drbdadm up r0 2>&1");
+    assert!(
+        output.contains("/dev/drbd0 is a plain file") && output.contains("/dev/drbd0.stray-1"),
+        "{output}"
+    );
     assert_eq!(lab.inside("drbd0", "cat /dev/drbd0.stray-1 && rm /dev/drbd0.stray-1"), "image\n");
     let restart = |role: &str| {
         lab.inside("drbd0", &format!("kill -9 $({WORKER})"));
-        lab.within(
+        lab.wait_until(
             Duration::from_secs(20),
             "drbd0",
             &format!("drbdsetup role /dev/drbd_web | grep ^{role}/"),
@@ -74,7 +77,7 @@ fn discards_reach_both_disks_as_discards() {
     if !can_run("discards_reach_both_disks_as_discards") {
         return;
     }
-    let pair = Pair::bare(Wish::small("discards"));
+    let pair = Pair::bare(PairOptions::small("discards"));
     let lab = &pair.lab;
     pair.mirror(&quick_resource());
     lab.inside(
@@ -96,8 +99,8 @@ fn discards_reach_both_disks_as_discards() {
 
     // If discards would have to be written as zeroes, none are offered. Zeroing still works.
     lab.inside("drbd0", "drbdadm secondary r0 && drbdadm disk-options --discard-zeroes-if-aligned=no r0");
-    let said = lab.refused("drbd0", "drbdadm primary r0 && blkdiscard /dev/drbd0", 1);
-    assert!(said.contains("not supported"), "{said}");
+    let output = lab.expect_status("drbd0", "drbdadm primary r0 && blkdiscard /dev/drbd0", 1);
+    assert!(output.contains("not supported"), "{output}");
     lab.inside("drbd0", "blkdiscard --zeroout -o 40M -l 1M /dev/drbd0 && drbdadm secondary r0");
 
     let mut expected = vec![b'x'; 48 * MIB];

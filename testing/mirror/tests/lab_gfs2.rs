@@ -1,6 +1,6 @@
 //! GFS2 on DRBD, mounted by one server at a time.
 
-use mirror::pair::{Pair, SERVERS, Wish};
+use mirror::pair::{Pair, PairOptions, SERVERS};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -18,7 +18,7 @@ fn gfs2_goes_with_the_role() {
     if !can_run("gfs2_goes_with_the_role") {
         return;
     }
-    let pair = Pair::mirrored(Wish { partition_mib: 256, ..Wish::small("gfs2") }, MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2") }, MIRROR_LOAD);
     let lab = &pair.lab;
     let holds = |server: &str, sums: &str| {
         lab.inside(server, &format!("cd /clustered && sha256sum -c --quiet <<'END'\n{sums}END"));
@@ -31,10 +31,10 @@ fn gfs2_goes_with_the_role() {
     let mounted = lab.inside("drbd0", "grep /clustered /proc/mounts");
     assert!(mounted.starts_with("/dev/drbd0 /clustered fuseblk.gfs2 rw,noatime,"), "{mounted}");
     let sums = lab.inside("drbd0", WRITE);
-    let said = lab.refused("drbd0", "drbdadm secondary r0", 11);
-    assert!(said.contains("State change failed: (-12) Device is held open by someone"), "{said}");
-    let said = lab.refused("drbd0", "mkdir /twice && mount -t gfs2 /dev/drbd0 /twice", 32);
-    assert!(said.contains("in use"), "{said}");
+    let output = lab.expect_status("drbd0", "drbdadm secondary r0", 11);
+    assert!(output.contains("State change failed: (-12) Device is held open by someone"), "{output}");
+    let output = lab.expect_status("drbd0", "mkdir /twice && mount -t gfs2 /dev/drbd0 /twice", 32);
+    assert!(output.contains("in use"), "{output}");
 
     lab.inside("drbd0", "umount /clustered && drbdadm secondary r0");
     lab.inside("drbd1", "drbdadm primary r0 && mount /clustered");
@@ -57,7 +57,8 @@ fn gfs2_while_both_daemons_are_upgraded() {
     if !can_run("gfs2_while_both_daemons_are_upgraded") {
         return;
     }
-    let pair = Pair::mirrored(Wish { partition_mib: 256, ..Wish::small("gfs2-upgrade") }, MIRROR_LOAD);
+    let pair =
+        Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2-upgrade") }, MIRROR_LOAD);
     let lab = &pair.lab;
     lab.inside(
         "drbd0",
@@ -83,7 +84,7 @@ fn gfs2_on_one_of_two_primaries_after_the_other() {
     if !can_run("gfs2_on_one_of_two_primaries_after_the_other") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("gfs2-dual"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("gfs2-dual"), MIRROR_LOAD);
     let lab = &pair.lab;
     for server in SERVERS {
         lab.inside(
@@ -96,8 +97,8 @@ fn gfs2_on_one_of_two_primaries_after_the_other() {
     pair.await_in_sync("drbd0", "Primary/Secondary");
     lab.inside("drbd1", "drbdadm primary r0 && cat /dev/drbd0 > /dev/null");
     for (round, server) in SERVERS.iter().cycle().take(4).enumerate() {
-        let said = lab.refused(server, "mount /clustered", 32);
-        assert!(said.contains("lockproto=lock_nolock"), "{said}");
+        let output = lab.expect_status(server, "mount /clustered", 32);
+        assert!(output.contains("lockproto=lock_nolock"), "{output}");
         let words = format!(
             "mount -o lockproto=lock_nolock /clustered && test $(ls /clustered | wc -l) = {round} && \
              echo {round} > /clustered/{round} && cat /clustered/* && umount /clustered"

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mirror::load::LOAD;
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -13,10 +13,10 @@ const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=64 oflag=direc
 const WITHOUT_DISK: (&str, &str, &str) = ("Connected", "Primary/Secondary", "Diskless/UpToDate");
 
 /// Heals the disk, attaches it again and waits for the resync.
-fn comes_back(pair: &Pair) {
+fn reattach(pair: &Pair) {
     pair.lab.fault(&["heal", "--all"]);
     // The hung operations keep the disk open until they complete.
-    pair.lab.within(Duration::from_secs(10), "drbd0", "drbdadm attach r0");
+    pair.lab.wait_until(Duration::from_secs(10), "drbd0", "drbdadm attach r0");
     pair.await_in_sync("drbd0", "Primary/Secondary");
 }
 
@@ -25,7 +25,7 @@ fn a_disk_that_hangs_is_let_go() {
     if !can_run("a_disk_that_hangs_is_let_go") {
         return;
     }
-    let_go(&Pair::mirrored(Wish::small("hangs"), MIRROR_LOAD));
+    hang_and_detach(&Pair::mirrored(PairOptions::small("hangs"), MIRROR_LOAD));
 }
 
 #[test]
@@ -33,40 +33,40 @@ fn a_disk_that_hangs_is_let_go_without_io_uring() {
     if !can_run("a_disk_that_hangs_is_let_go_without_io_uring") {
         return;
     }
-    let pair = Pair::booted(Wish::small("threads"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("threads"), MIRROR_LOAD);
     pair.configure(&quick_resource());
     for server in SERVERS {
         // The daemon inherits the seccomp filter of the command that starts it.
         pair.lab.inside(server, &format!("{LOAD} without-io-uring drbdadm new-resource r0"));
-        pair.lab.within(
+        pair.lab.wait_until(
             Duration::from_secs(5),
             server,
             "grep 'io_uring is not available' /var/log/lockstep/drbd.log",
         );
     }
     pair.mirror(&quick_resource());
-    let_go(&pair);
+    hang_and_detach(&pair);
 }
 
-fn let_go(pair: &Pair) {
+fn hang_and_detach(pair: &Pair) {
     let lab = &pair.lab;
     lab.fault(&["volume", "drbd0", "hang"]);
     lab.inside("drbd0", &format!("({WRITE}; echo $? >/run/written) >/run/said 2>&1 & sleep 1"));
     lab.inside("drbd0", "test ! -e /run/written");
     // A normal detach waits for the disk, but does not block a forced one.
     lab.inside("drbd0", "(drbdadm detach r0; echo $? >/run/detached) >/run/said 2>&1 & sleep 1");
-    lab.inside_within(Duration::from_secs(5), "drbd0", "drbdadm detach --force r0");
-    lab.within(Duration::from_secs(5), "drbd0", "grep -qx 0 /run/written && grep -qx 0 /run/detached");
+    lab.inside_with_timeout(Duration::from_secs(5), "drbd0", "drbdadm detach --force r0");
+    lab.wait_until(Duration::from_secs(5), "drbd0", "grep -qx 0 /run/written && grep -qx 0 /run/detached");
     let (connection, roles, disks) = WITHOUT_DISK;
     pair.await_state("drbd0", connection, roles, disks);
-    comes_back(pair);
+    reattach(pair);
 
     lab.inside("drbd0", "drbdadm disk-options --disk-timeout=20 r0");
     lab.fault(&["volume", "drbd0", "hang"]);
-    lab.inside_within(Duration::from_secs(10), "drbd0", WRITE);
+    lab.inside_with_timeout(Duration::from_secs(10), "drbd0", WRITE);
     pair.await_state("drbd0", connection, roles, disks);
     assert!(pair.log("drbd0").contains("Local backing device failed to meet the disk-timeout"));
-    comes_back(pair);
+    reattach(pair);
 
     lab.inside("drbd0", "drbdadm secondary r0");
     let [one, other] = pair.down_and_read();

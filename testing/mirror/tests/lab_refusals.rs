@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -18,7 +18,7 @@ fn another_secret_is_no_peer() {
     if !can_run("another_secret_is_no_peer") {
         return;
     }
-    let pair = Pair::booted(Wish::small("secret"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("secret"), MIRROR_LOAD);
     let lab = &pair.lab;
     pair.configure_one("drbd0", &quick_resource());
     pair.configure_one("drbd1", &quick_resource().replace("dupersupersecret", "duperpublicsecret"));
@@ -34,7 +34,10 @@ fn another_secret_is_no_peer() {
     }
     for server in SERVERS {
         let log = pair.log(server);
-        assert!(!log.contains("WFReportParams"), "{server} completed the handshake with an unauthenticated peer");
+        assert!(
+            !log.contains("WFReportParams"),
+            "{server} completed the handshake with an unauthenticated peer"
+        );
         let why = "Authentication of peer failed: the peer's response is wrong: its shared-secret differs";
         assert!(!left(server) || log.contains(why), "the log of {server} does not say {why:?}");
     }
@@ -50,17 +53,17 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     if !can_run("what_cannot_be_is_refused_and_changes_nothing") {
         return;
     }
-    let pair = Pair::booted(Wish::small("refused"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("refused"), MIRROR_LOAD);
     let lab = &pair.lab;
     pair.configure(&quick_resource());
-    lab.refused("drbd0", "drbdadm primary r0", 10);
+    lab.expect_status("drbd0", "drbdadm primary r0", 10);
     // No meta-data yet.
-    let said = lab.refused("drbd0", "drbdadm up r0", 1);
-    assert!(said.contains("No valid meta data found"), "{said}");
+    let output = lab.expect_status("drbd0", "drbdadm up r0", 1);
+    assert!(output.contains("No valid meta data found"), "{output}");
     lab.inside("drbd0", "drbdadm down r0; drbdadm create-md r0 && drbdadm up r0");
     // Inconsistent, and no peer.
-    let said = lab.refused("drbd0", "drbdadm primary r0", code::NO_UP_TO_DATE_DISK);
-    assert!(said.contains("Need access to UpToDate data"), "{said}");
+    let output = lab.expect_status("drbd0", "drbdadm primary r0", code::NO_UP_TO_DATE_DISK);
+    assert!(output.contains("Need access to UpToDate data"), "{output}");
     lab.inside("drbd0", "test ! -e /dev/drbd0 -o \"$(blockdev --getsize64 /dev/drbd0 2>/dev/null)\" = ''");
 
     // `up` is idempotent.
@@ -74,8 +77,8 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     // One Primary at a time.
     lab.inside("drbd0", "drbdadm primary --force r0");
     pair.await_in_sync("drbd0", "Primary/Secondary");
-    let said = lab.refused("drbd1", "drbdadm primary r0", code::STATE_CHANGE_FAILED);
-    assert!(said.contains("(-1) Multiple primaries not allowed by config"), "{said}");
+    let output = lab.expect_status("drbd1", "drbdadm primary r0", code::STATE_CHANGE_FAILED);
+    assert!(output.contains("(-1) Multiple primaries not allowed by config"), "{output}");
     pair.await_in_sync("drbd0", "Primary/Secondary");
     // The backing device is claimed exclusively.
     assert_ne!(
@@ -96,17 +99,17 @@ fn disks_that_are_too_small() {
     if !can_run("disks_that_are_too_small") {
         return;
     }
-    let pair = Pair::booted(Wish::small("size"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("size"), MIRROR_LOAD);
     let lab = &pair.lab;
     // Too small for any meta-data.
     lab.inside("drbd1", "printf 'n\\np\\n2\\n\\n+64K\\nw\\n' | fdisk /dev/xvdf");
-    lab.within(Duration::from_secs(1), "drbd1", "test -b /dev/xvdf2");
+    lab.wait_until(Duration::from_secs(1), "drbd1", "test -b /dev/xvdf2");
     pair.configure(&quick_resource().replace("/dev/xvdf1", "/dev/xvdf2"));
-    let said = lab.refused("drbd1", "drbdadm create-md r0", 10);
-    assert!(said.contains("at least 69632 are needed"), "{said}");
+    let output = lab.expect_status("drbd1", "drbdadm create-md r0", 10);
+    assert!(output.contains("at least 69632 are needed"), "{output}");
     // Large enough for meta-data, but smaller than the Primary's device.
     lab.inside("drbd1", "printf 'n\\np\\n3\\n\\n+48M\\nw\\n' | fdisk /dev/xvdf");
-    lab.within(Duration::from_secs(1), "drbd1", "test -b /dev/xvdf3");
+    lab.wait_until(Duration::from_secs(1), "drbd1", "test -b /dev/xvdf3");
     pair.configure(&quick_resource().replace("/dev/xvdf1", "/dev/xvdf3"));
     lab.inside("drbd0", "drbdadm create-md r0 && drbdadm up r0 && drbdadm primary --force r0");
     let size = lab.inside("drbd0", "blockdev --getsize64 /dev/drbd0");
@@ -123,7 +126,7 @@ fn a_pulled_cable_is_noticed_and_healed() {
     if !can_run("a_pulled_cable_is_noticed_and_healed") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("cable"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("cable"), MIRROR_LOAD);
     let lab = &pair.lab;
     let write = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=8 oflag=direct conv=notrunc status=none";
     for server in ["drbd1", "drbd0"] {

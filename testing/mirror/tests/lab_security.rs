@@ -7,7 +7,7 @@ use capabilities::Daemon;
 use testing_lab::{TestLab, can_run};
 
 const SERVER: &str = "node";
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Part of every secret in `security/start.sh`.
 const PLANTED: &str = "planted-secret";
@@ -91,7 +91,7 @@ impl Server {
             &format!("cat > /root/start.sh <<'FILE'\n{}FILE", include_str!("security/start.sh")),
         );
         lab.inside(SERVER, "setsid strace -f -s 4096 -e trace=execve,execveat -o /root/execs sh /root/start.sh > /root/out 2>&1 < /dev/null &");
-        lab.within(PATIENCE, SERVER, "cat /root/out; test -s /root/status");
+        lab.wait_until(TIMEOUT, SERVER, "cat /root/out; test -s /root/status");
         lab.inside(SERVER, "cat /root/out; exit $(cat /root/status)");
         let brick_password =
             lab.inside(SERVER, "sed -n 's/^password=//p' /var/lib/glusterd/vols/v/info").trim().to_owned();
@@ -110,7 +110,7 @@ impl Server {
     fn tools_need_their_role(&self) {
         for &(role, command, status) in COMMANDS {
             let below = ROLES.windows(2).find(|pair| pair[1] == role).unwrap()[0];
-            let refusal = self.lab.refused(SERVER, &with_role(below, command), status);
+            let refusal = self.lab.expect_status(SERVER, &with_role(below, command), status);
             assert!(refusal.contains(&format!("usermod -aG lockstep-{role}")), "{command}: {refusal}");
             let output = self.run(&with_role(role, command));
             assert!(role != "view" || command == "dlm_tool ls" || !output.is_empty(), "{command}");
@@ -120,7 +120,7 @@ impl Server {
         assert!(self.has_secret(&self.run("cibadmin -Q")), "an operator's change keeps what it cannot see");
         for entry in ["request refused.*new-resource.*uid=4242 pid=[1-9]", "primary.*uid=4242.*role=operate"]
         {
-            self.lab.within(PATIENCE, SERVER, &format!("grep '{entry}' /var/log/lockstep/drbd.log"));
+            self.lab.wait_until(TIMEOUT, SERVER, &format!("grep '{entry}' /var/log/lockstep/drbd.log"));
         }
     }
 
@@ -160,8 +160,8 @@ impl Server {
         self.run(&format!(
             "for _ in $(seq 70); do (printf '{HELLO}' | setsid {idle}) > /dev/null 2>&1 & done"
         ));
-        self.lab.within(
-            PATIENCE,
+        self.lab.wait_until(
+            TIMEOUT,
             SERVER,
             &with_role("view", "drbdsetup status 2>&1 | grep 'too many clients'"),
         );
@@ -170,7 +170,7 @@ impl Server {
     }
 
     fn command_lines_and_logs_have_no_secrets(&self) {
-        self.lab.within(PATIENCE, SERVER, "grep passwd=_hidden_ /var/log/lockstep/cluster.out");
+        self.lab.wait_until(TIMEOUT, SERVER, "grep passwd=_hidden_ /var/log/lockstep/cluster.out");
         let execs = self.run("cat /root/execs");
         for program in
             ["helper", "fence_test", "curl", "resource.d/test/App", "glusterfsd", "glustershd", "glfsheal"]
@@ -182,7 +182,7 @@ impl Server {
     }
 
     fn files_are_private(&self) {
-        self.lab.within(PATIENCE, SERVER, "ls /run/gluster/*.dump.*");
+        self.lab.wait_until(TIMEOUT, SERVER, "ls /run/gluster/*.dump.*");
         let find = "find /run/lockstep /run/gluster* /var/lib/glusterd /var/lib/pacemaker /var/lib/lockstep /var/log/lockstep /var/log/glusterfs -xdev";
         assert_eq!(self.run(&format!("{find} -type f,d -perm /022")), "");
         let readable = self.run(&format!("{find} -type f -perm /044 -exec grep -aH '' {{}} +"));
@@ -214,7 +214,7 @@ impl Server {
         };
         let all = field(&self.run("cat /proc/self/status"), "CapBnd:")[0];
         for &(pattern, count, daemon) in DAEMONS {
-            self.lab.within(PATIENCE, SERVER, &format!("test $(pgrep -cf '{pattern}') = {count}"));
+            self.lab.wait_until(TIMEOUT, SERVER, &format!("test $(pgrep -cf '{pattern}') = {count}"));
             // The exit status is ignored, because a thread may exit meanwhile.
             let threads =
                 format!("for pid in $(pgrep -f '{pattern}'); do cat /proc/$pid/task/*/status; done");
@@ -245,7 +245,7 @@ impl Server {
         let configuration = self.run("cat /witness/etc/corosync/corosync.conf");
         let start = "set -e; rm -rf /etc/corosync; lockstep cluster keygen; cat > /etc/corosync/corosync.conf; systemctl start lockstep-witness";
         self.lab.inside("client", &format!("({start}) <<'FILE'\n{configuration}FILE"));
-        self.lab.within(PATIENCE, "client", "systemctl status lockstep-witness && ss -Hlnu | grep :5405");
+        self.lab.wait_until(TIMEOUT, "client", "systemctl status lockstep-witness && ss -Hlnu | grep :5405");
         let touch = "nsenter --mount --root --target $(systemctl show -P MainPID lockstep-witness) touch";
         self.lab.inside("client", &format!("{touch} /var/lib/probe /run/probe && ! {touch} /etc/probe"));
     }
@@ -253,8 +253,8 @@ impl Server {
     fn bricks_can_demand_privileged_ports(&self) {
         self.run("gluster volume set v server.allow-insecure off");
         let mount = "mkdir -p /volume && mount -t glusterfs 10.1.0.2:/v /volume";
-        self.lab.within(
-            PATIENCE,
+        self.lab.wait_until(
+            TIMEOUT,
             "client",
             &format!("umount /volume; {mount} 2>&1 | grep 'Authentication failed'"),
         );

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use serde_json::Value;
 use testing_lab::{TestLab, can_run, cluster};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A lab server on which `lockstep status` is checked.
 struct Server<'a>(&'a TestLab, &'a str);
@@ -19,7 +19,7 @@ impl Server<'_> {
 
     #[track_caller]
     fn until(&self, line: &str) {
-        self.0.within(PATIENCE, self.1, line);
+        self.0.wait_until(TIMEOUT, self.1, line);
     }
 
     fn spawn(&self, line: &str, log: &str) {
@@ -29,7 +29,7 @@ impl Server<'_> {
     /// Waits until `lockstep status` exits with `status` and prints these texts in order.
     #[track_caller]
     fn shows(&self, status: i32, texts: &[&str]) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let answer = self.0.ssh(self.1, "lockstep status --timeout 1");
             let screen = answer.text();
@@ -78,7 +78,7 @@ fn a_mirror_with_a_cluster_and_gfs2() {
     if !can_run("a_mirror_with_a_cluster_and_gfs2") {
         return;
     }
-    let pair = Pair::bare(Wish::small("status-mirror"));
+    let pair = Pair::bare(PairOptions::small("status-mirror"));
     let [a, b] = &SERVERS.map(|name| Server(&pair.lab, name));
     a.shows(0, &["no mirror, cluster, file system or volume is configured"]);
     a.spawn("lockstep events --history", "events");
@@ -121,17 +121,17 @@ fn first_sync(a: &Server, b: &Server) {
     a.run("drbdadm suspend-io r0 && drbdadm resume-io r0");
     a.logs("events", &["daemon drbd: started", "mirror-suspended: ", "mirror-suspended cleared"]);
 
-    let nobody = "setpriv --reuid nobody --regid nogroup --clear-groups lockstep";
-    let screen = a.0.ssh(a.1, &format!("{nobody} status"));
+    let unprivileged = "setpriv --reuid nobody --regid nogroup --clear-groups lockstep";
+    let screen = a.0.ssh(a.1, &format!("{unprivileged} status"));
     assert!(
         screen.status == 3 && screen.text().contains("[not-permitted]"),
         "{}{}",
         screen.text(),
         screen.stderr
     );
-    assert!(a.0.refused(a.1, &format!("{nobody} events"), 1).contains("lockstep-view"));
+    assert!(a.0.expect_status(a.1, &format!("{unprivileged} events"), 1).contains("lockstep-view"));
     a.run("groupadd -f lockstep-view && chmod 600 /etc/drbd.d/r0.res");
-    let screen = a.run(&format!("{} status --timeout 60", nobody.replace("nogroup", "lockstep-view")));
+    let screen = a.run(&format!("{} status --timeout 60", unprivileged.replace("nogroup", "lockstep-view")));
     assert!(screen.contains("[unchecked]") && screen.contains("UpToDate"), "{screen}");
 }
 
@@ -157,7 +157,7 @@ fn hooks_resume(a: &Server) {
         &["foreign belongs to another user", "raised mirror-split-brain", "cleared mirror-split-brain"],
     );
     a.until("lockstep events --json --no-follow | cmp - /root/input");
-    assert!(a.0.refused(a.1, "lockstep hooks", 1).contains("already running"));
+    assert!(a.0.expect_status(a.1, "lockstep hooks", 1).contains("already running"));
     a.run("kill $(pgrep -f '^lockstep hooks') && flock /run/lockstep/hooks.lock drbdadm secondary r0");
     a.spawn("lockstep hooks", "hooks");
     // The event that was being handled may be repeated.

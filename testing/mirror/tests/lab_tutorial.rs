@@ -1,6 +1,6 @@
 //! Part one of the tutorial, and routine administration of the resulting resource.
 
-use mirror::pair::{Pair, SERVERS, TUTORIAL_RES, Wish};
+use mirror::pair::{Pair, PairOptions, SERVERS, TUTORIAL_RES};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -10,19 +10,20 @@ fn the_tutorials_part_one() {
     if !can_run("the_tutorials_part_one") {
         return;
     }
-    let wish = Wish { image: "5cebb13a-f783-4f8c-8058-c4182c724ccd", ..Wish::small("tutorial") };
-    let pair = Pair::booted(wish, MIRROR_LOAD);
+    let options =
+        PairOptions { image: "5cebb13a-f783-4f8c-8058-c4182c724ccd", ..PairOptions::small("tutorial") };
+    let pair = Pair::booted(options, MIRROR_LOAD);
     let lab = &pair.lab;
     pair.configure(TUTORIAL_RES);
     for server in SERVERS {
         lab.inside(server, "printf '172.168.16.4 drbd0\\n172.168.16.3 drbd1\\n' >> /etc/hosts");
         let answer = lab.ssh(server, "drbdadm create-md r0");
-        let said = format!("{}{}", answer.text(), answer.stderr);
-        assert_eq!(answer.status, 0, "{said}");
+        let output = format!("{}{}", answer.text(), answer.stderr);
+        assert_eq!(answer.status, 0, "{output}");
         for line in
             ["Writing meta data...", "initializing activity log", "meta data block successfully created."]
         {
-            assert!(said.contains(line), "create-md does not say {line:?}:\n{said}");
+            assert!(output.contains(line), "create-md does not say {line:?}:\n{output}");
         }
     }
     for server in SERVERS {
@@ -49,8 +50,8 @@ fn the_tutorials_part_one() {
     assert!(proc.contains(" 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----\n"), "{proc}");
     assert!(proc.ends_with(" oos:0\n"), "{proc}");
 
-    let said = lab.refused("drbd0", "drbdadm secondary r0", 11);
-    assert!(said.contains("State change failed: (-12) Device is held open by someone"), "{said}");
+    let output = lab.expect_status("drbd0", "drbdadm secondary r0", 11);
+    assert!(output.contains("State change failed: (-12) Device is held open by someone"), "{output}");
     lab.inside("drbd0", "touch /drbd/still-writable");
 
     lab.inside("drbd0", "umount /drbd && drbdadm secondary r0");
@@ -69,7 +70,7 @@ fn demote_write_on_the_peer_promote_read() {
     if !can_run("demote_write_on_the_peer_promote_read") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("stale"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("stale"), MIRROR_LOAD);
     let lab = &pair.lab;
     // Write through the page cache at the start of the device, and with direct I/O in the middle.
     let write = |server: &str, word: &str| {
@@ -102,7 +103,7 @@ fn a_lost_server_resyncs_only_what_differs() {
     if !can_run("a_lost_server_resyncs_only_what_differs") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("resync"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("resync"), MIRROR_LOAD);
     let lab = &pair.lab;
     let begun = |server: &str| -> Vec<u64> {
         let kib = |line: &str| line.split_once("will sync ")?.1.split(' ').next()?.parse().ok();
@@ -136,7 +137,7 @@ fn nbd_and_loop_serve_the_same_disk() {
     if !can_run("nbd_and_loop_serve_the_same_disk") {
         return;
     }
-    let pair = Pair::mirrored(Wish::small("nbd"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("nbd"), MIRROR_LOAD);
     let lab = &pair.lab;
     if let Some(tool) = ["nbdinfo", "nbdcopy"]
         .into_iter()

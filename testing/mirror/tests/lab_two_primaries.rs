@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, SERVERS, Wish, quick_resource};
+use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 use testing_lab::cluster::{self, Witness};
 
@@ -41,7 +41,7 @@ fn start_writers(pair: &Pair, resource: &str) {
 fn await_writes(pair: &Pair) {
     for server in SERVERS {
         let before: usize = pair.lab.inside(server, "cat /run/acked").lines().count();
-        pair.lab.within(RECOVERY_MAX, server, &format!("test $(wc -l < /run/acked) -gt {}", before + 1));
+        pair.lab.wait_until(RECOVERY_MAX, server, &format!("test $(wc -l < /run/acked) -gt {}", before + 1));
     }
     for server in SERVERS {
         pair.await_in_sync(server, "Primary/Primary");
@@ -61,7 +61,7 @@ fn check_disks(pair: &Pair) {
     let mut acked = String::new();
     for server in SERVERS {
         pair.lab.inside(server, "touch /run/stop");
-        pair.lab.within(RECOVERY_MAX, server, "grep -qx 0 /run/ended");
+        pair.lab.wait_until(RECOVERY_MAX, server, "grep -qx 0 /run/ended");
         acked += &pair.lab.inside(server, "cat /run/acked");
     }
     for server in SERVERS {
@@ -82,7 +82,7 @@ fn workers_die_under_two_primaries_that_fence() {
     if !can_run("workers_die_under_two_primaries_that_fence") {
         return;
     }
-    let pair = Pair::bare(Wish::small("dual-fenced"));
+    let pair = Pair::bare(PairOptions::small("dual-fenced"));
     let lab = &pair.lab;
     lab.boot("w", &["drbd0"]);
     cluster::start(lab, &NODES, Some(&Witness { server: "w", address: "172.16.16.2" }));
@@ -96,18 +96,18 @@ fn workers_die_under_two_primaries_that_fence() {
     // status requests, and may itself be killed.
     lab.inside("drbd1", &format!("kill -STOP $({WORKER})"));
     kill(&pair, &["drbd0"]);
-    lab.within(
+    lab.wait_until(
         RECOVERY_MAX,
         "drbd0",
         "lockstep status --json | grep -q 'needs the peer to become Primary again'",
     );
-    lab.refused("drbd0", "OCF_RESKEY_drbd_resource=r0 lockstep ocf drbd monitor", 8);
+    lab.expect_status("drbd0", "OCF_RESKEY_drbd_resource=r0 lockstep ocf drbd monitor", 8);
     kill(&pair, &["drbd0"]);
     lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
     await_writes(&pair);
 
     for server in SERVERS {
-        lab.within(RECOVERY_MAX, server, "! pgrep -f '[c]luster fence-peer'");
+        lab.wait_until(RECOVERY_MAX, server, "! pgrep -f '[c]luster fence-peer'");
     }
     check_disks(&pair);
 }
@@ -117,7 +117,7 @@ fn a_new_worker_splits_no_brain_without_fencing() {
     if !can_run("a_new_worker_splits_no_brain_without_fencing") {
         return;
     }
-    let pair = Pair::bare(Wish::small("dual"));
+    let pair = Pair::bare(PairOptions::small("dual"));
     start_writers(&pair, &quick_resource());
     for server in SERVERS {
         kill(&pair, &[server]);
@@ -131,7 +131,7 @@ fn a_device_that_cannot_be_served_again_fails() {
     if !can_run("a_device_that_cannot_be_served_again_fails") {
         return;
     }
-    let pair = Pair::bare(Wish::small("unserved"));
+    let pair = Pair::bare(PairOptions::small("unserved"));
     let lab = &pair.lab;
     pair.mirror(&quick_resource().replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
     lab.inside("drbd0", "sleep 600 </dev/drbd0 >/dev/null 2>&1 & echo $! > /run/user");
@@ -142,22 +142,22 @@ fn a_device_that_cannot_be_served_again_fails() {
     // Send the cluster's pre-demote notification. Without it, the device would fail after a minute.
     let notify = "OCF_RESKEY_drbd_resource=r0 OCF_RESKEY_CRM_meta_notify_type=pre \
                   OCF_RESKEY_CRM_meta_notify_operation=demote OCF_RESKEY_CRM_meta_notify_demote_uname=drbd0";
-    lab.within(
+    lab.wait_until(
         RECOVERY_MAX,
         "drbd0",
         "lockstep status --json | grep -q 'needs the peer to become Primary again'",
     );
     lab.inside("drbd0", &format!("{notify} lockstep ocf drbd notify"));
-    lab.within(RECOVERY_MAX, "drbd0", "grep -qx 1 /run/written");
+    lab.wait_until(RECOVERY_MAX, "drbd0", "grep -qx 1 /run/written");
     lab.inside("drbd0", "lockstep status --json | grep -q 'fails all I/O'");
 
     // The device's old user must not continue as if nothing had happened.
     lab.inside("drbd1", &format!("kill -CONT $({WORKER})"));
     pair.await_in_sync("drbd0", "Secondary/Secondary");
-    let said = lab.refused("drbd0", "drbdadm primary r0", 11);
-    assert!(said.contains("Device is held open by someone"), "{said}");
-    lab.refused("drbd0", write, 1);
+    let output = lab.expect_status("drbd0", "drbdadm primary r0", 11);
+    assert!(output.contains("Device is held open by someone"), "{output}");
+    lab.expect_status("drbd0", write, 1);
     lab.inside("drbd0", "kill $(cat /run/user)");
-    lab.within(RECOVERY_MAX, "drbd0", "drbdadm primary r0");
+    lab.wait_until(RECOVERY_MAX, "drbd0", "drbdadm primary r0");
     lab.inside("drbd0", &format!("{write} && lockstep status"));
 }

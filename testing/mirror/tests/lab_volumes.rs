@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, SERVERS, Wish};
+use mirror::pair::{Pair, PairOptions, SERVERS};
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -74,7 +74,7 @@ fn two_volumes_and_two_resources() {
     if !can_run("two_volumes_and_two_resources") {
         return;
     }
-    let pair = Pair::booted(Wish::small("volumes"), MIRROR_LOAD);
+    let pair = Pair::booted(PairOptions::small("volumes"), MIRROR_LOAD);
     let lab = &pair.lab;
     pair.configure(&resources(""));
     for server in SERVERS {
@@ -84,7 +84,7 @@ fn two_volumes_and_two_resources() {
     for (server, disk) in SERVERS.into_iter().zip(["/dev/xvdb", "/dev/xvdf"]) {
         let typed = "n\\np\\n2\\n133120\\n+64M\\nn\\np\\n3\\n264192\\n+64M\\nw\\n";
         lab.inside(server, &format!("printf '{typed}' | fdisk {disk}"));
-        lab.within(Duration::from_secs(5), server, &format!("test -b {disk}3"));
+        lab.wait_until(Duration::from_secs(5), server, &format!("test -b {disk}3"));
         lab.inside(server, "drbdadm create-md all && drbdadm up all");
     }
     let all = |server: &str, verb: &str| lab.inside(server, &format!("drbdadm {verb} all"));

@@ -2,7 +2,7 @@
 //! and resolve split brains.
 
 use drbd_engine::code;
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 
 use crate::node::Node;
@@ -24,8 +24,8 @@ impl World {
     }
 
     /// Returns the time in nanoseconds that a healthy pair may take to connect and resync.
-    pub(crate) fn patience(&self) -> u64 {
-        self.plan.patience().as_nanos() as u64
+    pub(crate) fn sync_timeout(&self) -> u64 {
+        self.plan.sync_timeout().as_nanos() as u64
     }
 
     pub(crate) fn primary(&self) -> Option<usize> {
@@ -41,7 +41,7 @@ impl World {
     }
 
     /// Starts the workload on the Primary. If there is none, promotes an eligible node first.
-    pub(crate) fn promote_somebody(&mut self) {
+    pub(crate) fn ensure_primary(&mut self) {
         if let Some(node) = self.primary() {
             return self.start_work(node);
         }
@@ -56,7 +56,7 @@ impl World {
     pub(crate) fn resume_sync(&mut self) {
         for node in 0..2 {
             if self.nodes[node].device().is_some_and(|d| d.flags.resync_paused_by_user) {
-                self.ordered(node, Order::PauseSync { volume: VOLUME, paused: false });
+                self.run_command(node, AdminCommand::PauseSync { volume: VOLUME, paused: false });
             }
         }
     }
@@ -78,7 +78,7 @@ impl World {
         self.resume_io();
         self.reconnect();
         if self.rng.chance(50) {
-            self.run_until(self.patience(), |w| w.was_in_sync);
+            self.run_until(self.sync_timeout(), |w| w.was_in_sync);
         } else {
             self.pause();
         }
@@ -104,8 +104,8 @@ impl World {
         let in_vain = refused || self.nodes[node].disk_state() == D::Diskless;
         // A Primary without UpToDate data blocks every disk that returns.
         let in_the_way = |n: &Node| n.is_primary() && n.disk_state() < D::UpToDate;
-        let Some(blind) = (0..2).find(|&n| in_vain && in_the_way(&self.nodes[n])) else { return };
-        if self.demote(blind) {
+        let Some(dataless_primary) = (0..2).find(|&n| in_vain && in_the_way(&self.nodes[n])) else { return };
+        if self.demote(dataless_primary) {
             self.attach(node);
         }
     }
@@ -124,7 +124,7 @@ impl World {
                     self.demote(node);
                     // A double fault: the writes that only the lost disk held are lost with it.
                     if let Some(model) = &mut self.model {
-                        model.surrenders_to(1 - node);
+                        model.keep_only(1 - node);
                     }
                 }
                 // The age of this disk's data is unknown, and a Primary cannot become a sync target.
@@ -159,7 +159,7 @@ impl World {
         };
         self.note(|| format!("node {victim} gives up its data"));
         for node in 0..2 {
-            self.ordered(node, Order::Disconnect { force: true });
+            self.run_command(node, AdminCommand::Disconnect { force: true });
         }
         if self.nodes[victim].is_primary() {
             self.demote(victim);

@@ -83,7 +83,7 @@ impl Campaign {
         let mut campaign = Self { engine, next: all.start, all, jobs, file, done: Tally::default() };
         if let Some(path) = campaign.file.clone() {
             match fs::read_to_string(&path) {
-                Ok(text) => campaign.recall(&text).with_context(|| path.display().to_string())?,
+                Ok(text) => campaign.load_state(&text).with_context(|| path.display().to_string())?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error).context(path.display().to_string()),
             }
@@ -102,10 +102,12 @@ impl Campaign {
         Ok(format!("{MAGIC}\n{engine}, seeds {} to {}, build {build:016x}", all.start, all.end))
     }
 
-    fn recall(&mut self, text: &str) -> anyhow::Result<()> {
+    fn load_state(&mut self, text: &str) -> anyhow::Result<()> {
         let heading = self.heading()?;
         let Some(rest) = text.strip_prefix(&heading) else {
-            bail!("the state file is for other seeds or another build; remove it to start over. Expected:\n{heading}");
+            bail!(
+                "the state file is for other seeds or another build; remove it to start over. Expected:\n{heading}"
+            );
         };
         for line in rest.lines().filter(|line| !line.is_empty()) {
             let mut words = line.splitn(3, ' ');
@@ -126,7 +128,7 @@ impl Campaign {
         Ok(())
     }
 
-    fn remember(&self, path: &Path, heading: &str) -> anyhow::Result<()> {
+    fn save_state(&self, path: &Path, heading: &str) -> anyhow::Result<()> {
         let Tally { events, requests, failed, .. } = &self.done;
         let mut text = format!("{heading}\nnext {}\nevents {events}\nrequests {requests}\n", self.next);
         for (seed, fault) in failed {
@@ -169,8 +171,8 @@ impl Campaign {
                 scope.spawn(|| work(sender));
             }
             drop(sender);
-            let patience = if io::stderr().is_terminal() { PROGRESS.0 } else { PROGRESS.1 };
-            let (mut early, mut said) = (BTreeMap::new(), begun);
+            let interval = if io::stderr().is_terminal() { PROGRESS.0 } else { PROGRESS.1 };
+            let (mut early, mut last_report) = (BTreeMap::new(), begun);
             // Chunks that finish out of order wait, because the file records only the first seed that is not
             // done. If the file cannot be written, the receiver is dropped and the threads exit after their
             // current chunk.
@@ -184,11 +186,11 @@ impl Campaign {
                     self.done.add(tally);
                 }
                 if let Some(path) = &self.file {
-                    self.remember(path, &heading)?;
+                    self.save_state(path, &heading)?;
                 }
-                if said.elapsed() >= patience {
-                    said = Instant::now();
-                    self.tell_progress(first, begun);
+                if last_report.elapsed() >= interval {
+                    last_report = Instant::now();
+                    self.print_progress(first, begun);
                 }
             }
             Ok(())
@@ -200,7 +202,7 @@ impl Campaign {
         Ok(!failed.is_empty())
     }
 
-    fn tell_progress(&self, first: u64, begun: Instant) {
+    fn print_progress(&self, first: u64, begun: Instant) {
         let pace = (self.next - first) as f64 / begun.elapsed().as_secs_f64();
         let left_s = (self.all.end - self.next) as f64 / pace.max(1e-3);
         let (hours, minutes) = (left_s as u64 / 3600, left_s as u64 / 60 % 60);

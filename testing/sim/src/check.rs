@@ -41,10 +41,10 @@ fn data(node: &Node) -> &[Sector] {
 }
 
 /// Checks that a node's disk contains every write that must have survived.
-pub fn disk_holds_promises(model: &mut Model, node: &Node, who: usize) -> Result<(), Fault> {
+pub fn disk_holds_promises(model: &mut Model, node: &Node, index: usize) -> Result<(), Fault> {
     let now = model.now();
     read_is_permitted(model, now, 0, data(node).iter().map(Sector::stamp))
-        .map_err(|(_, why)| ("disk_holds_promises", format!("node {who}: {why}")))
+        .map_err(|(_, why)| ("disk_holds_promises", format!("node {index}: {why}")))
 }
 
 /// Checks that both disks have the same size and the same data.
@@ -63,13 +63,16 @@ pub fn disks_are_identical(a: &Node, b: &Node) -> Result<(), Fault> {
 }
 
 /// Checks that an idle node holds no payloads, locks or requests.
-pub fn nothing_is_kept_when_idle(node: &Node, who: usize) -> Result<(), Fault> {
-    let Some(shell) = &node.shell else { return Ok(()) };
-    if shell.kept() != 0 {
-        return Err(("nothing_is_kept_when_idle", format!("node {who} keeps {} payloads", shell.kept())));
+pub fn nothing_is_kept_when_idle(node: &Node, index: usize) -> Result<(), Fault> {
+    let Some(shell) = &node.driver else { return Ok(()) };
+    if shell.payload_count() != 0 {
+        return Err((
+            "nothing_is_kept_when_idle",
+            format!("node {index} keeps {} payloads", shell.payload_count()),
+        ));
     }
     if let Some(what) = shell.engine.leftovers() {
-        return Err(("nothing_is_kept_when_idle", format!("node {who}: {what}")));
+        return Err(("nothing_is_kept_when_idle", format!("node {index}: {what}")));
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ impl Clock {
     }
 
     /// Returns the simulated time at which this clock reaches `instant`.
-    pub fn shows(&self, instant: Instant) -> u64 {
+    pub fn world_time_of(&self, instant: Instant) -> u64 {
         (instant.0 * EVEN).div_ceil(self.permille)
     }
 }

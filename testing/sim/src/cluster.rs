@@ -25,6 +25,6 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
 /// Runs one seed with clocks that drift by up to `drift_permille`, which may exceed the engine's assumption.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
     let mut world = World::new(seed, tracing, drift_permille, &SIZES, |_| ());
-    let fault = crate::caught(|| scenario::run(&mut world)).or(world.fault.take());
-    Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.permits }
+    let fault = crate::catch_panic(|| scenario::run(&mut world)).or(world.fault.take());
+    Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.leases_granted }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use block::Buffer;
 use drbd_engine::event::IoFault;
-use drbd_node::shell::{Area, Chunk, DiskOp};
+use drbd_node::driver::{Area, Chunk, DiskOp};
 
 use crate::image::{Content, Image, Sector};
 use crate::rng::Rng;

@@ -3,9 +3,9 @@
 
 mod check;
 mod connection;
+mod coordinator;
 mod daemon;
 mod disk;
-mod leader;
 mod mount;
 mod scenario;
 mod stack;
@@ -33,6 +33,11 @@ pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome 
     let build = |machines| Stack::new(machines, Rng::new(seed, 30));
     let sizes = if seed % LARGE.0 == LARGE.0 - 1 { &LARGE.1[..] } else { &SIZES };
     let mut world = World::new(seed, tracing, drift_permille, sizes, build);
-    let fault = crate::caught(|| scenario::run(&mut world)).or(world.fault.take());
-    Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.load.done }
+    let fault = crate::catch_panic(|| scenario::run(&mut world)).or(world.fault.take());
+    Outcome {
+        fault,
+        trace_hash: world.trace_hash,
+        events: world.events,
+        requests: world.workload.operations_done,
+    }
 }

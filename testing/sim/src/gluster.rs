@@ -9,19 +9,19 @@
 mod cases;
 mod disk;
 mod faults;
+mod final_checks;
 mod history;
 mod mount;
-mod port;
 mod replicas;
-mod rest;
+mod runner;
 mod shape;
-mod stage;
-mod story;
+mod trace;
+mod transport;
 mod workload;
 mod world;
 mod xattrs;
 
-use crate::{Outcome, caught};
+use crate::{Outcome, catch_panic};
 
 /// One millisecond in nanoseconds, the unit of all simulated times.
 const MS: u64 = 1_000_000;
@@ -29,12 +29,15 @@ const S: u64 = 1000 * MS;
 
 /// Runs one seed. With `tracing`, prints every call and fault.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    play(&world::Shared::new(shape::Shape::new(seed), seed, tracing), stage::Stage::storm)
+    simulate(
+        &world::SharedWorld::new(shape::Shape::new(seed), seed, tracing),
+        runner::Runner::run_random_workload,
+    )
 }
 
 /// Boots the simulated volume, runs the given scenario on it, and performs the final checks.
-fn play(shared: &world::Shared, course: impl FnOnce(&mut stage::Stage)) -> Outcome {
-    let fault = caught(|| stage::Stage::new(shared).run(course));
+fn simulate(shared: &world::SharedWorld, scenario: impl FnOnce(&mut runner::Runner)) -> Outcome {
+    let fault = catch_panic(|| runner::Runner::new(shared).run(scenario));
     let mut world = shared.lock();
     let fault = fault.map(|fault| format!("{fault} [{}]", world.shape));
     let outcome =

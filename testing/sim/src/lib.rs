@@ -12,7 +12,7 @@ mod disk;
 pub mod gfs2;
 pub mod gluster;
 mod image;
-mod life;
+mod lifecycle;
 mod model;
 mod network;
 mod node;
@@ -44,7 +44,7 @@ pub struct Outcome {
 }
 
 /// Calls `run`, and returns the panic message if it panics.
-fn caught(run: impl FnOnce()) -> Option<String> {
+fn catch_panic(run: impl FnOnce()) -> Option<String> {
     let cause = catch_unwind(AssertUnwindSafe(run)).err()?;
     let text = cause.downcast_ref::<String>().cloned();
     let text = text.or_else(|| cause.downcast_ref::<&str>().map(|&s| s.to_owned()));
@@ -54,7 +54,7 @@ fn caught(run: impl FnOnce()) -> Option<String> {
 /// Runs one seed of the two-node DRBD simulation. With `tracing`, prints every step.
 pub fn drbd(seed: u64, tracing: bool) -> Outcome {
     let mut world = world::World::new(seed, tracing);
-    let panicked = caught(|| scenario::run(&mut world));
+    let panicked = catch_panic(|| scenario::run(&mut world));
     let fault = panicked.or_else(|| world.fault.take().map(|(check, why)| format!("{check}: {why}")));
     Outcome {
         fault,

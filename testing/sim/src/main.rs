@@ -69,7 +69,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let engine = arguments.engine;
     if let Some(seed) = arguments.seed {
-        return told(engine, seed);
+        return replay(engine, seed);
     }
     // A panic's message is printed together with its seed instead.
     std::panic::set_hook(Box::new(|_| {}));
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed with tracing, and prints the result.
-fn told(engine: Engine, seed: u64) -> ExitCode {
+fn replay(engine: Engine, seed: u64) -> ExitCode {
     let outcome = engine.run(seed, true);
     println!("{} events, {} requests", outcome.events, outcome.requests);
     if let Some(fault) = &outcome.fault {

@@ -164,7 +164,7 @@ impl Model {
     }
 
     /// Ends all of a node's pending writes, which can no longer reach any disk.
-    pub fn fell_silent(&mut self, node: usize) {
+    pub fn end_pending_writes(&mut self, node: usize) {
         let now = self.tick();
         for write in self.writes.iter_mut().filter(|write| write.by == node) {
             write.ended.get_or_insert(now);
@@ -209,7 +209,7 @@ impl Model {
     /// Makes `node`'s data authoritative. A write that only the other node holds may be lost, unless it is
     /// durable there. A write of this node's own application may be lost even then, because that application
     /// never flushed it.
-    pub fn follows(&mut self, node: usize) {
+    pub fn fail_over_to(&mut self, node: usize) {
         for write in &mut self.writes {
             if write.held_by & bit(node) == 0 && (write.stable_on == 0 || write.by == node) {
                 write.held_by = 0;
@@ -219,7 +219,7 @@ impl Model {
     }
 
     /// Gives up every write that `node` does not hold.
-    pub fn surrenders_to(&mut self, node: usize) {
+    pub fn keep_only(&mut self, node: usize) {
         for write in &mut self.writes {
             write.held_by &= bit(node);
             write.stable_on &= bit(node);

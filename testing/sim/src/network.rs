@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use drbd_engine::event::SocketId;
-use drbd_node::shell::Chunk;
+use drbd_node::driver::Chunk;
 
 /// One packet in transit, with the position up to which it has been read.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use std::ops::Bound;
 
 use drbd_engine::State;
 use drbd_engine::admin::Refusal;
-use drbd_engine::event::{SocketId, Ticket};
+use drbd_engine::event::{CommandId, SocketId};
 use drbd_engine::status::DeviceStatus;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
-use drbd_node::shell::Shell;
+use drbd_node::driver::Driver;
 
 use crate::disk::Disk;
 use crate::ports::SimPorts;
@@ -20,9 +20,9 @@ pub struct Node {
     pub address: SocketAddr,
     pub disk: Disk,
     /// The daemon's driver and engine, or `None` while the daemon is not running.
-    pub shell: Option<Shell<SimPorts>>,
+    pub driver: Option<Driver<SimPorts>>,
     /// Incremented when the daemon starts or stops, so that events for an earlier instance are ignored.
-    pub life: u64,
+    pub incarnation: u64,
     /// The daemon accepts connections.
     pub listening: bool,
     /// The simulated time of the engine's next deadline.
@@ -35,8 +35,8 @@ pub struct Node {
     pub sockets: BTreeMap<SocketId, (usize, usize)>,
     pub next_socket: u64,
     /// The command replies that have not been collected yet.
-    pub answers: BTreeMap<Ticket, Result<Vec<String>, Refusal>>,
-    pub next_ticket: u64,
+    pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
+    pub next_command_id: u64,
     /// The volume's state after the last event.
     pub state: Option<State>,
     /// The number of new UUIDs generated since both nodes were last in sync.
@@ -57,16 +57,16 @@ impl Node {
         Self {
             address,
             disk,
-            shell: None,
-            life: 0,
+            driver: None,
+            incarnation: 0,
             listening: false,
             timer: None,
             timer_queued: None,
             timer_turns: (0, 0),
             sockets: BTreeMap::new(),
             next_socket: 1,
-            answers: BTreeMap::new(),
-            next_ticket: 1,
+            replies: BTreeMap::new(),
+            next_command_id: 1,
             state: None,
             generations: 0,
             split_brain: false,
@@ -78,7 +78,7 @@ impl Node {
 
     /// Whether the daemon runs.
     pub fn is_up(&self) -> bool {
-        self.shell.is_some()
+        self.driver.is_some()
     }
 
     /// Returns the socket that follows `last`, or the first one for `None`, with its connection index and
@@ -90,7 +90,7 @@ impl Node {
 
     /// Returns the status of the node's only volume, if the daemon runs.
     pub fn device(&self) -> Option<DeviceStatus> {
-        self.shell.as_ref().and_then(|shell| shell.engine.status().devices.pop())
+        self.driver.as_ref().and_then(|shell| shell.engine.status().devices.pop())
     }
 
     pub fn is_primary(&self) -> bool {

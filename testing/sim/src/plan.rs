@@ -5,7 +5,7 @@ use std::time::Duration;
 use drbd_engine::admin::{DiskOptions, NetOptions, ReplicationProtocol};
 use drbd_engine::handlers::Handler;
 use drbd_format::wire::PROTOCOL_MAX;
-use drbd_node::shell::DiskOp;
+use drbd_node::driver::DiskOp;
 
 use crate::rng::Rng;
 use crate::world::{MS, US};
@@ -141,7 +141,7 @@ impl Plan {
     }
 
     /// Whether the FUA flag reaches the peer, which needs protocol version 95.
-    pub fn tells_fua(&self) -> bool {
+    pub fn replicates_fua(&self) -> bool {
         self.protocol_max.iter().all(|&max| max >= 95)
     }
 
@@ -165,7 +165,7 @@ impl Plan {
     }
 
     /// Returns the time within which a healthy pair must connect and resync.
-    pub fn patience(&self) -> Duration {
+    pub fn sync_timeout(&self) -> Duration {
         let kib = self.disk_bytes as u64 / 1024;
         let rate = if self.disk.c_plan_ahead_ds == 0 { self.disk.resync_rate_kib_per_s } else { 4 << 10 };
         Duration::from_secs(90 + 2 * kib / u64::from(rate))

@@ -8,11 +8,11 @@ use std::rc::Rc;
 
 use drbd_engine::Instant;
 use drbd_engine::admin::Refusal;
-use drbd_engine::event::{FrontFault, FrontId, Level, SocketId, SocketOptions, Ticket};
+use drbd_engine::event::{CommandId, IoRequestId, Level, RequestError, SocketId, SocketOptions};
 use drbd_engine::handlers::HandlerCall;
-use drbd_engine::resync_order::Standing;
+use drbd_engine::resync_after::ResyncActivity;
 use drbd_format::meta::DiskSizes;
-use drbd_node::shell::{Area, Chunk, DiskOp, DiskToken, Ports};
+use drbd_node::driver::{Area, Chunk, DiskOp, DiskToken, Ports};
 
 use crate::clock::Clock;
 
@@ -32,11 +32,11 @@ pub enum Effect {
     /// Close a socket, after draining it if the flag is set.
     Close(SocketId, bool),
     /// Complete an application request.
-    Complete(FrontId, Result<Option<Chunk>, FrontFault>),
+    Complete(IoRequestId, Result<Option<Chunk>, RequestError>),
     /// Report the device size in sectors.
     Resized(u64),
     /// Reply to an administrative command.
-    Answer(Ticket, Result<Vec<String>, Refusal>),
+    Reply(CommandId, Result<Vec<String>, Refusal>),
     /// Run a handler program.
     RunHandler(HandlerCall),
     /// Emit a log message.
@@ -57,10 +57,10 @@ impl Ports for SimPorts {
     fn now(&self) -> Instant {
         self.clock.now()
     }
-    fn disk(&mut self, _volume: u16, area: Area, token: DiskToken, op: DiskOp) {
+    fn submit_disk_op(&mut self, _volume: u16, area: Area, token: DiskToken, op: DiskOp) {
         self.effects.push_back(Effect::Disk(area, token, op));
     }
-    fn measure(&mut self, _volume: u16) -> Option<DiskSizes> {
+    fn disk_sizes(&mut self, _volume: u16) -> Option<DiskSizes> {
         Some(DiskSizes::of_one(self.disk_bytes.get()))
     }
     fn drop_disk(&mut self, _volume: u16) {
@@ -72,7 +72,7 @@ impl Ports for SimPorts {
     fn stop_listening(&mut self) {
         self.effects.push_back(Effect::Listen(false));
     }
-    fn dial(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {
+    fn connect(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {
         self.effects.push_back(Effect::Dial);
     }
     fn send(&mut self, socket: SocketId, head: Vec<u8>, data: Option<Chunk>) {
@@ -81,16 +81,16 @@ impl Ports for SimPorts {
     fn close(&mut self, socket: SocketId, drain: bool) {
         self.effects.push_back(Effect::Close(socket, drain));
     }
-    fn complete(&mut self, _volume: u16, request: FrontId, outcome: Result<Option<Chunk>, FrontFault>) {
+    fn complete(&mut self, _volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>) {
         self.effects.push_back(Effect::Complete(request, outcome));
     }
     fn resized(&mut self, _volume: u16, sectors: u64) {
         self.effects.push_back(Effect::Resized(sectors));
     }
-    fn answer(&mut self, ticket: Ticket, outcome: Result<Vec<String>, Refusal>) {
-        self.effects.push_back(Effect::Answer(ticket, outcome));
+    fn complete_command(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>) {
+        self.effects.push_back(Effect::Reply(ticket, outcome));
     }
-    fn stands(&mut self, _minor: u32, _standing: Standing) {
+    fn resync_state_changed(&mut self, _minor: u32, _standing: ResyncActivity) {
         // A simulated node has only one device, so there are no `resync-after` dependencies.
     }
     fn run_handler(&mut self, call: HandlerCall) {

@@ -25,12 +25,12 @@ impl<E> Queue<E> {
     /// Schedules `event` for `time`.
     pub fn add(&mut self, time: u64, event: E) {
         self.count += 1;
-        let place = self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
-        self.events[place] = Some(event);
-        self.planned.push(Reverse((time, self.count, place)));
+        self.events[slot] = Some(event);
+        self.planned.push(Reverse((time, self.count, slot)));
     }
 
     /// Returns the time of the earliest event.
@@ -40,8 +40,8 @@ impl<E> Queue<E> {
 
     /// Removes the earliest event, and returns it with its time.
     pub fn take(&mut self) -> Option<(u64, E)> {
-        let Reverse((time, _, place)) = self.planned.pop()?;
-        self.free.push(place);
-        Some((time, self.events[place].take().expect("a scheduled slot holds its event")))
+        let Reverse((time, _, slot)) = self.planned.pop()?;
+        self.free.push(slot);
+        Some((time, self.events[slot].take().expect("a scheduled slot holds its event")))
     }
 }

@@ -1,9 +1,9 @@
 //! The script of a DRBD run: the initial setup, a random sequence of steps, and the final checks.
 
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
-use crate::steps::{disks, network, orders, power, split_brain, two_primaries, verify};
+use crate::steps::{commands, disks, network, power, split_brain, two_primaries, verify};
 use crate::world::{VOLUME, World};
 
 /// A fault or an administrative action that a run can apply to the pair.
@@ -20,11 +20,11 @@ const WORK: Step = Step { name: "work", run: World::pause };
 /// The steps that a run picks from, with equal probability.
 const STEPS: [Step; 19] = [
     WORK,
-    orders::SWAP,
-    orders::DISCONNECT,
-    orders::DETACH,
-    orders::PAUSE_SYNC,
-    orders::INVALIDATE,
+    commands::SWAP,
+    commands::DISCONNECT,
+    commands::DETACH,
+    commands::PAUSE_SYNC,
+    commands::INVALIDATE,
     verify::VERIFY,
     network::PARTITION,
     network::ONE_WAY,
@@ -48,7 +48,7 @@ pub fn run(world: &mut World) {
         let two = world.plan.net.allow_two_primaries && world.rng.chance(40);
         let step = if two { two_primaries::TWO_PRIMARIES } else { world.rng.pick(&STEPS) };
         world.note(|| format!("== {}", step.name));
-        world.promote_somebody();
+        world.ensure_primary();
         world.pause();
         world.stir();
         (step.run)(world);
@@ -81,14 +81,14 @@ impl World {
         if let Some((node, per_10000)) = self.plan.failing {
             self.nodes[node].disk.failures.per_10000 = per_10000;
         }
-        let patience = self.patience();
+        let patience = self.sync_timeout();
         let connected = |w: &Self| w.nodes.iter().all(|n| n.connection() == C::Connected);
         if self.plan.failing.is_none() && !self.run_until(patience, connected) {
             return self.stuck("the first connection");
         }
         let primary = self.rng.below(2) as usize;
         if self.plan.skips_first_sync {
-            self.ordered(primary, Order::NewCurrentUuid { volume: VOLUME, clear_bitmap: true });
+            self.run_command(primary, AdminCommand::NewCurrentUuid { volume: VOLUME, clear_bitmap: true });
         }
         if !self.promote(primary, true) && self.plan.failing.is_none() {
             return self.stuck("primary --force");

@@ -31,10 +31,10 @@ impl World {
             self.plan.altered_per_10000 = 0;
         }
         self.heal_network();
-        let patience = self.patience();
+        let patience = self.sync_timeout();
         for _ in 0..4 {
             self.repair();
-            self.begin_again_if_nothing_ever_began();
+            self.retry_first_promotion();
             if self.fault.is_some() || self.run_until(patience, |w| w.was_in_sync) {
                 break;
             }
@@ -42,7 +42,7 @@ impl World {
         if !self.was_in_sync {
             return self.stuck("the last sync");
         }
-        self.promote_somebody();
+        self.ensure_primary();
         self.run_for(S);
         self.stop_work();
         if !self.run_until(30 * S, |w| w.work.pending() == 0) && self.fault.is_none() {
@@ -58,7 +58,7 @@ impl World {
     }
 
     /// Repeats the first promotion if a failing disk prevented it or lost its superblock.
-    fn begin_again_if_nothing_ever_began(&mut self) {
+    fn retry_first_promotion(&mut self) {
         let untouched = |n: &Node| n.device().is_some_and(|d| d.uuids[0] & !1 == JUST_CREATED);
         if self.fault.is_some() || !self.nodes.iter().all(untouched) {
             return;
@@ -74,7 +74,7 @@ impl World {
             self.demote(node);
         }
         self.model = None;
-        self.adrift = Default::default();
+        self.orphaned_writes = Default::default();
         self.promote(0, true);
     }
 

@@ -1,9 +1,9 @@
 //! The faults and administrative actions of the DRBD simulation, by subject. To add one, write a method of
 //! `World` and list it in [`crate::scenario::STEPS`].
 
+pub mod commands;
 pub mod disks;
 pub mod network;
-pub mod orders;
 pub mod power;
 pub mod split_brain;
 pub mod two_primaries;

@@ -3,13 +3,13 @@
 use block::Buffer;
 use drbd_engine::event::{Event as EngineEvent, SocketId};
 use drbd_format::wire::{Command, Header};
-use drbd_node::shell::Chunk;
+use drbd_node::driver::Chunk;
 
 use crate::network::{End, Item, Segment};
 use crate::world::{Event, MS, S, World};
 
 /// The timeout of a connection attempt to an unreachable host.
-const DIAL_PATIENCE: u64 = 3 * S;
+const DIAL_TIMEOUT: u64 = 3 * S;
 
 impl World {
     fn latency(&mut self) -> u64 {
@@ -25,58 +25,58 @@ impl World {
     }
 
     pub(crate) fn dials(&mut self, node: usize) {
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         let event = if self.cut[node] {
-            (DIAL_PATIENCE, Event::DialFails { from: node, life })
+            (DIAL_TIMEOUT, Event::DialFails { from: node, incarnation })
         } else {
-            (self.latency(), Event::DialArrives { from: node, life })
+            (self.latency(), Event::DialArrives { from: node, incarnation })
         };
         self.after(event.0, event.1);
     }
 
-    pub(crate) fn dial_arrives(&mut self, from: usize, life: u64) {
+    pub(crate) fn dial_arrives(&mut self, from: usize, incarnation: u64) {
         let to = 1 - from;
         if self.is_cut() || !self.nodes[to].is_up() {
-            return self.after(DIAL_PATIENCE, Event::DialFails { from, life });
+            return self.after(DIAL_TIMEOUT, Event::DialFails { from, incarnation });
         }
         let delay = self.latency();
         if !self.nodes[to].listening {
-            return self.after(delay, Event::DialFails { from, life });
+            return self.after(delay, Event::DialFails { from, incarnation });
         }
         let connection = self.connections.len();
-        self.after(delay, Event::DialDone { from, life, connection });
+        self.after(delay, Event::DialDone { from, incarnation, connection });
         // The initiator gets its socket ID when it learns of the connection.
         if self.lost_accepts > 0 {
             self.lost_accepts -= 1;
             self.note(|| format!("node {to}: does not learn that it was dialled"));
-            let nobody = End { mute: true, ..End::new(to, SocketId(0)) };
-            return self.connections.push([End::new(from, SocketId(0)), nobody]);
+            let silent_end = End { mute: true, ..End::new(to, SocketId(0)) };
+            return self.connections.push([End::new(from, SocketId(0)), silent_end]);
         }
         let accepted = self.new_socket(to, connection, 1);
         self.connections.push([End::new(from, SocketId(0)), End::new(to, accepted)]);
         self.note(|| format!("node {to}: accepts socket {}", accepted.0));
-        self.turn(to, |shell| shell.opened(accepted, false));
+        self.drive(to, |driver| driver.opened(accepted, false));
     }
 
-    pub(crate) fn dial_done(&mut self, from: usize, life: u64, connection: usize) {
-        let gone = !self.nodes[from].is_up() || self.nodes[from].life != life;
+    pub(crate) fn dial_done(&mut self, from: usize, incarnation: u64, connection: usize) {
+        let gone = !self.nodes[from].is_up() || self.nodes[from].incarnation != incarnation;
         if gone || self.is_cut() || self.connections[connection][0].ended {
             self.connections[connection][0].closed = true;
             self.put(connection, 1, Item::End);
             if !gone {
-                self.after(DIAL_PATIENCE, Event::DialFails { from, life });
+                self.after(DIAL_TIMEOUT, Event::DialFails { from, incarnation });
             }
             return;
         }
         let socket = self.new_socket(from, connection, 0);
         self.connections[connection][0].socket = socket;
         self.note(|| format!("node {from}: dialled socket {}", socket.0));
-        self.turn(from, |shell| shell.opened(socket, true));
+        self.drive(from, |driver| driver.opened(socket, true));
     }
 
-    pub(crate) fn dial_fails(&mut self, from: usize, life: u64) {
-        if self.nodes[from].life == life {
-            self.turn(from, |shell| shell.handle(EngineEvent::DialFailed));
+    pub(crate) fn dial_fails(&mut self, from: usize, incarnation: u64) {
+        if self.nodes[from].incarnation == incarnation {
+            self.drive(from, |driver| driver.handle(EngineEvent::DialFailed));
         }
     }
 
@@ -161,7 +161,7 @@ impl World {
             Item::Bytes(segment) => end.inbox.push_back(segment),
             Item::End => end.ended = true,
         }
-        self.turn(node, |_| {});
+        self.drive(node, |_| {});
     }
 
     /// Feeds the bytes that have arrived to the node's driver in random fragments, for as long as it accepts
@@ -180,7 +180,7 @@ impl World {
 
     fn read_socket(&mut self, node: usize, socket: SocketId, connection: usize, side: usize) -> bool {
         let end = &mut self.connections[connection][side];
-        let Some(shell) = &mut self.nodes[node].shell else { return false };
+        let Some(driver) = &mut self.nodes[node].driver else { return false };
         // The initiator's endpoint has socket ID 0 until the initiator learns of the connection.
         if end.closed || end.socket != socket {
             return false;
@@ -191,15 +191,15 @@ impl World {
             }
             end.closed = true;
             self.nodes[node].sockets.remove(&socket);
-            if let Some(shell) = &mut self.nodes[node].shell {
-                shell.ended(socket);
+            if let Some(driver) = &mut self.nodes[node].driver {
+                driver.socket_closed(socket);
             }
             self.put(connection, 1 - side, Item::End);
             self.execute(node);
             return true;
         };
         let Self { net_rng, .. } = self;
-        let received = shell.receive(socket, |_, space| {
+        let received = driver.receive(socket, |_, space| {
             let rest = segment.rest();
             let mut len = rest.len().min(space.len());
             if net_rng.chance(20) {
@@ -262,7 +262,7 @@ impl World {
                 end.ended |= end.node == node;
             }
         }
-        self.turn(node, |_| {});
+        self.drive(node, |_| {});
     }
 
     /// Resets some of the open connections, visibly to both nodes.

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use block::Buffer;
-use drbd_engine::event::{Event as EngineEvent, FrontFault, FrontId, FrontOp};
+use drbd_engine::event::{Event as EngineEvent, IoRequest, IoRequestId, RequestError};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
-use drbd_node::shell::Chunk;
+use drbd_node::driver::Chunk;
 use units::SectorRange;
 
 use crate::check;
@@ -32,9 +32,9 @@ pub enum Pending {
 
 /// The state of the application on one node.
 #[derive(Debug, Default)]
-pub struct Front {
+pub struct Application {
     /// The requests in flight.
-    pub pending: BTreeMap<FrontId, Pending>,
+    pub pending: BTreeMap<IoRequestId, Pending>,
     /// Incremented at each start, so that events from an earlier start are ignored.
     generation: u64,
     running: bool,
@@ -49,7 +49,7 @@ pub struct Front {
 pub struct Workload {
     rng: Rng,
     /// Indexed by node.
-    pub fronts: [Front; 2],
+    pub applications: [Application; 2],
     next_request: u64,
     next_stamp: u64,
     /// The number of writes that completed successfully.
@@ -61,32 +61,32 @@ pub struct Workload {
 impl Workload {
     /// Creates a workload with both applications stopped.
     pub fn new(rng: Rng) -> Self {
-        let fronts = [Front::default(), Front::default()];
-        Self { rng, fronts, next_request: 1, next_stamp: 1000, acked: 0, reads: 0 }
+        let applications = [Application::default(), Application::default()];
+        Self { rng, applications, next_request: 1, next_stamp: 1000, acked: 0, reads: 0 }
     }
 
     /// Returns the number of requests in flight on both nodes.
     pub fn pending(&self) -> usize {
-        self.fronts.iter().map(|front| front.pending.len()).sum()
+        self.applications.iter().map(|application| application.pending.len()).sum()
     }
 }
 
 impl World {
     /// Starts or restarts the application on `node`, with a burst of requests.
     pub fn start_work(&mut self, node: usize) {
-        let front = &mut self.work.fronts[node];
-        front.running = true;
-        front.generation += 1;
-        front.submitted = 0;
-        front.stalled = false;
-        let generation = front.generation;
+        let application = &mut self.work.applications[node];
+        application.running = true;
+        application.generation += 1;
+        application.submitted = 0;
+        application.stalled = false;
+        let generation = application.generation;
         self.after(0, Event::Work { node, generation });
     }
 
     /// Starts a new burst on each running Primary, so that the next fault hits I/O in flight.
     pub fn stir(&mut self) {
         for node in 0..2 {
-            if self.nodes[node].is_primary() && self.work.fronts[node].running {
+            if self.nodes[node].is_primary() && self.work.applications[node].running {
                 self.start_work(node);
             }
         }
@@ -102,11 +102,11 @@ impl World {
 
     /// Stops submitting requests on `node`.
     pub fn stop_work_on(&mut self, node: usize) {
-        self.work.fronts[node].running = false;
+        self.work.applications[node].running = false;
     }
 
     /// Returns the model for the application on `node`. After a split brain each node has its own.
-    pub fn promises(&mut self, node: usize) -> Option<&mut Model> {
+    pub fn model_of(&mut self, node: usize) -> Option<&mut Model> {
         match &mut self.rival {
             Some((rival, model)) if *rival == node => Some(model),
             _ => self.model.as_mut(),
@@ -115,47 +115,47 @@ impl World {
 
     /// Abandons the requests of an application that has stopped. Its writes may still reach the other node,
     /// as long as that one is connected.
-    pub fn front_is_gone(&mut self, node: usize) {
+    pub fn abandon_requests(&mut self, node: usize) {
         self.stop_work_on(node);
-        let is_heard = self.nodes[1 - node].connection() >= C::Connected;
-        for (_, pending) in std::mem::take(&mut self.work.fronts[node].pending) {
+        let is_peer_connected = self.nodes[1 - node].connection() >= C::Connected;
+        for (_, pending) in std::mem::take(&mut self.work.applications[node].pending) {
             let Pending::Change(index, _) = pending else { continue };
-            if is_heard {
-                self.adrift[node].push(index);
-            } else if let Some(model) = self.promises(node) {
+            if is_peer_connected {
+                self.orphaned_writes[node].push(index);
+            } else if let Some(model) = self.model_of(node) {
                 model.ended(index);
             }
         }
     }
 
     pub(crate) fn work(&mut self, node: usize, generation: u64) {
-        let front = &self.work.fronts[node];
-        if !front.running || front.generation != generation {
+        let application = &self.work.applications[node];
+        if !application.running || application.generation != generation {
             return;
         }
-        let stalled = front.pending.len() >= self.plan.depth;
-        self.work.fronts[node].stalled = stalled;
+        let stalled = application.pending.len() >= self.plan.depth;
+        self.work.applications[node].stalled = stalled;
         if stalled {
             return;
         }
         if self.nodes[node].is_primary() {
-            self.submit_something(node);
+            self.submit_random_request(node);
         }
         self.next_work(node);
     }
 
     fn next_work(&mut self, node: usize) {
-        let generation = self.work.fronts[node].generation;
+        let generation = self.work.applications[node].generation;
         let (low, high) = self.plan.pause_ns;
         let pause = self.work.rng.within(low, high);
         // A node that is not Primary is polled occasionally, in case it was promoted.
-        let in_burst = self.nodes[node].is_primary() && self.work.fronts[node].submitted < BURST;
+        let in_burst = self.nodes[node].is_primary() && self.work.applications[node].submitted < BURST;
         let pause = if in_burst { pause } else { pause.max(MS) * 500 };
         self.after(pause, Event::Work { node, generation });
     }
 
     /// Picks a random range of at most `sectors_max` sectors, usually within the hot region.
-    fn somewhere(&mut self, node: usize, sectors_max: u64) -> SectorRange {
+    fn random_range(&mut self, node: usize, sectors_max: u64) -> SectorRange {
         let size = self.nodes[node].size_sectors;
         let rng = &mut self.work.rng;
         let count = (rng.within(1, sectors_max / 8 + 1) * 8).min(size);
@@ -168,75 +168,75 @@ impl World {
     }
 
     /// Picks the range for a read or write. Most are short, so that a run has time for more of them.
-    fn somewhere_short(&mut self, node: usize) -> SectorRange {
+    fn random_short_range(&mut self, node: usize) -> SectorRange {
         let longest = if self.work.rng.chance(25) { 128 } else { 24 };
-        self.somewhere(node, longest)
+        self.random_range(node, longest)
     }
 
-    fn submit_something(&mut self, node: usize) {
+    fn submit_random_request(&mut self, node: usize) {
         let kind = self.work.rng.below(100);
         match kind {
             0..25 => {
-                let range = self.somewhere_short(node);
-                self.submit(node, FrontOp::Read(range));
+                let range = self.random_short_range(node);
+                self.submit(node, IoRequest::Read(range));
             }
-            25..35 => self.submit(node, FrontOp::Flush),
+            25..35 => self.submit(node, IoRequest::Flush),
             35..40 => {
                 let longest = if self.work.rng.chance(20) { 20_000 } else { 256 };
-                let range = self.somewhere(node, longest);
+                let range = self.random_range(node, longest);
                 let op = if self.work.rng.chance(50) {
-                    FrontOp::Discard(range)
+                    IoRequest::Discard(range)
                 } else {
-                    FrontOp::WriteZeroes { range, may_unmap: self.work.rng.chance(50) }
+                    IoRequest::WriteZeroes { range, may_unmap: self.work.rng.chance(50) }
                 };
                 self.submit(node, op);
             }
             _ => {
-                let range = self.somewhere_short(node);
+                let range = self.random_short_range(node);
                 let fua = self.work.rng.chance(15);
-                self.submit(node, FrontOp::Write { range, fua });
+                self.submit(node, IoRequest::Write { range, fua });
             }
         }
     }
 
     /// Submits `op` on `node` and records it in the model.
-    pub fn submit(&mut self, node: usize, op: FrontOp) {
+    pub fn submit(&mut self, node: usize, op: IoRequest) {
         let Self { model, rival, work, .. } = self;
         let model = match rival {
             Some((rival, model)) if *rival == node => Some(model),
             _ => model.as_mut(),
         };
         let Some(model) = model else { return };
-        let request = FrontId(work.next_request);
+        let request = IoRequestId(work.next_request);
         work.next_request += 1;
-        work.fronts[node].submitted += 1;
+        work.applications[node].submitted += 1;
         let mut bytes = None;
         let pending = match op {
-            FrontOp::Read(range) => Pending::Read(range, model.now()),
-            FrontOp::Flush => Pending::Flush(model.now()),
-            FrontOp::Write { range, fua } => {
+            IoRequest::Read(range) => Pending::Read(range, model.now()),
+            IoRequest::Flush => Pending::Flush(model.now()),
+            IoRequest::Write { range, fua } => {
                 work.next_stamp += 1;
                 let mut buffer = Buffer::new(range.bytes() as usize);
                 stamp::fill(&mut buffer, work.next_stamp, range.start);
                 bytes = Some(buffer);
                 Pending::Change(model.begin(node, work.next_stamp, range), fua)
             }
-            FrontOp::Discard(range) | FrontOp::WriteZeroes { range, .. } => {
+            IoRequest::Discard(range) | IoRequest::WriteZeroes { range, .. } => {
                 Pending::Change(model.begin(node, 0, range), false)
             }
         };
         let stamp = self.work.next_stamp;
         self.note(|| format!("node {node}: submits {request:?} {op:?} stamp {stamp}"));
-        self.work.fronts[node].pending.insert(request, pending);
-        self.turn(node, |shell| {
-            let payload = bytes.map(|buffer| shell.keep(buffer));
-            shell.handle(EngineEvent::Submit { volume: VOLUME, request, op, payload });
+        self.work.applications[node].pending.insert(request, pending);
+        self.drive(node, |driver| {
+            let payload = bytes.map(|buffer| driver.store_payload(buffer));
+            driver.handle(EngineEvent::Submit { volume: VOLUME, request, op, payload });
         });
     }
 
     /// Returns the set of nodes that must hold a write that `node` completes now, according to its state.
     fn holders(&self, node: usize) -> u8 {
-        let Some(state) = self.nodes[node].shell.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
+        let Some(state) = self.nodes[node].driver.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return 0;
         };
         let here = if state.disk == D::UpToDate { bit(node) } else { 0 };
@@ -246,7 +246,7 @@ impl World {
 
     /// Returns the model time of the oldest read in flight.
     pub(crate) fn oldest_read(&self) -> u64 {
-        let pending = self.work.fronts.iter().flat_map(|front| front.pending.values());
+        let pending = self.work.applications.iter().flat_map(|application| application.pending.values());
         let reads = pending.filter_map(|pending| match pending {
             Pending::Read(_, since) => Some(*since),
             _ => None,
@@ -257,8 +257,8 @@ impl World {
     pub(crate) fn completed(
         &mut self,
         node: usize,
-        request: FrontId,
-        outcome: Result<Option<Chunk>, FrontFault>,
+        request: IoRequestId,
+        outcome: Result<Option<Chunk>, RequestError>,
     ) {
         let holders = self.holders(node);
         self.note(|| {
@@ -270,10 +270,10 @@ impl World {
                 }
             )
         });
-        let Some(pending) = self.work.fronts[node].pending.remove(&request) else {
+        let Some(pending) = self.work.applications[node].pending.remove(&request) else {
             return self.expect(Err(("requests_complete_once", format!("node {node}: {request:?} again"))));
         };
-        if std::mem::take(&mut self.work.fronts[node].stalled) {
+        if std::mem::take(&mut self.work.applications[node].stalled) {
             self.next_work(node);
         }
         let oldest_read = self.oldest_read();
@@ -282,9 +282,9 @@ impl World {
             self.work.acked += 1;
             self.acked_alone[node] |= self.rival.is_some() && self.nodes[node].connection() < C::Connected;
         }
-        let tells_fua = self.plan.tells_fua();
-        let is_heard = self.nodes[1 - node].connection() >= C::Connected;
-        let Some(model) = self.promises(node) else { return };
+        let replicates_fua = self.plan.replicates_fua();
+        let is_peer_connected = self.nodes[1 - node].connection() >= C::Connected;
+        let Some(model) = self.model_of(node) else { return };
         model.oldest_read = oldest_read;
         match (pending, outcome) {
             (Pending::Read(range, since), Ok(Some(chunk))) => {
@@ -303,14 +303,16 @@ impl World {
             (Pending::Change(index, fua), Ok(_)) => {
                 let held_by = if synchronous { holders } else { holders & bit(node) };
                 let stable_on = match fua {
-                    true if tells_fua => BOTH,
+                    true if replicates_fua => BOTH,
                     true => bit(node),
                     false => 0,
                 };
                 model.acked(index, held_by, stable_on);
             }
             // A write that failed on a node without disk and connection may still reach the other node.
-            (Pending::Change(index, _), Err(_)) if is_heard => self.adrift[node].push(index),
+            (Pending::Change(index, _), Err(_)) if is_peer_connected => {
+                self.orphaned_writes[node].push(index)
+            }
             (Pending::Change(index, _), Err(_)) => model.ended(index),
             (Pending::Flush(since), Ok(_)) => model.flushed(node, since, holders),
             (Pending::Read(..) | Pending::Flush(_), Err(_)) => {}

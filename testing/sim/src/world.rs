@@ -7,11 +7,11 @@ use std::rc::Rc;
 
 use drbd_engine::Resource;
 use drbd_engine::admin::ResourceOptions;
+use drbd_engine::event::AdminCommand;
 use drbd_engine::event::Event as EngineEvent;
-use drbd_engine::event::Order;
 use drbd_engine::handlers::{Handler, HandlerRun};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
-use drbd_node::shell::{DiskToken, Shell};
+use drbd_node::driver::{DiskToken, Driver};
 
 use crate::check::{self, Fault};
 use crate::clock::Clock;
@@ -42,19 +42,19 @@ const TIMER_TURNS_MAX: u32 = 1000;
 #[derive(Debug)]
 pub enum Event {
     /// A disk operation completes.
-    Disk { node: usize, life: u64, token: DiskToken, number: u64 },
+    Disk { node: usize, incarnation: u64, token: DiskToken, number: u64 },
     /// An engine's deadline is reached.
     Timer { node: usize, life: u64, at: u64 },
     /// A connection attempt reaches the other node.
-    DialArrives { from: usize, life: u64 },
+    DialArrives { from: usize, incarnation: u64 },
     /// The initiator learns that its connection attempt has succeeded.
-    DialDone { from: usize, life: u64, connection: usize },
+    DialDone { from: usize, incarnation: u64, connection: usize },
     /// The initiator learns that its connection attempt has failed.
-    DialFails { from: usize, life: u64 },
+    DialFails { from: usize, incarnation: u64 },
     /// The next item in transit reaches one end of a connection.
     Arrives { connection: usize, side: usize },
     /// A handler exits. `status` is `None` for `fence-peer`, whose result is determined at that time.
-    HandlerEnds { node: usize, life: u64, run: HandlerRun, status: Option<u8> },
+    HandlerExits { node: usize, incarnation: u64, run: HandlerRun, status: Option<u8> },
     /// The application on a node submits its next request.
     Work { node: usize, generation: u64 },
 }
@@ -92,17 +92,17 @@ pub struct World {
     /// For each node, whether it has completed writes alone since two Primaries were disconnected.
     pub acked_alone: [bool; 2],
     /// Since both nodes were last in sync, a split brain was detected or one node was invalidated.
-    pub parting_known: bool,
+    pub divergence_known: bool,
     /// The model time at which the first of the nodes last became Connected.
-    pub met_at: u64,
+    pub connected_at: u64,
     /// For each node, its abandoned or failed writes that may still reach the other node.
-    pub adrift: [Vec<usize>; 2],
+    pub orphaned_writes: [Vec<usize>; 2],
     /// Both nodes considered themselves in sync after the last event.
     pub was_in_sync: bool,
     /// `--discard-my-data` was used since both nodes were last in sync.
     pub discarding: bool,
     /// For each node, whether it failed as the only Primary and no node has been promoted since.
-    pub unsucceeded: [bool; 2],
+    pub has_no_successor: [bool; 2],
     /// For each node, whether it failed as Primary since the last sync or promotion.
     pub lost_primaries: [bool; 2],
     /// Since the last sync, a disk has failed while no other UpToDate disk was connected.
@@ -144,12 +144,12 @@ impl World {
             model: None,
             rival: None,
             acked_alone: [false; 2],
-            parting_known: false,
-            met_at: 0,
-            adrift: [const { Vec::new() }; 2],
+            divergence_known: false,
+            connected_at: 0,
+            orphaned_writes: [const { Vec::new() }; 2],
             was_in_sync: false,
             discarding: false,
-            unsucceeded: [false; 2],
+            has_no_successor: [false; 2],
             lost_primaries: [false; 2],
             lost_last_disk: false,
             altered: 0,
@@ -232,13 +232,19 @@ impl World {
         self.events += 1;
         self.mix(time);
         match event {
-            Event::Disk { node, life, token, number } => self.disk_ends(node, life, token, number),
-            Event::Timer { node, life, at } => self.timer(node, life, at),
-            Event::DialArrives { from, life } => self.dial_arrives(from, life),
-            Event::DialDone { from, life, connection } => self.dial_done(from, life, connection),
-            Event::DialFails { from, life } => self.dial_fails(from, life),
+            Event::Disk { node, incarnation, token, number } => {
+                self.disk_completed(node, incarnation, token, number)
+            }
+            Event::Timer { node, life: incarnation, at } => self.timer(node, incarnation, at),
+            Event::DialArrives { from, incarnation } => self.dial_arrives(from, incarnation),
+            Event::DialDone { from, incarnation, connection } => {
+                self.dial_done(from, incarnation, connection)
+            }
+            Event::DialFails { from, incarnation } => self.dial_fails(from, incarnation),
             Event::Arrives { connection, side } => self.arrives(connection, side),
-            Event::HandlerEnds { node, life, run, status } => self.handler_ends(node, life, run, status),
+            Event::HandlerExits { node, incarnation, run, status } => {
+                self.handler_exited(node, incarnation, run, status)
+            }
             Event::Work { node, generation } => self.work(node, generation),
         }
     }
@@ -254,13 +260,13 @@ impl World {
         let clock = self.clock(node);
         let ports = SimPorts { clock, disk_bytes, effects: VecDeque::new() };
         let n = &mut self.nodes[node];
-        n.life += 1;
-        n.shell = Some(Shell::new(engine, ports));
+        n.incarnation += 1;
+        n.driver = Some(Driver::new(engine, ports));
         self.note(|| format!("node {node}: the daemon starts"));
-        self.turn(node, |_| {});
+        self.drive(node, |_| {});
         if self.plan.suspends_without_data {
             let options = ResourceOptions { on_no_data_accessible: 1, ..ResourceOptions::default() };
-            self.order(node, Order::ResourceOptions(options));
+            self.command(node, AdminCommand::ResourceOptions(options));
         }
     }
 
@@ -268,18 +274,18 @@ impl World {
         Clock::new(Rc::clone(&self.now), self.plan.clock_permille[node])
     }
 
-    fn disk_ends(&mut self, node: usize, life: u64, token: DiskToken, number: u64) {
-        if self.nodes[node].life != life || self.nodes[node].shell.is_none() {
+    fn disk_completed(&mut self, node: usize, incarnation: u64, token: DiskToken, number: u64) {
+        if self.nodes[node].incarnation != incarnation || self.nodes[node].driver.is_none() {
             return;
         }
         let Some(outcome) = self.nodes[node].disk.finish(number, &mut self.disk_rng) else { return };
-        self.turn(node, |shell| shell.disk_done(token, outcome));
+        self.drive(node, |driver| driver.disk_done(token, outcome));
     }
 
-    fn handler_ends(&mut self, node: usize, life: u64, run: HandlerRun, status: Option<u8>) {
-        if self.nodes[node].life == life {
+    fn handler_exited(&mut self, node: usize, incarnation: u64, run: HandlerRun, status: Option<u8>) {
+        if self.nodes[node].incarnation == incarnation {
             let status = status.unwrap_or_else(|| self.fence_peer(1 - node));
-            self.turn(node, |shell| shell.handle(EngineEvent::HandlerEnded { run, status }));
+            self.drive(node, |driver| driver.handle(EngineEvent::HandlerExited { run, status }));
         }
     }
 
@@ -292,16 +298,16 @@ impl World {
         if self.nodes[peer].is_primary() {
             return 6;
         }
-        let ticket = self.order(peer, Order::Outdate { volume: VOLUME });
-        match self.nodes[peer].answers.get(&ticket) {
+        let ticket = self.command(peer, AdminCommand::Outdate { volume: VOLUME });
+        match self.nodes[peer].replies.get(&ticket) {
             Some(Err(_)) => 3,
             _ => 4,
         }
     }
 
-    fn timer(&mut self, node: usize, life: u64, at: u64) {
+    fn timer(&mut self, node: usize, incarnation: u64, at: u64) {
         let n = &mut self.nodes[node];
-        if n.life != life || n.timer_queued != Some(at) {
+        if n.incarnation != incarnation || n.timer_queued != Some(at) {
             return;
         }
         n.timer_queued = None;
@@ -317,14 +323,14 @@ impl World {
             )));
             return;
         }
-        self.turn(node, |shell| shell.handle(EngineEvent::Timeout));
+        self.drive(node, |driver| driver.handle(EngineEvent::Timeout));
     }
 
     /// Calls `what` on a node's driver, then executes the effects, delivers pending input, rearms the timer
     /// and runs the checks.
-    pub fn turn(&mut self, node: usize, what: impl FnOnce(&mut Shell<SimPorts>)) {
-        let Some(shell) = &mut self.nodes[node].shell else { return };
-        what(shell);
+    pub fn drive(&mut self, node: usize, what: impl FnOnce(&mut Driver<SimPorts>)) {
+        let Some(driver) = &mut self.nodes[node].driver else { return };
+        what(driver);
         self.execute(node);
         self.read_sockets(node);
         self.arm_timer(node);
@@ -333,13 +339,13 @@ impl World {
 
     /// Executes the effects that a node's driver has queued.
     pub fn execute(&mut self, node: usize) {
-        while let Some(effect) = self.nodes[node].shell.as_mut().and_then(|s| s.ports.effects.pop_front()) {
+        while let Some(effect) = self.nodes[node].driver.as_mut().and_then(|s| s.ports.effects.pop_front()) {
             match effect {
                 Effect::Disk(area, token, op) => {
                     let delay = self.plan.disk_delay(&op, &mut self.disk_rng);
-                    let life = self.nodes[node].life;
+                    let incarnation = self.nodes[node].incarnation;
                     let number = self.nodes[node].disk.submit(area, op);
-                    self.after(delay, Event::Disk { node, life, token, number });
+                    self.after(delay, Event::Disk { node, incarnation, token, number });
                 }
                 Effect::DropDisk => self.disk_left(node),
                 Effect::Listen(listening) => self.nodes[node].listening = listening,
@@ -351,13 +357,13 @@ impl World {
                     let (time, status) =
                         self.plan.handler(call.handler, self.handlers_refuse, &mut self.handler_rng);
                     let status = if call.handler == Handler::FencePeer { None } else { Some(status) };
-                    let life = self.nodes[node].life;
-                    self.after(time, Event::HandlerEnds { node, life, run: call.run, status });
+                    let incarnation = self.nodes[node].incarnation;
+                    self.after(time, Event::HandlerExits { node, incarnation, run: call.run, status });
                 }
                 Effect::Resized(sectors) => self.nodes[node].size_sectors = sectors,
-                Effect::Answer(ticket, outcome) => {
+                Effect::Reply(ticket, outcome) => {
                     self.note(|| format!("node {node}: answer {outcome:?}"));
-                    self.nodes[node].answers.insert(ticket, outcome);
+                    self.nodes[node].replies.insert(ticket, outcome);
                 }
                 Effect::Log(level, text) => {
                     self.mix(text.len() as u64);
@@ -365,7 +371,7 @@ impl World {
                     self.nodes[node].found_differing.extend(differing(&text));
                     self.found_altered += u64::from(text.contains("Digest integrity check FAILED"));
                     self.nodes[node].generations += u32::from(text.contains("new current UUID "));
-                    self.parting_known |= text.contains("Split-Brain detected");
+                    self.divergence_known |= text.contains("Split-Brain detected");
                     // A disconnected node may hold writes that the other never got, whatever the other's disk
                     // state is.
                     let is_last = self.nodes[node].connection() < C::Connected
@@ -383,8 +389,8 @@ impl World {
 
     fn arm_timer(&mut self, node: usize) {
         let n = &self.nodes[node];
-        let Some(deadline) = n.shell.as_ref().and_then(|s| s.engine.deadline()) else { return };
-        let at = self.clock(node).shows(deadline).max(self.now.get());
+        let Some(deadline) = n.driver.as_ref().and_then(|s| s.engine.deadline()) else { return };
+        let at = self.clock(node).world_time_of(deadline).max(self.now.get());
         self.nodes[node].timer = Some(at);
         self.queue_timer(node);
     }
@@ -392,19 +398,19 @@ impl World {
     /// Queues a timer event unless an earlier one is queued. Most deadlines are postponed long before they
     /// are reached.
     fn queue_timer(&mut self, node: usize) {
-        let Node { life, timer, timer_queued, .. } = &mut self.nodes[node];
+        let Node { incarnation, timer, timer_queued, .. } = &mut self.nodes[node];
         if let Some(at) = *timer
             && timer_queued.is_none_or(|queued| at < queued)
         {
             *timer_queued = Some(at);
-            let life = *life;
-            self.at(at, Event::Timer { node, life, at });
+            let incarnation = *incarnation;
+            self.at(at, Event::Timer { node, life: incarnation, at });
         }
     }
 
     /// Checks a node's new state, and updates the model for connection and resync changes.
     fn observe(&mut self, node: usize) {
-        let Some(state) = self.nodes[node].shell.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
+        let Some(state) = self.nodes[node].driver.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return;
         };
         let before = self.nodes[node].connection();
@@ -421,7 +427,7 @@ impl World {
             && self.nodes[1 - node].connection() < C::Connected
             && let Some(model) = &mut self.model
         {
-            self.met_at = model.now();
+            self.connected_at = model.now();
         }
         let serves_alone = after >= C::Connected && state.disk == D::UpToDate && state.pdsk == D::Diskless;
         if before < C::Connected
@@ -429,7 +435,7 @@ impl World {
             && self.lost_last_disk
             && let Some(model) = &mut self.model
         {
-            model.surrenders_to(node);
+            model.keep_only(node);
         }
         if before != C::SyncSource && after == C::SyncSource {
             self.became_source(node);
@@ -463,26 +469,26 @@ impl World {
                 model.disk_left(node);
             }
         }
-        for index in std::mem::take(&mut self.adrift[1 - node]) {
-            if let Some(model) = self.promises(1 - node) {
+        for index in std::mem::take(&mut self.orphaned_writes[1 - node]) {
+            if let Some(model) = self.model_of(1 - node) {
                 model.ended(index);
             }
         }
         // The other application's pending writes have either arrived by now or never will.
         if self.rival.is_some()
-            && let Some(model) = self.promises(node)
+            && let Some(model) = self.model_of(node)
         {
-            model.fell_silent(1 - node);
+            model.end_pending_writes(1 - node);
         }
     }
 
     fn became_source(&mut self, node: usize) {
         // The rival has won the split brain, so its model applies.
-        if let Some((_, promises)) = self.rival.take_if(|(rival, _)| *rival == node) {
-            self.front_is_gone(1 - node);
-            self.model = Some(promises);
+        if let Some((_, rival_model)) = self.rival.take_if(|(rival, _)| *rival == node) {
+            self.abandon_requests(1 - node);
+            self.model = Some(rival_model);
         }
-        let unsucceeded = self.unsucceeded[node];
+        let unsucceeded = self.has_no_successor[node];
         // An unplanned split brain that a policy has resolved also has one winner.
         let solved =
             self.nodes.iter().all(|n| n.generations > 0) && self.nodes.iter().any(|n| n.split_brain_solved);
@@ -493,9 +499,9 @@ impl World {
         let discarding = self.discarding || solved || arbitrated || self.lost_last_disk;
         if let Some(model) = &mut self.model {
             if discarding {
-                model.surrenders_to(node);
+                model.keep_only(node);
             } else if unsucceeded {
-                model.follows(node);
+                model.fail_over_to(node);
             }
         }
     }
@@ -508,13 +514,13 @@ impl World {
         let oldest_read = self.oldest_read();
         if let Some(model) = &mut self.model {
             model.oldest_read = oldest_read;
-            model.in_sync(if synchronous { u64::MAX } else { self.met_at });
+            model.in_sync(if synchronous { u64::MAX } else { self.connected_at });
         }
-        if self.acked_alone == [true; 2] && !self.parting_known {
+        if self.acked_alone == [true; 2] && !self.divergence_known {
             self.expect(Err(("a_split_brain_is_detected", "both were acknowledged writes alone".into())));
         }
         self.acked_alone = [false; 2];
-        self.parting_known = false;
+        self.divergence_known = false;
         self.discarding = false;
         self.lost_primaries = [false; 2];
         self.lost_last_disk = false;

@@ -3,15 +3,16 @@
 /// With more clock drift than the engine assumes, a vote is given again before the previous holder's lease
 /// has expired.
 #[test]
-fn two_that_may_write_are_noticed() {
+fn overlapping_write_leases_are_detected() {
     let faults = (0..400).filter_map(|seed| sim::cluster::run_with_drift(seed, false, 150).fault);
-    let is_double = |fault: &String| fault.contains("may write in") && !fault.contains("all faults have ended");
+    let is_double =
+        |fault: &String| fault.contains("may write in") && !fault.contains("all faults have ended");
     assert!(faults.filter(is_double).count() > 0);
 }
 
 /// In these seeds, a node learned only of the latest view and missed an earlier one.
 #[test]
-fn seeds_that_found_something_hold() {
+fn regression_seeds_pass() {
     for seed in [23934, 58669, 89954, 99227, 178859, 179472, 956837] {
         assert_eq!(sim::cluster::run(seed, false).fault, None, "seed {seed}");
     }

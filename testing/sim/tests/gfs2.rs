@@ -13,14 +13,14 @@ fn a_seed_replays() {
 
 /// With more clock drift than the engine assumes, a node still relies on locks that were granted to others.
 #[test]
-fn a_lock_that_two_rely_on_is_noticed() {
+fn conflicting_locks_are_detected() {
     let mut faults = (0..1000).filter_map(|seed| sim::gfs2::run_with_drift(seed, false, 150).fault);
     assert!(faults.any(|fault| fault.contains("which conflicts") || fault.contains("may write in")));
 }
 
 /// The seeds that found bugs in a search over one million.
 #[test]
-fn seeds_that_found_something_hold() {
+fn regression_seeds_pass() {
     for seed in [
         12242, 38940, 40599, 44283, 48835, 69943, 87077, 97636, 101546, 111596, 128812, 129206, 159835,
         203419, 518971, 571273, 798911,

@@ -1,10 +1,10 @@
 //! Checks that the GlusterFS simulation is deterministic. `cargo xtask test` runs its seeds.
 
 #[test]
-fn a_seed_is_always_the_same_course() {
-    let course = |seed| sim::gluster::run(seed, false).trace_hash;
+fn a_seed_always_gives_the_same_trace() {
+    let trace_hash = |seed| sim::gluster::run(seed, false).trace_hash;
     for seed in 0..100 {
-        assert_eq!(course(seed), course(seed), "seed {seed}");
+        assert_eq!(trace_hash(seed), trace_hash(seed), "seed {seed}");
     }
-    assert_ne!(course(0), course(1));
+    assert_ne!(trace_hash(0), trace_hash(1));
 }

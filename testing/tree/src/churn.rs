@@ -19,7 +19,7 @@ use anyhow::{Context, ensure};
 use fastrand::Rng;
 use rustix::io::Errno;
 
-use crate::manifest::{Compared, Manifest, scan};
+use crate::manifest::{Comparison, Manifest, scan};
 use operation::Operation;
 use perform::Performer;
 
@@ -80,7 +80,7 @@ impl History {
         let mut text = Vec::new();
         scan(top, &mut text)?;
         let found = Manifest::parse(std::str::from_utf8(&text)?)?;
-        let compared = Compared { names: ["expected", "found"], ignored: &[] };
+        let compared = Comparison { names: ["expected", "found"], ignored: &[] };
         compared
             .check(&self.manifest(), &found)
             .with_context(|| format!("seed {}, after step {}", self.seed, self.step))

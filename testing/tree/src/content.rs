@@ -88,7 +88,12 @@ fn add_range(digest: &mut Digest, file: impl AsFd, mut at: u64, end: u64) -> io:
         let mut filled = 0;
         while filled < wanted {
             match rustix::io::pread(&file, &mut buffer[filled..wanted], at + filled as u64)? {
-                0 => return Err(io::Error::other(format!("unexpected end of file at {}", at + filled as u64))),
+                0 => {
+                    return Err(io::Error::other(format!(
+                        "unexpected end of file at {}",
+                        at + filled as u64
+                    )));
+                }
                 count => filled += count,
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! To compare two file system implementations, run the same workload on both and compare the manifests.
 
-pub mod access_list;
+pub mod acl;
 pub mod churn;
 mod command;
 pub mod content;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 
-pub use difference::Compared;
+pub use difference::Comparison;
 pub use scan::{digest_of, flag_letters, scan};
 
 /// A field value that matches any other value.
@@ -44,7 +44,7 @@ impl Manifest {
     }
 
     /// Returns the lines that are identical in this manifest and in all `others`.
-    pub fn lasting(&self, others: &[Self]) -> Self {
+    pub fn common_with(&self, others: &[Self]) -> Self {
         let lasts = |(path, line): &(&String, &String)| {
             others.iter().all(|other| other.lines.get(*path) == Some(*line))
         };

@@ -21,7 +21,7 @@ use crate::process;
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A wait longer than this is announced.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The interval between checks for an interrupt while a command runs.
 const POLL: Duration = Duration::from_millis(100);
@@ -32,13 +32,13 @@ pub struct Lab {
     lockstep: PathBuf,
     interrupted: Arc<AtomicBool>,
     /// The background processes, which are killed when the lab is taken down.
-    beside: Mutex<Vec<Child>>,
+    background: Mutex<Vec<Child>>,
 }
 
 impl Lab {
     /// Picks an unused lab name: `demo`, or `demo-PID` if that exists. From now on SIGINT, SIGTERM and SIGHUP
     /// abort commands instead of killing this process.
-    pub fn named_freely(lockstep: PathBuf) -> anyhow::Result<Self> {
+    pub fn with_unused_name(lockstep: PathBuf) -> anyhow::Result<Self> {
         let (_, labs) = process::output(Command::new(&lockstep).args(["lab", "ps"]))?;
         let taken = labs.lines().any(|line| line.split('|').nth(1).is_some_and(|lab| lab.trim() == "demo"));
         let name = if taken { format!("demo-{}", std::process::id()) } else { "demo".to_owned() };
@@ -47,7 +47,7 @@ impl Lab {
         {
             signal_hook::flag::register(signal, Arc::clone(&interrupted)).context("catching signals")?;
         }
-        Ok(Self { name, lockstep, interrupted, beside: Mutex::default() })
+        Ok(Self { name, lockstep, interrupted, background: Mutex::default() })
     }
 
     /// Whether a signal has asked the demo to stop.
@@ -63,12 +63,12 @@ impl Lab {
     }
 
     /// Starts `lockstep WORDS…` in the background until the lab is taken down.
-    pub fn run_beside(&self, words: &[&str]) -> anyhow::Result<()> {
+    pub fn run_in_background(&self, words: &[&str]) -> anyhow::Result<()> {
         let mut command = self.lockstep(words);
         // A separate process group keeps Ctrl-C from the child: the demo must take the lab down first.
         command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let child = command.spawn().with_context(|| format!("cannot run `{}`", process::typed(&command)))?;
-        self.beside.lock().unwrap_or_else(PoisonError::into_inner).push(child);
+        self.background.lock().unwrap_or_else(PoisonError::into_inner).push(child);
         Ok(())
     }
 
@@ -113,16 +113,16 @@ impl Lab {
             // Ignore a failed write: the exit status tells whether the command worked.
             thread::spawn(move || std::io::Write::write_all(&mut stdin, input.as_bytes()));
         }
-        let (told, ended) = mpsc::channel();
+        let (sender, ended) = mpsc::channel();
         thread::spawn(move || {
             let mut output = Vec::new();
             let read = from.read_to_end(&mut output).map(|_| output);
             // After an interrupt the receiver is gone.
-            let _ = told.send(read);
+            let _ = sender.send(read);
         });
         let output = self.wait(&mut child, &ended, &typed)?.context("reading what it prints")?;
         let status = child.wait().with_context(|| format!("waiting for `{typed}`"))?;
-        self.refuse_interrupt()?;
+        self.check_interrupt()?;
         Ok((status.success(), String::from_utf8_lossy(&output).into_owned()))
     }
 
@@ -131,14 +131,16 @@ impl Lab {
         loop {
             match ended.recv_timeout(POLL) {
                 Ok(output) => return Ok(output),
-                Err(RecvTimeoutError::Disconnected) => bail!("the thread that reads the output of `{typed}` panicked"),
+                Err(RecvTimeoutError::Disconnected) => {
+                    bail!("the thread that reads the output of `{typed}` panicked")
+                }
                 Err(RecvTimeoutError::Timeout) => {}
             }
             let too_long = begun.elapsed() > COMMAND_TIME_MAX;
             if too_long || self.is_interrupted() {
                 // Do not wait, because the child may be blocked in the kernel.
                 let _ = child.kill();
-                self.refuse_interrupt()?;
+                self.check_interrupt()?;
                 bail!("`{typed}` did not end within {} s", COMMAND_TIME_MAX.as_secs());
             }
         }
@@ -149,12 +151,12 @@ impl Lab {
     pub fn settle_disk(&self, screen: &Screen) -> anyhow::Result<()> {
         let mut sync = Command::new("sync").spawn().context("cannot run `sync`")?;
         let begun = Instant::now();
-        let mut is_told = false;
+        let mut is_announced = false;
         while sync.try_wait().context("waiting for `sync`")?.is_none() && begun.elapsed() < COMMAND_TIME_MAX {
-            self.refuse_interrupt()?;
-            if !is_told && begun.elapsed() > TOLD_AFTER {
-                screen.own("Waiting for the build to be written to disk (sync).");
-                is_told = true;
+            self.check_interrupt()?;
+            if !is_announced && begun.elapsed() > ANNOUNCE_AFTER {
+                screen.narrate("Waiting for the build to be written to disk (sync).");
+                is_announced = true;
             }
             thread::sleep(POLL);
         }
@@ -162,7 +164,7 @@ impl Lab {
     }
 
     /// Fails if a signal has asked the demo to stop.
-    pub fn refuse_interrupt(&self) -> anyhow::Result<()> {
+    pub fn check_interrupt(&self) -> anyhow::Result<()> {
         if self.is_interrupted() {
             bail!("interrupted");
         }
@@ -177,18 +179,18 @@ impl Lab {
         if !process::succeeds(&mut down)? {
             bail!("the lab `{}` is still there: lockstep lab --lab {} down", self.name, self.name);
         }
-        for mut child in self.beside.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for mut child in self.background.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             // The process may have exited with the lab.
             let _ = child.kill();
             child.wait().context("waiting for a background process")?;
         }
-        screen.own("The lab is taken down.");
+        screen.narrate("The lab is taken down.");
         Ok(())
     }
 
     /// Returns suggested commands for exploring a lab that is left running.
     pub fn how_to_look_around(&self, plot: Plot) -> String {
-        let sights = match plot {
+        let suggestions = match plot {
             Plot::Mirror | Plot::Gfs2 => [
                 "lockstep nova ssh drbd0                   # a shell in it; drbd1 likewise",
                 "lockstep nova ssh drbd0 lockstep proc drbd",
@@ -209,7 +211,7 @@ impl Lab {
             "The lab `{}` is left up. To look around:\n\
              \x20 export LOCKSTEP_LAB={} PATH={programs}:$PATH\n\
              \x20 lockstep nova list\n\
-             \x20 {sights}\n\
+             \x20 {suggestions}\n\
              \x20 lockstep lab fault --help                 # more to break\n\
              and to take it down:\n\
              \x20 lockstep lab down",

@@ -68,13 +68,13 @@ impl Screen {
     }
 
     /// Prints a paragraph of narration.
-    pub fn own(&self, text: &str) {
+    pub fn narrate(&self, text: &str) {
         self.line("", "");
         self.line("", text);
     }
 
     /// Reports a check that passed.
-    pub fn holds(&self, text: &str) {
+    pub fn passed(&self, text: &str) {
         self.line(GREEN, &format!("-- {text}"));
     }
 

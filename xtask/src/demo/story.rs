@@ -13,9 +13,9 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::ValueEnum;
 
 use crate::demo::lab::Lab;
-use crate::demo::moments::{Moments, mib_per_s};
 use crate::demo::proc_drbd::Device;
 use crate::demo::screen::Screen;
+use crate::demo::timeline::{Timeline, mib_per_s};
 use crate::demo::tutorial::{LOG, SERVERS};
 
 /// The timeout for reaching any state. The full sync takes longest.
@@ -42,7 +42,7 @@ pub enum Plot {
 pub struct Story<'a> {
     lab: &'a Lab,
     screen: &'a Screen,
-    moments: &'a mut Moments,
+    timeline: &'a mut Timeline,
     keep: bool,
     /// The size of the DRBD device: the partition less the meta-data.
     usable_bytes: u64,
@@ -50,15 +50,15 @@ pub struct Story<'a> {
 
 impl<'a> Story<'a> {
     /// Creates a demo. With `keep`, the device is left up and mounted at the end.
-    pub fn new(lab: &'a Lab, screen: &'a Screen, moments: &'a mut Moments, keep: bool) -> Self {
-        Self { lab, screen, moments, keep, usable_bytes: 0 }
+    pub fn new(lab: &'a Lab, screen: &'a Screen, timeline: &'a mut Timeline, keep: bool) -> Self {
+        Self { lab, screen, timeline, keep, usable_bytes: 0 }
     }
 
     /// Runs the whole scenario.
-    pub fn tell(mut self, plot: Plot) -> anyhow::Result<()> {
+    pub fn run(mut self, plot: Plot) -> anyhow::Result<()> {
         match plot {
-            Plot::Mirror => self.one_has_it(),
-            Plot::Gfs2 => self.both_have_it(),
+            Plot::Mirror => self.single_primary(),
+            Plot::Gfs2 => self.dual_primary(),
             Plot::Gluster => self.web_heads(),
         }
     }
@@ -70,7 +70,7 @@ impl<'a> Story<'a> {
         self.first_sync()
     }
 
-    fn one_has_it(&mut self) -> anyhow::Result<()> {
+    fn single_primary(&mut self) -> anyhow::Result<()> {
         self.mirror()?;
         self.files()?;
         self.swap_roles()?;
@@ -82,26 +82,26 @@ impl<'a> Story<'a> {
         self.compare_disks()?;
         if self.keep {
             let mount = "drbdadm primary r0 && mount /dev/drbd0 /drbd";
-            self.stand_up_again(|story| story.typed("drbd0", mount).map(drop))?;
+            self.bring_up_again(|story| story.typed("drbd0", mount).map(drop))?;
         }
         Ok(())
     }
 
-    fn both_have_it(&mut self) -> anyhow::Result<()> {
+    fn dual_primary(&mut self) -> anyhow::Result<()> {
         self.mirror()?;
         self.two_primaries()?;
         self.cluster()?;
         self.file_system()?;
         self.web_servers()?;
         self.fence_device()?;
-        let goes_on = self.lose_one()?;
-        self.return_of_the_lost(goes_on)?;
+        let workloads = self.lose_one()?;
+        self.rejoin(workloads)?;
         self.compare_trees()?;
         self.screen.chapter("Both disks, byte for byte");
         self.both("drbdadm secondary r0")?;
         self.compare_disks()?;
         if self.keep {
-            self.stand_up_again(|story| story.both("drbdadm primary r0 && mount /clustered"))?;
+            self.bring_up_again(|story| story.both("drbdadm primary r0 && mount /clustered"))?;
         }
         Ok(())
     }
@@ -232,18 +232,18 @@ impl<'a> Story<'a> {
                 "dd if={disk} bs=1M count={bytes} iflag=direct,count_bytes status=none | sha256sum | cut -c 1-64"
             )
         });
-        self.screen.own(&format!("All {} MiB of each are read:", self.usable_bytes >> 20));
+        self.screen.narrate(&format!("All {} MiB of each are read:", self.usable_bytes >> 20));
         let begun = Instant::now();
         let sums = self.side_by_side([&first, &second])?;
         ensure!(sums[0].trim_end().len() == 64, "`{first}` gave no checksum");
         ensure!(sums[0] == sums[1], "the disks of drbd0 and drbd1 differ");
-        self.screen.holds(&format!("both disks are equal in all {} bytes", self.usable_bytes));
-        self.moments.note("both disks equal", mib_per_s(2 * self.usable_bytes, begun.elapsed()));
+        self.screen.passed(&format!("both disks are equal in all {} bytes", self.usable_bytes));
+        self.timeline.note("both disks equal", mib_per_s(2 * self.usable_bytes, begun.elapsed()));
         Ok(())
     }
 
     /// Brings the resource up again for `--keep`, and calls `mount` to mount it.
-    fn stand_up_again(&self, mount: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    fn bring_up_again(&self, mount: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.screen.chapter("Up again, for you to look around");
         self.both("drbdadm up r0")?;
         self.await_device("drbd0", "connected and in sync", is_in_sync)?;

@@ -34,13 +34,13 @@ fn script(line: &str) -> String {
 }
 
 /// A running workload and the lines that it has printed.
-pub struct Work {
+pub struct Workload {
     child: Child,
     lines: Receiver<(Instant, String)>,
     done: Vec<(Instant, String)>,
 }
 
-impl Work {
+impl Workload {
     /// Starts `line`, in its displayed form, in a server.
     pub fn start(lab: &Lab, server: &str, line: &str) -> anyhow::Result<Self> {
         let mut command = lab.ssh(server, &script(line));
@@ -48,13 +48,13 @@ impl Work {
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("starting the work")?;
         let stdout = child.stdout.take().context("the work's output")?;
-        let (told, lines) = mpsc::channel();
+        let (sender, lines) = mpsc::channel();
         thread::spawn(move || {
             let mut reader = BufReader::new(stdout);
             let mut line = String::new();
             // Ignore an unterminated last line.
             while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 0) && line.ends_with('\n') {
-                if told.send((Instant::now(), std::mem::take(&mut line))).is_err() {
+                if sender.send((Instant::now(), std::mem::take(&mut line))).is_err() {
                     break;
                 }
             }
@@ -69,11 +69,16 @@ impl Work {
     }
 
     /// Waits until the writer has acknowledged `files_min` files and has run for [`FLOW_TIME_MIN`].
-    pub fn flow(&mut self, lab: &Lab, screen: &Screen, files_min: usize) -> anyhow::Result<()> {
+    pub fn wait_for_steady_state(
+        &mut self,
+        lab: &Lab,
+        screen: &Screen,
+        files_min: usize,
+    ) -> anyhow::Result<()> {
         let begun = Instant::now();
         while self.count() < files_min || begun.elapsed() < FLOW_TIME_MIN {
-            lab.refuse_interrupt()?;
-            ensure!(!self.is_over(), "the writer ended by itself after {} files", self.count());
+            lab.check_interrupt()?;
+            ensure!(!self.has_exited(), "the writer ended by itself after {} files", self.count());
             if begun.elapsed() > FLOW_TIME_MAX {
                 bail!("only {} files were acknowledged in {FLOW_TIME_MAX:?}", self.count());
             }
@@ -84,7 +89,7 @@ impl Work {
     }
 
     /// Waits for the first operation after `instant`, and returns the gap between it and the previous one.
-    pub fn pause_at(&mut self, lab: &Lab, instant: Instant, patience: Duration) -> anyhow::Result<Duration> {
+    pub fn pause_at(&mut self, lab: &Lab, instant: Instant, timeout: Duration) -> anyhow::Result<Duration> {
         loop {
             self.count();
             let after = self.done.partition_point(|(at, _)| *at <= instant);
@@ -92,8 +97,8 @@ impl Work {
                 let last = after.checked_sub(1).map_or(instant, |last| self.done[last].0);
                 return Ok(*next - last);
             }
-            lab.refuse_interrupt()?;
-            ensure!(instant.elapsed() < patience, "nothing was done for {patience:?}");
+            lab.check_interrupt()?;
+            ensure!(instant.elapsed() < timeout, "nothing was done for {timeout:?}");
             thread::sleep(POLL);
         }
     }
@@ -106,7 +111,7 @@ impl Work {
         pauses.max().unwrap_or_default()
     }
 
-    fn is_over(&mut self) -> bool {
+    fn has_exited(&mut self) -> bool {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 

@@ -30,10 +30,24 @@ const LAYERS: &[(Layer, &[&str])] = &[
     (Layer::Base, &["support", "units", "xml-escape"]),
     (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-format"]),
     (Layer::Api, &["cluster-api", "drbd-api", "gluster-api"]),
-    (Layer::Engine, &["cluster-engine", "cluster-resources", "drbd-engine", "gluster-client", "gluster-engine"]),
+    (
+        Layer::Engine,
+        &["cluster-engine", "cluster-resources", "drbd-engine", "gluster-client", "gluster-engine"],
+    ),
     (
         Layer::System,
-        &["block", "capabilities", "cli", "conf", "control", "fuse", "gluster-rpc", "logging", "observe", "os"],
+        &[
+            "block",
+            "capabilities",
+            "cli",
+            "conf",
+            "control",
+            "fuse",
+            "gluster-rpc",
+            "logging",
+            "observe",
+            "os",
+        ],
     ),
     (
         Layer::Library,
@@ -134,7 +148,9 @@ fn violation(from: &str, to: &str) -> Option<&'static str> {
     }
     if lower == upper && !WITHIN_LAYER.contains(&(from, to)) {
         return Some(match upper {
-            Layer::Program => "daemons and tools communicate through `control` sockets instead of linking each other",
+            Layer::Program => {
+                "daemons and tools communicate through `control` sockets instead of linking each other"
+            }
             _ => "both crates are in the same layer",
         });
     }

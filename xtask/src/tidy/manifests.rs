@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context;
+use cargo_metadata::Package;
 use regex::Regex;
 use walkdir::WalkDir;
-use cargo_metadata::Package;
 
 /// Requires a description, and the workspace's licence, `publish` setting and lints.
 pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Result<()> {
@@ -33,7 +33,8 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Resul
 }
 
 fn check_unsafe(package: &Package, violations: &mut Vec<String>) -> anyhow::Result<()> {
-    let read = |path: &Path| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
+    let read =
+        |path: &Path| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
     let unsafe_code: Regex = Regex::new(r"\bunsafe(\(| \{| fn| impl| extern| trait)")?;
     let mut has_unsafe: bool = false;
     for file in WalkDir::new(package.manifest_path.with_file_name("src")).into_iter().flatten() {
@@ -43,7 +44,10 @@ fn check_unsafe(package: &Package, violations: &mut Vec<String>) -> anyhow::Resu
     }
     for root in package.targets.iter().filter(|target| !has_unsafe && (target.is_lib() || target.is_bin())) {
         if !read(root.src_path.as_std_path())?.contains("#![forbid(unsafe_code)]") {
-            violations.push(format!("{}: the crate has no unsafe code; add #![forbid(unsafe_code)]", root.src_path));
+            violations.push(format!(
+                "{}: the crate has no unsafe code; add #![forbid(unsafe_code)]",
+                root.src_path
+            ));
         }
     }
     Ok(())

@@ -24,8 +24,13 @@ const VAGUE_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "
 pub fn check(path: &str, content: &str, violations: &mut Vec<String>) {
     let stem = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".rs");
     let directories = path.split('/').rev().skip(1);
-    if VAGUE_NAMES.contains(&stem) || directories.into_iter().any(|directory| VAGUE_NAMES.contains(&directory)) {
-        violations.push(format!("{path}: name the module after its contents instead of `{}`", VAGUE_NAMES.join("`, `")));
+    if VAGUE_NAMES.contains(&stem)
+        || directories.into_iter().any(|directory| VAGUE_NAMES.contains(&directory))
+    {
+        violations.push(format!(
+            "{path}: name the module after its contents instead of `{}`",
+            VAGUE_NAMES.join("`, `")
+        ));
     }
     let pure = layers::is_pure(&crate_name(path)) && path.contains("/src/") && stem != "tests";
     let mut in_tests = false;
@@ -107,14 +112,20 @@ mod tests {
         assert_eq!(violations(engine, "use std::net::TcpStream;\n"), 1);
         assert_eq!(violations(engine, "let now = Instant::now();\n"), 1);
         assert_eq!(violations(engine, "#[cfg(test)]\nmod tests { use std::fs; }\n"), 0);
-        assert_eq!(violations("crates/drbd/node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"), 0);
+        assert_eq!(
+            violations("crates/drbd/node/src/shell.rs", "use std::fs;\nlet now = Instant::now();\n"),
+            0
+        );
     }
 
     #[test]
     fn vague_names_and_unfinished_code_are_reported() {
         assert_eq!(violations("crates/platform/block/src/util.rs", ""), 1);
         assert_eq!(violations("crates/platform/block/src/common/disk.rs", ""), 1);
-        assert_eq!(violations("crates/platform/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()), 1);
+        assert_eq!(
+            violations("crates/platform/block/src/disk.rs", &["#[", "ignore]\nfn f() {}"].concat()),
+            1
+        );
         assert_eq!(
             violations("crates/platform/block/src/disk.rs", "#[ignore = \"needs a disk that lies\"]\n"),
             0

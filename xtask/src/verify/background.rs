@@ -1,7 +1,7 @@
 //! Checks that need only processor time. They run at idle priority beside the lab tests, which mostly wait.
 
-use std::io::{Read, Seek};
 use std::fs::File;
+use std::io::{Read, Seek};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::Context;

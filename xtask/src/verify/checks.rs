@@ -56,7 +56,8 @@ pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Res
         Tier::Default => (Profile::Dev, "0"),
         Tier::Full => (Profile::Ci, "3"),
     };
-    let (success, targets): (bool, String) = process::output(program(workspace, "fuzz", profile).arg("--list"))?;
+    let (success, targets): (bool, String) =
+        process::output(program(workspace, "fuzz", profile).arg("--list"))?;
     tally.check("fuzz --list", success);
     for target in targets.lines().filter_map(|line| line.split_whitespace().next()) {
         let passed: bool =

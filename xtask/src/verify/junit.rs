@@ -19,9 +19,11 @@ pub fn test_cases(report: &str) -> Result<Vec<TestCase>, roxmltree::Error> {
 }
 
 fn test_case(case: Node<'_, '_>) -> TestCase {
-    let failed: bool = case.children().any(|child| child.has_tag_name("failure") || child.has_tag_name("error"));
+    let failed: bool =
+        case.children().any(|child| child.has_tag_name("failure") || child.has_tag_name("error"));
     let skipped: Option<String> = case.children().filter_map(|output| output.text()).find_map(skip_reason);
-    let [binary, test]: [&str; 2] = ["classname", "name"].map(|name| case.attribute(name).unwrap_or_default());
+    let [binary, test]: [&str; 2] =
+        ["classname", "name"].map(|name| case.attribute(name).unwrap_or_default());
     TestCase {
         name: format!("{binary} {test}"),
         outcome: if failed { Outcome::Failed } else { skipped.map_or(Outcome::Passed, Outcome::Skipped) },

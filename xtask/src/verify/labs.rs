@@ -32,8 +32,10 @@ fn remove_orphans(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     ensure!(success, "`lockstep lab ps --json` failed");
     let listing: serde_json::Value = serde_json::from_str(&text).context("`lockstep lab ps --json`")?;
     let labs = listing.as_array().into_iter().flatten().filter_map(|entry| entry["lab"].as_str());
-    let orphans: Vec<_> =
-        labs.filter(|name| creator_pid(name).is_some_and(|pid| !is_running(pid))).map(str::to_owned).collect();
+    let orphans: Vec<_> = labs
+        .filter(|name| creator_pid(name).is_some_and(|pid| !is_running(pid)))
+        .map(str::to_owned)
+        .collect();
     for name in &orphans {
         process::run(Command::new(&lockstep).args(["lab", "--lab", name, "down"]))?;
     }

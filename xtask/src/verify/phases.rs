@@ -9,7 +9,11 @@ pub struct Phases {
 
 impl Phases {
     /// Prints the phase's heading, runs the phase, and records its duration.
-    pub fn run(&mut self, name: &'static str, phase: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    pub fn run(
+        &mut self,
+        name: &'static str,
+        phase: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         println!("\n== {name}");
         let start: Instant = Instant::now();
         let result: anyhow::Result<()> = phase();

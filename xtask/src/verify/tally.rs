@@ -100,7 +100,9 @@ impl Tally {
         }
         for (name, errors) in &self.failed {
             println!("FAIL {name}");
-            errors[errors.len().saturating_sub(SUMMARY_LINES)..].iter().for_each(|line| println!("    {line}"));
+            errors[errors.len().saturating_sub(SUMMARY_LINES)..]
+                .iter()
+                .for_each(|line| println!("    {line}"));
         }
         println!("{self}");
     }

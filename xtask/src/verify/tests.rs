@@ -88,7 +88,8 @@ impl<'a> TestRun<'a> {
         let report: PathBuf = self.workspace.root().join("target/nextest/default/junit.xml");
         // An earlier run's report must not count for this run.
         let _ = fs::remove_file(&report);
-        let success: bool = process::succeeds(self.nextest_command("run", filter).args(["--no-tests", "pass"]))?;
+        let success: bool =
+            process::succeeds(self.nextest_command("run", filter).args(["--no-tests", "pass"]))?;
         let cases: anyhow::Result<Vec<TestCase>> =
             fs::read_to_string(&report).map_err(Into::into).and_then(|text| Ok(junit::test_cases(&text)?));
         match cases {
@@ -116,7 +117,11 @@ impl<'a> TestRun<'a> {
         let cargo: Command = process::cargo(self.workspace.root());
         let mut timeout: Command = Command::new("timeout");
         timeout.current_dir(self.workspace.root()).stdin(Stdio::null());
-        timeout.arg(CARGO_TEST_TIMEOUT_S).arg(cargo.get_program()).args(["test", "--no-fail-fast", "--tests"]);
+        timeout.arg(CARGO_TEST_TIMEOUT_S).arg(cargo.get_program()).args([
+            "test",
+            "--no-fail-fast",
+            "--tests",
+        ]);
         self.select(&mut timeout);
         timeout.args(["--", "--show-output", "--test-threads", "1"]);
         let (success, lines): (bool, Vec<String>) = process::tee(&mut timeout)?;

@@ -24,13 +24,13 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
     alpha.start_writers("shared");
     bravo.start_writers("shared");
 
-    let told = [
+    let expected = [
         "r0 has two primaries",
         "not upgraded: GFS2 on /dev/drbd0",
         "not upgraded: cluster daemon",
         "to do:",
     ];
-    alpha.expect(INSTALL, 0, &told);
+    alpha.expect(INSTALL, 0, &expected);
     alpha.writers_progress("shared");
     // The old cluster daemon still runs its agents, although its file is gone.
     alpha.run(MANAGED);

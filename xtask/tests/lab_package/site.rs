@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, program};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The directory in which the package installs its examples.
 pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
@@ -91,17 +91,17 @@ impl Server<'_> {
     /// Runs a script and asserts its exit status and that its output contains all `texts`.
     #[track_caller]
     pub fn expect(&self, script: &str, status: i32, texts: &[&str]) {
-        let said = self.lab.refused(self.name, &bash(script), status);
-        println!("{}# {script}\n{said}", self.name);
+        let output = self.lab.expect_status(self.name, &bash(script), status);
+        println!("{}# {script}\n{output}", self.name);
         for text in texts {
-            assert!(said.contains(text), "no {text:?} in\n{said}");
+            assert!(output.contains(text), "no {text:?} in\n{output}");
         }
     }
 
     /// Repeats a script until it succeeds.
     #[track_caller]
     pub fn wait(&self, script: &str) {
-        self.lab.within(PATIENCE, self.name, &bash(script));
+        self.lab.wait_until(TIMEOUT, self.name, &bash(script));
     }
 
     #[track_caller]

@@ -7,18 +7,18 @@ mod adjust;
 pub mod crm;
 mod element;
 mod finding;
-mod meaning;
 mod redact;
 mod repair;
 pub mod table;
+mod unpack;
 mod value;
 
 pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
-pub use finding::{Fault, Finding, judge};
-pub use meaning::{ACCEPTS_DATA_LOSS, Told, meaning};
+pub use finding::{Fault, Finding, validate_change};
 pub use redact::{HIDDEN, redact};
 pub use repair::{duplicate_id, repair};
+pub use unpack::{ACCEPTS_DATA_LOSS, UnpackedCib, unpack};
 pub use value::{duration, is_yes, score};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster_cib::{Element, crm, empty, meaning};
-use cluster_resources::{Attempt, Condition, Configuration, Instance, Operation, Report, Role, decide};
+use cluster_cib::{Element, crm, empty, unpack};
+use cluster_resources::{Condition, Configuration, Instance, OpResult, Operation, Report, Role, decide};
 use conf::Sources;
 
 fn cib(text: &str) -> Element {
@@ -18,7 +18,7 @@ fn cib(text: &str) -> Element {
 }
 
 fn configuration(text: &str) -> Configuration {
-    let told = meaning(&cib(text));
+    let told = unpack(&cib(text));
     assert!(told.findings.is_empty(), "{:?}", told.findings);
     told.configuration
 }
@@ -238,7 +238,7 @@ fn a_held_resource_and_its_dependents_stay_as_they_are() {
     let text = format!(
         "{STACK}location l disks rule -inf: not_defined pingd\nprimitive x Dummy\nnode a attributes standby=on"
     );
-    let configuration = meaning(&cib(&text)).configuration;
+    let configuration = unpack(&cib(&text)).configuration;
     for there in ["a:\nb:", "a: disk=Promoted fs=Started ip=Failed\nb: disk=Started"] {
         assert_eq!(plays(&configuration, &mut nodes(&configuration, there)), "start x on b");
     }
@@ -258,8 +258,8 @@ fn on_fail_decides_what_follows_a_failure() {
         let mut nodes = nodes(&configuration, "a: x=Started\nb:");
         let interval_ms = if operation == Operation::Monitor { 1000 } else { 0 };
         let failure =
-            Attempt { operation, interval_ms, at_s: 0, took_ms: 0, status: Some(1), said: String::new() };
-        nodes.get_mut("a").unwrap().get_mut("x").unwrap().after(failure);
+            OpResult { operation, interval_ms, at_s: 0, took_ms: 0, status: Some(1), output: String::new() };
+        nodes.get_mut("a").unwrap().get_mut("x").unwrap().apply_result(failure);
         assert_eq!(decide(&configuration, &nodes).to_fence.contains("a"), is_fenced, "{options}");
         assert_eq!(plays(&configuration, &mut nodes), played, "{options}");
     }

@@ -36,8 +36,8 @@ pub fn read(node: Element<'_, '_>, span: impl Fn(Element<'_, '_>) -> Span) -> Re
         let agent = agent.ok_or_else(|| {
             missing(format!("fence device `{name}` has no agent"), "agent=\"…\" is missing")
         })?;
-        let said = shared.attributes().chain(device.attributes());
-        let options = said
+        let attributes = shared.attributes().chain(device.attributes());
+        let options = attributes
             .filter(|option| !["name", "agent"].contains(&option.name()))
             .map(|option| (option.name().to_owned(), option.value().to_owned()));
         Ok(FenceDevice { agent: agent.to_owned(), options: options.collect() })

@@ -25,7 +25,7 @@ pub use fencing::{FenceDevice, Methods};
 pub use section::{Section, parse};
 pub use settings::{
     AUTHKEY, CLUSTER_CONF, COROSYNC_CONF, LINKS_MAX, Node, PORT, Settings, TOKEN_COEFFICIENT_MS, TOKEN_MS,
-    Witness, WitnessPlace,
+    Witness, WitnessLocation,
 };
 pub use table::{Finding, Keys};
 
@@ -35,12 +35,12 @@ pub fn socket() -> PathBuf {
 }
 
 /// The path of the daemon's socket for the DLM administration requests of [`cluster_engine::dlm::status`].
-pub fn locks_socket() -> PathBuf {
+pub fn dlm_admin_socket() -> PathBuf {
     run_directory().join("locks.sock")
 }
 
 /// The path of the socket on which DLM clients send [`cluster_engine::dlm::ClientRequest`]s.
-pub fn programs_socket() -> PathBuf {
+pub fn dlm_client_socket() -> PathBuf {
     run_directory().join("dlm.sock")
 }
 

@@ -69,7 +69,11 @@ impl Section {
     pub fn read<T: std::str::FromStr>(&self, key: &str, expected: &str) -> Result<Option<T>, Diagnostic> {
         let Some((value, span)) = self.value(key) else { return Ok(None) };
         let read = without_comment(value).parse().map_err(|_| {
-            Diagnostic::error(format!("invalid value in `{key}: {value}`"), span, format!("{expected} is expected"))
+            Diagnostic::error(
+                format!("invalid value in `{key}: {value}`"),
+                span,
+                format!("{expected} is expected"),
+            )
         })?;
         Ok(Some(read))
     }
@@ -83,9 +87,11 @@ impl Section {
             None => Ok(None),
             Some(("yes" | "on" | "1", _)) => Ok(Some(true)),
             Some(("no" | "off" | "0", _)) => Ok(Some(false)),
-            Some((value, span)) => {
-                Err(Diagnostic::error(format!("invalid value in `{key}: {value}`"), span, "yes or no is expected"))
-            }
+            Some((value, span)) => Err(Diagnostic::error(
+                format!("invalid value in `{key}: {value}`"),
+                span,
+                "yes or no is expected",
+            )),
         }
     }
 }

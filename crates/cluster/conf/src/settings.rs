@@ -30,7 +30,7 @@ pub const TOKEN_MS: u64 = 3000;
 pub const TOKEN_COEFFICIENT_MS: u64 = 650;
 
 /// The number of heartbeats in one token timeout. A node stays a member as long as one of them arrives.
-const BEATS_PER_TOKEN: u32 = 10;
+const HEARTBEATS_PER_TOKEN: u32 = 10;
 
 /// Corosync's default `mcastport`, used for heartbeats and the resource manager's connections.
 pub const PORT: u16 = 5405;
@@ -60,14 +60,14 @@ pub struct Node {
 /// The quorum device that breaks ties (`quorum { device { … } }`).
 #[derive(Clone, Debug)]
 pub struct Witness {
-    pub place: WitnessPlace,
+    pub location: WitnessLocation,
     /// The number of votes that the witness contributes, 1 by default.
     pub votes: u32,
 }
 
 /// Where the witness is: on a machine outside the cluster, or on a small disk that all nodes share.
 #[derive(Clone, Debug)]
-pub enum WitnessPlace {
+pub enum WitnessLocation {
     /// The address or host name from `net { host: … }`.
     Machine(String),
     /// The block device from `disk { device: … }`.
@@ -96,7 +96,7 @@ pub struct Settings {
     /// The `watchdog_device` that resets this node if it cannot stop its resources.
     pub watchdog: Option<PathBuf>,
     /// Warnings for the daemon's log: unknown names, and the unsupported settings.
-    pub remarks: Vec<Diagnostic>,
+    pub warnings: Vec<Diagnostic>,
     /// Settings that Corosync or cman would act on and Lockstep does not. None of them endangers data.
     pub unsupported: Vec<Finding>,
     /// The path of the cluster key (`keyfile`).
@@ -151,7 +151,7 @@ impl Settings {
             }
         };
         // Do not quote the file: a password may stand next to the setting.
-        settings.remarks.extend(settings.unsupported.iter().map(|Finding { unsupported, span }| {
+        settings.warnings.extend(settings.unsupported.iter().map(|Finding { unsupported, span }| {
             let (path, (line, _)) = (sources.path(span.file).display(), sources.line_column(*span));
             Diagnostic::error_without_place(format!("{path}:{line}: {unsupported}")).into_warning()
         }));
@@ -163,18 +163,18 @@ impl Settings {
         check(&nodes)?;
         let (totem, quorum, resources) =
             (file.merged("totem"), file.merged("quorum"), file.merged("resources"));
-        let Review { unknown: remarks, mut unsupported } = review(file);
+        let Review { unknown: warnings, mut unsupported } = review(file);
 
         let ms =
             |key| Ok::<_, Diagnostic>(totem.read::<u32>(key, "a number of milliseconds")?.map(u64::from));
         let beyond_two = if has_nodelist { nodes.len().saturating_sub(2) as u64 } else { 0 };
-        let asked_ms = ms("token")?.unwrap_or(TOKEN_MS)
+        let configured_ms = ms("token")?.unwrap_or(TOKEN_MS)
             + ms("token_coefficient")?.unwrap_or(TOKEN_COEFFICIENT_MS) * beyond_two;
-        let token_ms = asked_ms.clamp(*TOKEN_RANGE_MS.start(), *TOKEN_RANGE_MS.end());
-        if token_ms != asked_ms {
+        let token_ms = configured_ms.clamp(*TOKEN_RANGE_MS.start(), *TOKEN_RANGE_MS.end());
+        if token_ms != configured_ms {
             let span = totem.value("token").map_or(totem.span, |(_, span)| span);
             unsupported.push(degraded(
-                format!("a token of {asked_ms} ms"),
+                format!("a token of {configured_ms} ms"),
                 format!("{token_ms} ms is used"),
                 span,
             ));
@@ -208,7 +208,7 @@ impl Settings {
             two_node,
             expected_votes: quorum.read("expected_votes", "a number")?.unwrap_or(0),
             watchdog: watchdog.filter(|device| !["", "off"].contains(device)).map(PathBuf::from),
-            remarks,
+            warnings,
             unsupported,
             key_file: totem.value("keyfile").map_or(AUTHKEY, |(path, _)| path).into(),
             ip_version: totem.read("ip_version", "ipv4, ipv6, ipv4-6 or ipv6-4")?.unwrap_or_default(),
@@ -232,11 +232,11 @@ impl Settings {
         let (votes, port) = (settings.config().expected_votes(), u32::from(settings.port));
         let differing = [
             (
-                cman.expected_votes.filter(|(asked, _)| *asked > votes),
+                cman.expected_votes.filter(|(configured, _)| *configured > votes),
                 "expected_votes",
                 "quorum.expected_votes",
             ),
-            (cman.port.filter(|(asked, _)| *asked != port), "port", "totem.interface.mcastport"),
+            (cman.port.filter(|(configured, _)| *configured != port), "port", "totem.interface.mcastport"),
         ];
         settings.unsupported.extend(differing.into_iter().filter_map(|(found, name, key)| {
             let (value, span) = found?;
@@ -253,7 +253,7 @@ impl Settings {
             expected_votes: self.expected_votes,
             token: self.token,
             consensus: self.consensus,
-            beat_interval: self.token / BEATS_PER_TOKEN,
+            heartbeat_interval: self.token / HEARTBEATS_PER_TOKEN,
             waits_for_all: self.waits_for_all,
         }
     }
@@ -266,7 +266,7 @@ impl Settings {
             format!("{cluster_name}\n{} {} {waits_for_all}\n", token.as_millis(), consensus.as_millis());
         text += &format!("0 {}\n", witness.as_ref().map_or(0, |witness| witness.votes));
         let config = self.config();
-        if config.expected_votes() != config.votes_there_are() {
+        if config.expected_votes() != config.configured_votes() {
             text += &format!("expected {}\n", config.expected_votes());
         }
         text.extend(self.nodes.iter().map(|node| format!("{} {}\n", node.id, node.votes)));
@@ -299,13 +299,13 @@ fn nodes(list: &Section) -> Result<Vec<Node>, Diagnostic> {
 
 fn witness(device: &Section) -> Result<Witness, Diagnostic> {
     let inside = |section| device.all(section).next().unwrap_or(device);
-    let machine = inside("net").value("host").map(|(host, _)| WitnessPlace::Machine(host.to_owned()));
-    let disk = inside("disk").value("device").map(|(disk, _)| WitnessPlace::Disk(disk.into()));
-    let place = machine.or(disk).ok_or_else(|| {
+    let machine = inside("net").value("host").map(|(host, _)| WitnessLocation::Machine(host.to_owned()));
+    let disk = inside("disk").value("device").map(|(disk, _)| WitnessLocation::Disk(disk.into()));
+    let location = machine.or(disk).ok_or_else(|| {
         let expected = "`net { host: … }` or `disk { device: … }` is expected";
         Diagnostic::error("a quorum device without a host", device.span, expected)
     })?;
-    Ok(Witness { place, votes: device.read::<u16>("votes", "a number up to 65535")?.map_or(1, u32::from) })
+    Ok(Witness { location, votes: device.read::<u16>("votes", "a number up to 65535")?.map_or(1, u32::from) })
 }
 
 /// Validates the node list: it is not empty, its values are in range, and ids and addresses are unique.

@@ -8,13 +8,13 @@ use cluster_conf::{IpVersion, Settings};
 
 fn read(corosync: impl AsRef<[u8]>, cluster: Option<&str>) -> Result<Settings, String> {
     let root = tempfile::tempdir().unwrap();
-    for (folder, name, text) in [
+    for (directory, name, text) in [
         ("corosync", "corosync.conf", Some(corosync.as_ref())),
         ("cluster", "cluster.conf", cluster.map(str::as_bytes)),
     ] {
-        let folder = root.path().join("etc").join(folder);
-        std::fs::create_dir_all(&folder).unwrap();
-        text.map_or(Ok(()), |text| std::fs::write(folder.join(name), text)).unwrap();
+        let directory = root.path().join("etc").join(directory);
+        std::fs::create_dir_all(&directory).unwrap();
+        text.map_or(Ok(()), |text| std::fs::write(directory.join(name), text)).unwrap();
     }
     let mut sources = Sources::new();
     Settings::read(&mut sources, &FileSystem, root.path()).map_err(|why| why.render(&sources, false))
@@ -30,7 +30,7 @@ const TOTEM: &str = include_str!("corosync.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
 
 #[test]
-fn corosync_3() {
+fn a_corosync_3_file_is_read() {
     let settings = read(MODERN, None).unwrap();
     assert_eq!((settings.cluster_name.as_str(), settings.port, settings.is_secured), ("web", 5405, true));
     assert_eq!((settings.token, settings.consensus), (Duration::from_secs(3), Duration::from_millis(3600)));
@@ -41,7 +41,7 @@ fn corosync_3() {
 }
 
 #[test]
-fn the_tutorials() {
+fn the_tutorials_corosync_1_and_cman_files_are_read() {
     let settings = read(TOTEM, Some(CLUSTER)).unwrap();
     let names: Vec<_> = settings.nodes.iter().map(|node| (node.id, node.addresses[0].as_str())).collect();
     assert_eq!(names, [(1, "drbd0"), (2, "drbd1")]);
@@ -57,7 +57,7 @@ fn the_tutorials() {
 }
 
 #[test]
-fn more_votes_than_there_are_can_be_expected_and_not_fewer() {
+fn expected_votes_can_only_raise_the_quorum() {
     for (expected, quorum, is_as_without) in [(2, 2, true), (3, 2, true), (5, 3, false)] {
         let text = MODERN.replace("two_node: 1", &format!("expected_votes: {expected}"));
         let settings = read(&text, None).unwrap();
@@ -76,10 +76,10 @@ fn a_node_has_as_many_links_as_addresses() {
 }
 
 #[test]
-fn what_is_passed_over_is_named() {
+fn ignored_settings_cause_warnings() {
     let remarks = |text: &str| -> Vec<String> {
         let settings = read(text, Some(CLUSTER)).unwrap();
-        settings.remarks.iter().map(|remark| remark.message().to_owned()).collect()
+        settings.warnings.iter().map(|remark| remark.message().to_owned()).collect()
     };
     assert_eq!(remarks(MODERN), [""; 0]);
     assert_eq!(remarks(TOTEM), [""; 0]);
@@ -94,8 +94,8 @@ fn what_is_passed_over_is_named() {
 }
 
 #[test]
-fn mistakes_are_shown_where_they_are() {
-    for (from, to, said) in [
+fn invalid_files_give_specific_diagnostics() {
+    for (from, to, expected) in [
         ("nodeid: 2", "nodeid: 1", "two nodes have the nodeid 1"),
         ("10.0.0.2", "10.0.0.1", "two nodes have the address 10.0.0.1"),
         ("nodeid: 2", "nodeid: two", "a positive number is expected"),
@@ -108,7 +108,7 @@ fn mistakes_are_shown_where_they_are() {
         ("      host: 10.0.0.9\n", "", "a quorum device without a host"),
     ] {
         let why = read(MODERN.replace(from, to), None).unwrap_err();
-        assert!(why.contains(said), "{why}");
+        assert!(why.contains(expected), "{why}");
     }
     let why = read(MODERN.trim_end().trim_end_matches('}'), None).unwrap_err();
     assert!(why.contains("the section is not closed"), "{why}");

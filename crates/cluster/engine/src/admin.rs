@@ -43,7 +43,8 @@ pub struct Status {
     pub quorum: u32,
     /// The remaining time of this node's write lease in milliseconds, or `None` without a lease. While the
     /// lease lasts, no node outside the view writes.
-    pub permit_ms: Option<u64>,
+    #[serde(rename = "permit_ms")]
+    pub write_lease_ms: Option<u64>,
     /// The `two_node` option of corosync.conf is set.
     pub two_node: bool,
     /// The `wait_for_all` option is in effect.
@@ -77,15 +78,17 @@ pub struct NodeStatus {
     /// The node belongs to the current view.
     pub is_member: bool,
     /// The node's heartbeats arrive on at least one link.
-    pub is_heard: bool,
+    #[serde(rename = "is_heard")]
+    pub is_reachable: bool,
     /// When the node last joined, left, was lost and was fenced.
-    pub seen: Seen,
+    #[serde(rename = "seen")]
+    pub times: NodeTimes,
 }
 
 /// The times of a node's latest membership events, in seconds of `CLOCK_BOOTTIME`. 0 means that the event has
 /// not occurred since the daemon started.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Seen {
+pub struct NodeTimes {
     /// When the node last joined the view.
     pub joined_s: u64,
     /// When the node last dropped out of the view, cleanly or not.

@@ -25,7 +25,7 @@ pub struct Config {
     /// How long to wait for a peer that proposes a view without this node (`consensus`).
     pub consensus: Duration,
     /// The time between heartbeats while nothing changes.
-    pub beat_interval: Duration,
+    pub heartbeat_interval: Duration,
     /// A starting node withholds its vote until it has seen all nodes, or one that was already admitted
     /// (`wait_for_all`).
     pub waits_for_all: bool,
@@ -33,14 +33,14 @@ pub struct Config {
 
 impl Config {
     /// The sum of the votes of all nodes and the witness.
-    pub fn votes_there_are(&self) -> u32 {
+    pub fn configured_votes(&self) -> u32 {
         self.votes.values().sum::<u32>() + self.witness_votes
     }
 
     /// The effective `expected_votes`. It is never below the sum of all votes, or two views could both have
     /// quorum.
     pub fn expected_votes(&self) -> u32 {
-        self.expected_votes.max(self.votes_there_are())
+        self.expected_votes.max(self.configured_votes())
     }
 
     /// The smallest number of votes that two disjoint views cannot both have.
@@ -50,14 +50,14 @@ impl Config {
 
     /// How long a vote binds the voter: `token` plus a drift margin, so that it outlasts `token` on any other
     /// clock.
-    pub fn binding(&self) -> Duration {
+    pub fn vote_lease_duration(&self) -> Duration {
         self.token + self.token * (2 * DRIFT_PERMILLE) / 1000
     }
 
     /// Whether this is a two-node cluster without a witness. Neither node has quorum alone, so one continues
     /// only after the other was fenced or left cleanly.
     pub fn is_pair(&self) -> bool {
-        self.votes.len() == 2 && self.witness_votes == 0 && self.expected_votes() == self.votes_there_are()
+        self.votes.len() == 2 && self.witness_votes == 0 && self.expected_votes() == self.configured_votes()
     }
 
     pub(crate) fn votes_of(&self, node: NodeId) -> u32 {

@@ -6,17 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_format::{Beat, Member, NodeId, Row, ViewId};
+use cluster_format::{Heartbeat, Member, NodeId, PeerEntry, ViewId};
 use units::Instant;
 
 use crate::config::Config;
-use crate::membership::{Action, Permit, View};
+use crate::membership::{Action, View, WriteLease};
 
 /// An input from Corosync, or from fencing, to the membership state machine.
 #[derive(Clone, Debug)]
-pub enum News {
+pub enum CorosyncEvent {
     /// The membership of the daemon's process group has changed (`cpg_confchg_fn_t`).
-    Group {
+    ConfigChange {
         /// The current members. A member's incarnation is its process id.
         members: Vec<Member>,
         /// The former members that left cleanly.
@@ -25,7 +25,7 @@ pub enum News {
         ring: u64,
     },
     /// A member's report of the nodes that it knows to be fenced.
-    Beat(Beat),
+    Heartbeat(Heartbeat),
     /// The result of a fresh quorum query for this partition.
     Quorate(bool),
     /// A node is confirmed to be fenced.
@@ -40,16 +40,16 @@ pub struct Membership {
     view: View,
     is_quorate: bool,
     /// Nodes that this node knows to be fenced or to have left cleanly.
-    off: BTreeSet<NodeId>,
+    fenced: BTreeSet<NodeId>,
     /// The latest report from each member in the current view.
-    said: BTreeMap<NodeId, Beat>,
+    reports: BTreeMap<NodeId, Heartbeat>,
 }
 
 impl Membership {
     /// Starts in a view that contains only `me`, without quorum.
     pub fn new(config: Config, me: Member) -> Self {
-        let view = View { id: ViewId { number: 0, representative: me }, members: vec![me] };
-        Self { config, me, view, is_quorate: false, off: BTreeSet::new(), said: BTreeMap::new() }
+        let view = View { id: ViewId { number: 0, coordinator: me }, members: vec![me] };
+        Self { config, me, view, is_quorate: false, fenced: BTreeSet::new(), reports: BTreeMap::new() }
     }
 
     /// The currently installed view.
@@ -68,68 +68,74 @@ impl Membership {
     }
 
     /// Whether any member knows that `node` was fenced or left cleanly.
-    pub fn is_off(&self, node: NodeId) -> bool {
-        self.off.contains(&node) || self.said.values().any(|beat| says_off(beat, node))
+    pub fn is_fenced(&self, node: NodeId) -> bool {
+        self.fenced.contains(&node) || self.reports.values().any(|heartbeat| reports_fenced(heartbeat, node))
     }
 
     /// Processes one event and appends the resulting actions to `out`.
-    pub fn handle(&mut self, now: Instant, news: News, out: &mut Vec<Action>) {
-        match news {
-            News::Group { members, left, ring } => {
-                self.off.extend(left.iter().map(|member| member.node));
-                self.enter(now, members, ring, out);
+    pub fn handle(&mut self, now: Instant, event: CorosyncEvent, out: &mut Vec<Action>) {
+        match event {
+            CorosyncEvent::ConfigChange { members, left, ring } => {
+                self.fenced.extend(left.iter().map(|member| member.node));
+                self.install_view(now, members, ring, out);
             }
-            News::Beat(beat) => {
-                if beat.view == self.view.id {
-                    self.said.insert(beat.from.node, beat);
+            CorosyncEvent::Heartbeat(heartbeat) => {
+                if heartbeat.view == self.view.id {
+                    self.reports.insert(heartbeat.from.node, heartbeat);
                 }
             }
-            News::Fenced(node) => {
-                if self.view.members.iter().all(|member| member.node != node) && self.off.insert(node) {
-                    out.push(Action::Send(self.beat(now)));
+            CorosyncEvent::Fenced(node) => {
+                if self.view.members.iter().all(|member| member.node != node) && self.fenced.insert(node) {
+                    out.push(Action::Send(self.heartbeat(now)));
                 }
             }
-            News::Quorate(is_quorate) => {
+            CorosyncEvent::Quorate(is_quorate) => {
                 self.is_quorate = is_quorate;
-                if is_quorate && self.nobody_else_writes() {
+                if is_quorate && self.all_absent_nodes_are_fenced() {
                     let until = now + self.config.token;
-                    out.push(Action::Permit(Permit { view: self.view.id, until }));
+                    out.push(Action::WriteLease(WriteLease { view: self.view.id, until }));
                 }
             }
         }
     }
 
-    fn enter(&mut self, now: Instant, mut members: Vec<Member>, ring: u64, out: &mut Vec<Action>) {
+    fn install_view(&mut self, now: Instant, mut members: Vec<Member>, ring: u64, out: &mut Vec<Action>) {
         members.sort_unstable();
         // Corosync does not number group changes within a ring, so derive the view id from the members.
-        let lives = members.iter().fold(0_u64, |sum, member| {
-            sum.wrapping_mul(31).wrapping_add(member.life ^ (u64::from(member.node) << 32))
+        let membership_hash = members.iter().fold(0_u64, |sum, member| {
+            sum.wrapping_mul(31).wrapping_add(member.incarnation ^ (u64::from(member.node) << 32))
         });
-        let id = ViewId { number: (ring << 32) | (lives % (1 << 32)), representative: members[0] };
-        self.off.retain(|node| members.iter().all(|member| member.node != *node));
-        self.said.clear();
+        let id = ViewId { number: (ring << 32) | (membership_hash % (1 << 32)), coordinator: members[0] };
+        self.fenced.retain(|node| members.iter().all(|member| member.node != *node));
+        self.reports.clear();
         self.is_quorate = false;
         self.view = View { id, members };
-        out.push(Action::Install { view: self.view.clone(), was_lost: false });
-        out.push(Action::Send(self.beat(now)));
+        out.push(Action::Install { view: self.view.clone(), was_evicted: false });
+        out.push(Action::Send(self.heartbeat(now)));
     }
 
     /// Whether every member has reported in this view, and every node outside it is known to be fenced.
-    fn nobody_else_writes(&self) -> bool {
+    fn all_absent_nodes_are_fenced(&self) -> bool {
         let is_in = |node: &NodeId| self.view.members.iter().any(|member| member.node == *node);
-        self.said.len() == self.view.members.len()
-            && self.config.votes.keys().all(|node| is_in(node) || self.is_off(*node))
+        self.reports.len() == self.view.members.len()
+            && self.config.votes.keys().all(|node| is_in(node) || self.is_fenced(*node))
     }
 
-    fn beat(&self, now: Instant) -> Beat {
-        let off = self.off.iter().map(|&node| Member { node, life: 0 });
-        let rows = off.map(|member| Row { member, is_gone: true, ..Row::default() });
-        Beat { from: self.me, sent_ns: now.0, view: self.view.id, rows: rows.collect(), ..Beat::default() }
+    fn heartbeat(&self, now: Instant) -> Heartbeat {
+        let off = self.fenced.iter().map(|&node| Member { node, incarnation: 0 });
+        let rows = off.map(|member| PeerEntry { member, is_gone: true, ..PeerEntry::default() });
+        Heartbeat {
+            from: self.me,
+            sent_ns: now.0,
+            view: self.view.id,
+            entries: rows.collect(),
+            ..Heartbeat::default()
+        }
     }
 }
 
-fn says_off(beat: &Beat, node: NodeId) -> bool {
-    beat.members(|row| row.is_gone).any(|member| member.node == node)
+fn reports_fenced(heartbeat: &Heartbeat, node: NodeId) -> bool {
+    heartbeat.members(|row| row.is_gone).any(|member| member.node == node)
 }
 
 #[cfg(test)]
@@ -141,7 +147,7 @@ mod tests {
     const TICK: Instant = Instant(1_000);
 
     fn member(node: NodeId) -> Member {
-        Member { node, life: 100 + u64::from(node) }
+        Member { node, incarnation: 100 + u64::from(node) }
     }
 
     /// Some nodes of a three-node cluster, which all receive the same events.
@@ -155,7 +161,7 @@ mod tests {
                 expected_votes: 0,
                 token: Duration::from_secs(1),
                 consensus: Duration::from_secs(1),
-                beat_interval: Duration::from_millis(100),
+                heartbeat_interval: Duration::from_millis(100),
                 waits_for_all: false,
             };
             Self(nodes.iter().map(|&node| (node, Membership::new(config.clone(), member(node)))).collect())
@@ -163,20 +169,23 @@ mod tests {
 
         /// Delivers an event and all resulting heartbeats to every node. Returns the nodes that got a write
         /// lease.
-        fn hears(&mut self, news: &News) -> Vec<NodeId> {
-            let mut told = vec![news.clone(), News::Quorate(true)];
+        fn deliver(&mut self, event: &CorosyncEvent) -> Vec<NodeId> {
+            let mut pending = vec![event.clone(), CorosyncEvent::Quorate(true)];
             let mut may_write = BTreeSet::new();
-            while !told.is_empty() {
-                let mut said = Vec::new();
-                for news in told {
+            while !pending.is_empty() {
+                let mut sent = Vec::new();
+                for event in pending {
                     for (node, one) in &mut self.0 {
                         let mut out = Vec::new();
-                        one.handle(TICK, news.clone(), &mut out);
+                        one.handle(TICK, event.clone(), &mut out);
                         for action in out {
                             match action {
-                                Action::Send(beat) => said.extend([News::Beat(beat), News::Quorate(true)]),
-                                Action::Permit(permit) => {
-                                    assert_eq!(permit.view, one.view().id);
+                                Action::Send(heartbeat) => sent.extend([
+                                    CorosyncEvent::Heartbeat(heartbeat),
+                                    CorosyncEvent::Quorate(true),
+                                ]),
+                                Action::WriteLease(lease) => {
+                                    assert_eq!(lease.view, one.view().id);
                                     may_write.insert(*node);
                                 }
                                 Action::Install { .. } => drop(may_write.remove(node)),
@@ -184,36 +193,36 @@ mod tests {
                         }
                     }
                 }
-                told = said;
+                pending = sent;
             }
             may_write.into_iter().collect()
         }
     }
 
-    fn group(members: &[NodeId], left: &[NodeId], ring: u64) -> News {
+    fn group(members: &[NodeId], left: &[NodeId], ring: u64) -> CorosyncEvent {
         let [members, left] = [members, left].map(|nodes| nodes.iter().map(|&node| member(node)).collect());
-        News::Group { members, left, ring }
+        CorosyncEvent::ConfigChange { members, left, ring }
     }
 
     #[test]
-    fn nobody_writes_before_whoever_is_lost_is_off() {
+    fn no_write_lease_until_the_lost_node_is_fenced() {
         let mut all = Group::of(&[1, 2, 3]);
-        assert_eq!(all.hears(&group(&[1, 2, 3], &[], 1)), [1, 2, 3]);
+        assert_eq!(all.deliver(&group(&[1, 2, 3], &[], 1)), [1, 2, 3]);
         let mut rest = Group(all.0.split_off(&2));
-        assert_eq!(rest.hears(&group(&[2, 3], &[], 2)), [0; 0]);
+        assert_eq!(rest.deliver(&group(&[2, 3], &[], 2)), [0; 0]);
         // One node learns of the fencing and informs the other.
         let mut out = Vec::new();
-        rest.0.get_mut(&3).unwrap().handle(TICK, News::Fenced(1), &mut out);
-        let Some(Action::Send(beat)) = out.pop() else { panic!("{out:?}") };
-        assert_eq!(rest.hears(&News::Beat(beat)), [2, 3]);
+        rest.0.get_mut(&3).unwrap().handle(TICK, CorosyncEvent::Fenced(1), &mut out);
+        let Some(Action::Send(heartbeat)) = out.pop() else { panic!("{out:?}") };
+        assert_eq!(rest.deliver(&CorosyncEvent::Heartbeat(heartbeat)), [2, 3]);
         // A restarted node learns from the others which nodes are fenced.
         rest.0.extend(Group::of(&[1]).0);
         rest.0.remove(&2);
-        assert_eq!(rest.hears(&group(&[1, 3], &[2], 3)), [1, 3]);
+        assert_eq!(rest.deliver(&group(&[1, 3], &[2], 3)), [1, 3]);
     }
 
     #[test]
-    fn who_has_never_been_seen_may_write() {
-        assert_eq!(Group::of(&[1, 2]).hears(&group(&[1, 2], &[], 1)), [0; 0]);
+    fn a_node_that_was_never_seen_blocks_write_leases() {
+        assert_eq!(Group::of(&[1, 2]).deliver(&group(&[1, 2], &[], 1)), [0; 0]);
     }
 }

@@ -6,22 +6,24 @@
 //! holds all lockspaces of a node and serves local clients. The [`LockspaceCoordinator`] decides the members
 //! of each lockspace.
 
-mod line;
+mod client;
 mod lockspace;
+mod lockspace_membership;
 mod manager;
+mod midcomms;
 mod mode;
-mod program;
-mod ranges;
+mod plock;
 mod recovery;
 mod resource;
-mod sharing;
 mod slots;
 pub mod status;
 
-pub use line::Line;
-pub use lockspace::{Effect, Lockspace, Refused};
-pub use manager::{Manager, Output, ProgramId};
+pub use client::{ClientEvent, ClientRequest, FileRange, Lksb, PlockOp, PlockResult};
+pub use lockspace::{Effect, LockError, Lockspace};
+pub use lockspace_membership::{
+    LockspaceCommand, LockspaceCoordinator, LockspaceReport, LockspaceUpdate, changes,
+};
+pub use manager::{ClientId, Manager, Output};
+pub use midcomms::MidcommsNode;
 pub use mode::Mode;
-pub use program::{FileRange, News, Order, RangeAct, RangeAnswer, State};
-pub use resource::{Answer, Flags, Lock, LockId, Notice, Resource, VALUE_BYTES, Value};
-pub use sharing::{Change, Part, Sharing, Told, changes};
+pub use resource::{Callback, Flags, LVB_BYTES, Lock, LockId, LockQueues, LockResult, Lvb};

@@ -21,14 +21,14 @@
 pub mod admin;
 mod config;
 pub mod corosync;
+mod disk_lease;
 pub mod dlm;
-mod lease;
 mod membership;
-mod parts;
-mod promises;
+mod partitions;
+mod vote_leases;
 mod witness;
 
 pub use config::{Config, WITNESS};
-pub use lease::Lease;
-pub use membership::{Action, Event, Membership, Permit, View};
+pub use disk_lease::DiskLease;
+pub use membership::{Action, Event, Membership, View, WriteLease};
 pub use witness::Witness;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use cluster_engine::dlm::Line;
+use cluster_engine::dlm::MidcommsNode;
 use cluster_format::dlm::{Body, LockState, Message, MessageKind, Packet};
 use proptest::prelude::*;
 
@@ -12,7 +12,7 @@ mod read;
 #[test]
 fn packets_are_acknowledged_as_by_the_kernel() {
     for node in [1, 2] {
-        let (mut line, mut ours, mut theirs) = (Line::new(node), Vec::new(), Vec::new());
+        let (mut session, mut ours, mut theirs) = (MidcommsNode::new(node), Vec::new(), Vec::new());
         for (_, _, packet) in read::captured("dlm-two-mount-gfs2") {
             if packet.from == node {
                 theirs.extend(matches!(packet.body, Body::Ack(_)).then_some(packet));
@@ -20,12 +20,12 @@ fn packets_are_acknowledged_as_by_the_kernel() {
             }
             if packet.sequence == Some(0) {
                 // The file system was mounted again.
-                line = Line::new(node);
+                session = MidcommsNode::new(node);
             }
-            let is_counted = packet.sequence.is_some();
-            let (said, ack) = line.receive(packet.clone());
-            assert_eq!(said.is_some(), !matches!(packet.body, Body::Ack(_)), "{packet:?}");
-            assert_eq!(ack.is_some(), is_counted, "{packet:?}");
+            let is_reliable = packet.sequence.is_some();
+            let (payload, ack) = session.receive(packet.clone());
+            assert_eq!(payload.is_some(), !matches!(packet.body, Body::Ack(_)), "{packet:?}");
+            assert_eq!(ack.is_some(), is_reliable, "{packet:?}");
             ours.extend(ack);
         }
         assert!(ours.len() > 700, "{}", ours.len());
@@ -42,13 +42,13 @@ proptest! {
     /// a packet.
     #[test]
     fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
-        let mut ends = [Line::new(1), Line::new(2)];
+        let mut ends = [MidcommsNode::new(1), MidcommsNode::new(2)];
         let mut wires: [VecDeque<Packet>; 2] = Default::default();
         let (mut sent, mut got) = ([0_u32; 2], [0_u32; 2]);
-        let mut deliver = |from: usize, ends: &mut [Line; 2], wires: &mut [VecDeque<Packet>; 2]| {
+        let mut deliver = |from: usize, ends: &mut [MidcommsNode; 2], wires: &mut [VecDeque<Packet>; 2]| {
             let Some(packet) = wires[from].pop_front() else { return false };
             let (said, ack) = ends[1 - from].receive(packet);
-            if let Some(Body::Recovery { lockspace, .. } | Body::Message { lockspace, .. }) = said {
+            if let Some(Body::Rcom { lockspace, .. } | Body::Message { lockspace, .. }) = said {
                 assert_eq!(lockspace, got[from]);
                 got[from] += 1;
             }
@@ -67,7 +67,7 @@ proptest! {
                 }
                 3 => {
                     for (end, wire) in ends.iter().zip(&mut wires) {
-                        *wire = end.repeat().cloned().collect();
+                        *wire = end.unacked().cloned().collect();
                     }
                 }
                 _ => drop(deliver(end, &mut ends, &mut wires)),
@@ -75,6 +75,6 @@ proptest! {
         }
         while deliver(0, &mut ends, &mut wires) || deliver(1, &mut ends, &mut wires) {}
         prop_assert_eq!(got, sent);
-        prop_assert!(ends.iter().all(|end| end.repeat().next().is_none()));
+        prop_assert!(ends.iter().all(|end| end.unacked().next().is_none()));
     }
 }

@@ -3,39 +3,40 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_engine::dlm::{
-    Answer, Change, Flags, Manager, Mode, News, Order, Output, Part, ProgramId, Sharing, VALUE_BYTES, changes,
+    ClientEvent, ClientId, ClientRequest, Flags, LVB_BYTES, LockResult, LockspaceCommand,
+    LockspaceCoordinator, LockspaceReport, Manager, Mode, Output, changes,
 };
 use cluster_format::dlm::Packet;
 use proptest::prelude::*;
 
 const SPACES: [&str; 2] = ["web", "db"];
-const VALUE: [u8; VALUE_BYTES] = [0; VALUE_BYTES];
+const VALUE: [u8; LVB_BYTES] = [0; LVB_BYTES];
 
 /// The locks that a client believes it holds.
 #[derive(Default)]
-struct Program {
+struct Client {
     space: usize,
     /// By lock id: the resource, the granted mode, and whether an operation is pending.
     locks: BTreeMap<u64, (u8, Option<Mode>, bool)>,
-    in_the_way: BTreeSet<u64>,
+    blocking: BTreeSet<u64>,
     latest: u64,
 }
 
 struct Node {
     manager: Manager,
-    programs: BTreeMap<ProgramId, Program>,
+    clients: BTreeMap<ClientId, Client>,
     is_off: bool,
 }
 
 struct Cluster {
     nodes: Vec<Node>,
     wires: BTreeMap<(u32, u32), VecDeque<Packet>>,
-    latest: ProgramId,
+    latest: ClientId,
 }
 
 impl Cluster {
     fn new(nodes: u32) -> Self {
-        let node = |id| Node { manager: Manager::new(id), programs: BTreeMap::new(), is_off: false };
+        let node = |id| Node { manager: Manager::new(id), clients: BTreeMap::new(), is_off: false };
         Self { nodes: (1..=nodes).map(node).collect(), wires: BTreeMap::new(), latest: 0 }
     }
 
@@ -43,7 +44,7 @@ impl Cluster {
     fn of_two() -> Self {
         let mut cluster = Self::new(2);
         for id in 1..=2 {
-            cluster.begin(id, 0);
+            cluster.connect_client(id, 0);
         }
         cluster.settle();
         cluster
@@ -61,28 +62,31 @@ impl Cluster {
                         self.wires.entry((id, to)).or_default().push_back(packet);
                     }
                 }
-                Output::End(program) => drop(self.node(id).programs.remove(&program)),
-                Output::News(program, news) => {
-                    let Some(program) = self.node(id).programs.get_mut(&program) else { continue };
-                    match news {
-                        News::Joined { .. } | News::Gone | News::Permit(_) | News::Range { .. } => {}
-                        News::Refused(why) => panic!("{why}"),
-                        News::Blocking { lock, .. } => drop(program.in_the_way.insert(lock)),
-                        News::Done { lock, answer, state } => {
-                            if answer == Answer::Granted {
+                Output::Disconnect(client) => drop(self.node(id).clients.remove(&client)),
+                Output::Event(client, event) => {
+                    let Some(client) = self.node(id).clients.get_mut(&client) else { continue };
+                    match event {
+                        ClientEvent::Joined { .. }
+                        | ClientEvent::NodeFailed
+                        | ClientEvent::WriteLease(_)
+                        | ClientEvent::PlockCompletion { .. } => {}
+                        ClientEvent::Refused(why) => panic!("{why}"),
+                        ClientEvent::Blocking { lock, .. } => drop(client.blocking.insert(lock)),
+                        ClientEvent::Completion { lock, result, state } => {
+                            if result == LockResult::Granted {
                                 // If the lock still blocks a request, a new callback follows.
-                                program.in_the_way.remove(&lock);
+                                client.blocking.remove(&lock);
                             }
                             assert_eq!(
-                                answer == Answer::Unlocked,
-                                state.is_none() && program.locks[&lock].1.is_some()
+                                result == LockResult::Unlocked,
+                                state.is_none() && client.locks[&lock].1.is_some()
                             );
                             match state {
                                 Some(state) => {
-                                    let known = program.locks.get_mut(&lock).unwrap();
+                                    let known = client.locks.get_mut(&lock).unwrap();
                                     (known.1, known.2) = (state.mode, false);
                                 }
-                                None => drop(program.locks.remove(&lock)),
+                                None => drop(client.locks.remove(&lock)),
                             }
                         }
                     }
@@ -92,57 +96,57 @@ impl Cluster {
         self.check();
     }
 
-    fn order(&mut self, id: u32, program: ProgramId, order: Order) {
+    fn request(&mut self, id: u32, client: ClientId, order: ClientRequest) {
         let mut out = Vec::new();
-        self.node(id).manager.order(program, order, &mut out);
+        self.node(id).manager.handle_request(client, order, &mut out);
         self.take(id, out);
     }
 
-    fn begin(&mut self, id: u32, space: usize) {
+    fn connect_client(&mut self, id: u32, space: usize) {
         self.latest += 1;
-        let program = self.latest;
-        self.node(id).programs.insert(program, Program { space, ..Program::default() });
-        self.order(id, program, Order::Join(SPACES[space].to_owned()));
-        if program.is_multiple_of(4) {
+        let client = self.latest;
+        self.node(id).clients.insert(client, Client { space, ..Client::default() });
+        self.request(id, client, ClientRequest::Join(SPACES[space].to_owned()));
+        if client.is_multiple_of(4) {
             // If this client dies, its locks stay held until the other nodes know.
-            self.order(id, program, Order::Guard);
+            self.request(id, client, ClientRequest::RequireRecovery);
         }
     }
 
-    fn end(&mut self, id: u32, program: ProgramId) {
+    fn disconnect_client(&mut self, id: u32, client: ClientId) {
         let mut out = Vec::new();
-        self.node(id).programs.remove(&program);
-        self.node(id).manager.end(program, &mut out);
+        self.node(id).clients.remove(&client);
+        self.node(id).manager.disconnect_client(client, &mut out);
         self.take(id, out);
     }
 
-    fn lock(&mut self, id: u32, program: ProgramId, name: u8, mode: Mode) {
-        let known = self.node(id).programs.get_mut(&program).unwrap();
+    fn lock(&mut self, id: u32, client: ClientId, name: u8, mode: Mode) {
+        let known = self.node(id).clients.get_mut(&client).unwrap();
         known.latest += 1;
         let lock = known.latest;
         known.locks.insert(lock, (name, None, true));
         let name = vec![b'a' + name];
-        self.order(
+        self.request(
             id,
-            program,
-            Order::Lock { lock, name, mode, flags: Flags::default(), wants_notice: true },
+            client,
+            ClientRequest::Lock { lock, name, mode, flags: Flags::default(), wants_bast: true },
         );
     }
 
     /// Converts an idle lock to `mode`, or unlocks it if `mode` is `None`.
-    fn change(&mut self, id: u32, program: ProgramId, which: usize, mode: Option<Mode>) {
-        let known = self.node(id).programs.get_mut(&program).unwrap();
+    fn change(&mut self, id: u32, client: ClientId, which: usize, mode: Option<Mode>) {
+        let known = self.node(id).clients.get_mut(&client).unwrap();
         let idle: Vec<u64> =
             known.locks.iter().filter(|(_, (_, _, waits))| !waits).map(|(lock, _)| *lock).collect();
         let Some(&lock) = idle.get(which % idle.len().max(1)) else { return };
         known.locks.get_mut(&lock).unwrap().2 = true;
         let flags = Flags::default();
-        self.order(
+        self.request(
             id,
-            program,
+            client,
             match mode {
-                Some(mode) => Order::Convert { lock, mode, flags, value: VALUE },
-                None => Order::Unlock { lock, flags, value: VALUE },
+                Some(mode) => ClientRequest::Convert { lock, mode, flags, lvb: VALUE },
+                None => ClientRequest::Unlock { lock, flags, lvb: VALUE },
             },
         );
     }
@@ -151,11 +155,11 @@ impl Cluster {
     fn decide(&mut self) -> bool {
         let mut is_busy = false;
         for space in SPACES {
-            let parts = self.nodes.iter().zip(1..).filter(|(node, _)| !node.is_off);
-            let parts = parts.filter_map(|(node, id)| Some((id, node.manager.parts().remove(space)?)));
-            for (id, change) in changes(&parts.collect()) {
+            let reports = self.nodes.iter().zip(1..).filter(|(node, _)| !node.is_off);
+            let reports = reports.filter_map(|(node, id)| Some((id, node.manager.reports().remove(space)?)));
+            for (id, change) in changes(&reports.collect()) {
                 let mut out = Vec::new();
-                self.node(id).manager.change(space, change, &mut out);
+                self.node(id).manager.apply_change(space, change, &mut out);
                 self.take(id, out);
                 is_busy = true;
             }
@@ -164,7 +168,7 @@ impl Cluster {
     }
 
     fn deliver(&mut self, which: usize) -> bool {
-        self.wires.retain(|_, wire| !wire.is_empty());
+        self.wires.retain(|_, channel| !channel.is_empty());
         let ways: Vec<(u32, u32)> = self.wires.keys().copied().collect();
         let Some(&(from, to)) = ways.get(which % ways.len().max(1)) else { return false };
         let packet = self.wires.get_mut(&(from, to)).unwrap().pop_front().unwrap();
@@ -180,7 +184,7 @@ impl Cluster {
     fn reconnect(&mut self, first: u32, second: u32) {
         for (from, to) in [(first, second), (second, first)] {
             if from != to && !self.node(from).is_off && !self.node(to).is_off {
-                let repeated = self.node(from).manager.repeat(to).into();
+                let repeated = self.node(from).manager.unacked(to).into();
                 self.wires.insert((from, to), repeated);
             }
         }
@@ -188,9 +192,9 @@ impl Cluster {
 
     fn lose(&mut self, id: u32) {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
-            *self.node(id) = Node { manager: Manager::new(id), programs: BTreeMap::new(), is_off: true };
+            *self.node(id) = Node { manager: Manager::new(id), clients: BTreeMap::new(), is_off: true };
             self.wires.retain(|(from, to), _| *from != id && *to != id);
-            self.nodes.iter_mut().for_each(|node| node.manager.forget(id));
+            self.nodes.iter_mut().for_each(|node| node.manager.remove_node(id));
         }
     }
 
@@ -198,7 +202,7 @@ impl Cluster {
         for id in 1..=self.nodes.len() as u32 {
             let mut out = Vec::new();
             if !self.node(id).is_off {
-                self.node(id).manager.ask_again(&mut out);
+                self.node(id).manager.retry(&mut out);
             }
             self.take(id, out);
         }
@@ -208,14 +212,14 @@ impl Cluster {
     /// count.
     fn check(&self) {
         let mut granted: BTreeMap<(usize, u8), Vec<Mode>> = BTreeMap::new();
-        for program in self.nodes.iter().flat_map(|node| node.programs.values()) {
-            for (name, mode, _) in program.locks.values().filter(|(_, _, waits)| !waits) {
-                granted.entry((program.space, *name)).or_default().extend(*mode);
+        for client in self.nodes.iter().flat_map(|node| node.clients.values()) {
+            for (name, mode, _) in client.locks.values().filter(|(_, _, waits)| !waits) {
+                granted.entry((client.space, *name)).or_default().extend(*mode);
             }
         }
         for modes in granted.values() {
             for (at, mode) in modes.iter().enumerate() {
-                assert!(modes[..at].iter().all(|other| mode.allows(*other)), "{modes:?}");
+                assert!(modes[..at].iter().all(|other| mode.is_compatible_with(*other)), "{modes:?}");
             }
         }
     }
@@ -231,7 +235,7 @@ impl Cluster {
                 self.nodes.iter().map(|node| &node.manager).collect::<Vec<_>>()
             );
             if !self.decide() {
-                if !self.nodes.iter().any(|node| node.manager.is_waiting()) {
+                if !self.nodes.iter().any(|node| node.manager.is_recovering()) {
                     return;
                 }
                 self.ask_again();
@@ -253,11 +257,11 @@ proptest! {
                 cluster.node(id).is_off = what != 0;
                 continue;
             }
-            let programs: Vec<ProgramId> = cluster.node(id).programs.keys().copied().collect();
+            let programs: Vec<ClientId> = cluster.node(id).clients.keys().copied().collect();
             let program = programs.get(which % programs.len().max(1)).copied();
             match (what, program) {
-                (0..=1, _) if programs.len() < 3 => cluster.begin(id, which % 2),
-                (2, Some(program)) => cluster.end(id, program),
+                (0..=1, _) if programs.len() < 3 => cluster.connect_client(id, which % 2),
+                (2, Some(program)) => cluster.disconnect_client(id, program),
                 (3..=6, Some(program)) => cluster.lock(id, program, (which / 8 % 3) as u8, Mode::ALL[mode]),
                 (7..=8, Some(program)) => cluster.change(id, program, which / 8, Some(Mode::ALL[mode])),
                 (9, Some(program)) => cluster.change(id, program, which / 8, None),
@@ -278,26 +282,26 @@ proptest! {
         // Release every lock that blocks another.
         for _ in 0..200 {
             let nodes = cluster.nodes.iter_mut().zip(1..);
-            let programs = nodes.flat_map(|(node, id)| node.programs.iter_mut().map(move |(program, known)| (id, *program, known)));
+            let programs = nodes.flat_map(|(node, id)| node.clients.iter_mut().map(move |(program, known)| (id, *program, known)));
             let found = programs.into_iter().find_map(|(id, program, known)| {
                 let is_idle = |lock: &u64| known.locks.get(lock).is_some_and(|(_, _, waits)| !waits);
-                let lock = known.in_the_way.iter().copied().find(is_idle)?;
-                known.in_the_way.remove(&lock);
+                let lock = known.blocking.iter().copied().find(is_idle)?;
+                known.blocking.remove(&lock);
                 known.locks.get_mut(&lock).unwrap().2 = true;
                 Some((id, program, lock))
             });
             let Some((id, program, lock)) = found else { break };
-            cluster.order(id, program, Order::Unlock { lock, flags: Flags::default(), value: VALUE });
+            cluster.request(id, program, ClientRequest::Unlock { lock, flags: Flags::default(), lvb: VALUE });
             cluster.settle();
         }
         for (node, id) in cluster.nodes.iter().zip(1..) {
-            for (program, known) in &node.programs {
+            for (program, known) in &node.clients {
                 prop_assert!(known.locks.values().all(|(_, _, waits)| !waits), "{id} {program}: {:?}", known.locks);
             }
         }
         for id in 1..=3 {
-            for program in cluster.node(id).programs.keys().copied().collect::<Vec<_>>() {
-                cluster.end(id, program);
+            for program in cluster.node(id).clients.keys().copied().collect::<Vec<_>>() {
+                cluster.disconnect_client(id, program);
             }
         }
         cluster.settle();
@@ -306,20 +310,20 @@ proptest! {
         }
         for (node, id) in cluster.nodes.iter().zip(1..) {
             let others = (1..=3).filter(|other| *other != id);
-            prop_assert!(others.into_iter().all(|other| node.manager.repeat(other).is_empty()), "{:?}", node.manager);
+            prop_assert!(others.into_iter().all(|other| node.manager.unacked(other).is_empty()), "{:?}", node.manager);
         }
     }
 }
 
 /// The node rejoins before the others have completed recovery without it.
 #[test]
-fn one_that_comes_back_at_once_has_left_nothing() {
+fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
     for names in 0..8 {
         let mut cluster = Cluster::new(3);
         for id in 1..=3 {
-            cluster.begin(id, 0);
+            cluster.connect_client(id, 0);
         }
-        cluster.begin(2, 0);
+        cluster.connect_client(2, 0);
         cluster.settle();
         // Client 4 requires recovery. Some of these resources are mastered on its node, and some elsewhere.
         cluster.lock(2, 4, names, Mode::Ex);
@@ -327,14 +331,14 @@ fn one_that_comes_back_at_once_has_left_nothing() {
         cluster.lock(1, 1, names, Mode::Ex);
         cluster.lock(3, 3, names, Mode::Ex);
         while cluster.deliver(0) {}
-        cluster.end(2, 4);
-        cluster.begin(2, 0);
+        cluster.disconnect_client(2, 4);
+        cluster.connect_client(2, 0);
         // The sequence is: stop, start without the node, stop, start with it.
         while cluster.decide() {}
         cluster.settle();
-        let has = |id: u32, program| {
+        let has = |id: u32, client| {
             let node: &Node = &cluster.nodes[id as usize - 1];
-            node.programs[&program].locks.values().any(|(_, mode, _)| *mode == Some(Mode::Ex))
+            node.clients[&client].locks.values().any(|(_, mode, _)| *mode == Some(Mode::Ex))
         };
         assert!(has(1, 1) != has(3, 3), "name {names}: exactly one waiter holds it now");
     }
@@ -342,40 +346,40 @@ fn one_that_comes_back_at_once_has_left_nothing() {
 
 /// Another client adopts the orphan, and a purge finally releases it.
 #[test]
-fn a_persistent_lock_outlives_its_program() {
+fn a_persistent_lock_outlives_its_client() {
     let mut cluster = Cluster::new(2);
     for id in [1, 2, 1] {
-        cluster.begin(id, 0);
+        cluster.connect_client(id, 0);
     }
     cluster.settle();
-    let locks = |cluster: &Cluster, id: usize, program| {
-        cluster.nodes[id - 1].programs[&program].locks.values().map(|(_, mode, _)| *mode).collect::<Vec<_>>()
+    let locks = |cluster: &Cluster, id: usize, client| {
+        cluster.nodes[id - 1].clients[&client].locks.values().map(|(_, mode, _)| *mode).collect::<Vec<_>>()
     };
-    let order = |cluster: &mut Cluster, program: ProgramId, flags| {
-        cluster.node(1).programs.get_mut(&program).unwrap().locks.insert(1, (0, None, true));
+    let order = |cluster: &mut Cluster, client: ClientId, flags| {
+        cluster.node(1).clients.get_mut(&client).unwrap().locks.insert(1, (0, None, true));
         let (name, mode) = (vec![b'a'], Mode::Ex);
-        cluster.order(1, program, Order::Lock { lock: 1, name, mode, flags, wants_notice: false });
+        cluster.request(1, client, ClientRequest::Lock { lock: 1, name, mode, flags, wants_bast: false });
         cluster.settle();
     };
     order(&mut cluster, 1, Flags::PERSISTENT);
-    cluster.end(1, 1);
+    cluster.disconnect_client(1, 1);
     cluster.lock(2, 2, 0, Mode::Pr);
     cluster.settle();
     assert_eq!(locks(&cluster, 2, 2), [None], "the orphan still blocks");
     order(&mut cluster, 3, Flags::ORPHAN);
     assert_eq!(locks(&cluster, 1, 3), [Some(Mode::Ex)]);
-    cluster.end(1, 3);
+    cluster.disconnect_client(1, 3);
     cluster.settle();
     assert_eq!(locks(&cluster, 2, 2), [None], "the adopted lock is still persistent");
-    cluster.begin(1, 0);
-    cluster.order(1, 4, Order::Purge);
+    cluster.connect_client(1, 0);
+    cluster.request(1, 4, ClientRequest::Purge);
     cluster.settle();
     assert_eq!(locks(&cluster, 2, 2), [Some(Mode::Pr)]);
 }
 
 /// The node has not noticed its eviction and retransmits its packets.
 #[test]
-fn one_that_is_lost_is_not_heard() {
+fn packets_from_an_evicted_node_are_ignored() {
     let mut cluster = Cluster::of_two();
     for names in 0..10 {
         cluster.lock(2, 2, names, Mode::Ex);
@@ -384,35 +388,42 @@ fn one_that_is_lost_is_not_heard() {
     for names in 10..20 {
         cluster.lock(2, 2, names, Mode::Ex);
     }
-    let repeated: Vec<Packet> = cluster.node(2).manager.repeat(1);
+    let repeated: Vec<Packet> = cluster.node(2).manager.unacked(1);
     assert!(!repeated.is_empty(), "some of these names have their master or directory on node 1");
     cluster.lose(2);
     cluster.settle();
     for packet in repeated {
         cluster.node(1).manager.receive(2, packet, &mut Vec::new());
     }
-    cluster.end(1, 1);
+    cluster.disconnect_client(1, 1);
     cluster.settle();
-    assert!(cluster.node(1).manager.is_over(), "{:?}", cluster.node(1).manager);
+    assert!(cluster.node(1).manager.is_idle(), "{:?}", cluster.node(1).manager);
 }
 
 /// The node's `Drop` command was lost with its connection.
 #[test]
-fn one_that_comes_back_knows_nothing() {
+fn a_rejoining_node_drops_its_stale_lockspace() {
     let part = |is_started, members: &[u32], generation, ran_with: &[u32]| {
-        let (members, ran_with) = (members.to_vec(), ran_with.to_vec());
-        Part { is_wanted: true, is_started, members, ran_with, generation, changes: 0 }
+        let (members, last_running_members) = (members.to_vec(), ran_with.to_vec());
+        LockspaceReport {
+            is_wanted: true,
+            is_started,
+            members,
+            last_running_members,
+            generation,
+            stop_count: 0,
+        }
     };
     let first = (1, part(true, &[1], 6, &[1]));
-    let parts = BTreeMap::from([first.clone(), (2, part(false, &[1, 2], 5, &[1, 2]))]);
-    assert_eq!(changes(&parts), BTreeMap::from([(2, Change::Drop)]));
-    let parts = BTreeMap::from([first, (2, part(false, &[], 0, &[]))]);
-    assert_eq!(changes(&parts), BTreeMap::from([(1, Change::Stop), (2, Change::Stop)]));
+    let reports = BTreeMap::from([first.clone(), (2, part(false, &[1, 2], 5, &[1, 2]))]);
+    assert_eq!(changes(&reports), BTreeMap::from([(2, LockspaceCommand::Drop)]));
+    let reports = BTreeMap::from([first, (2, part(false, &[], 0, &[]))]);
+    assert_eq!(changes(&reports), BTreeMap::from([(1, LockspaceCommand::Stop), (2, LockspaceCommand::Stop)]));
     // Its locks stay valid if no node has run without it since.
-    let parts = BTreeMap::from([(1, part(false, &[1], 4, &[1])), (2, part(false, &[1, 2], 5, &[1, 2]))]);
-    for change in changes(&parts).into_values() {
+    let reports = BTreeMap::from([(1, part(false, &[1], 4, &[1])), (2, part(false, &[1, 2], 5, &[1, 2]))]);
+    for change in changes(&reports).into_values() {
         assert!(
-            matches!(&change, Change::Start { members, new, .. } if *members == [1, 2] && *new == [2]),
+            matches!(&change, LockspaceCommand::Start { members, new, .. } if *members == [1, 2] && *new == [2]),
             "{change:?}"
         );
     }
@@ -420,101 +431,106 @@ fn one_that_comes_back_knows_nothing() {
 
 /// The node had sent nothing, and its peer's packets arrived after it had left.
 #[test]
-fn one_that_comes_back_begins_anew() {
+fn a_rejoining_node_starts_a_new_session() {
     let mut cluster = Cluster::of_two();
     for names in 0..10 {
         cluster.lock(2, 2, names, Mode::Pr);
     }
-    cluster.end(1, 1);
+    cluster.disconnect_client(1, 1);
     while cluster.decide() {}
     cluster.settle();
-    cluster.begin(1, 0);
+    cluster.connect_client(1, 0);
     cluster.settle();
     for names in 0..10 {
         cluster.lock(1, 3, names, Mode::Pr);
     }
     cluster.settle();
-    let locks = cluster.node(1).programs[&3].locks.values();
+    let locks = cluster.node(1).clients[&3].locks.values();
     assert_eq!(locks.filter(|(_, mode, _)| *mode == Some(Mode::Pr)).count(), 10);
 }
 
 /// The nodes use one connection for each direction, and the one that carries the ACKs breaks.
 #[test]
-fn an_acknowledgement_that_is_lost_holds_up_nobody() {
+fn a_lost_ack_does_not_block_closing() {
     let mut cluster = Cluster::of_two();
     for names in 0..3 {
         cluster.lock(1, 1, names, Mode::Ex);
     }
     cluster.settle();
-    cluster.end(1, 1);
-    cluster.end(2, 2);
+    cluster.disconnect_client(1, 1);
+    cluster.disconnect_client(2, 2);
     while cluster.decide() {}
     // Drop every ACK, including those of the FINs.
-    while cluster.wires.values().any(|wire| !wire.is_empty()) {
-        cluster.wires.values_mut().for_each(|wire| {
+    while cluster.wires.values().any(|channel| !channel.is_empty()) {
+        cluster.wires.values_mut().for_each(|channel| {
             let is_ack = |packet: &Packet| matches!(packet.body, cluster_format::dlm::Body::Ack(_));
-            wire.retain(|packet| !is_ack(packet));
+            channel.retain(|packet| !is_ack(packet));
         });
         cluster.deliver(0);
     }
-    assert!(!cluster.nodes.iter().all(|node| node.manager.is_over()));
+    assert!(!cluster.nodes.iter().all(|node| node.manager.is_idle()));
     for _ in 0..100 {
         cluster.ask_again();
         while cluster.deliver(0) {}
     }
-    assert!(cluster.nodes.iter().all(|node| node.manager.is_over()));
+    assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));
 }
 
 /// One node's first packet crosses with the other's leaving, so the latter has no session and sends no FIN.
 #[test]
-fn nobody_waits_for_ever_for_an_end() {
+fn the_wait_for_fin_times_out() {
     let mut cluster = Cluster::of_two();
     for names in 0..10 {
         cluster.lock(2, 2, names, Mode::Ex);
     }
-    assert!(!cluster.node(2).manager.repeat(1).is_empty());
-    cluster.end(1, 1);
+    assert!(!cluster.node(2).manager.unacked(1).is_empty());
+    cluster.disconnect_client(1, 1);
     while cluster.decide() {}
     cluster.settle();
-    cluster.end(2, 2);
+    cluster.disconnect_client(2, 2);
     cluster.settle();
     for _ in 0..100 {
         cluster.ask_again();
         while cluster.deliver(0) {}
     }
-    assert!(cluster.nodes.iter().all(|node| node.manager.is_over()));
+    assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));
 }
 
 /// The node may be closing its session with a departed peer, and joins nothing until it knows.
 #[test]
-fn who_has_no_lockspace_hears_who_is_gone() {
-    let mut sharing = Sharing::new([1, 2]);
+fn a_node_without_lockspaces_learns_of_departures() {
+    let mut coordinator = LockspaceCoordinator::new([1, 2]);
     for node in [1, 2] {
-        sharing.hear(node, 0, 10 + u64::from(node), BTreeMap::new());
+        coordinator.receive_report(node, 0, 10 + u64::from(node), BTreeMap::new());
     }
-    let told = sharing.decide();
-    assert_eq!(told[&1].lives, BTreeMap::from([(1, 11), (2, 12)]));
+    let updates = coordinator.decide();
+    assert_eq!(updates[&1].incarnations, BTreeMap::from([(1, 11), (2, 12)]));
     // Node 2 has rejoined, and node 3 has left.
-    let mut lives = BTreeMap::from([(1, 11), (3, 13)]);
-    assert_eq!(told[&1].clone().heed(1, 11, &mut lives), ([2, 3].to_vec(), BTreeMap::new()));
-    assert_eq!(lives, told[&1].lives);
+    let mut incarnations = BTreeMap::from([(1, 11), (3, 13)]);
+    assert_eq!(updates[&1].clone().apply(1, 11, &mut incarnations), ([2, 3].to_vec(), BTreeMap::new()));
+    assert_eq!(incarnations, updates[&1].incarnations);
     for node in [1, 2] {
-        sharing.hear(node, 1, 10 + u64::from(node), BTreeMap::new());
+        coordinator.receive_report(node, 1, 10 + u64::from(node), BTreeMap::new());
     }
-    assert!(sharing.decide().is_empty(), "there is nothing new");
+    assert!(coordinator.decide().is_empty(), "there is nothing new");
 }
 
 /// The other nodes are about to drop that incarnation and their sessions with it.
 #[test]
-fn what_a_former_life_was_told_is_not_done() {
-    let wanted = Part { is_wanted: true, ..Part::default() };
-    let mut sharing = Sharing::new([1, 2]);
+fn commands_for_an_earlier_incarnation_are_ignored() {
+    let wanted = LockspaceReport { is_wanted: true, ..LockspaceReport::default() };
+    let mut coordinator = LockspaceCoordinator::new([1, 2]);
     for node in [1, 2] {
-        sharing.hear(node, 0, 10 + u64::from(node), BTreeMap::from([("a".to_owned(), wanted.clone())]));
+        coordinator.receive_report(
+            node,
+            0,
+            10 + u64::from(node),
+            BTreeMap::from([("a".to_owned(), wanted.clone())]),
+        );
     }
-    let told = sharing.decide().remove(&2).expect("node 2 gets a start command");
-    let (_, changes) = told.clone().heed(2, 12, &mut BTreeMap::new());
-    assert!(matches!(changes["a"], Change::Start { .. }));
-    let (_, changes) = told.heed(2, 22, &mut BTreeMap::new());
+    let updates = coordinator.decide().remove(&2).expect("node 2 gets a start command");
+    let (_, changes) = updates.clone().apply(2, 12, &mut BTreeMap::new());
+    assert!(matches!(changes["a"], LockspaceCommand::Start { .. }));
+    let (_, changes) = updates.apply(2, 22, &mut BTreeMap::new());
     assert!(changes.is_empty(), "{changes:?}");
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use cluster_engine::dlm::{Effect, FileRange, Lockspace, RangeAct, RangeAnswer};
-use cluster_format::dlm::{Body, Packet, RangeMessage, Recovery};
+use cluster_engine::dlm::{Effect, FileRange, Lockspace, PlockOp, PlockResult};
+use cluster_format::dlm::{Body, Packet, PlockMessage, Rcom};
 use proptest::prelude::*;
 
 /// The size of each test file.
@@ -12,9 +12,9 @@ const BYTES: u64 = 6;
 /// The bytes that an owner believes it has locked, by file and offset. `true` means exclusively.
 type Bytes = BTreeMap<(u64, u64), bool>;
 
-enum Said {
-    Range(RangeMessage),
-    Recovery(Recovery),
+enum InFlight {
+    Range(PlockMessage),
+    Recovery(Rcom),
 }
 
 struct Node {
@@ -22,14 +22,14 @@ struct Node {
     is_off: bool,
     latest: u64,
     /// The locked bytes of each owner.
-    has: BTreeMap<u64, Bytes>,
+    held: BTreeMap<u64, Bytes>,
     /// Requests without a completion, by request id.
-    open: BTreeMap<u64, (RangeAct, FileRange)>,
+    pending: BTreeMap<u64, (PlockOp, FileRange)>,
 }
 
 struct Cluster {
     nodes: Vec<Node>,
-    wires: BTreeMap<(u32, u32), VecDeque<Said>>,
+    wires: BTreeMap<(u32, u32), VecDeque<InFlight>>,
 }
 
 impl Cluster {
@@ -38,8 +38,8 @@ impl Cluster {
             space: Lockspace::new(id, (1..=count).collect()),
             is_off: false,
             latest: 0,
-            has: BTreeMap::new(),
-            open: BTreeMap::new(),
+            held: BTreeMap::new(),
+            pending: BTreeMap::new(),
         };
         Self { nodes: (1..=count).map(node).collect(), wires: BTreeMap::new() }
     }
@@ -50,24 +50,24 @@ impl Cluster {
 
     fn take(&mut self, id: u32, effects: Vec<Effect>) {
         for effect in effects {
-            let (to, said) = match effect {
-                Effect::Range { to, message } => {
+            let (to, in_flight) = match effect {
+                Effect::SendPlock { to, message } => {
                     // Pass the packet through its wire encoding.
                     let packet =
-                        Packet { from: id, sequence: None, body: Body::Range { lockspace: 7, message } };
+                        Packet { from: id, sequence: None, body: Body::Plock { lockspace: 7, message } };
                     let (same, _) = Packet::decode(&packet.encode()).unwrap().unwrap();
                     assert_eq!(same, packet);
-                    (to, Said::Range(message))
+                    (to, InFlight::Range(message))
                 }
-                Effect::Recover { to, recovery } => (to, Said::Recovery(recovery)),
-                Effect::RangeDone { number, answer, .. } => {
-                    self.node(id).done(number, answer);
+                Effect::SendRcom { to, rcom } => (to, InFlight::Recovery(rcom)),
+                Effect::PlockCompletion { number, result, .. } => {
+                    self.node(id).done(number, result);
                     continue;
                 }
                 _ => unreachable!("nothing else is locked"),
             };
             if !self.node(to).is_off {
-                self.wires.entry((id, to)).or_default().push_back(said);
+                self.wires.entry((id, to)).or_default().push_back(in_flight);
             }
         }
         self.check();
@@ -77,11 +77,11 @@ impl Cluster {
     fn check(&self) {
         let mut all: BTreeMap<(u64, u64), Vec<bool>> = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| !node.is_off) {
-            for (owner, bytes) in &node.has {
+            for (owner, bytes) in &node.held {
                 for (place, is_exclusive) in bytes {
-                    let is_changing = node.open.values().any(|(act, range)| {
+                    let is_changing = node.pending.values().any(|(op, range)| {
                         let is_theirs = (range.owner, range.file) == (*owner, place.0);
-                        is_theirs && *act != RangeAct::Test && (range.start..=range.end).contains(&place.1)
+                        is_theirs && *op != PlockOp::Test && (range.start..=range.end).contains(&place.1)
                     });
                     if !is_changing {
                         all.entry(*place).or_default().push(*is_exclusive);
@@ -94,35 +94,35 @@ impl Cluster {
         }
     }
 
-    fn order(&mut self, id: u32, act: RangeAct, range: FileRange) {
+    fn order(&mut self, id: u32, op: PlockOp, range: FileRange) {
         let node = self.node(id);
         // An owner has at most one request pending.
-        if node.is_off || node.open.values().any(|(_, open)| open.owner == range.owner) {
+        if node.is_off || node.pending.values().any(|(_, open)| open.owner == range.owner) {
             return;
         }
         node.latest += 1;
-        node.open.insert(node.latest, (act, range));
+        node.pending.insert(node.latest, (op, range));
         let mut out = Vec::new();
-        node.space.order_range(1, node.latest, act, &range, &mut out);
+        node.space.request_plock(1, node.latest, op, &range, &mut out);
         self.take(id, out);
     }
 
     fn cancel(&mut self, id: u32) {
         let (mut out, node) = (Vec::new(), self.node(id));
-        if let Some(number) = node.open.keys().next().copied().filter(|_| !node.is_off) {
-            node.space.cancel_range(1, number, &mut out);
+        if let Some(number) = node.pending.keys().next().copied().filter(|_| !node.is_off) {
+            node.space.cancel_plock(1, number, &mut out);
         }
         self.take(id, out);
     }
 
     fn deliver(&mut self, which: usize) -> bool {
-        self.wires.retain(|_, wire| !wire.is_empty());
+        self.wires.retain(|_, channel| !channel.is_empty());
         let ways: Vec<(u32, u32)> = self.wires.keys().copied().collect();
         let Some(&(from, to)) = ways.get(which % ways.len().max(1)) else { return false };
         let mut out = Vec::new();
         match self.wires.get_mut(&(from, to)).unwrap().pop_front().unwrap() {
-            Said::Range(message) => self.node(to).space.receive_range(from, message, &mut out),
-            Said::Recovery(recovery) => self.node(to).space.recover(from, recovery, &mut out),
+            InFlight::Range(message) => self.node(to).space.receive_plock(from, message, &mut out),
+            InFlight::Recovery(recovery) => self.node(to).space.receive_rcom(from, recovery, &mut out),
         }
         self.take(to, out);
         true
@@ -141,7 +141,7 @@ impl Cluster {
             }
             for id in due {
                 let mut out = Vec::new();
-                self.node(id).space.ask_again(&mut out);
+                self.node(id).space.retry_recovery(&mut out);
                 self.take(id, out);
             }
         }
@@ -151,7 +151,7 @@ impl Cluster {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
             let node = self.node(id);
             (node.space, node.is_off) = (Lockspace::new(id, vec![id]), true);
-            (node.has, node.open) = (BTreeMap::new(), BTreeMap::new());
+            (node.held, node.pending) = (BTreeMap::new(), BTreeMap::new());
             self.wires.retain(|(from, to), _| *from != id && *to != id);
         }
     }
@@ -170,15 +170,15 @@ impl Cluster {
 }
 
 impl Node {
-    fn done(&mut self, number: u64, answer: RangeAnswer) {
-        let (act, range) = self.open.remove(&number).expect("the request is pending");
-        if answer != RangeAnswer::Done || act == RangeAct::Test {
+    fn done(&mut self, number: u64, answer: PlockResult) {
+        let (op, range) = self.pending.remove(&number).expect("the request is pending");
+        if answer != PlockResult::Done || op == PlockOp::Test {
             return;
         }
-        let bytes = self.has.entry(range.owner).or_default();
+        let bytes = self.held.entry(range.owner).or_default();
         for at in range.start..=range.end {
-            match act {
-                RangeAct::Unlock => drop(bytes.remove(&(range.file, at))),
+            match op {
+                PlockOp::Unlock => drop(bytes.remove(&(range.file, at))),
                 _ => drop(bytes.insert((range.file, at), range.is_exclusive)),
             }
         }
@@ -200,10 +200,10 @@ proptest! {
         for (what, id, file, start, len, exclusive) in steps {
             let wanted = range(file, start, (start + len).min(BYTES - 1), len % 2, exclusive);
             match what {
-                0..=3 => cluster.order(id, RangeAct::Try, wanted),
-                4..=7 => cluster.order(id, RangeAct::Wait, wanted),
-                8..=10 => cluster.order(id, RangeAct::Unlock, wanted),
-                11 => cluster.order(id, RangeAct::Test, wanted),
+                0..=3 => cluster.order(id, PlockOp::Try, wanted),
+                4..=7 => cluster.order(id, PlockOp::Wait, wanted),
+                8..=10 => cluster.order(id, PlockOp::Unlock, wanted),
+                11 => cluster.order(id, PlockOp::Test, wanted),
                 12 => cluster.cancel(id),
                 13 if start == 0 => {
                     cluster.lose(id);
@@ -228,22 +228,22 @@ proptest! {
                 cluster.cancel(*id);
                 cluster.settle();
             }
-            prop_assert!(cluster.node(*id).open.is_empty(), "{id}: {:?}", cluster.node(*id).open);
+            prop_assert!(cluster.node(*id).pending.is_empty(), "{id}: {:?}", cluster.node(*id).pending);
         }
         for (id, owner, file) in ids.iter().flat_map(|id| (0..4).map(move |which| (*id, which % 2, which / 2))) {
-            cluster.order(id, RangeAct::Unlock, range(file, 0, BYTES, owner, false));
+            cluster.order(id, PlockOp::Unlock, range(file, 0, BYTES, owner, false));
             cluster.settle();
         }
         for id in &ids {
-            prop_assert_eq!(cluster.node(*id).space.locked_ranges(), []);
+            prop_assert_eq!(cluster.node(*id).space.plock_status(), []);
         }
         // No stale lock remains: every node can lock every file completely.
         for (id, file) in ids.iter().flat_map(|id| [(*id, 0), (*id, 1)]) {
-            cluster.order(id, RangeAct::Try, range(file, 0, BYTES - 1, 0, true));
+            cluster.order(id, PlockOp::Try, range(file, 0, BYTES - 1, 0, true));
             cluster.settle();
-            let has = cluster.node(id).has[&0].keys().filter(|(known, _)| *known == file).count();
+            let has = cluster.node(id).held[&0].keys().filter(|(known, _)| *known == file).count();
             prop_assert_eq!(has as u64, BYTES);
-            cluster.order(id, RangeAct::Unlock, range(file, 0, BYTES, 0, false));
+            cluster.order(id, PlockOp::Unlock, range(file, 0, BYTES, 0, false));
             cluster.settle();
         }
     }

@@ -1,6 +1,6 @@
 //! The granting rules of one resource: a table of cases, and invariants over random operations.
 
-use cluster_engine::dlm::{Answer, Flags, LockId, Mode, Notice, Resource, VALUE_BYTES};
+use cluster_engine::dlm::{Callback, Flags, LVB_BYTES, LockId, LockQueues, LockResult, Mode};
 use proptest::prelude::*;
 
 use Mode::{Cr, Cw, Ex, Nl, Pr, Pw};
@@ -13,18 +13,18 @@ fn id(number: u32) -> LockId {
 /// Runs a script and returns the results. `1 EX` requests, `1>PR` converts, `1-` unlocks and `1x` cancels.
 /// Suffixes set flags: `?` NOQUEUE, `q` QUECVT, `d` CONVDEADLK, `h` HEADQUE.
 fn play(script: &str) -> String {
-    let mut resource = Resource::default();
-    let mut said = Vec::new();
-    for order in script.split(", ") {
+    let mut resource = LockQueues::default();
+    let mut results = Vec::new();
+    for operation in script.split(", ") {
         let mut out = Vec::new();
-        let number = id(order[..1].parse().unwrap());
-        let rest = order[1..].trim_end_matches(['?', 'q', 'd', 'h']);
-        let flags = order[1 + rest.len()..].chars().fold(Flags::default(), |flags, letter| {
-            flags.and(match letter {
+        let number = id(operation[..1].parse().unwrap());
+        let rest = operation[1..].trim_end_matches(['?', 'q', 'd', 'h']);
+        let flags = operation[1 + rest.len()..].chars().fold(Flags::default(), |flags, letter| {
+            flags.union(match letter {
                 '?' => Flags::NO_QUEUE,
                 'q' => Flags::QUEUE_CONVERSION,
-                'd' => Flags::DEMOTE,
-                _ => Flags::HEAD,
+                'd' => Flags::CONVDEADLK,
+                _ => Flags::HEAD_QUEUE,
             })
         });
         let mode = |name: &str| {
@@ -32,22 +32,22 @@ fn play(script: &str) -> String {
             Mode::ALL[names.iter().position(|known| *known == name).unwrap()]
         };
         let answer = match &rest[..1] {
-            "-" => resource.unlock(number, flags, [0; VALUE_BYTES], &mut out),
+            "-" => resource.unlock(number, flags, [0; LVB_BYTES], &mut out),
             "x" => resource.cancel(number, &mut out),
-            ">" => resource.convert(number, mode(&rest[1..]), flags, [0; VALUE_BYTES], &mut out),
+            ">" => resource.convert(number, mode(&rest[1..]), flags, [0; LVB_BYTES], &mut out),
             _ => resource.request(number, mode(&rest[1..]), flags, true, &mut out),
         };
-        let told = out.iter().map(|notice| match notice {
-            Notice::Granted((_, lock)) => format!(" +{lock}"),
-            Notice::Blocking((_, lock), mode) => format!(" {lock}!{mode:?}"),
+        let callbacks = out.iter().map(|callback| match callback {
+            Callback::Granted((_, lock)) => format!(" +{lock}"),
+            Callback::Blocking((_, lock), mode) => format!(" {lock}!{mode:?}"),
         });
-        said.push(format!("{answer:?}{}", told.collect::<String>()));
+        results.push(format!("{answer:?}{}", callbacks.collect::<String>()));
     }
-    said.join(", ")
+    results.join(", ")
 }
 
 #[test]
-fn cases() {
+fn scripted_cases_give_the_expected_callbacks() {
     for (script, expected) in [
         ("1 PR, 2 PR, 3 EX, 1-, 2-", "Granted, Granted, Queued 1!Ex 2!Ex, Unlocked, Unlocked +3"),
         // A later request waits its turn even though its mode is compatible.
@@ -70,24 +70,24 @@ fn cases() {
 }
 
 #[test]
-fn the_value_goes_with_the_lock() {
-    let (mut resource, mut out) = (Resource::default(), Vec::new());
-    let value = [7; VALUE_BYTES];
-    assert_eq!(resource.request(id(1), Ex, Flags::VALUE, true, &mut out), Answer::Granted);
-    assert_eq!(resource.convert(id(1), Nl, Flags::VALUE, value, &mut out), Answer::Granted);
-    assert_eq!(resource.request(id(2), Pr, Flags::VALUE, true, &mut out), Answer::Granted);
+fn the_lvb_is_passed_on_and_invalidated() {
+    let (mut resource, mut out) = (LockQueues::default(), Vec::new());
+    let value = [7; LVB_BYTES];
+    assert_eq!(resource.request(id(1), Ex, Flags::VALBLK, true, &mut out), LockResult::Granted);
+    assert_eq!(resource.convert(id(1), Nl, Flags::VALBLK, value, &mut out), LockResult::Granted);
+    assert_eq!(resource.request(id(2), Pr, Flags::VALBLK, true, &mut out), LockResult::Granted);
     let lock = resource.lock(id(2)).unwrap();
-    assert_eq!((lock.value, lock.is_value_invalid), (value, false));
+    assert_eq!((lock.lvb, lock.is_lvb_invalid), (value, false));
     resource.unlock(id(2), Flags::default(), value, &mut out);
     // A PW holder that dies invalidates the value block.
-    resource.request((2, 9), Pw, Flags::VALUE, true, &mut out);
-    resource.settle(&[9].into(), &mut out);
-    assert_eq!(resource.value(), None);
-    assert_eq!(resource.convert(id(1), Cr, Flags::VALUE, value, &mut out), Answer::Granted);
-    assert!(resource.lock(id(1)).unwrap().is_value_invalid);
-    assert_eq!(resource.convert(id(1), Ex, Flags::VALUE, value, &mut out), Answer::Granted);
-    assert_eq!(resource.convert(id(1), Cw, Flags::VALUE, value, &mut out), Answer::Granted);
-    assert_eq!(resource.value(), Some(&value));
+    resource.request((2, 9), Pw, Flags::VALBLK, true, &mut out);
+    resource.finish_recovery(&[9].into(), &mut out);
+    assert_eq!(resource.lvb(), None);
+    assert_eq!(resource.convert(id(1), Cr, Flags::VALBLK, value, &mut out), LockResult::Granted);
+    assert!(resource.lock(id(1)).unwrap().is_lvb_invalid);
+    assert_eq!(resource.convert(id(1), Ex, Flags::VALBLK, value, &mut out), LockResult::Granted);
+    assert_eq!(resource.convert(id(1), Cw, Flags::VALBLK, value, &mut out), LockResult::Granted);
+    assert_eq!(resource.lvb(), Some(&value));
 }
 
 proptest! {
@@ -96,15 +96,15 @@ proptest! {
     /// Granted modes are always compatible, and the first waiter always conflicts with a granted lock.
     #[test]
     fn granted_modes_are_compatible_and_waiters_are_blocked(orders in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
-        let mut resource = Resource::default();
+        let mut resource = LockQueues::default();
         for (what, number, mode, letters) in orders {
             let (mode, mut out) = (Mode::ALL[mode], Vec::new());
             // HEADQUE is left out: as in the kernel, such a request waits for the next change even if it
             // could be granted.
-            let all = [Flags::NO_QUEUE, Flags::DEMOTE, Flags::QUEUE_CONVERSION];
+            let all = [Flags::NO_QUEUE, Flags::CONVDEADLK, Flags::QUEUE_CONVERSION];
             let chosen = all.into_iter().enumerate().filter(|(at, _)| letters >> at & 1 == 1);
-            let flags = chosen.fold(Flags::default(), |flags, (_, flag)| flags.and(flag));
-            let value = [0; VALUE_BYTES];
+            let flags = chosen.fold(Flags::default(), |flags, (_, flag)| flags.union(flag));
+            let value = [0; LVB_BYTES];
             match what {
                 0 => drop(resource.unlock(id(number), flags, value, &mut out)),
                 1 => drop(resource.cancel(id(number), &mut out)),
@@ -116,14 +116,14 @@ proptest! {
             let locks: Vec<_> = resource.locks().collect();
             for (at, lock) in locks.iter().enumerate() {
                 let allows = |other: &&&cluster_engine::dlm::Lock| {
-                    other.granted.zip(lock.granted).is_none_or(|(a, b)| a.allows(b))
+                    other.granted.zip(lock.granted).is_none_or(|(a, b)| a.is_compatible_with(b))
                 };
                 prop_assert!(locks[..at].iter().all(|other| allows(&other)), "{locks:?}");
             }
             if let Some(first) = locks.iter().find(|lock| lock.requested.is_some()) {
                 let wanted = first.requested.unwrap();
                 let in_the_way = |lock: &&&cluster_engine::dlm::Lock| {
-                    lock.id != first.id && lock.granted.is_some_and(|mode| !mode.allows(wanted))
+                    lock.id != first.id && lock.granted.is_some_and(|mode| !mode.is_compatible_with(wanted))
                 };
                 prop_assert!(locks.iter().any(|lock| in_the_way(&lock)), "no lock blocks the waiter: {locks:?}");
             }

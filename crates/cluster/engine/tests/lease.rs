@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_engine::{Config, Lease, View};
-use cluster_format::{Beat, LeaseRecord, Member, ViewId};
+use cluster_engine::{Config, DiskLease, View};
+use cluster_format::{Heartbeat, LeaseRecord, Member, ViewId};
 use units::Instant;
 
 const TOKEN: Duration = Duration::from_secs(1);
@@ -16,30 +16,30 @@ fn config() -> Config {
         expected_votes: 0,
         token: TOKEN,
         consensus: TOKEN,
-        beat_interval: TOKEN / 10,
+        heartbeat_interval: TOKEN / 10,
         waits_for_all: false,
     }
 }
 
 fn alone(node: u32, number: u64) -> View {
-    let me = Member { node, life: 1 };
-    View { id: ViewId { number, representative: me }, members: vec![me] }
+    let me = Member { node, incarnation: 1 };
+    View { id: ViewId { number, coordinator: me }, members: vec![me] }
 }
 
 /// Polls the disk until it gives its vote, or until `stops` is true for the record.
 fn claim(
-    lease: &mut Lease,
+    lease: &mut DiskLease,
     disk: &mut LeaseRecord,
     now: &mut Instant,
     view: &View,
     stops: impl Fn(&LeaseRecord) -> bool,
-) -> Option<Beat> {
+) -> Option<Heartbeat> {
     for _ in 0..200 {
         *now = *now + TOKEN / 10;
-        let (write, vote) = lease.read(*now, *now, *disk, view, 1);
+        let (write, vote) = lease.handle_read(*now, *now, *disk, view, 1);
         let wrote = write.and_then(|record| {
             *disk = record;
-            lease.wrote(record, *now, view)
+            lease.handle_write(record, *now, view)
         });
         if stops(disk) || vote.is_some() || wrote.is_some() {
             return vote.or(wrote);
@@ -49,14 +49,15 @@ fn claim(
 }
 
 #[test]
-fn who_only_wanted_it_does_not_hide_who_had_it() {
+fn an_abandoned_claim_does_not_hide_the_former_holder() {
     let (mut disk, mut now) = (LeaseRecord::default(), Instant(0));
     let (first, second, third) = (alone(1, 1), alone(2, 2), alone(2, 3));
-    let mut one = Lease::new(config(), first.members[0]);
-    let mut two = Lease::new(config(), second.members[0]);
+    let mut one = DiskLease::new(config(), first.members[0]);
+    let mut two = DiskLease::new(config(), second.members[0]);
     assert!(claim(&mut one, &mut disk, &mut now, &first, |_| false).is_some());
     let claims = |record: &LeaseRecord| record.view == second.id;
     assert_eq!(claim(&mut two, &mut disk, &mut now, &second, claims), None);
-    let vote = claim(&mut two, &mut disk, &mut now, &third, |_| false).expect("no other node claims the lease");
-    assert!(vote.permitted.views().any(|view| view == first.id), "{vote:?}");
+    let vote =
+        claim(&mut two, &mut disk, &mut now, &third, |_| false).expect("no other node claims the lease");
+    assert!(vote.write_history.views().any(|view| view == first.id), "{vote:?}");
 }

@@ -3,7 +3,7 @@
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::{Beat, History, Member, Row, ViewId};
+use crate::{Heartbeat, Member, PeerEntry, ViewHistory, ViewId};
 
 /// The first four bytes of every heartbeat.
 const MAGIC: [u8; 4] = *b"LSHB";
@@ -12,14 +12,14 @@ const MAGIC: [u8; 4] = *b"LSHB";
 const VERSION: u16 = 2;
 
 /// The most entries in one heartbeat: enough for every node of a cluster and some earlier incarnations.
-const ROWS_MAX: usize = 256;
+const ENTRIES_MAX: usize = 256;
 
 /// Why a datagram could not be decoded as a heartbeat.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
     /// The datagram is shorter than the header or does not start with the magic number.
     #[error("not a heartbeat")]
-    Foreign,
+    BadMagic,
     /// The sender runs a release with another heartbeat version.
     #[error("the heartbeat has version {0}, but this release supports only version {VERSION}")]
     Version(u16),
@@ -33,128 +33,128 @@ pub enum Malformed {
     },
     /// The entries are not sorted by member, or a member appears twice.
     #[error("the heartbeat's entries are not sorted")]
-    Order,
+    Unsorted,
 }
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct MemberBytes {
     node: U32,
-    life: U64,
+    incarnation: U64,
 }
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct ViewBytes {
     number: U64,
-    representative: MemberBytes,
+    coordinator: MemberBytes,
 }
 
-pub(crate) type HistoryBytes = [ViewBytes; History::LEN];
+pub(crate) type HistoryBytes = [ViewBytes; ViewHistory::LEN];
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-struct Head {
+struct Header {
     magic: [u8; 4],
     version: U16,
-    rows: U16,
+    entries: U16,
     flags: U32,
     weight: U32,
     from: MemberBytes,
     sent_ns: U64,
     view: ViewBytes,
     accepted: ViewBytes,
-    permitted: HistoryBytes,
+    write_history: HistoryBytes,
 }
 
 /// Bits of `Header::flags`.
 const HAS_ACCEPTED: u32 = 1;
-const LEAVES: u32 = 2;
+const IS_LEAVING: u32 = 2;
 const IS_ADMITTED: u32 = 4;
-const IS_FREE: u32 = 8;
+const IS_UNBOUND: u32 = 8;
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-struct RowBytes {
+struct EntryBytes {
     member: MemberBytes,
     flags: U32,
     granted_ns: U64,
 }
 
 /// Bits of `EntryBytes::flags`.
-const HEARD: u32 = 1;
-const WANTED: u32 = 2;
+const REACHABLE: u32 = 1;
+const PROPOSED: u32 = 2;
 const IN_VIEW: u32 = 4;
 const GONE: u32 = 8;
 const GRANTED: u32 = 16;
 
 impl From<Member> for MemberBytes {
-    fn from(Member { node, life }: Member) -> Self {
-        Self { node: node.into(), life: life.into() }
+    fn from(Member { node, incarnation }: Member) -> Self {
+        Self { node: node.into(), incarnation: incarnation.into() }
     }
 }
 
 impl From<MemberBytes> for Member {
-    fn from(MemberBytes { node, life }: MemberBytes) -> Self {
-        Self { node: node.get(), life: life.get() }
+    fn from(MemberBytes { node, incarnation }: MemberBytes) -> Self {
+        Self { node: node.get(), incarnation: incarnation.get() }
     }
 }
 
 impl From<ViewId> for ViewBytes {
-    fn from(ViewId { number, representative }: ViewId) -> Self {
-        Self { number: number.into(), representative: representative.into() }
+    fn from(ViewId { number, coordinator }: ViewId) -> Self {
+        Self { number: number.into(), coordinator: coordinator.into() }
     }
 }
 
 impl From<ViewBytes> for ViewId {
-    fn from(ViewBytes { number, representative }: ViewBytes) -> Self {
-        Self { number: number.get(), representative: representative.into() }
+    fn from(ViewBytes { number, coordinator }: ViewBytes) -> Self {
+        Self { number: number.get(), coordinator: coordinator.into() }
     }
 }
 
 /// ORs together the bits whose conditions are true.
-fn bits(of: &[(bool, u32)]) -> U32 {
+fn flag_bits(of: &[(bool, u32)]) -> U32 {
     of.iter().filter(|(holds, _)| *holds).fold(0, |all, (_, bit)| all | bit).into()
 }
 
-impl Beat {
+impl Heartbeat {
     /// Serializes the heartbeat for sending.
     ///
     /// # Panics
     /// If there are more than 256 entries. A configuration with that many nodes is rejected earlier.
     pub fn encode(&self) -> Vec<u8> {
-        assert!(self.rows.len() <= ROWS_MAX, "{} entries in a heartbeat", self.rows.len());
-        let head = Head {
+        assert!(self.entries.len() <= ENTRIES_MAX, "{} entries in a heartbeat", self.entries.len());
+        let header = Header {
             magic: MAGIC,
             version: VERSION.into(),
-            rows: (self.rows.len() as u16).into(),
-            flags: bits(&[
+            entries: (self.entries.len() as u16).into(),
+            flags: flag_bits(&[
                 (self.accepted.is_some(), HAS_ACCEPTED),
-                (self.leaves, LEAVES),
+                (self.is_leaving, IS_LEAVING),
                 (self.is_admitted, IS_ADMITTED),
-                (self.is_free, IS_FREE),
+                (self.is_unbound, IS_UNBOUND),
             ]),
             weight: self.weight.into(),
             from: self.from.into(),
             sent_ns: self.sent_ns.into(),
             view: self.view.into(),
             accepted: self.accepted.unwrap_or_default().into(),
-            permitted: self.permitted.0.map(ViewBytes::from),
+            write_history: self.write_history.0.map(ViewBytes::from),
         };
-        let mut bytes = head.as_bytes().to_vec();
-        for row in &self.rows {
-            let row = RowBytes {
-                member: row.member.into(),
-                flags: bits(&[
-                    (row.is_heard, HEARD),
-                    (row.is_wanted, WANTED),
-                    (row.is_in_view, IN_VIEW),
-                    (row.is_gone, GONE),
-                    (row.granted_ns.is_some(), GRANTED),
+        let mut bytes = header.as_bytes().to_vec();
+        for entry in &self.entries {
+            let entry = EntryBytes {
+                member: entry.member.into(),
+                flags: flag_bits(&[
+                    (entry.is_reachable, REACHABLE),
+                    (entry.is_proposed, PROPOSED),
+                    (entry.is_in_view, IN_VIEW),
+                    (entry.is_gone, GONE),
+                    (entry.granted_ns.is_some(), GRANTED),
                 ]),
-                granted_ns: row.granted_ns.unwrap_or_default().into(),
+                granted_ns: entry.granted_ns.unwrap_or_default().into(),
             };
-            bytes.extend_from_slice(row.as_bytes());
+            bytes.extend_from_slice(entry.as_bytes());
         }
         bytes
     }
@@ -164,46 +164,47 @@ impl Beat {
     /// # Errors
     /// If `bytes` is not a well-formed heartbeat of the current version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (head, rest) = Head::ref_from_prefix(bytes).map_err(|_| Malformed::Foreign)?;
-        if head.magic != MAGIC {
-            return Err(Malformed::Foreign);
+        let (header, rest) = Header::ref_from_prefix(bytes).map_err(|_| Malformed::BadMagic)?;
+        if header.magic != MAGIC {
+            return Err(Malformed::BadMagic);
         }
-        if head.version != VERSION {
-            return Err(Malformed::Version(head.version.get()));
+        if header.version != VERSION {
+            return Err(Malformed::Version(header.version.get()));
         }
-        let count = head.rows.get();
-        let rows = <[RowBytes]>::ref_from_bytes(rest).ok();
-        let rows = rows.filter(|rows| rows.len() == usize::from(count) && rows.len() <= ROWS_MAX);
-        let rows = rows.ok_or(Malformed::Size { rows: count, bytes: bytes.len() })?;
-        let rows: Vec<Row> = rows
+        let count = header.entries.get();
+        let entries = <[EntryBytes]>::ref_from_bytes(rest).ok();
+        let entries =
+            entries.filter(|entries| entries.len() == usize::from(count) && entries.len() <= ENTRIES_MAX);
+        let entries = entries.ok_or(Malformed::Size { rows: count, bytes: bytes.len() })?;
+        let entries: Vec<PeerEntry> = entries
             .iter()
-            .map(|row| {
-                let says = |bit| row.flags.get() & bit != 0;
-                Row {
-                    member: row.member.into(),
-                    is_heard: says(HEARD),
-                    is_wanted: says(WANTED),
-                    is_in_view: says(IN_VIEW),
-                    is_gone: says(GONE),
-                    granted_ns: says(GRANTED).then(|| row.granted_ns.get()),
+            .map(|entry| {
+                let has_flag = |bit| entry.flags.get() & bit != 0;
+                PeerEntry {
+                    member: entry.member.into(),
+                    is_reachable: has_flag(REACHABLE),
+                    is_proposed: has_flag(PROPOSED),
+                    is_in_view: has_flag(IN_VIEW),
+                    is_gone: has_flag(GONE),
+                    granted_ns: has_flag(GRANTED).then(|| entry.granted_ns.get()),
                 }
             })
             .collect();
-        if !rows.is_sorted_by(|a, b| a.member < b.member) {
-            return Err(Malformed::Order);
+        if !entries.is_sorted_by(|a, b| a.member < b.member) {
+            return Err(Malformed::Unsorted);
         }
-        let says = |bit| head.flags.get() & bit != 0;
+        let has_flag = |bit| header.flags.get() & bit != 0;
         Ok(Self {
-            from: head.from.into(),
-            sent_ns: head.sent_ns.get(),
-            view: head.view.into(),
-            accepted: says(HAS_ACCEPTED).then(|| head.accepted.into()),
-            permitted: History(head.permitted.map(ViewId::from)),
-            leaves: says(LEAVES),
-            is_admitted: says(IS_ADMITTED),
-            is_free: says(IS_FREE),
-            weight: head.weight.get(),
-            rows,
+            from: header.from.into(),
+            sent_ns: header.sent_ns.get(),
+            view: header.view.into(),
+            accepted: has_flag(HAS_ACCEPTED).then(|| header.accepted.into()),
+            write_history: ViewHistory(header.write_history.map(ViewId::from)),
+            is_leaving: has_flag(IS_LEAVING),
+            is_admitted: has_flag(IS_ADMITTED),
+            is_unbound: has_flag(IS_UNBOUND),
+            weight: header.weight.get(),
+            entries,
         })
     }
 }

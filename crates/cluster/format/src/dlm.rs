@@ -5,10 +5,10 @@
 
 mod name;
 mod packet;
-mod range;
-mod recovery;
+mod plock;
+mod rcom;
 
 pub use name::{NAME_BYTES_MAX, directory_node, lockspace_id, name_hash};
 pub use packet::{Body, LockState, Malformed, Message, MessageKind, PACKET_BYTES_MAX, Packet};
-pub use range::{RangeKind, RangeLock, RangeMessage};
-pub use recovery::{LockRecord, Recovery, RecoveryBody, Status};
+pub use plock::{Plock, PlockKind, PlockMessage};
+pub use rcom::{Rcom, RcomBody, RcomConfig, RcomLock};

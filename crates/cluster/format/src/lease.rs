@@ -4,7 +4,7 @@ use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::codec::{HistoryBytes, ViewBytes};
-use crate::{History, ViewId};
+use crate::{ViewHistory, ViewId};
 
 /// The size of each read and write of the record: the largest sector size of any disk.
 pub const LEASE_BYTES: usize = 4096;
@@ -22,7 +22,7 @@ pub struct LeaseRecord {
     /// `true` once the lease is held, `false` while it is only claimed.
     pub is_held: bool,
     /// The latest views that held the lease earlier.
-    pub former: History,
+    pub former_holders: ViewHistory,
 }
 
 /// Why a disk cannot serve as this cluster's witness.
@@ -30,39 +30,37 @@ pub struct LeaseRecord {
 pub enum NotAWitness {
     /// The sector does not contain a lease record.
     #[error("the disk is not a witness disk")]
-    Foreign,
+    BadMagic,
     /// The record was written for another cluster configuration.
-    #[error(
-        "the witness disk belongs to a cluster with another name, other nodes, votes or timeouts"
-    )]
+    #[error("the witness disk belongs to a cluster with another name, other nodes, votes or timeouts")]
     Configuration,
 }
 
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-struct Bytes {
+struct RecordBytes {
     magic: [u8; 8],
     digest: [u8; 8],
     flags: U32,
     view: ViewBytes,
     count: U64,
-    former: HistoryBytes,
+    former_holders: HistoryBytes,
 }
 
 impl LeaseRecord {
     /// Serializes the record into a sector, tagged with the `digest` of the cluster configuration.
     pub fn encode(&self, digest: [u8; 8]) -> [u8; LEASE_BYTES] {
-        let Self { view, count, is_held, former } = *self;
-        let bytes = Bytes {
+        let Self { view, count, is_held, former_holders } = *self;
+        let bytes = RecordBytes {
             magic: MAGIC,
             digest,
             flags: U32::new(if is_held { IS_HELD } else { 0 }),
             view: view.into(),
             count: count.into(),
-            former: former.0.map(ViewBytes::from),
+            former_holders: former_holders.0.map(ViewBytes::from),
         };
         let mut sector = [0; LEASE_BYTES];
-        sector[..size_of::<Bytes>()].copy_from_slice(bytes.as_bytes());
+        sector[..size_of::<RecordBytes>()].copy_from_slice(bytes.as_bytes());
         sector
     }
 
@@ -71,9 +69,9 @@ impl LeaseRecord {
     /// # Errors
     /// If the sector has no lease record, or one with another configuration digest.
     pub fn decode(sector: &[u8; LEASE_BYTES], digest: [u8; 8]) -> Result<Self, NotAWitness> {
-        let (bytes, _) = Bytes::ref_from_prefix(sector).map_err(|_| NotAWitness::Foreign)?;
+        let (bytes, _) = RecordBytes::ref_from_prefix(sector).map_err(|_| NotAWitness::BadMagic)?;
         if bytes.magic != MAGIC {
-            return Err(NotAWitness::Foreign);
+            return Err(NotAWitness::BadMagic);
         }
         if bytes.digest != digest {
             return Err(NotAWitness::Configuration);
@@ -82,7 +80,7 @@ impl LeaseRecord {
             view: bytes.view.into(),
             count: bytes.count.get(),
             is_held: bytes.flags.get() & IS_HELD != 0,
-            former: History(bytes.former.map(ViewId::from)),
+            former_holders: ViewHistory(bytes.former_holders.map(ViewId::from)),
         })
     }
 }
@@ -93,13 +91,13 @@ mod tests {
     use crate::Member;
 
     #[test]
-    fn a_sector_is_of_one_cluster() {
-        let view = ViewId { number: 7, representative: Member { node: 2, life: 9 } };
-        let former = History::default().with(ViewId { number: 5, ..view });
-        let record = LeaseRecord { view, count: 3, is_held: true, former };
+    fn a_lease_sector_is_rejected_by_another_cluster() {
+        let view = ViewId { number: 7, coordinator: Member { node: 2, incarnation: 9 } };
+        let former_holders = ViewHistory::default().with(ViewId { number: 5, ..view });
+        let record = LeaseRecord { view, count: 3, is_held: true, former_holders };
         let sector = record.encode([1; 8]);
         assert_eq!(LeaseRecord::decode(&sector, [1; 8]), Ok(record));
         assert_eq!(LeaseRecord::decode(&sector, [2; 8]), Err(NotAWitness::Configuration));
-        assert_eq!(LeaseRecord::decode(&[0; LEASE_BYTES], [1; 8]), Err(NotAWitness::Foreign));
+        assert_eq!(LeaseRecord::decode(&[0; LEASE_BYTES], [1; 8]), Err(NotAWitness::BadMagic));
     }
 }

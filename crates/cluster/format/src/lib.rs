@@ -2,13 +2,13 @@
 //!
 //! The crate does no I/O. Decoders accept arbitrary bytes and return an error instead of panicking.
 
-mod beat;
 mod codec;
 pub mod dlm;
+mod heartbeat;
 mod lease;
 mod member;
 
-pub use beat::{Beat, Row};
 pub use codec::Malformed;
+pub use heartbeat::{Heartbeat, PeerEntry};
 pub use lease::{LEASE_BYTES, LeaseRecord, NotAWitness};
-pub use member::{History, Member, NodeId, ViewId};
+pub use member::{Member, NodeId, ViewHistory, ViewId};

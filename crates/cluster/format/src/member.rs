@@ -8,7 +8,7 @@ pub type NodeId = u32;
 pub struct Member {
     pub node: NodeId,
     /// A random number chosen when the daemon starts.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// Identifies a view: a set of members that agreed to form the cluster (like Corosync's ring id). A node that
@@ -18,15 +18,15 @@ pub struct ViewId {
     /// Orders the views: a later view has a higher number.
     pub number: u64,
     /// The member that proposed the view.
-    pub representative: Member,
+    pub coordinator: Member,
 }
 
 /// The latest views in which a member held a write lease, oldest first. Unused places hold the default id. A
 /// node that finds an unknown view here knows that it was evicted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct History(pub [ViewId; History::LEN]);
+pub struct ViewHistory(pub [ViewId; ViewHistory::LEN]);
 
-impl History {
+impl ViewHistory {
     /// The number of views kept. One would not be enough, because a view may win a vote and yet never write.
     pub const LEN: usize = 4;
 
@@ -52,10 +52,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_views_are_kept_in_whatever_order_they_are_heard_of() {
-        let view = |number| ViewId { number, representative: Member { node: 1, life: 1 } };
-        let history = [7, 2, 9, 9, 4, 8, 1].map(view).into_iter().fold(History::default(), History::with);
+    fn history_keeps_the_latest_views_in_any_insertion_order() {
+        let view = |number| ViewId { number, coordinator: Member { node: 1, incarnation: 1 } };
+        let history =
+            [7, 2, 9, 9, 4, 8, 1].map(view).into_iter().fold(ViewHistory::default(), ViewHistory::with);
         assert!(history.views().eq([4, 7, 8, 9].map(view)));
-        assert_eq!(History::default().with(view(3)).views().count(), 1);
+        assert_eq!(ViewHistory::default().with(view(3)).views().count(), 1);
     }
 }

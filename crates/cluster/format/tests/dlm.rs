@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_format::dlm::{
-    Body, LockState, Malformed, Message, MessageKind, Packet, Recovery, RecoveryBody, directory_node,
-    lockspace_id, name_hash,
+    Body, LockState, Malformed, Message, MessageKind, Packet, Rcom, RcomBody, directory_node, lockspace_id,
+    name_hash,
 };
 use proptest::prelude::*;
 
@@ -19,11 +19,7 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
     let packets = [captured("dlm-two-mount-gfs2"), captured("dlm-one-of-three-dies")].concat();
     for (at, (_, bytes, packet)) in packets.iter().enumerate() {
         let mut encoded = packet.encode();
-        if let Body::Recovery {
-            recovery: Recovery { body: RecoveryBody::NamesReply { names, .. }, .. },
-            ..
-        } = &packet.body
-        {
+        if let Body::Rcom { rcom: Rcom { body: RcomBody::NamesReply { names, .. }, .. }, .. } = &packet.body {
             // After the last name, the kernel sends stale buffer contents.
             let end = 48 + names.iter().map(|name| 2 + name.len()).sum::<usize>() + 2;
             encoded[end..].copy_from_slice(&bytes[end..]);
@@ -31,10 +27,10 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
         assert_eq!(&encoded, bytes, "packet {at}: {packet:?}");
         kinds.insert(match &packet.body {
             Body::Message { message, .. } => format!("{:?}", message.kind),
-            Body::Recovery { recovery, .. } => {
-                format!("{:?}", recovery.body).split([' ', '(']).next().expect("a name").to_owned()
+            Body::Rcom { rcom, .. } => {
+                format!("{:?}", rcom.body).split([' ', '(']).next().expect("a name").to_owned()
             }
-            Body::Range { .. } => unreachable!("the kernel sends no plock packets"),
+            Body::Plock { .. } => unreachable!("the kernel sends no plock packets"),
             Body::Ack(_) => "Ack".to_owned(),
             Body::Fin => "Fin".to_owned(),
         });
@@ -45,7 +41,7 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
 
 #[test]
 fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
-    let (mut names, mut asked) = (BTreeSet::new(), 0);
+    let (mut names, mut lookups) = (BTreeSet::new(), 0);
     for (to, _, packet) in captured("dlm-two-mount-gfs2") {
         let Body::Message { lockspace, message: Message { kind, lock, extra } } = packet.body else {
             continue;
@@ -57,10 +53,10 @@ fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
         }
         if kind == MessageKind::Lookup {
             assert_eq!(directory_node(lock.hash.get(), &[1, 2]), to);
-            asked += 1;
+            lookups += 1;
         }
     }
-    assert_eq!((names.len(), asked), (211, 226));
+    assert_eq!((names.len(), lookups), (211, 226));
 }
 
 /// An ACK carries the next expected sequence number. Lockstep's midcomms must do likewise.
@@ -83,7 +79,7 @@ fn acknowledgements_name_the_next_packet() {
 }
 
 #[test]
-fn nonsense_is_refused_by_name() {
+fn decode_errors_name_the_defect() {
     let message = Body::Message {
         lockspace: 1,
         message: Message { kind: MessageKind::Lookup, lock: LockState::default(), extra: b"a name".to_vec() },

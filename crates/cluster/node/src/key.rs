@@ -14,7 +14,7 @@ const KEY_BYTES: usize = 256;
 const KEY_BYTES_MIN: usize = 128;
 
 /// Hashed together with the file, so that other users of the same file derive a different key.
-const PURPOSE: &[u8] = b"lockstep heartbeat 1";
+const KDF_CONTEXT: &[u8] = b"lockstep heartbeat 1";
 
 /// Creates a key file with random contents and mode 0400.
 ///
@@ -23,8 +23,8 @@ const PURPOSE: &[u8] = b"lockstep heartbeat 1";
 pub fn generate(path: &Path) -> io::Result<()> {
     let mut key = [0; KEY_BYTES];
     getrandom::fill(&mut key).map_err(io::Error::other)?;
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(path)?;
     let written = file.write_all(&key).and_then(|()| file.sync_all());
@@ -44,7 +44,10 @@ pub fn read(path: &Path) -> Result<[u8; 32], String> {
     let key = fs::read(path).map_err(system)?;
     let mode = fs::metadata(path).map_err(system)?.permissions().mode();
     if key.len() < KEY_BYTES_MIN {
-        return Err(format!("{shown}: the key has only {} bytes, but needs at least {KEY_BYTES_MIN}", key.len()));
+        return Err(format!(
+            "{shown}: the key has only {} bytes, but needs at least {KEY_BYTES_MIN}",
+            key.len()
+        ));
     }
     if mode & 0o077 != 0 {
         return Err(format!(
@@ -52,5 +55,5 @@ pub fn read(path: &Path) -> Result<[u8; 32], String> {
             mode & 0o7777
         ));
     }
-    Ok(Sha256::new_with_prefix(PURPOSE).chain_update(&key).finalize().into())
+    Ok(Sha256::new_with_prefix(KDF_CONTEXT).chain_update(&key).finalize().into())
 }

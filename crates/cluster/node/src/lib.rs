@@ -9,26 +9,26 @@
 //!
 //! A write lease is passed on only after its view has been persisted.
 
-mod agent;
+mod channel;
 mod clock;
 mod command;
-mod fence;
+mod dlm;
+mod drbd_lease;
+mod fence_agent;
+mod fence_peer;
 mod key;
-mod link;
 mod links;
-mod locks;
-mod memory;
-mod mirrors;
+mod membership;
 mod node;
 mod orphans;
-mod party;
-mod program;
 mod resources;
 mod roles;
+mod subprocess;
+mod view_store;
 mod watchdog;
 mod wire;
 mod witness;
 mod witness_disk;
 
 pub use command::{cluster, command_line, witness, witness_command_line};
-pub use locks::Locks;
+pub use dlm::DlmService;

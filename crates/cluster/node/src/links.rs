@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cluster_conf::{LINKS_MAX, Settings, Witness, WitnessPlace};
+use cluster_conf::{LINKS_MAX, Settings, Witness, WitnessLocation};
 use cluster_engine::WITNESS;
-use cluster_format::Beat;
+use cluster_format::Heartbeat;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use units::Instant;
 
 use crate::clock::now;
-use crate::wire::{Ear, Envelope};
+use crate::wire::{Codec, HeartbeatReceiver};
 
 /// The size of the receive buffer, which is larger than any heartbeat.
 pub const DATAGRAM_BYTES_MAX: usize = 16 << 10;
@@ -23,17 +23,19 @@ pub const DATAGRAM_BYTES_MAX: usize = 16 << 10;
 pub enum StartError {
     /// A configured host name cannot be resolved.
     #[error("cannot resolve `{name}`: {source}")]
-    Name {
+    Resolve {
         /// The name as it appears in the configuration.
         name: String,
         source: io::Error,
     },
     /// None of the configured addresses belongs to this machine.
-    #[error("this server is not a configured node: none of the addresses {0} is local; check corosync.conf and /etc/hosts")]
-    Stranger(String),
+    #[error(
+        "this server is not a configured node: none of the addresses {0} is local; check corosync.conf and /etc/hosts"
+    )]
+    NotANode(String),
     /// The heartbeat port cannot be bound, usually because Corosync or another daemon has it.
     #[error("cannot bind port {} of {}: {source}", address.port(), address.ip())]
-    Port {
+    Bind {
         /// The address and port that could not be bound.
         address: SocketAddr,
         source: io::Error,
@@ -43,7 +45,7 @@ pub enum StartError {
 /// Resolves a node's host name according to `ip_version`, and adds the cluster's port.
 pub fn resolve(name: &str, settings: &Settings) -> Result<SocketAddr, StartError> {
     let found = settings.ip_version.resolve(name, settings.port);
-    found.map_err(|source| StartError::Name { name: name.to_owned(), source })
+    found.map_err(|source| StartError::Resolve { name: name.to_owned(), source })
 }
 
 /// This node's heartbeat sockets, and the addresses of all other nodes.
@@ -52,30 +54,30 @@ pub struct Links {
     own: BTreeMap<usize, (SocketAddr, UdpSocket)>,
     /// The addresses of the other nodes and the witness, one for each link.
     others: BTreeMap<u32, Vec<SocketAddr>>,
-    envelope: Arc<Envelope>,
-    heard: Mutex<Heard>,
+    codec: Arc<Codec>,
+    receive_state: Mutex<ReceiveState>,
 }
 
-struct Heard {
-    ear: Ear,
+struct ReceiveState {
+    receiver: HeartbeatReceiver,
     /// When the latest valid heartbeat arrived from each address.
-    at: BTreeMap<IpAddr, Instant>,
+    last_received: BTreeMap<IpAddr, Instant>,
 }
 
 /// Binds a socket to each of a node's addresses that is local. Without `binds_port`, an ephemeral port is
 /// used, only to test which addresses are local.
 fn open(
     addresses: &[SocketAddr],
-    has_port: bool,
+    binds_port: bool,
 ) -> Result<BTreeMap<usize, (SocketAddr, UdpSocket)>, StartError> {
     let mut links = BTreeMap::new();
     for (link, &address) in addresses.iter().enumerate() {
-        let bound = UdpSocket::bind((address.ip(), if has_port { address.port() } else { 0 }));
+        let bound = UdpSocket::bind((address.ip(), if binds_port { address.port() } else { 0 }));
         // A datagram can be dropped for a bad checksum after poll has reported it, so never block.
         match bound.and_then(|socket| socket.set_nonblocking(true).map(|()| socket)) {
             Ok(socket) => drop(links.insert(link, (address, socket))),
             Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {}
-            Err(source) => return Err(StartError::Port { address, source }),
+            Err(source) => return Err(StartError::Bind { address, source }),
         }
     }
     Ok(links)
@@ -89,14 +91,14 @@ impl Links {
     /// If a name cannot be resolved, a port cannot be bound, or no configured address is local.
     pub fn open(
         settings: &Settings,
-        envelope: Arc<Envelope>,
-        has_beats: bool,
+        codec: Arc<Codec>,
+        sends_heartbeats: bool,
     ) -> Result<(u32, Self), StartError> {
         let (mut others, mut own) = (BTreeMap::new(), None);
         for node in &settings.nodes {
             let named = node.addresses.iter().map(|name| resolve(name, settings));
             let addresses = named.collect::<Result<Vec<_>, _>>()?;
-            let links = open(&addresses, has_beats)?;
+            let links = open(&addresses, sends_heartbeats)?;
             if own.is_some() || links.is_empty() {
                 others.insert(node.id, addresses);
                 continue;
@@ -107,26 +109,26 @@ impl Links {
             }
             own = Some((node.id, links));
         }
-        let witness = settings.witness.as_ref().filter(|_| has_beats);
-        if let Some(Witness { place: WitnessPlace::Machine(host), .. }) = witness {
+        let witness = settings.witness.as_ref().filter(|_| sends_heartbeats);
+        if let Some(Witness { location: WitnessLocation::Machine(host), .. }) = witness {
             others.insert(WITNESS, vec![resolve(host, settings)?]);
         }
         let (id, own) = own.ok_or_else(|| {
             let names: Vec<_> = settings.nodes.iter().flat_map(|node| &node.addresses).cloned().collect();
-            StartError::Stranger(names.join(", "))
+            StartError::NotANode(names.join(", "))
         })?;
-        let ear = Ear::new(others.values().flatten().copied());
-        let heard = Mutex::new(Heard { ear, at: BTreeMap::new() });
-        Ok((id, Self { own, others, envelope, heard }))
+        let receiver = HeartbeatReceiver::new(others.values().flatten().copied());
+        let receive_state = Mutex::new(ReceiveState { receiver, last_received: BTreeMap::new() });
+        Ok((id, Self { own, others, codec, receive_state }))
     }
 
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn receive_state(&self) -> MutexGuard<'_, ReceiveState> {
+        self.receive_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a heartbeat to every other node and the witness, on every link.
-    pub fn send(&self, beat: &Beat) {
-        let datagram = self.envelope.close(beat);
+    pub fn send(&self, heartbeat: &Heartbeat) {
+        let datagram = self.codec.encode_heartbeat(heartbeat);
         for (link, (_, socket)) in &self.own {
             for addresses in self.others.values() {
                 // A peer with fewer links gets the extra copies on its first address. A failed send counts as
@@ -141,12 +143,11 @@ impl Links {
     ///
     /// # Errors
     /// If a socket fails permanently.
-    pub fn receive(&self, patience: Duration) -> io::Result<Option<Beat>> {
+    pub fn receive(&self, timeout: Duration) -> io::Result<Option<Heartbeat>> {
         let sockets = || self.own.values().map(|(_, socket)| socket);
         let mut ready: Vec<_> = sockets().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
-        let patience =
-            Timespec { tv_sec: patience.as_secs() as i64, tv_nsec: patience.subsec_nanos().into() };
-        match poll(&mut ready, Some(&patience)) {
+        let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
+        match poll(&mut ready, Some(&timeout)) {
             Ok(0) | Err(rustix::io::Errno::INTR) => return Ok(None),
             done => done?,
         };
@@ -154,14 +155,14 @@ impl Links {
         for (socket, _) in sockets().zip(&ready).filter(|(_, ready)| !ready.revents().is_empty()) {
             match socket.recv_from(&mut datagram) {
                 Ok((len, from)) => {
-                    let mut heard = self.heard();
-                    let beat = heard.ear.take(&self.envelope, &datagram[..len], from);
-                    if beat.is_some() {
-                        heard.at.insert(from.ip(), now());
-                        return Ok(beat);
+                    let mut state = self.receive_state();
+                    let heartbeat = state.receiver.decode(&self.codec, &datagram[..len], from);
+                    if heartbeat.is_some() {
+                        state.last_received.insert(from.ip(), now());
+                        return Ok(heartbeat);
                     }
                 }
-                Err(why) if is_passing(&why) => {}
+                Err(why) if is_transient(&why) => {}
                 Err(why) => return Err(why),
             }
         }
@@ -170,10 +171,11 @@ impl Links {
 
     /// For each link of `node`, whether a heartbeat arrived on it `within` that time. For this node, whether
     /// the link is open.
-    pub fn hears(&self, node: u32, within: Duration) -> Vec<bool> {
-        let heard = self.heard();
-        let is_heard =
-            |address: &SocketAddr| heard.at.get(&address.ip()).is_some_and(|at| now().since(*at) < within);
+    pub fn link_states(&self, node: u32, within: Duration) -> Vec<bool> {
+        let state = self.receive_state();
+        let is_heard = |address: &SocketAddr| {
+            state.last_received.get(&address.ip()).is_some_and(|at| now().since(*at) < within)
+        };
         match self.others.get(&node) {
             Some(addresses) => addresses.iter().map(is_heard).collect(),
             None => (0..LINKS_MAX).map(|link| self.own.contains_key(&link)).collect(),
@@ -186,19 +188,19 @@ impl Links {
     }
 
     /// The addresses of `node`, one for each link.
-    pub fn of(&self, node: u32) -> Vec<SocketAddr> {
+    pub fn addresses_of(&self, node: u32) -> Vec<SocketAddr> {
         self.others.get(&node).cloned().unwrap_or_else(|| self.own().collect())
     }
 
     /// Whether `address` belongs to a configured node (including this one) or the witness.
-    pub fn has(&self, address: IpAddr) -> bool {
+    pub fn is_node_address(&self, address: IpAddr) -> bool {
         let others = self.others.values().flatten().copied();
         others.chain(self.own()).any(|node| node.ip() == address.to_canonical())
     }
 }
 
 /// Whether a socket error only means that nothing arrived, or that a peer is unreachable for now.
-pub fn is_passing(why: &io::Error) -> bool {
+pub fn is_transient(why: &io::Error) -> bool {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, Interrupted, NetworkUnreachable, TimedOut, WouldBlock,
     };

@@ -16,29 +16,29 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use absences::{Fate, Fates};
-pub use fencing::{NO_WAY, STARTUP_PATIENCE};
+pub use absences::{AbsenceState, AbsenceStates};
+pub use fencing::{NO_FENCE_DEVICE, STARTUP_TIMEOUT};
 
 use cluster_cib::Finding;
 use cluster_conf::Settings;
-use cluster_engine::admin::{NodeStatus, Reply, Request, Seen, Status};
-use cluster_engine::{Action, Event, Lease, Membership, Permit, View, corosync as engine};
-use cluster_format::{Beat, Member, ViewId};
+use cluster_engine::admin::{NodeStatus, NodeTimes, Reply, Request, Status};
+use cluster_engine::{Action, DiskLease, Event, Membership, View, WriteLease, corosync as engine};
+use cluster_format::{Heartbeat, Member, ViewId};
 use units::Instant;
 
 use self::absences::Absences;
 use crate::clock::now;
 use crate::links::{Links, StartError};
-use crate::memory::Memory;
-use crate::party::{Party, is_valid};
+use crate::membership::{MembershipBackend, is_lease_valid};
 use crate::resources::Devices;
-use crate::wire::Envelope;
+use crate::view_store::ViewStore;
+use crate::wire::Codec;
 
 /// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
-const FAREWELLS: u32 = 3;
-const FAREWELL_PAUSE: Duration = Duration::from_millis(20);
+const LEAVE_HEARTBEATS: u32 = 3;
+const LEAVE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the shutdown flag is checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// This node's part in the cluster, shared by all threads of the daemon.
 ///
@@ -61,44 +61,44 @@ pub struct Node {
 
 /// A snapshot of this node's view, quorum and write lease.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Standing {
+pub struct MembershipStatus {
     /// The id of the current view.
     pub view: ViewId,
     /// The addresses of each member of the view, by node name.
     pub members: BTreeMap<String, Vec<SocketAddr>>,
     /// This node is the view's coordinator (DC).
-    pub is_representative: bool,
+    pub is_coordinator: bool,
     /// This node holds a valid write lease in this view, so no node outside the view writes.
-    pub has_permit: bool,
+    pub has_write_lease: bool,
     /// All members have durably recorded a write lease in this view.
     pub is_agreed: bool,
     /// This node lacks quorum, so the other nodes may take over its resources.
     pub is_cut_off: bool,
     /// How many times this node has been evicted since the daemon started.
-    pub times_lost: u64,
+    pub evictions: u64,
     /// This node may fence others: it has quorum, with or without the witness, or is one of a two-node
     /// cluster.
     pub may_fence: bool,
     /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
     /// What this node knows about each node outside the view.
-    pub fates: Fates,
+    pub fates: AbsenceStates,
 }
 
 struct State {
-    party: Party,
-    permit: Permit,
+    backend: MembershipBackend,
+    write_lease: WriteLease,
     /// The latest view with a write lease that has been saved to disk.
-    remembered: ViewId,
+    persisted_view: ViewId,
     /// A lease that takes effect once its view has been saved.
-    next_permit: Option<Permit>,
+    pending_lease: Option<WriteLease>,
     /// Sends lost members to the fencing thread. `None` after shutdown.
     lost: Option<Sender<Member>>,
-    times_lost: u64,
+    eviction_count: u64,
     /// When each node last joined, left, was lost and was fenced.
-    seen: BTreeMap<u32, Seen>,
+    times: BTreeMap<u32, NodeTimes>,
     /// Heartbeats that wait to be broadcast through Corosync.
-    unsaid: Vec<Beat>,
+    corosync_outbox: Vec<Heartbeat>,
     /// Lost nodes whose latest fencing attempt failed.
     unfenced: BTreeSet<u32>,
     /// How many times this node has fenced another.
@@ -113,7 +113,7 @@ struct State {
     /// The cluster property `startup-fencing` is false.
     trusts_unseen_nodes: bool,
     /// The cluster property `dc-deadtime`.
-    startup_patience: Duration,
+    startup_timeout: Duration,
     /// The unsupported or invalid settings in the stored CIB.
     findings: Vec<Finding>,
 }
@@ -129,27 +129,33 @@ impl Node {
     /// If this machine is not a configured node, or its links cannot be opened.
     pub fn start(
         settings: Settings,
-        envelope: Arc<Envelope>,
+        codec: Arc<Codec>,
         has_corosync: bool,
-        permitted: ViewId,
+        last_write_view: ViewId,
     ) -> Result<(Self, Receiver<Member>), StartError> {
-        let (id, links) = Links::open(&settings, envelope, !has_corosync)?;
-        let party = if has_corosync {
-            let me = Member { node: id, life: std::process::id().into() };
-            Party::Corosync(engine::Membership::new(settings.config(), me))
+        let (id, links) = Links::open(&settings, codec, !has_corosync)?;
+        let backend = if has_corosync {
+            let me = Member { node: id, incarnation: std::process::id().into() };
+            MembershipBackend::Corosync(engine::Membership::new(settings.config(), me))
         } else {
-            Party::Own(Box::new(Membership::new(settings.config(), id, life(), now(), permitted)))
+            MembershipBackend::Builtin(Box::new(Membership::new(
+                settings.config(),
+                id,
+                new_incarnation(),
+                now(),
+                last_write_view,
+            )))
         };
         let (lost, losses) = channel();
         let state = State {
-            party,
-            permit: Permit::default(),
-            remembered: permitted,
-            next_permit: None,
+            backend,
+            write_lease: WriteLease::default(),
+            persisted_view: last_write_view,
+            pending_lease: None,
             lost: Some(lost),
-            times_lost: 0,
-            seen: BTreeMap::new(),
-            unsaid: Vec::new(),
+            eviction_count: 0,
+            times: BTreeMap::new(),
+            corosync_outbox: Vec::new(),
             unfenced: BTreeSet::new(),
             fenced_count: 0,
             absences: Absences::new(settings.nodes.iter().map(|node| node.id).filter(|node| *node != id)),
@@ -157,7 +163,7 @@ impl Node {
             awaited: BTreeSet::new(),
             is_in_maintenance: false,
             trusts_unseen_nodes: false,
-            startup_patience: STARTUP_PATIENCE,
+            startup_timeout: STARTUP_TIMEOUT,
             findings: Vec::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
@@ -173,77 +179,88 @@ impl Node {
     ///
     /// # Errors
     /// If a heartbeat socket fails.
-    pub fn run(&self, leaves: &AtomicBool) -> io::Result<()> {
-        let has_corosync = matches!(self.state().party, Party::Corosync(_));
+    pub fn run(&self, shutdown: &AtomicBool) -> io::Result<()> {
+        let has_corosync = matches!(self.state().backend, MembershipBackend::Corosync(_));
         let mut ran = Ok(());
         if has_corosync {
-            self.follow_corosync(leaves);
+            self.follow_corosync(shutdown);
         } else {
-            ran = self.take_part(leaves);
+            ran = self.run_builtin(shutdown);
         }
         self.state().lost = None;
         ran
     }
 
-    fn take_part(&self, leaves: &AtomicBool) -> io::Result<()> {
-        while !leaves.load(Relaxed) {
-            let wait = match &self.state().party {
-                Party::Own(own) => own.deadline().since(now()),
-                Party::Corosync(_) => unreachable!("the Corosync backend sends no UDP heartbeats"),
+    fn run_builtin(&self, shutdown: &AtomicBool) -> io::Result<()> {
+        while !shutdown.load(Relaxed) {
+            let wait = match &self.state().backend {
+                MembershipBackend::Builtin(own) => own.deadline().since(now()),
+                MembershipBackend::Corosync(_) => {
+                    unreachable!("the Corosync backend sends no UDP heartbeats")
+                }
             };
-            let beat = self.links.receive(wait.max(Duration::from_millis(1)))?;
-            self.handle(beat.map_or(Event::Timeout, Event::Beat));
+            let heartbeat = self.links.receive(wait.max(Duration::from_millis(1)))?;
+            self.handle(heartbeat.map_or(Event::Timeout, Event::Heartbeat));
         }
-        for _ in 0..if self.is_silent() { 0 } else { FAREWELLS } {
+        for _ in 0..if self.is_silent() { 0 } else { LEAVE_HEARTBEATS } {
             self.handle(Event::Leave);
-            std::thread::sleep(FAREWELL_PAUSE);
+            std::thread::sleep(LEAVE_HEARTBEAT_INTERVAL);
         }
         Ok(())
     }
 
     fn handle(&self, event: Event) {
-        self.change(|party, now, out| {
-            if let Party::Own(own) = party {
+        self.drive(|backend, now, out| {
+            if let MembershipBackend::Builtin(own) = backend {
                 own.handle(now, event, out);
             }
         });
     }
 
     /// Runs one step of the membership backend and performs the resulting actions.
-    fn change(&self, happens: impl FnOnce(&mut Party, Instant, &mut Vec<Action>)) {
+    fn drive(&self, step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>)) {
         let mut actions = Vec::new();
         let mut state = self.state();
-        let before = state.party.view().members.clone();
-        let stood = |state: &State| {
-            (state.party.view().id, state.permit.view, state.party.is_agreed(), state.absences.fates())
+        let before = state.backend.view().members.clone();
+        let summary = |state: &State| {
+            (
+                state.backend.view().id,
+                state.write_lease.view,
+                state.backend.is_agreed(),
+                state.absences.states(),
+            )
         };
-        let stood_before = stood(&state);
-        happens(&mut state.party, now(), &mut actions);
+        let summary_before = summary(&state);
+        step(&mut state.backend, now(), &mut actions);
         for action in actions {
             match action {
-                Action::Send(beat) if matches!(state.party, Party::Own(_)) => self.links.send(&beat),
-                Action::Send(beat) => state.unsaid.push(beat),
-                Action::Install { view, was_lost } => {
+                Action::Send(heartbeat) if matches!(state.backend, MembershipBackend::Builtin(_)) => {
+                    self.links.send(&heartbeat)
+                }
+                Action::Send(heartbeat) => state.corosync_outbox.push(heartbeat),
+                Action::Install { view, was_evicted } => {
                     let members: Vec<_> = view.members.iter().map(|member| self.name(*member)).collect();
                     tracing::info!(
                         members = members.join(" "),
-                        number = state.party.ring(),
+                        number = state.backend.ring(),
                         "cluster membership changed"
                     );
                     state.absences.install(&before, &view.members);
                     state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
-                    if was_lost {
-                        state.absences.forget();
+                    if was_evicted {
+                        state.absences.reset();
                         // This also counts for a node that has just started: its previous incarnation may
                         // have left resources running.
-                        state.times_lost += 1;
-                        if state.permit != Permit::default() {
-                            tracing::warn!("this node was evicted: the other nodes continued without it. Its resources are stopped and its locks are invalid; look for a stall or a network outage");
+                        state.eviction_count += 1;
+                        if state.write_lease != WriteLease::default() {
+                            tracing::warn!(
+                                "this node was evicted: the other nodes continued without it. Its resources are stopped and its locks are invalid; look for a stall or a network outage"
+                            );
                         }
                     }
                     let is_lost = |member: &&Member| {
                         !view.members.iter().any(|other| other.node == member.node)
-                            && !state.party.is_gone(**member)
+                            && !state.backend.is_gone(**member)
                     };
                     let lost: Vec<Member> = before.iter().filter(is_lost).copied().collect();
                     for member in &lost {
@@ -252,133 +269,143 @@ impl Node {
                             nodeid = member.node,
                             "node lost: it dropped out of the membership without leaving cleanly; check its power and network, and `crm status`"
                         );
-                        state.have_fenced(member.node);
+                        state.start_fencing(member.node);
                     }
                     let now_s = now().0 / 1_000_000_000;
                     for member in view.members.iter().filter(|member| !before.contains(member)) {
-                        state.seen.entry(member.node).or_default().joined_s = now_s;
+                        state.times.entry(member.node).or_default().joined_s = now_s;
                     }
                     for member in before.iter().filter(|member| !view.members.contains(member)) {
-                        let seen = state.seen.entry(member.node).or_default();
-                        seen.gone_s = now_s;
+                        let times = state.times.entry(member.node).or_default();
+                        times.gone_s = now_s;
                         if lost.contains(member) {
-                            seen.lost_s = now_s;
+                            times.lost_s = now_s;
                         }
                     }
                 }
-                Action::Permit(permit) => {
-                    state.next_permit = Some(permit);
-                    state.take_permit();
+                Action::WriteLease(lease) => {
+                    state.pending_lease = Some(lease);
+                    state.activate_pending_lease();
                 }
             }
         }
-        let State { absences, party, .. } = &mut *state;
-        absences.refresh(|member| party.is_gone(member));
+        let State { absences, backend, .. } = &mut *state;
+        absences.refresh(|member| backend.is_gone(member));
         observe::publish(self.describe(&state));
-        let is_new = state.party.permitted().is_some_and(|permitted| permitted != state.remembered);
-        if is_new || stood_before != stood(&state) {
+        let is_new = state
+            .backend
+            .last_write_view()
+            .is_some_and(|last_write_view| last_write_view != state.persisted_view);
+        if is_new || summary_before != summary(&state) {
             self.changed.notify_all();
         }
     }
 
     /// Saves each view that gets a write lease, and only then activates the lease. After a restart, this node
     /// may be the only one that can tell others about that view.
-    pub fn remember(&self, memory: &Memory, ends: &AtomicBool) {
-        while !ends.load(Relaxed) {
-            let is_kept =
-                |state: &mut State| state.party.permitted().is_none_or(|view| view == state.remembered);
-            let waited = self.changed.wait_timeout_while(self.state(), LOOK_INTERVAL, is_kept);
-            let permitted = waited.unwrap_or_else(PoisonError::into_inner).0.party.permitted();
-            let Some(view) = permitted.filter(|view| *view != self.state().remembered) else { continue };
-            if let Err(why) = memory.write(&[view]) {
+    pub fn persist_views(&self, store: &ViewStore, shutdown: &AtomicBool) {
+        while !shutdown.load(Relaxed) {
+            let is_persisted = |state: &mut State| {
+                state.backend.last_write_view().is_none_or(|view| view == state.persisted_view)
+            };
+            let waited = self.changed.wait_timeout_while(self.state(), POLL_INTERVAL, is_persisted);
+            let last_write_view = waited.unwrap_or_else(PoisonError::into_inner).0.backend.last_write_view();
+            let Some(view) = last_write_view.filter(|view| *view != self.state().persisted_view) else {
+                continue;
+            };
+            if let Err(why) = store.write(&[view]) {
                 tracing::error!(%why, "cannot save the membership view; writes stay blocked until it is saved. Check /var/lib/corosync");
-                std::thread::sleep(LOOK_INTERVAL);
+                std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
             let mut state = self.state();
-            state.remembered = view;
-            state.take_permit();
+            state.persisted_view = view;
+            state.activate_pending_lease();
             drop(state);
-            self.handle(Event::Remembered(view));
+            self.handle(Event::Persisted(view));
             self.changed.notify_all();
         }
     }
 
     /// A snapshot of the current view, quorum and write lease.
-    pub fn standing(&self) -> Standing {
-        self.standing_by(&self.state())
+    pub fn membership(&self) -> MembershipStatus {
+        self.membership_of(&self.state())
     }
 
-    fn standing_by(&self, state: &State) -> Standing {
-        let view = state.party.view();
+    fn membership_of(&self, state: &State) -> MembershipStatus {
+        let view = state.backend.view();
         let now = now();
-        Standing {
+        MembershipStatus {
             view: view.id,
             members: view
                 .members
                 .iter()
-                .map(|member| (self.name(*member), self.links.of(member.node)))
+                .map(|member| (self.name(*member), self.links.addresses_of(member.node)))
                 .collect(),
-            is_representative: view.id.representative.node == self.id && !view.members.is_empty(),
-            has_permit: is_valid(view, now, &state.permit),
-            is_agreed: state.party.is_agreed(),
-            is_cut_off: state.party.is_cut_off(now, &state.permit),
-            times_lost: state.times_lost,
+            is_coordinator: view.id.coordinator.node == self.id && !view.members.is_empty(),
+            has_write_lease: is_lease_valid(view, now, &state.write_lease),
+            is_agreed: state.backend.is_agreed(),
+            is_cut_off: state.backend.is_cut_off(now, &state.write_lease),
+            evictions: state.eviction_count,
             may_fence: state.may_fence(),
-            waits_for_fencing: state.party.waits_for_fencing(),
-            fates: state.absences.fates(),
+            waits_for_fencing: state.backend.waits_for_fencing(),
+            fates: state.absences.states(),
         }
     }
 
     /// Waits until the membership status differs from `before` or the timeout expires, and returns the
     /// current status.
-    pub fn stands_otherwise(&self, before: &Standing, patience: Duration) -> Standing {
+    pub fn wait_for_membership_change(
+        &self,
+        before: &MembershipStatus,
+        timeout: Duration,
+    ) -> MembershipStatus {
         let state = self.state();
-        let is_same = |state: &mut State| self.standing_by(state) == *before;
-        let waited = self.changed.wait_timeout_while(state, patience, is_same);
-        self.standing_by(&waited.unwrap_or_else(PoisonError::into_inner).0)
+        let is_same = |state: &mut State| self.membership_of(state) == *before;
+        let waited = self.changed.wait_timeout_while(state, timeout, is_same);
+        self.membership_of(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
     /// Sets the cost of moving this node's resources, which the witness uses to break ties.
-    pub fn weigh(&self, weight: u32) {
-        self.state().party.weigh(weight);
+    pub fn set_weight(&self, weight: u32) {
+        self.state().backend.set_weight(weight);
     }
 
     /// The deadline of the latest write lease on `CLOCK_BOOTTIME`, even if it has expired. `None` if there
     /// has never been one.
-    pub fn permitted_until_ns(&self) -> Option<u64> {
-        Some(self.state().permit.until.0).filter(|until| *until != 0)
+    pub fn write_lease_deadline_ns(&self) -> Option<u64> {
+        Some(self.state().write_lease.until.0).filter(|until| *until != 0)
     }
 
     /// The write lease's deadline in nanoseconds and the eviction count, read atomically for the lock
     /// manager.
-    pub fn leave_to_lock(&self) -> (u64, u64) {
+    pub fn lease_and_evictions(&self) -> (u64, u64) {
         let state = self.state();
-        (state.permit.until.0, state.times_lost)
+        (state.write_lease.until.0, state.eviction_count)
     }
 
     /// The time between heartbeats while nothing changes.
-    pub fn beat_interval(&self) -> Duration {
-        self.settings.config().beat_interval
+    pub fn heartbeat_interval(&self) -> Duration {
+        self.settings.config().heartbeat_interval
     }
 
     /// Creates this node's state machine for a witness disk, or `None` if Corosync counts the votes.
-    pub fn lease(&self) -> Option<Lease> {
-        match &self.state().party {
-            Party::Own(own) => Some(Lease::new(self.settings.config(), own.me())),
-            Party::Corosync(_) => None,
+    pub fn disk_lease(&self) -> Option<DiskLease> {
+        match &self.state().backend {
+            MembershipBackend::Builtin(own) => Some(DiskLease::new(self.settings.config(), own.me())),
+            MembershipBackend::Corosync(_) => None,
         }
     }
 
     /// The current view, and this node's tie-breaking weight.
     pub fn view(&self) -> (View, u32) {
         let state = self.state();
-        (state.party.view().clone(), state.party.weight())
+        (state.backend.view().clone(), state.backend.weight())
     }
 
     /// Passes the witness disk's vote to the membership protocol.
-    pub fn take_vote(&self, vote: Beat) {
-        self.handle(Event::Beat(vote));
+    pub fn take_vote(&self, vote: Heartbeat) {
+        self.handle(Event::Heartbeat(vote));
     }
 
     /// The path of the configured `watchdog_device`, if any.
@@ -388,7 +415,7 @@ impl Node {
 
     /// Makes the daemon exit without announcing it. The other nodes must then wait for its lease to expire,
     /// or fence it.
-    pub fn be_silent(&self) {
+    pub fn suppress_leave(&self) {
         self.is_silent.store(true, Relaxed);
     }
 
@@ -404,7 +431,7 @@ impl Node {
 
     /// The IP addresses of every configured node, including this one.
     pub fn all_addresses(&self) -> BTreeMap<u32, Vec<IpAddr>> {
-        let addresses = |id| self.links.of(id).iter().map(SocketAddr::ip).collect();
+        let addresses = |id| self.links.addresses_of(id).iter().map(SocketAddr::ip).collect();
         self.settings.nodes.iter().map(|node| (node.id, addresses(node.id))).collect()
     }
 
@@ -426,7 +453,7 @@ impl Node {
 
     /// Whether `address` belongs to a configured node (including this one) or the witness.
     pub fn is_node(&self, address: IpAddr) -> bool {
-        self.links.has(address)
+        self.links.is_node_address(address)
     }
 
     /// The token timeout: a node that is silent for this long is lost.
@@ -440,7 +467,7 @@ impl Node {
     }
 
     /// Handles a request from a tool on the membership socket.
-    pub fn answer(&self, request: Request) -> Reply {
+    pub fn handle_request(&self, request: Request) -> Reply {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
             Request::Fenced(node) => self.confirm_off(node).map_or_else(Reply::Refused, |()| Reply::Done),
@@ -449,30 +476,35 @@ impl Node {
 
     fn status(&self, state: &State) -> Status {
         let (settings, now) = (&self.settings, now());
-        let (party, config) = (&state.party, settings.config());
-        let view = party.view();
+        let (backend, config) = (&state.backend, settings.config());
+        let view = backend.view();
         // A lease from an earlier view proves nothing about the nodes outside this one.
-        let permit = Some(state.permit).filter(|permit| permit.view == view.id);
-        let left = permit.map_or(Duration::ZERO, |permit| permit.until.since(now));
+        let lease = Some(state.write_lease).filter(|lease| lease.view == view.id);
+        let left = lease.map_or(Duration::ZERO, |lease| lease.until.since(now));
         let nodes = settings.nodes.iter().map(|node| NodeStatus {
             id: node.id,
             name: node.name.clone(),
-            links: node.addresses.iter().cloned().zip(self.links.hears(node.id, settings.token)).collect(),
+            links: node
+                .addresses
+                .iter()
+                .cloned()
+                .zip(self.links.link_states(node.id, settings.token))
+                .collect(),
             votes: node.votes,
             is_member: view.members.iter().any(|member| member.node == node.id),
-            is_heard: node.id == self.id || party.hears(node.id),
-            seen: state.seen.get(&node.id).copied().unwrap_or_default(),
+            is_reachable: node.id == self.id || backend.is_reachable(node.id),
+            times: state.times.get(&node.id).copied().unwrap_or_default(),
         });
         Status {
             cluster: settings.cluster_name.clone(),
             node: self.id,
-            view: (view.id.representative.node, party.ring()),
+            view: (view.id.coordinator.node, backend.ring()),
             nodes: nodes.collect(),
             witness_votes: settings.witness.as_ref().map(|witness| witness.votes),
-            has_witness: party.has_witness(now),
+            has_witness: backend.has_witness(now),
             expected_votes: config.expected_votes(),
             quorum: config.quorum(),
-            permit_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
+            write_lease_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
             two_node: settings.two_node,
             waits_for_all: settings.waits_for_all,
         }
@@ -481,18 +513,18 @@ impl Node {
 
 impl State {
     /// Activates the pending write lease, once its view is durable or if Corosync provides membership.
-    fn take_permit(&mut self) {
-        let (own, remembered) = (self.party.permitted().is_some(), self.remembered);
-        if let Some(permit) = self.next_permit.take_if(|permit| !own || permit.view == remembered) {
-            if self.permit.view != permit.view {
+    fn activate_pending_lease(&mut self) {
+        let (own, remembered) = (self.backend.last_write_view().is_some(), self.persisted_view);
+        if let Some(lease) = self.pending_lease.take_if(|lease| !own || lease.view == remembered) {
+            if self.write_lease.view != lease.view {
                 tracing::info!("quorum acquired: this node holds a write lease");
             }
-            self.permit = permit;
+            self.write_lease = lease;
         }
     }
 }
 
 /// Draws a random, non-zero incarnation number.
-pub fn life() -> u64 {
+pub fn new_incarnation() -> u64 {
     getrandom::u64().expect("the kernel has random numbers") | 1
 }

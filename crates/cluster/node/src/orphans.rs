@@ -40,7 +40,7 @@ impl Record {
     }
 
     /// Waits for the agent to exit, and kills it at its deadline as the daemon that started it would have.
-    fn await_end(&self) -> Option<()> {
+    fn await_exit(&self) -> Option<()> {
         let mut fields = self.0.file_name()?.to_str()?.split('-');
         let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
         let (started, deadline_ns): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -77,7 +77,7 @@ impl Orphans {
     /// Blocks until all orphaned agents have exited or been killed at their deadlines.
     pub fn await_all(&self) {
         for path in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
-            Record(path).await_end();
+            Record(path).await_exit();
         }
     }
 }

@@ -5,13 +5,13 @@
 //! [`channel`](crate::channel).
 
 mod agent;
+mod coordinator;
+mod executor;
 mod fencing;
-mod lead;
-mod member;
 mod message;
 mod store;
 mod unclean;
 
+pub use coordinator::Coordinator;
+pub use executor::Executor;
 pub use fencing::Devices;
-pub use lead::Leader;
-pub use member::Member;

@@ -1,6 +1,6 @@
 //! Access control: the role that each request needs, and what is hidden from lower roles.
 
-use cluster_cib::{Element, meaning, redact};
+use cluster_cib::{Element, redact, unpack};
 use cluster_resources::admin::Reply;
 use control::{Access, Role};
 
@@ -18,7 +18,7 @@ pub fn membership(request: &cluster_engine::admin::Request) -> Role {
 pub fn locks(request: &cluster_engine::dlm::status::Request) -> Role {
     use cluster_engine::dlm::status::Request::*;
     match request {
-        Status | Resources(_) | Ranges(_) | Events => Role::View,
+        Status | Resources(_) | Plocks(_) | Events => Role::View,
         Start | Stop | Join(_) | Leave(_) => Role::Admin,
     }
 }
@@ -39,9 +39,9 @@ pub fn resources(request: &cluster_resources::admin::Request) -> Access {
 pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
     let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
-    let real = meaning(&cib).configuration;
+    let real = unpack(&cib).configuration;
     redact(&mut cib);
-    let shown = meaning(&cib).configuration;
+    let shown = unpack(&cib).configuration;
     status.cib = cib.to_string();
     for (id, instance) in status.reports.values_mut().flatten() {
         // A fingerprint would confirm a guessed password. Clients only need to know whether it is the current one.
@@ -51,7 +51,7 @@ pub fn redacted(mut reply: Reply, role: Role) -> Reply {
             shown.primitive(id).filter(|_| is_current).map_or(0, |shown| shown.fingerprint());
         if let Some(failure) = &mut instance.failure {
             // An agent may print any of its parameters.
-            failure.said.clear();
+            failure.output.clear();
         }
     }
     reply

@@ -25,8 +25,8 @@ const MAGIC_CLOSE: &[u8] = b"V";
 /// # Errors
 /// If the device does not exist or another process has it open.
 pub fn open(device: &Path) -> Result<File, String> {
-    let said = |why: std::io::Error| format!("watchdog_device {}: {why}", device.display());
-    let file = File::options().write(true).open(device).map_err(said)?;
+    let describe = |why: std::io::Error| format!("watchdog_device {}: {why}", device.display());
+    let file = File::options().write(true).open(device).map_err(describe)?;
     // SAFETY: `WDIOC_SETTIMEOUT` takes a pointer to an `int` of seconds.
     let set = unsafe { ioctl(&file, Setter::<SET_TIMEOUT, i32>::new(TIMEOUT_S)) };
     if let Err(why) = set {
@@ -36,15 +36,15 @@ pub fn open(device: &Path) -> Result<File, String> {
 }
 
 /// Feeds the watchdog while `is_healthy` holds. At shutdown it disarms the watchdog, again only if healthy.
-pub fn keep_quiet(mut watchdog: File, well: impl Fn() -> bool, ends: &AtomicBool) {
-    while !ends.load(Relaxed) {
-        if well() {
+pub fn feed(mut watchdog: File, is_healthy: impl Fn() -> bool, shutdown: &AtomicBool) {
+    while !shutdown.load(Relaxed) {
+        if is_healthy() {
             // If the write fails, the watchdog resets the server, which is the safe outcome.
             let _ = watchdog.write_all(b"\0");
         }
         std::thread::sleep(INTERVAL);
     }
-    if well() {
+    if is_healthy() {
         let _ = watchdog.write_all(MAGIC_CLOSE);
     }
 }

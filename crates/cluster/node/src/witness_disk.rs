@@ -16,12 +16,12 @@ use crate::node::Node;
 struct Sector([u8; LEASE_BYTES]);
 
 /// An open witness disk, with the digest of the cluster configuration that its record must carry.
-pub struct Disk {
+pub struct WitnessDisk {
     file: File,
     digest: [u8; 8],
 }
 
-impl Disk {
+impl WitnessDisk {
     /// Opens the device for direct I/O and checks its lease record.
     ///
     /// # Errors
@@ -44,17 +44,20 @@ impl Disk {
     ///
     /// # Errors
     /// If the device cannot be written, or if the sector is not blank and `is_forced` is false.
-    pub fn make(device: &Path, digest: [u8; 8], is_forced: bool) -> Result<(), String> {
+    pub fn format(device: &Path, digest: [u8; 8], is_forced: bool) -> Result<(), String> {
         let named = |why: std::io::Error| format!("{}: {why}", device.display());
         let mut file = File::options().read(true).write(true).open(device).map_err(named)?;
-        let mut there = [0; LEASE_BYTES];
-        file.read_exact_at(&mut there, 0).map_err(|why| match why.kind() {
+        let mut existing = [0; LEASE_BYTES];
+        file.read_exact_at(&mut existing, 0).map_err(|why| match why.kind() {
             ErrorKind::UnexpectedEof => format!("{}: shorter than {LEASE_BYTES} bytes", device.display()),
             _ => named(why),
         })?;
-        let is_free = there.iter().all(|byte| *byte == 0);
+        let is_free = existing.iter().all(|byte| *byte == 0);
         if !is_free && !is_forced {
-            return Err(format!("{}: the first sector is not blank; `--force` overwrites it", device.display()));
+            return Err(format!(
+                "{}: the first sector is not blank; `--force` overwrites it",
+                device.display()
+            ));
         }
         let sector = LeaseRecord::default().encode(digest);
         file.write_all(&sector).and_then(|()| file.sync_all()).map_err(named)
@@ -73,27 +76,27 @@ impl Disk {
 
 /// Polls the disk for ever, claiming or renewing its vote whenever this node needs it. A disk that fails or
 /// hangs gives no vote.
-pub fn watch(disk: &Disk, node: &Node) {
-    let Some(mut lease) = node.lease() else { return };
-    let mut said = String::new();
+pub fn poll(disk: &WitnessDisk, node: &Node) {
+    let Some(mut lease) = node.disk_lease() else { return };
+    let mut last_error = String::new();
     loop {
         let began = now();
-        let turn = disk.read().and_then(|record| {
+        let result = disk.read().and_then(|record| {
             let (view, weight) = node.view();
-            let (write, vote) = lease.read(began, now(), record, &view, weight);
+            let (write, vote) = lease.handle_read(began, now(), record, &view, weight);
             vote.into_iter().for_each(|vote| node.take_vote(vote));
             if let Some(record) = write {
                 disk.write(&record)?;
                 let (view, _) = node.view();
-                lease.wrote(record, now(), &view).into_iter().for_each(|vote| node.take_vote(vote));
+                lease.handle_write(record, now(), &view).into_iter().for_each(|vote| node.take_vote(vote));
             }
             Ok(())
         });
-        let why = turn.err().map(|why| why.to_string()).unwrap_or_default();
-        if why != said && !why.is_empty() {
+        let why = result.err().map(|why| why.to_string()).unwrap_or_default();
+        if why != last_error && !why.is_empty() {
             tracing::error!(why, "cannot access the witness disk; it gives no vote until you restore access");
         }
-        said = why;
-        std::thread::sleep(node.beat_interval());
+        last_error = why;
+        std::thread::sleep(node.heartbeat_interval());
     }
 }

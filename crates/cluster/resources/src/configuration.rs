@@ -41,7 +41,7 @@ pub struct Configuration {
     /// `startup-fencing=false`.
     pub trusts_unseen_nodes: bool,
     /// `dc-deadtime`: how long nodes get to appear before they are fenced.
-    pub startup_patience: Option<Duration>,
+    pub startup_timeout: Option<Duration>,
 }
 
 /// One resource.
@@ -62,7 +62,7 @@ pub struct Primitive {
     /// How long an operation may take, where that is not `default-action-timeout`.
     pub timeouts: BTreeMap<Operation, Duration>,
     /// How it is watched.
-    pub monitors: Vec<Recurring>,
+    pub monitors: Vec<MonitorOp>,
     /// `resource-stickiness`: what a move must gain.
     pub stickiness: i32,
     /// `migration-threshold`: so many failures drive it from a node; 0 is never.
@@ -112,7 +112,7 @@ pub enum OnFail {
 
 /// A monitor that is repeated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Recurring {
+pub struct MonitorOp {
     /// From the end of one to the next.
     pub interval: Duration,
     /// How long it may take.
@@ -131,7 +131,7 @@ pub struct Unit {
     /// Indices of primitives, first to be started first.
     pub members: Vec<usize>,
     /// On how many nodes.
-    pub copies: Copies,
+    pub clone_mode: CloneMode,
     /// The highest `target-role` of its members.
     pub target: Role,
     /// Whether any of its members is managed.
@@ -146,9 +146,9 @@ pub struct Unit {
 
 /// On how many nodes at a time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Copies {
+pub enum CloneMode {
     /// One.
-    Once,
+    Single,
     /// On each, but not more than `clone-max`.
     Clone(usize),
     /// The same, and so many of them are promoted.
@@ -157,7 +157,7 @@ pub enum Copies {
 
 /// A constraint's end: a unit, in a role.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Side {
+pub struct ConstraintSide {
     /// Index of the unit.
     pub unit: usize,
     /// Index of the primitive, if the constraint names one member of a group.
@@ -170,7 +170,7 @@ pub struct Side {
 #[derive(Clone, Debug)]
 pub struct Location {
     /// What, and in which role it likes it there.
-    pub what: Side,
+    pub what: ConstraintSide,
     /// The nodes that get the score.
     pub nodes: Nodes,
     /// How much.
@@ -198,16 +198,16 @@ impl Nodes {
 #[derive(Clone, Debug)]
 pub struct Colocation {
     /// Placed second.
-    pub what: Side,
+    pub what: ConstraintSide,
     /// Placed first.
-    pub with: Side,
+    pub with: ConstraintSide,
     /// How much.
     pub score: i32,
 }
 
 /// How binding an order is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Kind {
+pub enum OrderKind {
     /// Without the first there is no second.
     Mandatory,
     /// Only if both are to be done.
@@ -218,11 +218,11 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub struct Order {
     /// First up, last down.
-    pub first: Side,
+    pub first: ConstraintSide,
     /// Last up, first down.
-    pub then: Side,
+    pub then: ConstraintSide,
     /// How binding.
-    pub kind: Kind,
+    pub kind: OrderKind,
     /// Also on the way down.
     pub is_symmetrical: bool,
 }
@@ -253,7 +253,7 @@ impl Configuration {
             for member in &unit.members {
                 let meta = &mut self.primitives[*member].meta;
                 meta.insert("on_node".to_owned(), node.to_owned());
-                if let Copies::Clone(max) | Copies::Promotable(max, _) = unit.copies {
+                if let CloneMode::Clone(max) | CloneMode::Promotable(max, _) = unit.clone_mode {
                     meta.insert("clone".to_owned(), (position % max.max(1)).to_string());
                 }
             }
@@ -274,7 +274,7 @@ impl Configuration {
 
     /// These units, and those whose mandatory orders and colocations lead to one of them.
     pub fn with_dependents(&self, mut units: BTreeSet<usize>) -> BTreeSet<usize> {
-        let orders = self.orders.iter().filter(|order| order.kind == Kind::Mandatory);
+        let orders = self.orders.iter().filter(|order| order.kind == OrderKind::Mandatory);
         let colocations = self.colocations.iter().filter(|colocation| colocation.score.abs() >= INFINITY);
         let edges: BTreeSet<(usize, usize)> = orders
             .map(|order| (order.first.unit, order.then.unit))
@@ -311,7 +311,7 @@ impl Configuration {
     }
 
     /// What a name stands for: a primitive, or all that are in a group or a clone.
-    pub fn below(&self, name: &str) -> BTreeSet<&str> {
+    pub fn primitives_of(&self, name: &str) -> BTreeSet<&str> {
         let is_meant = |unit: &&Unit| unit.id == name || unit.inner.as_deref() == Some(name);
         let members = self.units.iter().filter(is_meant).flat_map(|unit| &unit.members);
         let members = members.map(|member| &self.primitives[*member]);
@@ -321,7 +321,7 @@ impl Configuration {
 
 impl Primitive {
     /// Whether it can stay where there is no majority: it does nothing before there is one again, and what others do meanwhile it is told.
-    pub fn waits_for_majority(&self) -> bool {
+    pub fn stays_without_quorum(&self) -> bool {
         let mounts_gfs2 = self.parameters.get("fstype").is_some_and(|kind| kind == "gfs2");
         self.is_lock_manager() || self.class == "ocf" && self.agent == "Filesystem" && mounts_gfs2
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
-use crate::configuration::{Configuration, Copies, INFINITY, Kind, Primitive, Side};
+use crate::configuration::{CloneMode, Configuration, ConstraintSide, INFINITY, OrderKind, Primitive};
 
 /// OCF agents that keep no data of their own: addresses and web servers.
 const STATELESS_AGENTS: &[&str] =
@@ -28,7 +28,7 @@ const DATA_PARAMETERS: &[(&str, &str)] = &[
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Writes<'a> {
     /// It is Lockstep's mirror.
-    Mirror,
+    Drbd,
     /// It is a GFS2 on Lockstep's lock manager.
     SharedFileSystem,
     /// It is harmless on a lost node, or the administrator has said so.
@@ -65,18 +65,20 @@ impl<'a> Takeover<'a> {
         let mut dependencies: Vec<Vec<Dependency>> = vec![Vec::new(); primitives.len()];
         for unit in &configuration.units {
             for &member in &unit.members {
-                writes[member] = classify(&primitives[member], unit.copies);
+                writes[member] = classify(&primitives[member], unit.clone_mode);
             }
             for pair in unit.members.windows(2) {
                 dependencies[pair[1]].push(Dependency { on: pair[0], is_mandatory: true });
             }
         }
-        let orders =
-            configuration.orders.iter().map(|order| (order.then, order.first, order.kind == Kind::Mandatory));
+        let orders = configuration
+            .orders
+            .iter()
+            .map(|order| (order.then, order.first, order.kind == OrderKind::Mandatory));
         let together = configuration.colocations.iter().filter(|colocation| colocation.score >= INFINITY);
         let together = together.map(|colocation| (colocation.what, colocation.with, true));
         for (upper, lower, is_mandatory) in orders.chain(together) {
-            let members = |side: Side| configuration.units[side.unit].members.iter().copied();
+            let members = |side: ConstraintSide| configuration.units[side.unit].members.iter().copied();
             let first: Option<usize> = upper.member.or(members(upper).next());
             if let (Some(first), Some(on)) = (first, lower.member.or(members(lower).next_back())) {
                 dependencies[first].push(Dependency { on, is_mandatory });
@@ -95,7 +97,7 @@ impl<'a> Takeover<'a> {
     }
 
     /// The storage that cannot write on a node without a permit.
-    pub fn needing_permit(&self) -> BTreeSet<&'a str> {
+    pub fn needing_write_lease(&self) -> BTreeSet<&'a str> {
         self.ids(|index| self.is_leased_storage(index))
     }
 
@@ -130,14 +132,14 @@ impl<'a> Takeover<'a> {
     }
 
     fn is_leased_storage(&self, index: usize) -> bool {
-        matches!(self.writes[index], Writes::Mirror | Writes::SharedFileSystem)
+        matches!(self.writes[index], Writes::Drbd | Writes::SharedFileSystem)
     }
 
     /// Whether a primitive writes only to what is below it.
     fn obeys_lease(&self, index: usize) -> bool {
         match self.writes[index] {
-            Writes::Mirror | Writes::SharedFileSystem | Writes::Nowhere => true,
-            Writes::ToDrbd => self.stands_on(index, |lower| self.writes[lower] == Writes::Mirror),
+            Writes::Drbd | Writes::SharedFileSystem | Writes::Nowhere => true,
+            Writes::ToDrbd => self.stands_on(index, |lower| self.writes[lower] == Writes::Drbd),
             Writes::ToPath(path) => self.stands_on(index, |lower| {
                 let Primitive { agent, parameters, .. } = &self.primitives[lower];
                 agent == "Filesystem"
@@ -163,15 +165,15 @@ impl<'a> Takeover<'a> {
     }
 }
 
-fn classify(primitive: &Primitive, copies: Copies) -> Writes<'_> {
+fn classify(primitive: &Primitive, copies: CloneMode) -> Writes<'_> {
     let parameter = |name: &str| primitive.parameters.get(name).map_or("", String::as_str);
     let (agent, is_ocf): (&str, bool) = (&primitive.agent, primitive.class == "ocf");
     if is_ocf && agent == "drbd" && primitive.provider.as_deref() == Some("lockstep") {
-        return Writes::Mirror;
+        return Writes::Drbd;
     }
     let is_file_system: bool = is_ocf && agent == "Filesystem";
     // A GFS2 that is mounted on one node only may have `lock_nolock` in its superblock.
-    let is_shared: bool = copies != Copies::Once && !parameter("options").contains("lock_nolock");
+    let is_shared: bool = copies != CloneMode::Single && !parameter("options").contains("lock_nolock");
     if is_file_system && parameter("fstype") == "gfs2" && is_shared {
         return Writes::SharedFileSystem;
     }

@@ -9,14 +9,14 @@ pub mod admin;
 mod configuration;
 mod fencing;
 mod lease;
-mod policy;
 mod report;
+mod scheduler;
 
 pub use configuration::{
-    Colocation, Configuration, Copies, INFINITY, Kind, Location, Nodes, OnFail, OperationOptions, Order,
-    Primitive, Recurring, Side, Unit,
+    CloneMode, Colocation, Configuration, ConstraintSide, INFINITY, Location, MonitorOp, Nodes, OnFail,
+    OperationOptions, Order, OrderKind, Primitive, Unit,
 };
 pub use fencing::{FenceAction, FenceDevice, FenceLevel, Fencing};
 pub use lease::Takeover;
-pub use policy::{Command, Decision, decide};
-pub use report::{Attempt, Condition, Instance, Operation, Report, Role, status};
+pub use report::{Condition, Instance, OpResult, Operation, Report, Role, status};
+pub use scheduler::{Command, Decision, decide};

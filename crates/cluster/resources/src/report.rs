@@ -79,7 +79,7 @@ pub mod status {
 
 /// Something that an agent has done, or has not.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Attempt {
+pub struct OpResult {
     /// What.
     pub operation: Operation,
     /// Of a monitor that is repeated: how often, in milliseconds; else 0.
@@ -91,7 +91,8 @@ pub struct Attempt {
     /// OCF's exit code; none if the agent did not end in time.
     pub status: Option<i32>,
     /// What the agent said last.
-    pub said: String,
+    #[serde(rename = "said")]
+    pub output: String,
 }
 
 /// A primitive on a node.
@@ -108,7 +109,7 @@ pub struct Instance {
     /// The number of failures since the last cleanup.
     pub failures: u32,
     /// The last of them.
-    pub failure: Option<Attempt>,
+    pub failure: Option<OpResult>,
     /// `crm_master`: how much its data is worth.
     pub promotion_score: Option<i32>,
     /// Of the configuration that it was started with.
@@ -173,8 +174,8 @@ impl Instance {
     }
 
     /// Forgets failures that are older than that, and has it looked for anew. What could not be stopped stays so. False: nothing has changed.
-    pub fn forgive(&mut self, now_s: u64, timeout: Duration) -> bool {
-        let is_old = |attempt: &Attempt| now_s.saturating_sub(attempt.at_s) >= timeout.as_secs();
+    pub fn expire_failures(&mut self, now_s: u64, timeout: Duration) -> bool {
+        let is_old = |attempt: &OpResult| now_s.saturating_sub(attempt.at_s) >= timeout.as_secs();
         let is_idle = self.running.is_none() && self.condition != Condition::Stuck;
         if !is_idle || !self.failure.as_ref().is_some_and(is_old) {
             return false;
@@ -187,7 +188,7 @@ impl Instance {
     }
 
     /// Takes in what came of an operation.
-    pub fn after(&mut self, attempt: Attempt) {
+    pub fn apply_result(&mut self, attempt: OpResult) {
         use status::{
             ARGS, CONFIGURED, FAILED_PROMOTED, INSTALLED, NOT_RUNNING, PERM, RUNNING_PROMOTED, SUCCESS,
         };
@@ -236,26 +237,26 @@ mod tests {
     fn old_failures_are_forgotten() {
         let failed = |at_s, status| {
             let mut instance = Instance::default();
-            let said = String::new();
-            instance.after(Attempt {
+            let output = String::new();
+            instance.apply_result(OpResult {
                 operation: Operation::Start,
                 interval_ms: 0,
                 at_s,
                 took_ms: 0,
                 status,
-                said,
+                output,
             });
             instance
         };
         let mut instance = failed(100, Some(status::INSTALLED));
-        assert!(!instance.forgive(159, Duration::from_secs(60)));
-        assert!(instance.forgive(160, Duration::from_secs(60)));
+        assert!(!instance.expire_failures(159, Duration::from_secs(60)));
+        assert!(instance.expire_failures(160, Duration::from_secs(60)));
         assert_eq!((instance.failures, instance.condition), (0, Condition::Unknown));
-        assert!(!instance.forgive(999, Duration::from_secs(60)));
+        assert!(!instance.expire_failures(999, Duration::from_secs(60)));
     }
 
     #[test]
-    fn what_an_agent_answers_and_what_follows() {
+    fn exit_codes_determine_role_and_condition() {
         use Condition::{Absent, Failed, Good, Stuck, Unknown};
         use Operation::{Demote, Monitor, Promote, Start, Stop};
         use Role::{Promoted, Started, Stopped};
@@ -281,8 +282,15 @@ mod tests {
         ];
         for ((role, condition), operation, code, (role_after, condition_after), failures) in cases {
             let mut instance = Instance { role, condition, ..Instance::default() };
-            let said = String::new();
-            instance.after(Attempt { operation, interval_ms: 0, at_s: 0, took_ms: 0, status: code, said });
+            let output = String::new();
+            instance.apply_result(OpResult {
+                operation,
+                interval_ms: 0,
+                at_s: 0,
+                took_ms: 0,
+                status: code,
+                output,
+            });
             let case = format!("{role:?}, {condition:?}: {operation:?} {code:?}");
             assert_eq!((instance.role, instance.condition), (role_after, condition_after), "{case}");
             assert_eq!(instance.failures, failures, "{case}");

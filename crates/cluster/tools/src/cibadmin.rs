@@ -37,7 +37,7 @@ pub fn command_line() -> clap::Command {
 /// Runs `cibadmin` with the given arguments.
 pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
-    crate::ended_as_pacemaker(
+    crate::pacemaker_exit_status(
         "cibadmin",
         if line.replace { replace(&line) } else { query(line.scope.as_deref()) },
     )
@@ -56,14 +56,14 @@ fn query(scope: Option<&str>) -> Result<(), String> {
 
 fn replace(line: &CommandLine) -> Result<(), String> {
     let file = line.xml_file.as_ref().expect("clap requires it");
-    let told = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let bytes: Vec<u8> = std::fs::read(file).map_err(|why| told(&why))?;
-    let new = Element::from_bytes(&bytes).map_err(|why| told(&why))?;
+    let in_file = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
+    let bytes: Vec<u8> = std::fs::read(file).map_err(|why| in_file(&why))?;
+    let new = Element::from_bytes(&bytes).map_err(|why| in_file(&why))?;
     if let Some(id) = cluster_cib::duplicate_id(&new) {
-        return Err(told(&format!("the duplicate id `{id}` is unsupported: every id must be unique")));
+        return Err(in_file(&format!("the duplicate id `{id}` is unsupported: every id must be unique")));
     }
     let configuration = new.child("configuration");
-    let configuration = configuration.ok_or_else(|| told(&"expected a <cib> with a <configuration>"))?;
+    let configuration = configuration.ok_or_else(|| in_file(&"expected a <cib> with a <configuration>"))?;
     manager::change(|cib| {
         *cib.child_mut("configuration") = configuration.clone();
         // Keep the cluster's own version and bookkeeping attributes. Everything else in the file is validated

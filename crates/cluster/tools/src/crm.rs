@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
-use cluster_cib::{Element, find_resource, meaning};
+use cluster_cib::{Element, find_resource, unpack};
 use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
@@ -17,8 +17,8 @@ use crate::manager;
 use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
 
 /// How long `crm --wait` waits for the cluster to finish acting on a change.
-const SETTLED_WITHIN: Duration = Duration::from_secs(300);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The clap definition of `crm`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
@@ -39,12 +39,12 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
         Level::Resource(command) => resource(command),
         Level::Node(command) => node(command),
     };
-    crate::ended("crm", if line.wait { done.and_then(|()| settle()) } else { done })
+    crate::exit_status("crm", if line.wait { done.and_then(|()| settle()) } else { done })
 }
 
 /// Runs `crm_mon` with the given arguments.
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
-    crate::ended_as_pacemaker("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
+    crate::pacemaker_exit_status("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
 }
 
 fn print_status(is_full: bool) -> Result<(), String> {
@@ -59,22 +59,22 @@ fn print_status(is_full: bool) -> Result<(), String> {
 fn settle() -> Result<(), String> {
     let began = Instant::now();
     while !manager::is_settled(&manager::status()?) {
-        if began.elapsed() > SETTLED_WITHIN {
+        if began.elapsed() > SETTLE_TIMEOUT {
             return Err(format!(
                 "the cluster has not settled after {} s; see `crm status`",
-                SETTLED_WITHIN.as_secs()
+                SETTLE_TIMEOUT.as_secs()
             ));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 fn adjust(adjustment: Adjustment) -> Result<(), String> {
-    manager::ask(&Request::Adjust(adjustment))?;
+    manager::call(&Request::Adjust(adjustment))?;
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
-        manager::findings(&meaning(&cib)).for_each(|finding| eprintln!("WARNING: {finding}"));
+        manager::findings(&unpack(&cib)).for_each(|finding| eprintln!("WARNING: {finding}"));
     }
     Ok(())
 }
@@ -116,11 +116,16 @@ fn resource(command: &Resource) -> Result<(), String> {
         }
         Resource::Move { target: Target { id }, node: None } => {
             let node = nodes_of(&manager::status()?, id)?.into_iter().next();
-            relocate(id, Some(Move::From(node.ok_or_else(|| format!("`{id}` is not running: name the destination node"))?)))
+            relocate(
+                id,
+                Some(Move::From(
+                    node.ok_or_else(|| format!("`{id}` is not running: name the destination node"))?,
+                )),
+            )
         }
         Resource::Clear(Target { id }) => relocate(id, None),
         Resource::Cleanup { resource, node } => {
-            manager::ask(&Request::CleanUp { resource: resource.clone(), node: node.clone() }).map(drop)
+            manager::call(&Request::CleanUp { resource: resource.clone(), node: node.clone() }).map(drop)
         }
         Resource::Status(Target { id }) => {
             let nodes = nodes_of(&manager::status()?, id)?;
@@ -153,7 +158,7 @@ fn node(command: &Node) -> Result<(), String> {
     match command {
         Node::Standby { node } => set(true, node),
         Node::Online { node } => set(false, node),
-        Node::Fence { node } => manager::ask(&Request::Fence { node: node.clone() }).map(drop),
+        Node::Fence { node } => manager::call(&Request::Fence { node: node.clone() }).map(drop),
         Node::Show => {
             let status = manager::status()?;
             for node in &status.nodes {

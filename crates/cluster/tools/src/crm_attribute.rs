@@ -37,16 +37,17 @@ pub fn command_line() -> clap::Command {
 
 /// Runs `crm_attribute` or `crm_master` with the given arguments.
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
-    crate::ended_as_pacemaker("crm_attribute", tell(&cli::parse(args, 2)))
+    crate::pacemaker_exit_status("crm_attribute", set_score(&cli::parse(args, 2)))
 }
 
-fn tell(line: &CommandLine) -> Result<(), String> {
+fn set_score(line: &CommandLine) -> Result<(), String> {
     let named = line.promotion.clone().filter(|name| !name.is_empty());
     let resource = named.or_else(|| std::env::var("OCF_RESOURCE_INSTANCE").ok());
-    let resource = resource.ok_or("OCF_RESOURCE_INSTANCE is not set: this command is meant to be run by resource agents")?;
+    let resource = resource
+        .ok_or("OCF_RESOURCE_INSTANCE is not set: this command is meant to be run by resource agents")?;
     let score = match &line.update {
         Some(text) => Some(cluster_cib::score(text).ok_or_else(|| format!("`{text}` is not a valid score"))?),
         None => None,
     };
-    manager::ask(&Request::Score { resource, score }).map(drop)
+    manager::call(&Request::Score { resource, score }).map(drop)
 }

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser, Subcommand};
 use cluster_engine::admin::Status;
 use cluster_engine::dlm::Mode;
-use cluster_engine::dlm::status::{LockStatus, LockspaceStatus, RangeStatus, Reply, Request, ResourceStatus};
+use cluster_engine::dlm::status::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::locks::ask;
+use crate::dlm::call;
 
 /// The number of lock value block bytes on each line, without `-w`.
-const VALUE_BYTES_A_LINE: usize = 32;
+const LVB_BYTES_PER_LINE: usize = 32;
 
 /// A join is normally immediate. After this long, the tool explains what it is waiting for.
-const PATIENCE: Duration = Duration::from_secs(3);
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const JOIN_NOTICE_AFTER: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Inspect the distributed lock manager
 #[derive(Debug, Parser)]
@@ -85,20 +85,20 @@ pub fn command_line() -> clap::Command {
 /// Runs `dlm_tool` with the given arguments.
 pub fn dlm_tool(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
-    crate::ended("dlm_tool", run(line.command))
+    crate::exit_status("dlm_tool", run(line.command))
 }
 
 fn run(command: Command) -> Result<(), String> {
     match command {
         Command::Ls { name, json } => {
-            let mut spaces = lockspaces()?;
+            let mut lockspace_list = lockspaces()?;
             if let Some(name) = name {
-                spaces.retain(|space| space.name == name);
-                if spaces.is_empty() {
+                lockspace_list.retain(|space| space.name == name);
+                if lockspace_list.is_empty() {
                     return Err(format!("there is no lockspace `{name}` on this node"));
                 }
             }
-            print!("{}", if json { as_json(&spaces) } else { list(&spaces) });
+            print!("{}", if json { as_json(&lockspace_list) } else { list(&lockspace_list) });
         }
         Command::Status => {
             lockspaces()?;
@@ -107,7 +107,7 @@ fn run(command: Command) -> Result<(), String> {
             print!("{}", nodes(&status, now_s));
         }
         Command::Lockdebug { name, summary, wide, json } => {
-            let Reply::Resources(resources) = ask(&Request::Resources(name))? else {
+            let Reply::Resources(resources) = call(&Request::Resources(name))? else {
                 return Err("unexpected reply from the cluster daemon".to_owned());
             };
             let own = crate::status().map_or(0, |status| status.node);
@@ -122,30 +122,30 @@ fn run(command: Command) -> Result<(), String> {
             }
         }
         Command::Plocks { name, json } => {
-            let Reply::Ranges(ranges) = ask(&Request::Ranges(name))? else {
+            let Reply::Plocks(ranges) = call(&Request::Plocks(name))? else {
                 return Err("unexpected reply from the cluster daemon".to_owned());
             };
             if json {
                 print!("{}", as_json(&ranges));
             } else {
-                ranges.iter().for_each(|range| println!("{}", locked_bytes(range)));
+                ranges.iter().for_each(|range| println!("{}", format_plock(range)));
             }
         }
         Command::Dump => {
-            let Reply::Events(events) = ask(&Request::Events)? else {
+            let Reply::Events(events) = call(&Request::Events)? else {
                 return Err("unexpected reply from the cluster daemon".to_owned());
             };
             events.iter().for_each(|event| println!("{event}"));
         }
         Command::Join { name } => {
             println!("Joining lockspace \"{name}\"");
-            ask(&Request::Join(name.clone()))?;
+            call(&Request::Join(name.clone()))?;
             await_running(&name)?;
             println!("done");
         }
         Command::Leave { name } => {
             println!("Leaving lockspace \"{name}\"");
-            ask(&Request::Leave(name))?;
+            call(&Request::Leave(name))?;
             println!("done");
         }
     }
@@ -155,21 +155,21 @@ fn run(command: Command) -> Result<(), String> {
 /// Waits without a timeout until the lockspace is running, and explains a long wait once.
 fn await_running(name: &str) -> Result<(), String> {
     let begun = Instant::now();
-    let mut is_told = false;
+    let mut has_warned = false;
     while !lockspaces()?.iter().any(|space| space.name == name && space.is_running) {
-        if begun.elapsed() > PATIENCE && !std::mem::replace(&mut is_told, true) {
+        if begun.elapsed() > JOIN_NOTICE_AFTER && !std::mem::replace(&mut has_warned, true) {
             eprintln!(
                 "waiting for the lockspace: there is no quorum, a lost node is not fenced yet, or a member does not answer; see `crm status`"
             );
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 fn lockspaces() -> Result<Vec<LockspaceStatus>, String> {
-    match ask(&Request::Status)? {
-        Reply::Status(Some(spaces)) => Ok(spaces),
+    match call(&Request::Status)? {
+        Reply::Status(Some(lockspace_list)) => Ok(lockspace_list),
         _ => Err("the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".to_owned()),
     }
 }
@@ -178,17 +178,17 @@ fn as_json<T: serde::Serialize>(value: &T) -> String {
     serde_json::to_string_pretty(value).expect("status types are serializable") + "\n"
 }
 
-fn list(spaces: &[LockspaceStatus]) -> String {
-    let mut text = if spaces.is_empty() { String::new() } else { "dlm lockspaces\n".to_owned() };
-    for space in spaces {
-        let part = &space.part;
-        let flags = match (part.members.is_empty(), part.is_wanted, space.is_running) {
+fn list(lockspace_list: &[LockspaceStatus]) -> String {
+    let mut text = if lockspace_list.is_empty() { String::new() } else { "dlm lockspaces\n".to_owned() };
+    for space in lockspace_list {
+        let report = &space.report;
+        let flags = match (report.members.is_empty(), report.is_wanted, space.is_running) {
             (true, _, _) => "0x00000020 join",
             (_, false, _) => "0x00000010 leave",
             (_, _, false) => "0x00000008 kern_stop",
             _ => "0x00000000 ",
         };
-        let members: String = part.members.iter().map(|node| format!("{node} ")).collect();
+        let members: String = report.members.iter().map(|node| format!("{node} ")).collect();
         // Writing to a String does not fail.
         let _ = write!(
             text,
@@ -196,7 +196,7 @@ fn list(spaces: &[LockspaceStatus]) -> String {
              change        member {} joined {} remove {} failed {} seq {seq},{seq}\nmembers       {members}\n\n",
             space.name,
             space.id,
-            part.members.len(),
+            report.members.len(),
             space.last_change.joined,
             space.last_change.left,
             space.last_change.failed,
@@ -208,18 +208,18 @@ fn list(spaces: &[LockspaceStatus]) -> String {
 
 fn nodes(status: &Status, now_s: u64) -> String {
     let (_, ring) = status.view;
-    let is_quorate = u8::from(status.permit_ms.is_some());
+    let is_quorate = u8::from(status.write_lease_ms.is_some());
     let mut text = format!(
         "cluster nodeid {} quorate {is_quorate} ring seq {ring} {ring}\ndaemon now {now_s} fence_pid 0 \n",
         status.node
     );
     for node in &status.nodes {
         let letter = if node.is_member { 'M' } else { 'X' };
-        let seen = &node.seen;
+        let times = &node.times;
         let _ = writeln!(
             text,
             "node {} {letter} add {} rem {} fail {} fence {} at 0 0",
-            node.id, seen.joined_s, seen.gone_s, seen.lost_s, seen.fenced_s
+            node.id, times.joined_s, times.gone_s, times.lost_s, times.fenced_s
         );
     }
     text
@@ -251,10 +251,10 @@ fn describe(resource: &ResourceStatus, own: u32, is_wide: bool) -> String {
         None => "Lookup".to_owned(),
     };
     let mut text = format!("Resource len {:2} {shown}\n{master:<16} \n", name.len());
-    if let Some(value) = &resource.value {
+    if let Some(value) = &resource.lvb {
         let _ = writeln!(text, "LVB len {}", value.len());
         let bytes = hex(value);
-        for line in bytes.chunks(if is_wide { value.len() } else { VALUE_BYTES_A_LINE }) {
+        for line in bytes.chunks(if is_wide { value.len() } else { LVB_BYTES_PER_LINE }) {
             let _ = writeln!(text, "{}", line.join(" "));
         }
     }
@@ -279,7 +279,7 @@ fn describe(resource: &ResourceStatus, own: u32, is_wide: bool) -> String {
 }
 
 /// Formats a POSIX lock as `dlm_controld` does. Resource ownership (`rown`) is not used, so it is always 0.
-fn locked_bytes(range: &RangeStatus) -> String {
+fn format_plock(range: &PlockStatus) -> String {
     format!(
         "{} {} {}-{} nodeid {} pid {} owner {:x} rown 0{}",
         range.file,
@@ -300,7 +300,7 @@ fn hex(bytes: &[u8]) -> Vec<String> {
 fn count(resources: &[ResourceStatus], own: u32) -> String {
     let masters = resources.iter().filter(|resource| resource.master == Some(own)).count();
     let sought = resources.iter().filter(|resource| resource.master.is_none()).count();
-    let values = resources.iter().filter(|resource| resource.value.is_some()).count();
+    let values = resources.iter().filter(|resource| resource.lvb.is_some()).count();
     let mut queues: BTreeMap<&str, usize> = BTreeMap::new();
     for lock in resources.iter().flat_map(|resource| &resource.locks) {
         *queues.entry(queue(lock)).or_default() += 1;

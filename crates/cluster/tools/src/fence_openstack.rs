@@ -15,7 +15,7 @@ use cloud::{Account, Cloud};
 use http::Http;
 
 /// The interval for polling a server's power state.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The FenceAgentAPI exit status of `status` for a server that is off.
 const OFF: u8 = 2;
@@ -94,25 +94,25 @@ pub fn command_line() -> clap::Command {
 
 /// Runs `fence_openstack` with the given arguments, or with options from standard input if there are none.
 pub fn fence_openstack(args: Vec<OsString>) -> ExitCode {
-    let args = if args.is_empty() { told() } else { Ok(args) };
+    let args = if args.is_empty() { arguments_from_stdin() } else { Ok(args) };
     let args = match args {
         Ok(args) => args,
-        Err(why) => return crate::ended("fence_openstack", Err(format!("standard input: {why}"))),
+        Err(why) => return crate::exit_status("fence_openstack", Err(format!("standard input: {why}"))),
     };
     let options: Options = cli::parse(args, 2);
     if options.action == Action::Metadata {
         print!("{}", metadata());
         return ExitCode::SUCCESS;
     }
-    match act(&options) {
+    match run_action(&options) {
         Ok(status) => status,
-        Err(why) => crate::ended("fence_openstack", Err(why)),
+        Err(why) => crate::exit_status("fence_openstack", Err(why)),
     }
 }
 
 /// Converts the options on standard input to arguments. Unknown options are meant for other agents and are
 /// ignored.
-fn told() -> std::io::Result<Vec<OsString>> {
+fn arguments_from_stdin() -> std::io::Result<Vec<OsString>> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
     Ok(arguments(&text))
@@ -138,7 +138,7 @@ fn arguments(text: &str) -> Vec<OsString> {
     text.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(argument).collect()
 }
 
-fn act(options: &Options) -> Result<ExitCode, String> {
+fn run_action(options: &Options) -> Result<ExitCode, String> {
     let password = match (&options.password, &options.password_script) {
         (Some(password), _) => password.clone(),
         (None, Some(script)) => {
@@ -162,7 +162,7 @@ fn act(options: &Options) -> Result<ExitCode, String> {
         project_domain: options.project_domain_name.clone(),
         region: options.region_name.clone(),
     };
-    let cloud = Cloud::enter(http, &account)?;
+    let cloud = Cloud::log_in(http, &account)?;
     match options.action {
         Action::Monitor => cloud.servers().map(|_| ExitCode::SUCCESS),
         Action::List => {
@@ -172,19 +172,19 @@ fn act(options: &Options) -> Result<ExitCode, String> {
         }
         action => {
             let plug = options.plug.as_ref().ok_or("the option `plug` is required to name the server")?;
-            let patience = Duration::from_secs(options.power_timeout);
+            let timeout = Duration::from_secs(options.power_timeout);
             if action == Action::Status {
                 let is_on = cloud.server(plug)?.status != "SHUTOFF";
                 println!("Status: {}", if is_on { "ON" } else { "OFF" });
                 return Ok(if is_on { ExitCode::SUCCESS } else { ExitCode::from(OFF) });
             }
             if action != Action::On {
-                turn(&cloud, plug, false, patience)?;
+                set_power_and_wait(&cloud, plug, false, timeout)?;
             }
             if action == Action::Off {
                 return Ok(ExitCode::SUCCESS);
             }
-            match turn(&cloud, plug, true, patience) {
+            match set_power_and_wait(&cloud, plug, true, timeout) {
                 // The server was powered off, so fencing has succeeded.
                 Err(why) if action == Action::Reboot => {
                     eprintln!("fence_openstack: the server is off, but could not be powered on again: {why}");
@@ -197,7 +197,7 @@ fn act(options: &Options) -> Result<ExitCode, String> {
 }
 
 /// Powers a server on or off, and waits until the cloud reports the new state.
-fn turn(cloud: &Cloud, plug: &str, is_on: bool, patience: Duration) -> Result<(), String> {
+fn set_power_and_wait(cloud: &Cloud, plug: &str, is_on: bool, timeout: Duration) -> Result<(), String> {
     let wanted = if is_on { "ACTIVE" } else { "SHUTOFF" };
     let server = cloud.server(plug)?;
     if server.status == wanted {
@@ -210,10 +210,10 @@ fn turn(cloud: &Cloud, plug: &str, is_on: bool, patience: Duration) -> Result<()
         if status == wanted {
             return Ok(());
         }
-        if began.elapsed() >= patience {
-            return Err(format!("{plug} is {status} after {} s, not {wanted}", patience.as_secs()));
+        if began.elapsed() >= timeout {
+            return Err(format!("{plug} is {status} after {} s, not {wanted}", timeout.as_secs()));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -254,18 +254,18 @@ mod tests {
 
     /// Starts a mock API that sends these responses (status, body) in turn. Its thread returns each request's
     /// method, path and body.
-    fn cloud(answers: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
+    fn cloud(responses: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let host = format!("http://{}", listener.local_addr().unwrap());
-        let told = host.clone();
+        let input = host.clone();
         let served = std::thread::spawn(move || {
             let serve = |(status, body): (u16, String)| {
                 let (mut caller, _) = listener.accept().unwrap();
                 let mut from = BufReader::new(caller.try_clone().unwrap());
-                let (mut asked, mut len, mut line) = (String::new(), 0, String::new());
+                let (mut requests, mut len, mut line) = (String::new(), 0, String::new());
                 while from.read_line(&mut line).unwrap() > 2 {
                     match line.split_once(": ") {
-                        None => asked = line.rsplit_once(' ').unwrap().0.to_owned(),
+                        None => requests = line.rsplit_once(' ').unwrap().0.to_owned(),
                         Some(("X-Auth-Token", token)) => assert_eq!(token.trim(), "secret"),
                         Some(("Content-Length", n)) => len = n.trim().parse().unwrap(),
                         _ => {}
@@ -274,49 +274,50 @@ mod tests {
                 }
                 let mut with = vec![0; len];
                 from.read_exact(&mut with).unwrap();
-                let body = body.replace("HOST", &told);
-                let head = format!(
+                let body = body.replace("HOST", &input);
+                let header = format!(
                     "HTTP/1.1 {status} X\r\nx-subject-token: secret\r\nContent-Length: {}",
                     body.len()
                 );
-                write!(caller, "{head}\r\nConnection: close\r\n\r\n{body}").unwrap();
-                format!("{asked} {}", String::from_utf8(with).unwrap()).trim().to_owned()
+                write!(caller, "{header}\r\nConnection: close\r\n\r\n{body}").unwrap();
+                format!("{requests} {}", String::from_utf8(with).unwrap()).trim().to_owned()
             };
-            answers.into_iter().map(serve).collect()
+            responses.into_iter().map(serve).collect()
         });
         (host, served)
     }
 
-    fn run(host: &str, told: &str) -> Result<ExitCode, String> {
+    fn run(host: &str, input: &str) -> Result<ExitCode, String> {
         let text = format!(
-            "auth_url={host}/v3\nlogin=me\npasswd=a\"b\\c\nnodename=drbd1\nregion_name=RegionTwo\n{told}"
+            "auth_url={host}/v3\nlogin=me\npasswd=a\"b\\c\nnodename=drbd1\nregion_name=RegionTwo\n{input}"
         );
-        act(&Options::try_parse_from(arguments(&text)).unwrap())
+        run_action(&Options::try_parse_from(arguments(&text)).unwrap())
     }
 
     #[test]
-    fn off_is_when_the_cloud_says_so() {
+    fn off_waits_for_the_shutoff_status() {
         let servers = |status: &str| (200, SERVERS.replace("STATUS", status));
-        let answers = vec![
+        let responses = vec![
             (201, TOKENS.into()),
             servers("ACTIVE"),
             (202, String::new()),
             servers("ACTIVE"),
             servers("SHUTOFF"),
         ];
-        let (host, served) = cloud(answers);
+        let (host, served) = cloud(responses);
         run(&host, "action=off\nport=drbd1\n").unwrap();
-        let asked = served.join().unwrap();
+        let requests = served.join().unwrap();
         assert!(
-            asked[0].starts_with("POST /v3/auth/tokens ") && asked[0].contains(r#""password":"a\"b\\c""#)
+            requests[0].starts_with("POST /v3/auth/tokens ")
+                && requests[0].contains(r#""password":"a\"b\\c""#)
         );
         let action = "POST /two/servers/0e44cc9c-e052-415d-afbf-469b0d384170/action {\"os-stop\":null}";
         let look = "GET /two/servers/detail";
-        assert_eq!(asked[1..], [look, action, look, look]);
+        assert_eq!(requests[1..], [look, action, look, look]);
     }
 
     #[test]
-    fn what_the_cloud_refuses_is_told() {
+    fn api_errors_are_reported() {
         let refused =
             r#"{"error": {"code": 401, "message": "The request you have made requires authentication."}}"#;
         let (host, served) = cloud(vec![(401, refused.into())]);

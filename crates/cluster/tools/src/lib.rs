@@ -8,9 +8,9 @@ mod cibadmin;
 mod cman_tool;
 mod crm;
 mod crm_attribute;
+mod dlm;
 mod dlm_tool;
 mod fence_openstack;
-mod locks;
 mod manager;
 pub mod ocf;
 mod quorumtool;
@@ -59,13 +59,13 @@ fn status() -> Option<Status> {
 }
 
 /// Like [`exit_status`], but with Pacemaker's special exit status for a permission error.
-fn ended_as_pacemaker(program: &str, result: Result<(), String>) -> ExitCode {
+fn pacemaker_exit_status(program: &str, result: Result<(), String>) -> ExitCode {
     let is_denied = result.as_ref().is_err_and(|why| why.starts_with(PERMISSION_DENIED));
-    let status = ended(program, result);
+    let status = exit_status(program, result);
     if is_denied { EXIT_INSUFFICIENT_PRIVILEGES.into() } else { status }
 }
 
-fn ended(program: &str, result: Result<(), String>) -> ExitCode {
+fn exit_status(program: &str, result: Result<(), String>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {

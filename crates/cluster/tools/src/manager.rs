@@ -1,6 +1,6 @@
 //! The tools' client for the local resource manager's socket.
 
-use cluster_cib::{Element, Told, judge, meaning, repair};
+use cluster_cib::{Element, UnpackedCib, repair, unpack, validate_change};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{Command, Operation, decide};
 
@@ -8,7 +8,7 @@ use cluster_resources::{Command, Operation, decide};
 ///
 /// # Errors
 /// If the daemon is unreachable or refuses the request.
-pub fn ask(request: &Request) -> Result<Reply, String> {
+pub fn call(request: &Request) -> Result<Reply, String> {
     let mut daemon = crate::connect(&cluster_conf::resources_socket())?;
     match daemon.call(request) {
         Ok(Reply::Refused(why)) => Err(why),
@@ -22,7 +22,7 @@ pub fn ask(request: &Request) -> Result<Reply, String> {
 /// # Errors
 /// If the daemon or the coordinator does not answer.
 pub fn status() -> Result<Status, String> {
-    match ask(&Request::Status)? {
+    match call(&Request::Status)? {
         Reply::Status(status) => Ok(status),
         _ => Err("unexpected reply from the cluster daemon".to_owned()),
     }
@@ -48,16 +48,16 @@ pub fn change(change: impl FnOnce(&mut Element) -> Result<(), String>) -> Result
     change(&mut changed)?;
     let repairs: Vec<String> = repair(&mut changed);
     // The daemon validates too, but during an upgrade it may be an older one that does not.
-    judge(&current, &changed)?;
-    let told: Told = meaning(&changed);
-    let warnings = repairs.into_iter().chain(told.warnings.iter().cloned()).chain(findings(&told));
+    validate_change(&current, &changed)?;
+    let unpacked: UnpackedCib = unpack(&changed);
+    let warnings = repairs.into_iter().chain(unpacked.warnings.iter().cloned()).chain(findings(&unpacked));
     warnings.for_each(|warning| eprintln!("WARNING: {warning}"));
-    ask(&Request::Configure { epoch, cib: changed.to_string() }).map(drop)
+    call(&Request::Configure { epoch, cib: changed.to_string() }).map(drop)
 }
 
 /// A sentence for each unsupported or invalid setting, with the resources that it holds.
-pub fn findings(told: &Told) -> impl Iterator<Item = String> {
-    told.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
+pub fn findings(unpacked: &UnpackedCib) -> impl Iterator<Item = String> {
+    unpacked.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
         held if held.is_empty() => finding.to_string(),
         held => format!("{finding} (held as they are: {held})"),
     })
@@ -74,5 +74,5 @@ pub fn is_settled(status: &Status) -> bool {
     };
     status.coordinator.is_some()
         && is_idle
-        && decide(&meaning(&cib).configuration, &status.reports).commands.iter().all(awaits_fencing)
+        && decide(&unpack(&cib).configuration, &status.reports).commands.iter().all(awaits_fencing)
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use cluster_resources::status::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
 
 /// The interval for polling a process or mount that is being stopped.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The metadata and action handlers of one resource agent.
 struct Agent {
@@ -60,20 +60,20 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let missing =
-        agent.parameters.iter().find(|(name, is_needed, _)| *is_needed && parameter(name).is_none());
+        agent.parameters.iter().find(|(name, is_required, _)| *is_required && parameter(name).is_none());
     let code = if let Some((name, ..)) = missing {
         eprintln!("{}: the parameter {name} is missing", agent.name);
         ARGS
     } else {
-        let monitored = || (agent.monitor)().map(|is_there| if is_there { SUCCESS } else { NOT_RUNNING });
+        let monitored = || (agent.monitor)().map(|is_running| if is_running { SUCCESS } else { NOT_RUNNING });
         let done = match action {
             "monitor" | "status" => monitored(),
             // OCF requires start and stop to be idempotent.
             "start" => (agent.monitor)()
-                .and_then(|is_there| if is_there { Ok(()) } else { (agent.start)() })
+                .and_then(|is_running| if is_running { Ok(()) } else { (agent.start)() })
                 .map(|()| SUCCESS),
             "stop" => (agent.monitor)()
-                .and_then(|is_there| if is_there { (agent.stop)() } else { Ok(()) })
+                .and_then(|is_running| if is_running { (agent.stop)() } else { Ok(()) })
                 .map(|()| SUCCESS),
             "validate-all" => Ok(SUCCESS),
             _ => Ok(UNIMPLEMENTED),
@@ -113,11 +113,11 @@ fn metadata(agent: &Agent) -> String {
          <version>1.1</version>\n<longdesc lang=\"en\">{description}</longdesc>\n<shortdesc lang=\"en\">{description}</shortdesc>\n\
          <parameters>\n"
     );
-    for (name, is_needed, description) in agent.parameters {
+    for (name, is_required, description) in agent.parameters {
         text += &format!(
             "<parameter name=\"{name}\" unique=\"0\" required=\"{}\">\n<longdesc lang=\"en\">{description}</longdesc>\n\
              <shortdesc lang=\"en\">{description}</shortdesc>\n<content type=\"string\"/>\n</parameter>\n",
-            u8::from(*is_needed)
+            u8::from(*is_required)
         );
     }
     text += "</parameters>\n<actions>\n";

@@ -46,11 +46,11 @@ pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
     }
     let date = jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string();
     print!("{}\n{}", quorum(&status, &date), members(&status, options.with_addresses));
-    if status.permit_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) }
+    if status.write_lease_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) }
 }
 
 fn quorum(status: &Status, date: &str) -> String {
-    let is_quorate = status.permit_ms.is_some();
+    let is_quorate = status.write_lease_ms.is_some();
     let members = || status.nodes.iter().filter(|node| node.is_member);
     let (total, quorum) = (status.total_votes(), status.needed_votes());
     let mut flags = String::new();
@@ -62,14 +62,14 @@ fn quorum(status: &Status, date: &str) -> String {
     ] {
         flags += if is_set { flag } else { "" };
     }
-    let (representative, number) = status.view;
+    let (coordinator, number) = status.view;
     format!(
         "Quorum information\n------------------\n\
          Date:             {date}\n\
          Quorum provider:  corosync_votequorum\n\
          Nodes:            {}\n\
          Node ID:          {}\n\
-         Ring ID:          {representative:x}.{number:x}\n\
+         Ring ID:          {coordinator:x}.{number:x}\n\
          Quorate:          {}\n\n\
          Votequorum information\n----------------------\n\
          Expected votes:   {expected}\n\
@@ -102,7 +102,7 @@ fn members(status: &Status, with_addresses: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster_engine::admin::{NodeStatus, Seen, Status};
+    use cluster_engine::admin::{NodeStatus, NodeTimes, Status};
 
     use super::{members, quorum};
 
@@ -110,15 +110,15 @@ mod tests {
     const ALONE: &str = include_str!("../tests/alone.txt");
 
     #[test]
-    fn as_corosync_says_it() {
+    fn output_matches_corosync() {
         let node = |id, name: &str, is_member| NodeStatus {
             id,
             name: name.into(),
             links: vec![(format!("10.0.0.{id}"), true)],
             votes: 1,
             is_member,
-            is_heard: is_member,
-            seen: Seen::default(),
+            is_reachable: is_member,
+            times: NodeTimes::default(),
         };
         let status = Status {
             cluster: "lab".to_owned(),
@@ -129,12 +129,12 @@ mod tests {
             has_witness: false,
             expected_votes: 2,
             quorum: 2,
-            permit_ms: None,
+            write_lease_ms: None,
             two_node: true,
             waits_for_all: true,
         };
-        let said = format!("{}\n{}", quorum(&status, "Mon Dec 21 12:31:15 2026"), members(&status, false));
+        let output = format!("{}\n{}", quorum(&status, "Mon Dec 21 12:31:15 2026"), members(&status, false));
         // The golden file has no trailing spaces.
-        assert!(said.lines().map(str::trim_end).eq(ALONE.lines()), "{said}");
+        assert!(output.lines().map(str::trim_end).eq(ALONE.lines()), "{output}");
     }
 }

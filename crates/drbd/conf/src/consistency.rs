@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_named() {
+    fn contradictions_are_reported() {
         assert_eq!(messages("startup { become-primary-on a; }"), [""; 0]);
         assert_eq!(messages("startup { become-primary-on both; } net { allow-two-primaries; }"), [""; 0]);
         assert_eq!(

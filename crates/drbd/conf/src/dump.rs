@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::model::{Address, Config, Global, Host, MetaDisk, Place, Resource, Sections, Setting, Volume};
+use super::model::{
+    Address, Config, Global, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume,
+};
 use crate::indented::Indented;
 
 /// The column at which option values start.
@@ -83,11 +85,11 @@ fn write_aligned(out: &mut Indented, name: &str, value: &str) {
 fn write_global(out: &mut Indented, global: &Global, is_verbose: bool) {
     let usage_count = global.usage_count.as_deref().filter(|&answer| answer != "ask");
     let refresh = global.dialog_refresh.filter(|&seconds| seconds != 1);
-    let says_something = global.disable_ip_verification
+    let has_settings = global.disable_ip_verification
         || global.minor_count.is_some()
         || refresh.is_some()
         || usage_count.is_some();
-    if !says_something && !is_verbose {
+    if !has_settings && !is_verbose {
         return;
     }
     out.block("global", |out| {
@@ -103,10 +105,10 @@ fn write_global(out: &mut Indented, global: &Global, is_verbose: bool) {
         if let Some(answer) = usage_count {
             out.line(format_args!("usage-count {answer};"));
         }
-        for ((name, initial, unsaid), timeout) in COMMAND_TIMEOUTS.into_iter().zip(global.command_timeouts_s)
+        for ((name, initial, omitted), timeout) in COMMAND_TIMEOUTS.into_iter().zip(global.command_timeouts_s)
         {
             let seconds = timeout.unwrap_or(initial);
-            if seconds != unsaid {
+            if seconds != omitted {
                 out.line(format_args!("cmd-timeout-{name} {seconds};"));
             }
         }
@@ -147,14 +149,14 @@ fn write_settings(out: &mut Indented, settings: &[Setting]) {
 }
 
 fn write_host(out: &mut Indented, host: &Host) {
-    let title = match &host.place {
-        Place::Named => format!("on {}", host.names_text()),
-        Place::Floating => {
+    let title = match &host.selector {
+        HostSelector::Named => format!("on {}", host.names_text()),
+        HostSelector::Floating => {
             let address = host.address.as_ref();
             let shown = address.map(|address| format!("{} {address}", address.family()));
             format!("floating {}", shown.unwrap_or_default())
         }
-        Place::StackedOn(lower) => format!("stacked-on-top-of {}", escaped(&lower.text)),
+        HostSelector::StackedOn(lower) => format!("stacked-on-top-of {}", escaped(&lower.text)),
     };
     out.block(&title, |out| {
         if host.is_stacked() {
@@ -170,7 +172,7 @@ fn write_host(out: &mut Indented, host: &Host) {
                 });
             }
         }
-        if let Some(address) = host.address.as_ref().filter(|_| host.place != Place::Floating) {
+        if let Some(address) = host.address.as_ref().filter(|_| host.selector != HostSelector::Floating) {
             write_address(out, address);
         }
     });

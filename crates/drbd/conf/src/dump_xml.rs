@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::dump::canonical;
-use super::model::{Config, Global, Host, MetaDisk, Place, Resource, Sections, Setting, Volume};
+use super::model::{Config, Global, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume};
 use crate::indented::Indented;
 
 /// The XML document with the global and common sections and the `selected` resources.
@@ -119,8 +119,8 @@ fn write_resource(out: &mut Indented, config: &Config, resource: &Resource) {
 }
 
 fn write_host(out: &mut Indented, host: &Host) {
-    let tag = match host.place {
-        Place::Floating => "host floating=\"1\"".to_owned(),
+    let tag = match host.selector {
+        HostSelector::Floating => "host floating=\"1\"".to_owned(),
         _ => format!("host name=\"{}\"", host.names_text()),
     };
     element(out, &tag, |out| {

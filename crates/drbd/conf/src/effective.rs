@@ -2,7 +2,7 @@
 //! structures.
 
 use drbd_engine::admin::{
-    DiskOptions, MetaIndex, NetOptions, ReplicationProtocol, ResourceOptions, SizeWish,
+    DiskOptions, MetaIndex, NetOptions, ReplicationProtocol, ResizeParams, ResourceOptions,
 };
 use drbd_format::meta::AlSize;
 
@@ -19,11 +19,11 @@ pub fn expand(config: &mut Config) {
     for resource in &mut config.resources {
         if let Some(common) = &config.common {
             let sections = &mut resource.sections;
-            hand_down(&common.net, &mut sections.net);
-            hand_down(&common.disk, &mut sections.disk);
-            hand_down(&common.startup, &mut sections.startup);
-            hand_down(&common.handlers, &mut sections.handlers);
-            hand_down(&common.options, &mut sections.options);
+            inherit(&common.net, &mut sections.net);
+            inherit(&common.disk, &mut sections.disk);
+            inherit(&common.startup, &mut sections.startup);
+            inherit(&common.handlers, &mut sections.handlers);
+            inherit(&common.options, &mut sections.options);
             sections.stacked_timeouts |= common.stacked_timeouts;
             if sections.become_primary_on.is_empty() {
                 sections.become_primary_on.clone_from(&common.become_primary_on);
@@ -31,9 +31,9 @@ pub fn expand(config: &mut Config) {
         }
         for host in &mut resource.hosts {
             for volume in &mut host.volumes {
-                hand_down(&resource.sections.disk, &mut volume.disk_options);
+                inherit(&resource.sections.disk, &mut volume.disk_options);
                 if let Some(shared) = resource.volumes.iter().find(|shared| shared.number == volume.number) {
-                    hand_down(&shared.disk_options, &mut volume.disk_options);
+                    inherit(&shared.disk_options, &mut volume.disk_options);
                 }
                 if let (None, Some((minor, span))) = (&volume.device, volume.minor) {
                     volume.device = Some(Word { text: format!("/dev/drbd{minor}"), span });
@@ -45,16 +45,16 @@ pub fn expand(config: &mut Config) {
 
 /// Replaces the resource names in `node`'s `resync-after` settings with minors. Settings that cannot be
 /// resolved are removed and returned as diagnostics.
-pub fn name_minors(config: &mut Config, node: &str) -> Vec<Diagnostic> {
+pub fn resolve_resync_after(config: &mut Config, node: &str) -> Vec<Diagnostic> {
     let names_device = |setting: &Setting| setting.option.kind == Kind::Device;
-    let here = |host: &&Host| host.is_about(node);
+    let here = |host: &&Host| host.applies_to(node);
     let volumes = config.resources.iter().flat_map(|r| &r.hosts).filter(here).flat_map(|h| &h.volumes);
     let named = volumes.flat_map(|volume| &volume.disk_options).filter(|setting| names_device(setting));
     let mut found =
         named.map(|setting| minor_of(config, node, &setting.value)).collect::<Vec<_>>().into_iter();
     let mut missing = Vec::new();
     let hosts = config.resources.iter_mut().flat_map(|resource| &mut resource.hosts);
-    for volume in hosts.filter(|host| host.is_about(node)).flat_map(|host| &mut host.volumes) {
+    for volume in hosts.filter(|host| host.applies_to(node)).flat_map(|host| &mut host.volumes) {
         volume.disk_options.retain_mut(|setting| {
             match names_device(setting).then(|| found.next()).flatten() {
                 None => true,
@@ -105,7 +105,7 @@ pub fn append(config: &mut Config, settings: &[Setting]) {
 
 /// Prepends each option of `from` that `to` lacks. The order matches drbdadm's, because it is visible in
 /// dumps.
-fn hand_down(from: &[Setting], to: &mut Vec<Setting>) {
+fn inherit(from: &[Setting], to: &mut Vec<Setting>) {
     for setting in from {
         if !to.iter().any(|own| own.option.name == setting.option.name) {
             to.insert(0, setting.clone());
@@ -202,17 +202,17 @@ pub fn disk_options_over(mut options: DiskOptions, settings: &[Setting]) -> Disk
 }
 
 /// The parameters of a `resize` command with these settings.
-pub fn size_wish(settings: &[Setting]) -> SizeWish {
+pub fn resize_params(settings: &[Setting]) -> ResizeParams {
     let small = |name| number(settings, name).and_then(|value| u32::try_from(value).ok());
-    let mut wish = SizeWish {
+    let mut params = ResizeParams {
         size_sectors: number(settings, "size").unwrap_or(0),
         al_stripes: small("al-stripes"),
         al_stripe_size_kib: small("al-stripe-size-kB"),
-        ..SizeWish::default()
+        ..ResizeParams::default()
     };
-    take_flag(settings, "assume-peer-has-space", &mut wish.assume_peer_has_space);
-    take_flag(settings, "assume-clean", &mut wish.assume_clean);
-    wish
+    take_flag(settings, "assume-peer-has-space", &mut params.assume_peer_has_space);
+    take_flag(settings, "assume-clean", &mut params.assume_clean);
+    params
 }
 
 /// The parameters of `create-md`: the activity log's geometry, and the peer's assumed maximum request size in
@@ -307,6 +307,6 @@ fn is_default(option: &OptionDef, text: &str) -> bool {
         Kind::Choice(choices) => choices[0].0 == text,
         Kind::Protocol => text == "C",
         Kind::Device => text == "-1",
-        Kind::Text { .. } | Kind::Forgotten => text.is_empty(),
+        Kind::Text { .. } | Kind::Obsolete => text.is_empty(),
     }
 }

@@ -40,19 +40,19 @@ pub struct Sections {
     pub stacked_timeouts: bool,
     pub handlers: Vec<Setting>,
     /// Options of `resize` and `create-md`. Always empty in a configuration file.
-    pub of_commands: Vec<Setting>,
+    pub command_options: Vec<Setting>,
 }
 
 impl Sections {
     /// The list that holds the settings of `section`.
-    pub fn of_mut(&mut self, section: Section) -> &mut Vec<Setting> {
+    pub fn section_mut(&mut self, section: Section) -> &mut Vec<Setting> {
         match section {
             Section::Net => &mut self.net,
             Section::Disk => &mut self.disk,
             Section::Options => &mut self.options,
             Section::Startup => &mut self.startup,
             Section::Handlers => &mut self.handlers,
-            Section::Resize | Section::MetaData => &mut self.of_commands,
+            Section::Resize | Section::MetaData => &mut self.command_options,
         }
     }
 }
@@ -176,7 +176,7 @@ impl fmt::Display for Address {
 
 /// How a host section selects the nodes that it applies to.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Place {
+pub enum HostSelector {
     /// `on HOST…`: by host name.
     Named,
     /// `floating ADDRESS`: the node that has this address.
@@ -190,7 +190,7 @@ pub enum Place {
 #[derive(Clone, Debug)]
 pub struct Host {
     /// The form of the section's header.
-    pub place: Place,
+    pub selector: HostSelector,
     /// The host names. A floating section has its address here; a stacked one has the lower resource's hosts.
     pub names: Vec<Word>,
     /// The host's replication address.
@@ -205,22 +205,22 @@ pub struct Host {
 
 impl Host {
     /// Whether the section applies to `node`.
-    pub fn is_about(&self, node: &str) -> bool {
-        match (&self.place, &self.address) {
-            (Place::Floating, Some(address)) => address.written == node || address.is_local(),
+    pub fn applies_to(&self, node: &str) -> bool {
+        match (&self.selector, &self.address) {
+            (HostSelector::Floating, Some(address)) => address.written == node || address.is_local(),
             _ => self.names.iter().any(|name| name.text == node),
         }
     }
 
     /// Whether this is a `stacked-on-top-of` section.
     pub fn is_stacked(&self) -> bool {
-        matches!(self.place, Place::StackedOn(_))
+        matches!(self.selector, HostSelector::StackedOn(_))
     }
 
     /// Whether `--peer WORD` selects this section: by host name, or by address if it is floating.
     fn is_called(&self, word: &str) -> bool {
-        match (&self.place, &self.address) {
-            (Place::Floating, Some(address)) => address.written == word,
+        match (&self.selector, &self.address) {
+            (HostSelector::Floating, Some(address)) => address.written == word,
             _ => self.names.iter().any(|name| name.text == word),
         }
     }
@@ -248,7 +248,7 @@ pub struct Resource {
 impl Resource {
     /// The host section that applies to `node`, if any.
     pub fn host(&self, node: &str) -> Option<&Host> {
-        self.hosts.iter().find(|host| host.is_about(node))
+        self.hosts.iter().find(|host| host.applies_to(node))
     }
 
     /// Whether the resource is stacked on another one on `node`.
@@ -259,10 +259,10 @@ impl Resource {
     /// The peer's host section: the other of two, or among more the single one that `wanted` names.
     pub fn peer_of(&self, node: &str, wanted: Option<&str>) -> Option<&Host> {
         match &self.hosts[..] {
-            [a, b] if a.is_about(node) => Some(b),
-            [a, b] if b.is_about(node) => Some(a),
+            [a, b] if a.applies_to(node) => Some(b),
+            [a, b] if b.applies_to(node) => Some(a),
             hosts => {
-                let others = hosts.iter().filter(|host| !host.is_about(node));
+                let others = hosts.iter().filter(|host| !host.applies_to(node));
                 let mut named = others.filter(|host| wanted.is_some_and(|wanted| host.is_called(wanted)));
                 let found = named.next()?;
                 named.next().is_none().then_some(found)

@@ -4,7 +4,7 @@ use super::options::{Kind, OptionDef};
 use super::value::Scale;
 
 /// The description of each option. Types, limits and defaults are in [`super::options`].
-const PURPOSES: &[(&str, &str)] = &[
+const DESCRIPTIONS: &[(&str, &str)] = &[
     ("protocol", "When a write completes: once sent to (A), received by (B) or written by (C) the peer"),
     ("timeout", "How long the peer may take to answer before it counts as lost"),
     ("max-epoch-size", "Maximum number of writes between two barriers"),
@@ -84,7 +84,8 @@ const PURPOSES: &[(&str, &str)] = &[
 
 /// An option's description followed by its unit and default.
 pub fn help(option: &OptionDef) -> String {
-    let purpose = PURPOSES.iter().find(|(name, _)| *name == option.name).map_or("", |(_, purpose)| purpose);
+    let purpose =
+        DESCRIPTIONS.iter().find(|(name, _)| *name == option.name).map_or("", |(_, purpose)| purpose);
     let takes = match option.kind {
         Kind::Number { default, scale, unit, .. } => {
             let unit =
@@ -99,7 +100,7 @@ pub fn help(option: &OptionDef) -> String {
         Kind::Flag { default, .. } => format!("default {}", if default { "yes" } else { "no" }),
         Kind::Choice(choices) => format!("default {}", choices[0].0),
         Kind::Protocol => "default C".to_owned(),
-        Kind::Device | Kind::Text { .. } | Kind::Forgotten => return purpose.to_owned(),
+        Kind::Device | Kind::Text { .. } | Kind::Obsolete => return purpose.to_owned(),
     };
     format!("{purpose} [{takes}]")
 }
@@ -118,23 +119,24 @@ pub fn values(option: &OptionDef) -> String {
             format!("{{{}}}", words.join("|"))
         }
         Kind::Protocol => "{A|B|C}".to_owned(),
-        Kind::Text { .. } | Kind::Forgotten => "<str>".to_owned(),
+        Kind::Text { .. } | Kind::Obsolete => "<str>".to_owned(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::PURPOSES;
+    use super::DESCRIPTIONS;
     use crate::options::{COMMAND_OPTIONS, Kind, OPTIONS};
 
     #[test]
-    fn every_option_has_its_purpose_and_no_other_has() {
-        let is_said = |name: &str| PURPOSES.iter().filter(|(said, _)| *said == name).count();
+    fn descriptions_match_the_option_table() {
+        let occurrences =
+            |name: &str| DESCRIPTIONS.iter().filter(|(described, _)| *described == name).count();
         let all = || OPTIONS.iter().chain(COMMAND_OPTIONS);
-        for option in all().filter(|o| o.kind != Kind::Forgotten) {
-            assert_eq!(is_said(option.name), 1, "{}", option.name);
+        for option in all().filter(|o| o.kind != Kind::Obsolete) {
+            assert_eq!(occurrences(option.name), 1, "{}", option.name);
         }
-        for (name, _) in PURPOSES {
+        for (name, _) in DESCRIPTIONS {
             assert!(all().any(|option| option.name == *name), "{name}");
         }
     }

@@ -64,11 +64,9 @@ pub enum Kind {
     /// Another device: `RESOURCE` or `RESOURCE/VOLUME` in drbd.conf; a minor, or -1 for none, for drbdsetup.
     Device,
     /// Any text of at most `bytes_max` bytes.
-    Text {
-        bytes_max: usize,
-    },
+    Text { bytes_max: usize },
     /// An obsolete option that is parsed and discarded, as in drbd-utils.
-    Forgotten,
+    Obsolete,
 }
 
 /// The definition of one option.
@@ -101,7 +99,7 @@ impl OptionDef {
         Self { syncer_83: true, ..self }
     }
 
-    const fn once(self, name_83: &'static str) -> Self {
+    const fn formerly(self, name_83: &'static str) -> Self {
         Self { name_83: Some(name_83), ..self }
     }
 
@@ -327,8 +325,8 @@ pub static OPTIONS: &[OptionDef] = &[
     disk("disk-flushes", flag_negated_83(true)),
     disk("disk-drain", flag_negated_83(true)),
     disk("md-flushes", flag_negated_83(true)),
-    disk("resync-rate", number(1, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s")).syncer().once("rate"),
-    disk("resync-after", Kind::Device).syncer().once("after"),
+    disk("resync-rate", number(1, RATE_MAX_KIB_PER_S, 250, Scale::Kib, "KiB/s")).syncer().formerly("rate"),
+    disk("resync-after", Kind::Device).syncer().formerly("after"),
     disk("al-extents", count(AL_EXTENTS_MIN, AL_EXTENTS_MAX, AL_EXTENTS_DEFAULT)).syncer(),
     disk("al-updates", flag(true)),
     disk("discard-zeroes-if-aligned", flag(true)),
@@ -342,10 +340,10 @@ pub static OPTIONS: &[OptionDef] = &[
     disk("read-balancing", Kind::Choice(READ_BALANCING)),
     disk("rs-discard-granularity", number(0, 1 << 20, 0, Scale::One, "bytes")),
     disk("use-bmbv", flag(false)).no_effect(OBSOLETE),
-    disk("delay-probe-volume", Kind::Forgotten).syncer().no_effect(OBSOLETE),
-    disk("delay-probe-interval", Kind::Forgotten).syncer().no_effect(OBSOLETE),
-    disk("throttle-threshold", Kind::Forgotten).syncer().no_effect(OBSOLETE),
-    disk("hold-off-threshold", Kind::Forgotten).syncer().no_effect(OBSOLETE),
+    disk("delay-probe-volume", Kind::Obsolete).syncer().no_effect(OBSOLETE),
+    disk("delay-probe-interval", Kind::Obsolete).syncer().no_effect(OBSOLETE),
+    disk("throttle-threshold", Kind::Obsolete).syncer().no_effect(OBSOLETE),
+    disk("hold-off-threshold", Kind::Obsolete).syncer().no_effect(OBSOLETE),
     OptionDef::new(Section::Options, "cpu-mask", text(64)).syncer(),
     OptionDef::new(
         Section::Options,
@@ -362,7 +360,7 @@ pub static OPTIONS: &[OptionDef] = &[
     handler("pri-lost"),
     handler("initial-split-brain"),
     handler("split-brain"),
-    handler("fence-peer").once("outdate-peer"),
+    handler("fence-peer").formerly("outdate-peer"),
     handler("unfence-peer"),
     handler("local-io-error"),
     handler("before-resync-target"),
@@ -406,14 +404,14 @@ mod tests {
                 Kind::Choice(choices) => choices[0].1.into(),
                 Kind::Protocol => "C".into(),
                 Kind::Device => serde_json::Value::Null,
-                Kind::Text { .. } | Kind::Forgotten => "".into(),
+                Kind::Text { .. } | Kind::Obsolete => "".into(),
             };
             assert_eq!(*field, expected, "{}", option.name);
         }
     }
 
     #[test]
-    fn every_name_is_there_once() {
+    fn option_names_are_unique() {
         for (index, option) in OPTIONS.iter().enumerate() {
             let later = &OPTIONS[index + 1..];
             assert!(!later.iter().any(|other| other.is_named(option.name)), "{}", option.name);

@@ -52,7 +52,7 @@ pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
             Ok(length) => load_with(&FileSystem, also, |sources| {
                 let path = Path::new("STDIN");
                 if length as u64 > FILE_BYTES_MAX {
-                    return Err(conf::ReadFault::TooLong { path: path.into() });
+                    return Err(conf::ReadError::TooLong { path: path.into() });
                 }
                 sources.add(path, conf::decode(&bytes))
             }),
@@ -97,7 +97,7 @@ pub(super) fn default_includes(files: &dyn Files) -> &'static str {
 fn load_with(
     files: &dyn Files,
     also: Option<&Path>,
-    read: impl FnOnce(&mut Sources) -> Result<FileId, conf::ReadFault>,
+    read: impl FnOnce(&mut Sources) -> Result<FileId, conf::ReadError>,
 ) -> Result<Config, Invalid> {
     let mut sources = Sources::new();
     sources.hide_values_of("shared-secret");
@@ -335,7 +335,7 @@ impl<'a> Parser<'a> {
             "cmd-timeout-medium",
             "cmd-timeout-long",
         ];
-        let once = self.unique.note("section", "global", span);
+        let once = self.unique.claim("section", "global", span);
         self.report(once);
         self.expect('{')?;
         loop {
@@ -382,7 +382,7 @@ impl<'a> Parser<'a> {
     }
 
     fn common_section(&mut self, span: Span) -> Result<(), Diagnostic> {
-        let once = self.unique.note("section", "common", span);
+        let once = self.unique.claim("section", "common", span);
         self.report(once);
         self.expect('{')?;
         let mut resource = Resource {
@@ -409,7 +409,7 @@ impl<'a> Parser<'a> {
             Err(Diagnostic::error(format!("`{}` cannot be the name of a resource", name.text), name.span, "")
                 .help("`all` means every resource, and `/` separates a volume number"))
         } else {
-            self.unique.note("resource", &name.text, name.span)
+            self.unique.claim("resource", &name.text, name.span)
         };
         self.report(named);
         let span = self.expect('{')?;
@@ -445,7 +445,7 @@ impl<'a> Parser<'a> {
             match word.as_str() {
                 "}" => return Ok(()),
                 "protocol" => {
-                    self.once(resource, "protocol statement", token.span);
+                    self.check_once(resource, "protocol statement", token.span);
                     let setting = self.setting(Section::Net, token)?;
                     resource.sections.net.extend(setting);
                     self.expect(';')?;
@@ -482,8 +482,8 @@ impl<'a> Parser<'a> {
     }
 
     /// Reports an error if the resource already has a statement or section of the kind `what`.
-    pub(super) fn once(&mut self, resource: &Resource, what: &str, span: Span) {
-        let once = self.unique.note(what, &resource.name.text, span);
+    pub(super) fn check_once(&mut self, resource: &Resource, what: &str, span: Span) {
+        let once = self.unique.claim(what, &resource.name.text, span);
         self.report(once);
     }
 

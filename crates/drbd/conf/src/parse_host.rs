@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use conf::{Diagnostic, Span, Token, TokenKind};
 
-use super::model::{Address, Host, MetaDisk, Place, Resource, Volume, Word};
+use super::model::{Address, Host, HostSelector, MetaDisk, Resource, Volume, Word};
 use super::options::Section;
 use super::parse::{Parser, only_in_9, proxy};
 
@@ -15,7 +15,7 @@ impl Parser<'_> {
     /// Parses `on HOST… { … }` after its keyword.
     pub(super) fn host(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         let names = self.host_names('{')?;
-        self.host_section(resource, Place::Named, names, None, span)
+        self.host_section(resource, HostSelector::Named, names, None, span)
     }
 
     /// Parses `floating ADDRESS { … }` or `floating ADDRESS;` after its keyword.
@@ -23,22 +23,22 @@ impl Parser<'_> {
         let address = self.address()?;
         let name = if address.ip.is_ipv6() { format!("ipv6 {address}") } else { address.to_string() };
         let names = vec![Word { text: name, span: address.span }];
-        self.host_section(resource, Place::Floating, names, Some(address), span)
+        self.host_section(resource, HostSelector::Floating, names, Some(address), span)
     }
 
     /// Parses `stacked-on-top-of RESOURCE { … }` after its keyword. Its hosts are filled in once all files
     /// are read.
     pub(super) fn stacked(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
         let lower = self.value("the name of a resource")?;
-        let once = self.unique.note("stacked-on-top-of", &lower.text, lower.span);
+        let once = self.unique.claim("stacked-on-top-of", &lower.text, lower.span);
         self.report(once);
-        self.host_section(resource, Place::StackedOn(lower), Vec::new(), None, span)
+        self.host_section(resource, HostSelector::StackedOn(lower), Vec::new(), None, span)
     }
 
     fn host_section(
         &mut self,
         resource: &mut Resource,
-        place: Place,
+        selector: HostSelector,
         names: Vec<Word>,
         address: Option<Address>,
         span: Span,
@@ -47,13 +47,13 @@ impl Parser<'_> {
             &["device", "disk", "address", "meta-disk", "flexible-meta-disk", "volume", "options"];
         for name in &names {
             let key = format!("{}: on {}", resource.name.text, name.text);
-            let once = self.unique.note("host section", &key, name.span);
+            let once = self.unique.claim("host section", &key, name.span);
             self.report(once);
         }
         let span = span.to(names.last().map_or(span, |name| name.span));
-        let is_stacked = matches!(place, Place::StackedOn(_));
-        let mut host = Host { place, names, address, volumes: Vec::new(), options: Vec::new(), span };
-        if host.place == Place::Floating && self.peek().is(';') {
+        let is_stacked = matches!(selector, HostSelector::StackedOn(_));
+        let mut host = Host { selector, names, address, volumes: Vec::new(), options: Vec::new(), span };
+        if host.selector == HostSelector::Floating && self.peek().is(';') {
             self.next();
             resource.hosts.push(host);
             return Ok(());
@@ -64,7 +64,7 @@ impl Parser<'_> {
             match self.sources.slice(token.span) {
                 "}" => break,
                 "volume" => self.volume_section(&mut host.volumes)?,
-                "address" if host.place == Place::Floating => {
+                "address" if host.selector == HostSelector::Floating => {
                     return Err(Diagnostic::error(
                         "`address` in a floating section",
                         token.span,
@@ -312,7 +312,7 @@ impl Parser<'_> {
                 inherit(&resource.volumes, host);
             }
         }
-        self.put_on_top(&mut resources);
+        self.resolve_stacked(&mut resources);
         for resource in &resources {
             for host in &resource.hosts {
                 // DRBD 9 can define addresses in connections and volumes in templates, which a survey skips.
@@ -328,11 +328,11 @@ impl Parser<'_> {
 
     /// Fills in stacked sections from their lower resources: the host names, and the lower devices as backing
     /// devices.
-    fn put_on_top(&mut self, resources: &mut [Resource]) {
+    fn resolve_stacked(&mut self, resources: &mut [Resource]) {
         let below = resources.to_vec();
         let hosts = resources.iter_mut().flat_map(|resource| &mut resource.hosts);
         for host in hosts {
-            let Place::StackedOn(lower) = &host.place else { continue };
+            let HostSelector::StackedOn(lower) = &host.selector else { continue };
             let Some(lower) = below.iter().find(|resource| resource.name.text == lower.text) else {
                 let message = format!("resource `{}` is not defined", lower.text);
                 self.findings.push(
@@ -397,16 +397,16 @@ impl Parser<'_> {
             if address.ip.is_loopback() {
                 for name in &host.names {
                     let key = format!("{}:{address}", name.text);
-                    outcomes.push(self.unique.note("IP", &key, address.span));
+                    outcomes.push(self.unique.claim("IP", &key, address.span));
                 }
             } else {
-                outcomes.push(self.unique.note("IP", &address.to_string(), address.span));
+                outcomes.push(self.unique.claim("IP", &address.to_string(), address.span));
             }
         }
         for name in &host.names {
             for volume in &host.volumes {
                 let mut note = |what: &str, value: &str, span: Span| {
-                    outcomes.push(self.unique.note(what, &format!("{}:{value}", name.text), span));
+                    outcomes.push(self.unique.claim(what, &format!("{}:{value}", name.text), span));
                 };
                 if let Some((minor, span)) = volume.minor {
                     note("device-minor", &minor.to_string(), span);

@@ -17,10 +17,10 @@ impl Parser<'_> {
         name: &str,
         span: Span,
     ) -> Result<(), Diagnostic> {
-        self.once(resource, &format!("{name} section"), span);
+        self.check_once(resource, &format!("{name} section"), span);
         self.expect('{')?;
         let settings = self.options_until_brace(section)?;
-        resource.sections.of_mut(section).extend(settings);
+        resource.sections.section_mut(section).extend(settings);
         Ok(())
     }
 
@@ -39,7 +39,7 @@ impl Parser<'_> {
 
     /// Parses DRBD 8.3's `syncer` section, filing each option under its DRBD 8.4 section.
     pub(super) fn syncer_section(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
-        self.once(resource, "syncer section", span);
+        self.check_once(resource, "syncer section", span);
         self.expect('{')?;
         loop {
             let token = self.keyword()?;
@@ -57,14 +57,14 @@ impl Parser<'_> {
             };
             let setting = self.setting_of(option, token.span)?;
             let setting = setting.map(|setting| Setting { in_syncer: true, ..setting });
-            resource.sections.of_mut(option.section).extend(setting);
+            resource.sections.section_mut(option.section).extend(setting);
             self.expect(';')?;
         }
     }
 
     /// Parses the `startup` section, which has host lists as well as options.
     pub(super) fn startup_section(&mut self, resource: &mut Resource, span: Span) -> Result<(), Diagnostic> {
-        self.once(resource, "startup section", span);
+        self.check_once(resource, "startup section", span);
         self.expect('{')?;
         loop {
             let token = self.keyword()?;
@@ -128,7 +128,7 @@ impl Parser<'_> {
             return Err(Diagnostic::error(message, name, "").help(example(option)));
         }
         let word = self.value("a value")?;
-        if option.kind == Kind::Forgotten {
+        if option.kind == Kind::Obsolete {
             return Ok(None);
         }
         match value::check(option, &word.text) {
@@ -157,7 +157,7 @@ fn example(option: &OptionDef) -> String {
         }
         Kind::Protocol => "for example `protocol C;`".into(),
         Kind::Device => format!("for example `{} r0/0;`", option.name),
-        Kind::Flag { .. } | Kind::Text { .. } | Kind::Forgotten => {
+        Kind::Flag { .. } | Kind::Text { .. } | Kind::Obsolete => {
             format!("for example `{} \"…\";`", option.name)
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use conf::{Diagnostic, Files, ReadFault, Sources, Span, Token, TokenKind};
+use conf::{Diagnostic, Files, ReadError, Sources, Span, Token, TokenKind};
 use support::Support;
 
 use super::model::{Config, Resource};
@@ -48,7 +48,7 @@ pub(super) struct Tolerance {
 ///
 /// # Errors
 /// If /etc/drbd.conf exists and cannot be read.
-pub fn survey(files: &dyn Files) -> Result<Survey, ReadFault> {
+pub fn survey(files: &dyn Files) -> Result<Survey, ReadError> {
     let path = Path::new("/etc/drbd.conf");
     let mut sources = Sources::new();
     let file = if files.exists(path) {

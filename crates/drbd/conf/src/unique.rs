@@ -13,7 +13,7 @@ pub struct Unique {
 impl Unique {
     /// Records a use of `key` in the category `what`, which also appears in the message. A second use returns
     /// a diagnostic that shows both positions.
-    pub fn note(&mut self, what: &str, key: &str, span: Span) -> Result<(), Diagnostic> {
+    pub fn claim(&mut self, what: &str, key: &str, span: Span) -> Result<(), Diagnostic> {
         match self.uses.insert(format!("{what}\0{key}"), span) {
             None => Ok(()),
             Some(first) => {

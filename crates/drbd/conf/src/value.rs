@@ -111,7 +111,7 @@ pub fn check(option: &OptionDef, value: &str) -> Result<String, BadValue> {
             format!("value of `{}` is {} bytes long", option.name, value.len()),
             format!("`{}` takes at most {bytes_max} bytes", option.name),
         )),
-        Kind::Device | Kind::Text { .. } | Kind::Forgotten => Ok(value.to_owned()),
+        Kind::Device | Kind::Text { .. } | Kind::Obsolete => Ok(value.to_owned()),
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
     use super::{Scale, number};
 
     #[test]
-    fn units_as_drbdsetup_has_them() {
+    fn units_match_drbdsetup() {
         for (text, scale, expected) in [
             ("30M", Scale::Kib, Some(30 << 10)),
             ("30m", Scale::Kib, Some(30 << 10)),

@@ -16,7 +16,7 @@ pub const SOCKET: &str = "drbd/control.sock";
 /// Flags of `drbdsetup connect` that apply to the next handshake only (`connect_parms`).
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, rename_all = "kebab-case")]
-pub struct Meeting {
+pub struct ConnectParams {
     /// Resolve a split brain by discarding this node's changes.
     pub discard_my_data: bool,
     /// Dry run: log the direction of the resync that would start, then disconnect.
@@ -34,10 +34,7 @@ pub enum Command {
         options: ResourceOptions,
     },
     /// Replaces the options of a resource.
-    ResourceOptions {
-        resource: String,
-        options: ResourceOptions,
-    },
+    ResourceOptions { resource: String, options: ResourceOptions },
     /// Adds a volume to a resource.
     NewMinor {
         resource: String,
@@ -70,23 +67,18 @@ pub enum Command {
         force: bool,
     },
     /// Replaces the disk options of an attached device.
-    DiskOptions {
-        minor: u32,
-        options: DiskOptions,
-    },
+    DiskOptions { minor: u32, options: DiskOptions },
     /// Configures the network and starts connecting to the peer.
     Connect {
         resource: String,
         local: SocketAddr,
         peer: SocketAddr,
         options: NetOptions,
-        meeting: Meeting,
+        #[serde(rename = "meeting")]
+        params: ConnectParams,
     },
     /// Replaces the net options of a configured connection.
-    NetOptions {
-        resource: String,
-        options: NetOptions,
-    },
+    NetOptions { resource: String, options: NetOptions },
     /// Closes the connection and goes StandAlone.
     Disconnect {
         resource: String,
@@ -100,25 +92,15 @@ pub enum Command {
         force: bool,
     },
     /// Demotes a device to Secondary.
-    Secondary {
-        minor: u32,
-    },
+    Secondary { minor: u32 },
     /// Pauses the device's resync until `ResumeSync`.
-    PauseSync {
-        minor: u32,
-    },
+    PauseSync { minor: u32 },
     /// Resumes a resync that `PauseSync` paused.
-    ResumeSync {
-        minor: u32,
-    },
+    ResumeSync { minor: u32 },
     /// Discards the local data: starts a full resync from the peer.
-    Invalidate {
-        minor: u32,
-    },
+    Invalidate { minor: u32 },
     /// Discards the peer's data: starts a full resync to the peer.
-    InvalidateRemote {
-        minor: u32,
-    },
+    InvalidateRemote { minor: u32 },
     /// Starts an online verify, which compares both disks block by block.
     Verify {
         minor: u32,
@@ -133,9 +115,7 @@ pub enum Command {
         minor: u32,
     },
     /// Resumes application I/O, whatever the reason for the suspension was.
-    ResumeIo {
-        minor: u32,
-    },
+    ResumeIo { minor: u32 },
     /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
     /// close the device.
     GiveUp {
@@ -149,13 +129,12 @@ pub enum Command {
         until_ns: Option<u64>,
     },
     /// Marks the local data as Outdated.
-    Outdate {
-        minor: u32,
-    },
+    Outdate { minor: u32 },
     /// Grows the device to fit enlarged backing devices, or sets an explicit size.
     Resize {
         minor: u32,
-        wish: SizeWish,
+        #[serde(rename = "wish")]
+        params: ResizeParams,
     },
     /// Starts a new data generation by generating a new current UUID.
     NewCurrentUuid {
@@ -164,17 +143,11 @@ pub enum Command {
         clear_bitmap: bool,
     },
     /// Removes a volume, which must be Diskless and Secondary.
-    DelMinor {
-        minor: u32,
-    },
+    DelMinor { minor: u32 },
     /// Removes a resource, which must have no volumes and no connection.
-    DelResource {
-        resource: String,
-    },
+    DelResource { resource: String },
     /// Demotes, disconnects, detaches and removes the resource.
-    Down {
-        resource: String,
-    },
+    Down { resource: String },
     /// Long-polls for state changes. The daemon replies at once if `seen` is `None`, and otherwise at the
     /// next change or after a timeout.
     Follow {
@@ -285,7 +258,7 @@ pub struct Refusal {
 /// The arguments of `drbdsetup resize` (`struct resize_parms`).
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct SizeWish {
+pub struct ResizeParams {
     /// The new size. 0 selects the largest size that both disks allow.
     pub size_sectors: u64,
     /// While disconnected, assume that the peer's disk is as large as the local one. Also allows changing the
@@ -299,9 +272,9 @@ pub struct SizeWish {
     pub al_stripe_size_kib: Option<u32>,
 }
 
-impl SizeWish {
+impl ResizeParams {
     /// Returns the requested activity log size if it differs from `present`.
-    pub fn another_al(&self, present: AlSize) -> Option<AlSize> {
+    pub fn new_al_size(&self, present: AlSize) -> Option<AlSize> {
         let stripe_size_4k = self.al_stripe_size_kib.map_or(present.stripe_size_4k, |kib| kib / 4);
         let wanted = AlSize { stripes: self.al_stripes.unwrap_or(present.stripes), stripe_size_4k };
         (wanted != present).then_some(wanted)

@@ -9,13 +9,15 @@ use drbd_format::wire::{Agreed, BlockAck, Packet};
 use units::SectorRange;
 
 use crate::admin::ReplicationProtocol;
-use crate::device::{Change, FrontFlush, FrontRead, FrontWrite, Held, Leg, Owner, Part, Purpose};
-use crate::event::{Action, FrontFault, FrontId, FrontOp, IoFault, Payload, Slice, Tag};
+use crate::device::{
+    AppRead, AppWrite, DiskOpKind, FrontFlush, IoState, LockOwner, QueuedRequest, WriteFragment, WriteKind,
+};
+use crate::event::{Action, IoFault, IoRequest, IoRequestId, Payload, RequestError, Slice, Tag};
 use crate::peer_io::ID_SYNCER;
-use crate::replication::Message;
-use crate::resource::{Resource, Then, WhenStable};
-use crate::suspension::Patience;
-use crate::transfer_log::Sent;
+use crate::replication::WritePackets;
+use crate::resource::{DurableWaiter, OnDurable, Resource};
+use crate::suspension::SuspendedIoPolicy;
+use crate::transfer_log::SentWrite;
 
 /// Returns the activity log extents that `range` touches.
 pub(crate) fn extents_of(range: SectorRange) -> Vec<u32> {
@@ -29,25 +31,25 @@ pub(crate) fn encloses(outer: SectorRange, inner: SectorRange) -> bool {
     inner.count != 0 && inner.start >= outer.start && end.is_some_and(|end| end <= outer.end())
 }
 
-impl Part {
+impl WriteFragment {
     /// Records the peer's acknowledgement of `range`. Returns false if no such acknowledgement was expected.
-    pub(crate) fn take_answer(&mut self, range: SectorRange) -> bool {
-        let answered = self.answered.iter().map(|other| other.count).sum::<u64>();
+    pub(crate) fn record_ack(&mut self, range: SectorRange) -> bool {
+        let answered = self.acked.iter().map(|other| other.count).sum::<u64>();
         let is_due = match self.acks_left {
             // With protocol B, a NegAck for a failed disk write can follow the RecvAck.
             0 => true,
             1 => answered + range.count == self.range.count,
             _ => answered + range.count < self.range.count,
         };
-        let is_new = self.acks_left == 0 || !self.answered.iter().any(|other| other.overlaps(range));
+        let is_new = self.acks_left == 0 || !self.acked.iter().any(|other| other.overlaps(range));
         if !(is_due && is_new && encloses(self.range, range)) {
             return false;
         }
         self.acks_left = self.acks_left.saturating_sub(1);
         if self.acks_left == 0 {
-            self.remote = if self.refused { Leg::Failed } else { Leg::Done };
+            self.remote = if self.has_neg_ack { IoState::Failed } else { IoState::Done };
         } else {
-            self.answered.push(range);
+            self.acked.push(range);
         }
         true
     }
@@ -55,7 +57,7 @@ impl Part {
 
 /// Splits a range at extent boundaries, so that a long discard never needs more activity log slots than
 /// exist.
-fn pieces(range: SectorRange) -> impl Iterator<Item = SectorRange> {
+fn split_at_extents(range: SectorRange) -> impl Iterator<Item = SectorRange> {
     let mut start = range.start;
     std::iter::from_fn(move || {
         (start < range.end()).then(|| {
@@ -68,68 +70,80 @@ fn pieces(range: SectorRange) -> impl Iterator<Item = SectorRange> {
 }
 
 impl Resource {
-    pub(crate) fn submit(&mut self, volume: u16, request: FrontId, op: FrontOp, payload: Option<Payload>) {
-        if self.patience == Patience::Lost {
-            return self.fail_front(volume, request, payload, FrontFault::Io);
+    pub(crate) fn submit(
+        &mut self,
+        volume: u16,
+        request: IoRequestId,
+        op: IoRequest,
+        payload: Option<Payload>,
+    ) {
+        if self.io_policy == SuspendedIoPolicy::Failed {
+            return self.fail_request(volume, request, payload, RequestError::Io);
         }
         match self.devices.get_mut(&volume).filter(|device| device.state.role == Role::Primary) {
-            Some(device) => device.held.push_back(Held { request, op, payload }),
-            None => self.fail_front(volume, request, payload, FrontFault::NotPrimary),
+            Some(device) => device.queued.push_back(QueuedRequest { request, op, payload }),
+            None => self.fail_request(volume, request, payload, RequestError::NotPrimary),
         }
     }
 
     /// Starts the queued requests, unless the state is transient, I/O is suspended or the write lease has
     /// expired.
-    pub(crate) fn resume_held(&mut self, volume: u16) {
-        let permitted = self.permit.allows(self.turn.now);
+    pub(crate) fn start_queued_requests(&mut self, volume: u16) {
+        let permitted = self.lease.allows(self.turn.now);
         let waits = self.suspended.any() || self.is_detaching(volume);
         while let Some(device) = self.devices.get_mut(&volume) {
             if !device.is_stable() || waits {
                 return;
             }
             // Reads need no write lease.
-            let next = device.held.front().map(|h| matches!(h.op, FrontOp::Read(_)) || permitted);
-            let Some(held) = next.and_then(|may| if may { device.held.pop_front() } else { None }) else {
+            let next = device.queued.front().map(|h| matches!(h.op, IoRequest::Read(_)) || permitted);
+            let Some(held) = next.and_then(|may| if may { device.queued.pop_front() } else { None }) else {
                 return;
             };
-            self.begin(volume, held);
+            self.begin_request(volume, held);
         }
     }
 
-    fn begin(&mut self, volume: u16, Held { request, op, payload }: Held) {
+    fn begin_request(&mut self, volume: u16, QueuedRequest { request, op, payload }: QueuedRequest) {
         let range = match op {
-            FrontOp::Flush => None,
-            FrontOp::Read(range)
-            | FrontOp::Write { range, .. }
-            | FrontOp::Discard(range)
-            | FrontOp::WriteZeroes { range, .. } => Some(range),
+            IoRequest::Flush => None,
+            IoRequest::Read(range)
+            | IoRequest::Write { range, .. }
+            | IoRequest::Discard(range)
+            | IoRequest::WriteZeroes { range, .. } => Some(range),
         };
         // The request may have been submitted before the device shrank.
         let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors);
         if range.is_some_and(|range| range.end() > size) {
-            return self.fail_front(volume, request, payload, FrontFault::Io);
+            return self.fail_request(volume, request, payload, RequestError::Io);
         }
         match op {
-            FrontOp::Read(range) => self.begin_read(volume, request, range),
-            FrontOp::Write { range, fua } => {
-                self.begin_change(volume, request, payload, Change::Write { fua }, [range].into_iter());
+            IoRequest::Read(range) => self.begin_read(volume, request, range),
+            IoRequest::Write { range, fua } => {
+                self.begin_write(volume, request, payload, WriteKind::Write { fua }, [range].into_iter());
             }
-            FrontOp::Flush => self.begin_flush(volume, Some(request)),
-            FrontOp::Discard(range) => {
-                self.begin_change(volume, request, None, Change::Discard, pieces(range));
+            IoRequest::Flush => self.begin_flush(volume, Some(request)),
+            IoRequest::Discard(range) => {
+                self.begin_write(volume, request, None, WriteKind::Discard, split_at_extents(range));
             }
-            FrontOp::WriteZeroes { range, may_unmap } => {
-                self.begin_change(volume, request, None, Change::Zeroes { may_unmap }, pieces(range));
+            IoRequest::WriteZeroes { range, may_unmap } => {
+                self.begin_write(
+                    volume,
+                    request,
+                    None,
+                    WriteKind::Zeroes { may_unmap },
+                    split_at_extents(range),
+                );
             }
         }
     }
 
-    pub(crate) fn fail_front(
+    pub(crate) fn fail_request(
         &mut self,
         volume: u16,
-        request: FrontId,
+        request: IoRequestId,
         payload: Option<Payload>,
-        fault: FrontFault,
+        fault: RequestError,
     ) {
         self.turn.out.push(Action::Complete { volume, request, outcome: Err(fault) });
         if let Some(payload) = payload {
@@ -137,11 +151,11 @@ impl Resource {
         }
     }
 
-    pub(crate) fn begin_read(&mut self, volume: u16, request: FrontId, range: SectorRange) {
+    pub(crate) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let state = device.state;
-        let here = match &device.disk {
+        let can_read_locally = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
             // An Inconsistent disk still holds current data where its bitmap is clear.
             Some(disk) if state.disk == D::Inconsistent && state.conn.is_connected() => {
@@ -149,42 +163,42 @@ impl Resource {
             }
             _ => false,
         };
-        let there = link.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
-        if !here && !there && self.suspended.any() {
+        let can_read_remotely = link.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
+        if !can_read_locally && !can_read_remotely && self.suspended.any() {
             // The read was in flight when the last UpToDate disk was lost. Retry it when I/O resumes.
-            device.held.push_front(Held { request, op: FrontOp::Read(range), payload: None });
+            device.queued.push_front(QueuedRequest { request, op: IoRequest::Read(range), payload: None });
             return;
         }
-        if !here && !there {
-            self.fail_front(volume, request, None, FrontFault::Io);
+        if !can_read_locally && !can_read_remotely {
+            self.fail_request(volume, request, None, RequestError::Io);
             return;
         }
         let tag = turn.tag();
         // Only protocol C guarantees that every completed write is on the peer's disk.
-        let is_equal = there && link.options().protocol == ReplicationProtocol::C;
-        if !here || (is_equal && device.prefers_peer(range)) {
-            return self.ask_peer_to_read(volume, tag, request, range);
+        let is_equal = can_read_remotely && link.options().protocol == ReplicationProtocol::C;
+        if !can_read_locally || (is_equal && device.prefers_peer(range)) {
+            return self.read_remotely(volume, tag, request, range);
         }
-        self.read_here(volume, tag, request, range);
+        self.read_locally(volume, tag, request, range);
     }
 
     /// Submits an application read to the local disk.
-    pub(crate) fn read_here(&mut self, volume: u16, tag: Tag, request: FrontId, range: SectorRange) {
+    pub(crate) fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        device.reads.insert(tag, FrontRead { request, range, remote: None, begun_at: turn.now });
-        device.operations.insert(tag, Purpose::Read);
+        device.reads.insert(tag, AppRead { request, range, remote: None, started_at: turn.now });
+        device.operations.insert(tag, DiskOpKind::Read);
         device.counters.disk_read_kib += range.bytes() / 1024;
         device.application_sectors += range.count;
         turn.out.push(Action::Read { tag, volume, range });
     }
 
     /// Handles the local disk's completion of an application read.
-    pub(crate) fn read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn local_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(read) = self.devices.get_mut(&volume).and_then(|d| d.reads.remove(&tag)) else { return };
         if outcome.is_err() {
             self.turn.out.push(Action::Release { payload: Payload(tag.0) });
-            self.data_failed(volume, read.range);
+            self.data_io_failed(volume, read.range);
             // Retry: the peer may still have the data.
             self.begin_read(volume, read.request, read.range);
             return;
@@ -192,54 +206,56 @@ impl Resource {
         self.complete_read(volume, &read, Payload(tag.0));
     }
 
-    pub(crate) fn complete_read(&mut self, volume: u16, read: &FrontRead, payload: Payload) {
+    pub(crate) fn complete_read(&mut self, volume: u16, read: &AppRead, payload: Payload) {
         let data = Slice { payload, offset: 0, len: read.range.bytes() as u32 };
         self.turn.out.push(Action::Complete { volume, request: read.request, outcome: Ok(Some(data)) });
         self.turn.out.push(Action::Release { payload });
     }
 
-    fn begin_change(
+    fn begin_write(
         &mut self,
         volume: u16,
-        request: FrontId,
+        request: IoRequestId,
         payload: Option<Payload>,
-        change: Change,
+        kind: WriteKind,
         ranges: impl Iterator<Item = SectorRange>,
     ) {
-        self.relieve_congestion(volume);
+        self.check_congestion(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if !device.state.has_current_data() {
-            self.fail_front(volume, request, payload, FrontFault::Io);
+            self.fail_request(volume, request, payload, RequestError::Io);
             return;
         }
         let mut begun = Vec::new();
         for range in ranges {
             assert!(range.end() <= device.size_sectors, "the range was checked against the device size");
             let tag = self.turn.tag();
-            let part = Part {
+            let fragment = WriteFragment {
                 request,
                 range,
-                change,
+                kind,
                 extents: Vec::new(),
                 started: false,
-                local: Leg::None,
-                remote: Leg::None,
+                local: IoState::None,
+                remote: IoState::None,
                 epoch: None,
-                begins_anew: false,
+                needs_restart: false,
                 frozen: false,
-                begun_at: self.turn.now,
+                started_at: self.turn.now,
                 acks_left: 0,
-                answered: Vec::new(),
-                refused: false,
+                acked: Vec::new(),
+                has_neg_ack: false,
             };
-            device.parts.insert(tag, part);
+            device.fragments.insert(tag, fragment);
             begun.push((tag, range));
         }
-        let parts_left = begun.len() as u32;
-        device.writes.insert(request, FrontWrite { payload, parts_left, failed: false, only_here: false });
+        let fragments_left = begun.len() as u32;
+        device
+            .writes
+            .insert(request, AppWrite { payload, fragments_left, failed: false, is_local_only: false });
         for (tag, range) in begun {
             if self.devices.get_mut(&volume).is_some_and(|d| d.gate.lock(range, tag).is_some()) {
-                self.gate_passed(volume, tag);
+                self.gate_acquired(volume, tag);
             }
         }
     }
@@ -248,43 +264,45 @@ impl Resource {
     ///
     /// The write takes its activity log extents first and the range lock second. That way a peer write never
     /// waits for the local activity log.
-    pub(crate) fn gate_passed(&mut self, volume: u16, tag: Tag) {
+    pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let usable = device.has_usable_disk();
-        let Some(part) = device.parts.get_mut(&tag) else { return self.verify_gate_passed(volume, tag) };
+        let Some(fragment) = device.fragments.get_mut(&tag) else {
+            return self.verify_gate_acquired(volume, tag);
+        };
         if usable && let Some(disk) = &mut device.disk {
-            part.extents = extents_of(part.range);
-            if disk.hot.take(&part.extents, tag).is_none() {
+            fragment.extents = extents_of(fragment.range);
+            if disk.activity_log.acquire(&fragment.extents, tag).is_none() {
                 return;
             }
         }
-        self.lock_part(volume, tag);
+        self.lock_fragment(volume, tag);
     }
 
-    fn lock_part(&mut self, volume: u16, tag: Tag) {
+    fn lock_fragment(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let Some(range) = device.parts.get(&tag).map(|part| part.range) else { return };
-        if device.locks.lock(range, Owner::Part(tag)).is_some() {
-            self.lock_gained(volume, Owner::Part(tag));
+        let Some(range) = device.fragments.get(&tag).map(|fragment| fragment.range) else { return };
+        if device.locks.lock(range, LockOwner::Fragment(tag)).is_some() {
+            self.lock_acquired(volume, LockOwner::Fragment(tag));
         }
     }
 
     /// Releases `range` of the resync gate and continues the requests that waited for it.
-    pub(crate) fn leave_gate(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn release_gate(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices.get_mut(&volume).map(|d| d.gate.unlock(range)).unwrap_or_default();
         for tag in admitted {
-            self.gate_passed(volume, tag);
+            self.gate_acquired(volume, tag);
         }
     }
 
     /// Continues the operation that has just acquired its range lock.
-    pub(crate) fn lock_gained(&mut self, volume: u16, owner: Owner) {
+    pub(crate) fn lock_acquired(&mut self, volume: u16, owner: LockOwner) {
         match owner {
-            Owner::Part(tag) => self.start_part(volume, tag),
-            Owner::PeerWrite(tag) => self.peer_write_locked(volume, tag),
-            Owner::PeerRead(tag) => self.start_peer_read(volume, tag),
-            Owner::Resync(sector) => self.start_resync_write(volume, sector),
-            Owner::Verify(sector) => self.read_to_compare(volume, sector),
+            LockOwner::Fragment(tag) => self.start_fragment(volume, tag),
+            LockOwner::PeerWrite(tag) => self.peer_write_locked(volume, tag),
+            LockOwner::PeerRead(tag) => self.start_peer_read(volume, tag),
+            LockOwner::Resync(sector) => self.start_resync_write(volume, sector),
+            LockOwner::Verify(sector) => self.read_to_compare(volume, sector),
         }
     }
 
@@ -292,21 +310,21 @@ impl Resource {
     pub(crate) fn unlock(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices.get_mut(&volume).map(|d| d.locks.unlock(range)).unwrap_or_default();
         for owner in admitted {
-            self.lock_gained(volume, owner);
+            self.lock_acquired(volume, owner);
         }
     }
 
     /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
-    pub(crate) fn extents_gained(&mut self, volume: u16, tag: Tag) {
-        if self.devices.get(&volume).is_some_and(|d| d.parts.contains_key(&tag)) {
-            self.lock_part(volume, tag);
+    pub(crate) fn extents_acquired(&mut self, volume: u16, tag: Tag) {
+        if self.devices.get(&volume).is_some_and(|d| d.fragments.contains_key(&tag)) {
+            self.lock_fragment(volume, tag);
         } else {
             self.lock_peer_write(volume, tag);
         }
     }
 
     /// Submits a write fragment to the local disk and sends it to the peer.
-    pub(crate) fn start_part(&mut self, volume: u16, tag: Tag) {
+    pub(crate) fn start_fragment(&mut self, volume: u16, tag: Tag) {
         let waits = self.waits_for_peer();
         let Self { devices, turn, link, frozen, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
@@ -314,25 +332,26 @@ impl Resource {
         let waits = waits && !replicate;
         let usable = device.has_usable_disk();
         let may_unmap = device.discards_zero();
-        let Some(part) = device.parts.get_mut(&tag) else { return };
-        part.started = true;
-        part.begun_at = turn.now;
-        let range = part.range;
-        let payload = device.writes.get(&part.request).and_then(|w| w.payload);
+        let Some(fragment) = device.fragments.get_mut(&tag) else { return };
+        fragment.started = true;
+        fragment.started_at = turn.now;
+        let range = fragment.range;
+        let payload = device.writes.get(&fragment.request).and_then(|w| w.payload);
         let data = payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
         // The fragment holds extents only if there was a disk when it passed the gate. A disk that was
         // attached since then, or is still Negotiating, misses this write and must get it by resync.
-        let local = usable && !part.extents.is_empty();
+        let local = usable && !fragment.extents.is_empty();
         if !local && let Some(disk) = &mut device.disk {
             disk.bitmap.set_range(range);
         }
         let protocol = link.options().protocol;
         let syncing = device.state.conn.is_syncing();
-        let spoken = Agreed { features: link.data_features(), ..link.agreed };
-        let message = replicate.then(|| Message::about(part, tag, protocol, &spoken, syncing));
+        let negotiated = Agreed { features: link.data_features(), ..link.agreed };
+        let message =
+            replicate.then(|| WritePackets::for_fragment(fragment, tag, protocol, &negotiated, syncing));
         if local {
-            part.local = Leg::Pending;
-            device.operations.insert(tag, Purpose::Part);
+            fragment.local = IoState::Pending;
+            device.operations.insert(tag, DiskOpKind::Fragment);
             device.counters.disk_written_kib += range.bytes() / 1024;
             device.application_sectors += range.count;
             if message.is_none()
@@ -344,9 +363,9 @@ impl Resource {
                 let missed = Packet::OutOfSync { sector: range.start, blksize: range.bytes() as u32 };
                 link.send(turn, volume, missed, None);
             }
-            turn.out.push(match (part.change, data) {
-                (Change::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
-                (Change::Zeroes { may_unmap: false }, _) => {
+            turn.out.push(match (fragment.kind, data) {
+                (WriteKind::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
+                (WriteKind::Zeroes { may_unmap: false }, _) => {
                     Action::WriteZeroes { tag, volume, range, may_unmap: false }
                 }
                 // A discarded range must read as zeroes on both disks, or they would differ.
@@ -354,51 +373,51 @@ impl Resource {
             });
         }
         if let Some(message) = message {
-            part.remote = match protocol {
-                ReplicationProtocol::A if link.is_full() => Leg::Queued,
-                ReplicationProtocol::A => Leg::Done,
-                _ => Leg::Pending,
+            fragment.remote = match protocol {
+                ReplicationProtocol::A if link.is_full() => IoState::Queued,
+                ReplicationProtocol::A => IoState::Done,
+                _ => IoState::Pending,
             };
-            message.send(turn, link, volume, part, data);
+            message.send(turn, link, volume, fragment, data);
             device.counters.sent_kib += range.bytes() / 1024;
         } else if waits {
             // Treat the write as if it had been in flight when the peer was lost. Its outcome is decided when
             // I/O resumes.
-            part.remote = Leg::Failed;
-            part.frozen = true;
-            frozen.push(Sent { volume, range, extents: Vec::new() });
+            fragment.remote = IoState::Failed;
+            fragment.frozen = true;
+            frozen.push(SentWrite { volume, range, extents: Vec::new() });
         }
         if !local {
             // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with
             // a write of the peer to the same range.
             self.unlock(volume, range);
         }
-        self.part_progressed(volume, tag);
+        self.finish_fragment_if_done(volume, tag);
     }
 
     /// Handles the local disk's completion of a write fragment.
-    pub(crate) fn part_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let Some(part) = device.parts.get_mut(&tag) else { return };
-        part.local = if outcome.is_ok() { Leg::Done } else { Leg::Failed };
-        let range = part.range;
+        let Some(fragment) = device.fragments.get_mut(&tag) else { return };
+        fragment.local = if outcome.is_ok() { IoState::Done } else { IoState::Failed };
+        let range = fragment.range;
         if outcome.is_err() {
-            self.data_failed(volume, range);
+            self.data_io_failed(volume, range);
         }
         self.unlock(volume, range);
-        self.part_progressed(volume, tag);
+        self.finish_fragment_if_done(volume, tag);
     }
 
     /// Handles the peer's acknowledgement of a write fragment: received (protocol B), written (protocol C) or
     /// failed.
-    pub(crate) fn part_acked(&mut self, volume: u16, ack: BlockAck, outcome: Leg) {
+    pub(crate) fn fragment_acked(&mut self, volume: u16, ack: BlockAck, outcome: IoState) {
         let tag = Tag(ack.block_id);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let Some(part) = device.parts.get_mut(&tag) else {
+        let Some(fragment) = device.fragments.get_mut(&tag) else {
             // With protocols A and B the write may have completed before it failed on the peer's disk.
             let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
             let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
-            if outcome == Leg::Failed && inside {
+            if outcome == IoState::Failed && inside {
                 device.set_out_of_sync(range);
                 if ack.block_id == ID_SYNCER {
                     self.resync_block_failed(volume, range);
@@ -407,67 +426,67 @@ impl Resource {
             return;
         };
         let acked = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-        part.refused |= outcome == Leg::Failed;
-        if !part.started || !part.take_answer(acked) {
-            return self.misbehaved("an acknowledgement does not match the range of its write");
+        fragment.has_neg_ack |= outcome == IoState::Failed;
+        if !fragment.started || !fragment.record_ack(acked) {
+            return self.protocol_error("an acknowledgement does not match the range of its write");
         }
-        if outcome == Leg::Failed {
+        if outcome == IoState::Failed {
             device.set_out_of_sync(acked);
         }
-        self.part_progressed(volume, tag);
+        self.finish_fragment_if_done(volume, tag);
     }
 
     /// Fails the remote half of every write in flight, after the connection was lost.
-    pub(crate) fn parts_lost_peer(&mut self, volume: u16) {
+    pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
         let waits = self.waits_for_peer();
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let mut waiting = Vec::new();
-        for (tag, part) in &mut device.parts {
-            if part.remote.is_under_way() {
-                part.remote = Leg::Failed;
-                part.frozen = waits;
+        for (tag, fragment) in &mut device.fragments {
+            if fragment.remote.is_in_flight() {
+                fragment.remote = IoState::Failed;
+                fragment.frozen = waits;
                 waiting.push(*tag);
             }
         }
         for tag in waiting {
-            self.part_progressed(volume, tag);
+            self.finish_fragment_if_done(volume, tag);
         }
     }
 
     /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
-    pub(crate) fn part_progressed(&mut self, volume: u16, tag: Tag) {
+    pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let Some(part) = device.parts.get(&tag) else { return };
-        if !part.started || part.local.is_under_way() || part.remote.is_under_way() {
+        let Some(fragment) = device.fragments.get(&tag) else { return };
+        if !fragment.started || fragment.local.is_in_flight() || fragment.remote.is_in_flight() {
             return;
         }
         if self.freeze(volume, tag) {
             return;
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let Some(part) = device.parts.get(&tag) else { return };
-        if part.begins_anew {
-            return self.begin_part_anew(volume, tag);
+        let Some(fragment) = device.fragments.get(&tag) else { return };
+        if fragment.needs_restart {
+            return self.restart_fragment(volume, tag);
         }
-        let Some(part) = device.parts.remove(&tag) else { return };
+        let Some(fragment) = device.fragments.remove(&tag) else { return };
         // An Inconsistent disk will be overwritten by a resync, so a write that reached only that disk is
         // lost.
-        let kept_here = part.local == Leg::Done && device.state.disk == D::UpToDate;
-        let succeeded = kept_here || part.remote == Leg::Done;
-        if part.epoch.is_some() {
+        let is_on_local_disk = fragment.local == IoState::Done && device.state.disk == D::UpToDate;
+        let succeeded = is_on_local_disk || fragment.remote == IoState::Done;
+        if fragment.epoch.is_some() {
             self.link.epoch_has_completed |= self.link.options().protocol != ReplicationProtocol::C;
-        } else if let Some(disk) = device.disk.as_mut().filter(|_| !part.extents.is_empty()) {
-            disk.hot.release(&part.extents, self.turn.now);
+        } else if let Some(disk) = device.disk.as_mut().filter(|_| !fragment.extents.is_empty()) {
+            disk.activity_log.release(&fragment.extents, self.turn.now);
         }
-        let done = device.writes.get_mut(&part.request).is_some_and(|write| {
+        let done = device.writes.get_mut(&fragment.request).is_some_and(|write| {
             write.failed |= !succeeded;
-            write.only_here |= part.remote != Leg::Done;
-            write.parts_left -= 1;
-            write.parts_left == 0
+            write.is_local_only |= fragment.remote != IoState::Done;
+            write.fragments_left -= 1;
+            write.fragments_left == 0
         });
-        self.leave_gate(volume, part.range);
+        self.release_gate(volume, fragment.range);
         if done {
-            self.complete_write(volume, part.request);
+            self.complete_write(volume, fragment.request);
         }
     }
 
@@ -475,14 +494,18 @@ impl Resource {
     /// or the write lease has expired.
     ///
     /// A write that only this node has must not complete before the metadata records the new data generation.
-    pub(crate) fn complete_write(&mut self, volume: u16, request: FrontId) {
-        let is_held = self.is_held();
+    pub(crate) fn complete_write(&mut self, volume: u16, request: IoRequestId) {
+        let is_held = self.is_completion_blocked();
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if let Some(disk) = &device.disk
             && disk.stable < disk.completions_after
         {
             let version = disk.completions_after;
-            self.when_stable.push(WhenStable { volume, version, then: Then::Complete { request } });
+            self.durable_waiters.push(DurableWaiter {
+                volume,
+                version,
+                then: OnDurable::Complete { request },
+            });
             return;
         }
         if is_held {
@@ -491,8 +514,8 @@ impl Resource {
         }
         let Some(write) = device.writes.remove(&request) else { return };
         // The write may have waited for a new UUID that never became durable, because the disk failed.
-        let is_lost = write.only_here && device.disk.is_none();
-        let outcome = if write.failed || is_lost { Err(FrontFault::Io) } else { Ok(None) };
+        let is_lost = write.is_local_only && device.disk.is_none();
+        let outcome = if write.failed || is_lost { Err(RequestError::Io) } else { Ok(None) };
         let is_elsewhere = device.disk.is_none() && device.state.pdsk == D::UpToDate;
         device.is_overtaken |= is_elsewhere && outcome.is_ok();
         self.turn.out.push(Action::Complete { volume, request, outcome });
@@ -503,7 +526,7 @@ impl Resource {
 
     /// Completes the writes that were withheld, once I/O is no longer suspended and the write lease is valid.
     pub(crate) fn complete_withheld(&mut self, volume: u16) {
-        if self.is_held() {
+        if self.is_completion_blocked() {
             return;
         }
         let withheld =
@@ -515,42 +538,43 @@ impl Resource {
 
     /// Makes all completed writes durable on both nodes. `request` is `None` for the engine's own flush
     /// before a demotion.
-    pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<FrontId>) {
+    pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<IoRequestId>) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let tag = turn.tag();
         let local = if device.has_usable_disk() {
-            device.operations.insert(tag, Purpose::FrontFlush);
+            device.operations.insert(tag, DiskOpKind::Flush);
             turn.out.push(Action::Flush { tag, volume });
-            Leg::Pending
+            IoState::Pending
         } else {
-            Leg::None
+            IoState::None
         };
-        link.close_epoch(turn);
-        device
-            .flushes
-            .insert(tag, FrontFlush { request, local, epoch: link.log.newest_closed(), begun_at: turn.now });
-        self.flush_progressed(volume, tag);
+        link.flush_epoch(turn);
+        device.flushes.insert(
+            tag,
+            FrontFlush { request, local, epoch: link.transfer_log.newest_closed(), started_at: turn.now },
+        );
+        self.finish_flush_if_done(volume, tag);
     }
 
     /// Handles the local disk's completion of an application flush.
-    pub(crate) fn flushed(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn local_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if let Some(flush) = self.devices.get_mut(&volume).and_then(|d| d.flushes.get_mut(&tag)) {
-            flush.local = if outcome.is_ok() { Leg::Done } else { Leg::Failed };
+            flush.local = if outcome.is_ok() { IoState::Done } else { IoState::Failed };
         }
         if outcome.is_err() {
             self.disk_failed(volume);
         }
-        self.flush_progressed(volume, tag);
+        self.finish_flush_if_done(volume, tag);
     }
 
-    fn flush_progressed(&mut self, volume: u16, tag: Tag) {
+    fn finish_flush_if_done(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let log = &self.link.log;
+        let log = &self.link.transfer_log;
         let is_behind = device.state.conn == C::Ahead;
         let ended = device.flushes.get(&tag).is_some_and(|flush| {
             let is_settled = is_behind || flush.epoch.is_none_or(|epoch| log.is_settled(epoch));
-            flush.local != Leg::Pending && is_settled
+            flush.local != IoState::Pending && is_settled
         });
         if !ended || self.suspended.fencing {
             return;
@@ -558,18 +582,18 @@ impl Resource {
         let Some(flush) = device.flushes.remove(&tag) else { return };
         let Some(request) = flush.request else { return };
         // A failed local flush is harmless only if the peer is UpToDate.
-        let kept = flush.local != Leg::Failed || device.state.pdsk == D::UpToDate;
-        let outcome = if kept { Ok(None) } else { Err(FrontFault::Io) };
+        let is_durable = flush.local != IoState::Failed || device.state.pdsk == D::UpToDate;
+        let outcome = if is_durable { Ok(None) } else { Err(RequestError::Io) };
         self.turn.out.push(Action::Complete { volume, request, outcome });
     }
 
     /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
-    pub(crate) fn epochs_moved(&mut self) {
+    pub(crate) fn finish_settled_flushes(&mut self) {
         for volume in self.volumes() {
             let tags: Vec<Tag> =
                 self.devices.get(&volume).map(|d| d.flushes.keys().copied().collect()).unwrap_or_default();
             for tag in tags {
-                self.flush_progressed(volume, tag);
+                self.finish_flush_if_done(volume, tag);
             }
         }
     }

@@ -3,7 +3,7 @@
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
 
-use crate::link::Asked;
+use crate::link::PendingStateChange;
 use crate::resource::Resource;
 use crate::state::State;
 
@@ -24,7 +24,7 @@ impl Resource {
         match device.bitmap_receiver.receive(&mut disk.bitmap, packet, &agreed) {
             Err(malformed) => {
                 let text = malformed.to_string();
-                self.misbehaved(&text);
+                self.protocol_error(&text);
             }
             Ok(false) => {}
             Ok(true) if conn == C::WFBitMapT => {
@@ -54,8 +54,8 @@ impl Resource {
         if device.state.conn < C::WFReportParams || device.state.disk <= D::Negotiating {
             return;
         }
-        let asked = matches!(&self.link.asked, Some(Asked::Resync { volume: v, side: C::StartingSyncT, .. }) if *v == volume);
-        if asked || device.state.conn == C::StartingSyncT {
+        let is_requested = matches!(&self.link.pending_change, Some(PendingStateChange::Resync { volume: v, side: C::StartingSyncT, .. }) if *v == volume);
+        if is_requested || device.state.conn == C::StartingSyncT {
             // The peer's consent travels on the meta socket and can arrive later, and the local bitmap is not
             // durable yet.
             device.early_sync_uuid = Some(uuid);
@@ -68,13 +68,13 @@ impl Resource {
         }
         // A node in state Behind was told which blocks it missed, so it needs no bitmap exchange.
         if !matches!(device.state.conn, C::WFSyncUUID | C::Behind) {
-            return self.misbehaved("unexpected SyncUUID packet in this connection state");
+            return self.protocol_error("unexpected SyncUUID packet in this connection state");
         }
         let role = device.state.role;
         if let Some(disk) = &mut device.disk {
-            disk.generations.set_current(uuid, role);
-            disk.generations.0[1] = 0;
-            disk.changed();
+            disk.uuids.set_current(uuid, role);
+            disk.uuids.0[1] = 0;
+            disk.mark_dirty();
         }
         self.begin_resync(volume, C::SyncTarget);
     }

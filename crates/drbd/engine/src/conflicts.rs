@@ -18,17 +18,17 @@
 use drbd_format::wire::BlockAck;
 use units::SectorRange;
 
-use crate::device::{Device, Leg, Owner};
+use crate::device::{Device, IoState, LockOwner};
 use crate::event::{Action, Tag};
 use crate::resource::Resource;
 
 /// Whether sequence number `a` is later than `b`, allowing for wrap-around (`seq_greater`).
-fn is_after(a: u32, b: u32) -> bool {
+fn seq_greater(a: u32, b: u32) -> bool {
     a.wrapping_sub(b) as i32 > 0
 }
 
 /// Returns the parts of `range` that none of `others` covers.
-pub(crate) fn without(range: SectorRange, others: &[SectorRange]) -> Vec<SectorRange> {
+pub(crate) fn subtract_ranges(range: SectorRange, others: &[SectorRange]) -> Vec<SectorRange> {
     let mut left = vec![range];
     for other in others {
         left = left
@@ -47,18 +47,21 @@ pub(crate) fn without(range: SectorRange, others: &[SectorRange]) -> Vec<SectorR
 
 impl Device {
     /// Returns the ranges of local writes that the peer has not acknowledged yet.
-    pub(crate) fn unanswered(&self) -> Vec<SectorRange> {
-        let unanswered = self.parts.values().filter(|part| part.started && part.remote == Leg::Pending);
-        unanswered.flat_map(|part| without(part.range, &part.answered)).collect()
+    pub(crate) fn unacked_ranges(&self) -> Vec<SectorRange> {
+        let unanswered = self
+            .fragments
+            .values()
+            .filter(|fragment| fragment.started && fragment.remote == IoState::Pending);
+        unanswered.flat_map(|fragment| subtract_ranges(fragment.range, &fragment.acked)).collect()
     }
 
-    fn is_contested(&self, tag: Tag) -> bool {
+    fn has_conflict(&self, tag: Tag) -> bool {
         let Some(range) = self.peer_writes.get(&tag).map(|write| write.range) else { return false };
-        self.unanswered().iter().any(|ours| ours.overlaps(range))
+        self.unacked_ranges().iter().any(|ours| ours.overlaps(range))
     }
 
-    fn saw_sequence(&mut self, sequence: u32) {
-        if is_after(sequence, self.peer_sequence) {
+    fn update_peer_seq(&mut self, sequence: u32) {
+        if seq_greater(sequence, self.peer_sequence) {
             self.peer_sequence = sequence;
         }
     }
@@ -67,27 +70,27 @@ impl Device {
 impl Resource {
     /// Admits a peer write. The resolver first waits for all acknowledgements that the peer sent before the
     /// write, because it must know whether the peer's write or its own came first.
-    pub(crate) fn peer_write_in_turn(&mut self, volume: u16, tag: Tag) {
-        let orders = self.link.resolves_conflicts && self.link.two_primaries();
+    pub(crate) fn sequence_peer_write(&mut self, volume: u16, tag: Tag) {
+        let must_sequence = self.link.resolves_conflicts && self.link.two_primaries();
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(sequence) = device.peer_writes.get(&tag).map(|write| write.sequence) else { return };
-        if orders {
+        if must_sequence {
             if device.early_writes.is_empty() {
                 device.early_since = now;
             }
             device.early_writes.push_back(tag);
             return self.admit_early_writes(volume);
         }
-        device.saw_sequence(sequence);
+        device.update_peer_seq(sequence);
         self.admit_peer_write(volume, tag);
     }
 
     /// Records the sequence number of a processed acknowledgement, and admits the peer writes that waited for
     /// it.
-    pub(crate) fn acknowledgement_seen(&mut self, volume: u16, sequence: u32) {
+    pub(crate) fn ack_sequence_received(&mut self, volume: u16, sequence: u32) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        device.saw_sequence(sequence);
+        device.update_peer_seq(sequence);
         self.admit_early_writes(volume);
     }
 
@@ -95,10 +98,10 @@ impl Resource {
         while let Some(device) = self.devices.get_mut(&volume) {
             let Some(&tag) = device.early_writes.front() else { return };
             let sequence = device.peer_writes.get(&tag).map_or(0, |write| write.sequence);
-            if is_after(sequence.wrapping_sub(1), device.peer_sequence) {
+            if seq_greater(sequence.wrapping_sub(1), device.peer_sequence) {
                 return;
             }
-            device.saw_sequence(sequence);
+            device.update_peer_seq(sequence);
             device.early_writes.pop_front();
             device.early_since = self.turn.now;
             self.admit_peer_write(volume, tag);
@@ -113,15 +116,18 @@ impl Resource {
     pub(crate) fn drop_unwritten_peer_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let early = std::mem::take(&mut device.early_writes);
-        let contested = std::mem::take(&mut device.contested_writes);
+        let conflicting = std::mem::take(&mut device.conflicting_writes);
         let unwritten: Vec<Tag> = device
             .peer_writes
             .iter()
-            .filter(|(_, write)| !write.alone && !write.received && !write.written && write.steps_left == 0)
+            .filter(|(_, write)| {
+                !write.is_peer_diskless && !write.is_receive_acked && !write.written && write.steps_left == 0
+            })
             .map(|(&tag, _)| tag)
             .collect();
-        let (waiting, mut admitted) =
-            device.locks.withdraw(|owner| matches!(owner, Owner::PeerWrite(tag) if unwritten.contains(tag)));
+        let (waiting, mut admitted) = device
+            .locks
+            .withdraw(|owner| matches!(owner, LockOwner::PeerWrite(tag) if unwritten.contains(tag)));
         for tag in unwritten {
             let Some(write) = device.peer_writes.remove(&tag) else { continue };
             if let Some(payload) = write.payload {
@@ -129,17 +135,17 @@ impl Resource {
             }
             // A write that waits neither for its sequence number nor for its range holds the lock, even if it
             // was granted only just now.
-            let waits = early.contains(&tag) || waiting.contains(&Owner::PeerWrite(tag));
+            let waits = early.contains(&tag) || waiting.contains(&LockOwner::PeerWrite(tag));
             if !waits {
                 admitted.extend(device.locks.unlock(write.range));
             }
         }
         // The remaining writes waited for acknowledgements that can no longer arrive.
-        for tag in contested {
+        for tag in conflicting {
             self.start_peer_write(volume, tag);
         }
         for owner in admitted {
-            self.lock_gained(volume, owner);
+            self.lock_acquired(volume, owner);
         }
         for tag in early {
             self.admit_peer_write(volume, tag);
@@ -151,22 +157,22 @@ impl Resource {
     pub(crate) fn peer_write_locked(&mut self, volume: u16, tag: Tag) {
         let resolves = self.link.resolves_conflicts;
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if !resolves && device.is_contested(tag) {
-            device.contested_writes.push(tag);
+        if !resolves && device.has_conflict(tag) {
+            device.conflicting_writes.push(tag);
             return;
         }
         self.start_peer_write(volume, tag);
     }
 
     /// Starts the peer writes that no longer overlap an unacknowledged local write.
-    pub(crate) fn resume_contested_writes(&mut self, volume: u16) {
+    pub(crate) fn resume_conflicting_writes(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if device.contested_writes.is_empty() {
+        if device.conflicting_writes.is_empty() {
             return;
         }
-        let waiting = std::mem::take(&mut device.contested_writes);
-        let (still, ready) = waiting.into_iter().partition(|&tag| device.is_contested(tag));
-        device.contested_writes = still;
+        let waiting = std::mem::take(&mut device.conflicting_writes);
+        let (still, ready) = waiting.into_iter().partition(|&tag| device.has_conflict(tag));
+        device.conflicting_writes = still;
         let ready: Vec<Tag> = ready;
         for tag in ready {
             self.start_peer_write(volume, tag);
@@ -179,40 +185,44 @@ impl Resource {
     /// `P_SUPERSEDED` is trusted only if the covering peer write is pending here. Upstream also sends it for
     /// a write that was issued after the peer's write had been applied, and that write would then be missing
     /// on the peer.
-    pub(crate) fn part_contested(&mut self, volume: u16, ack: BlockAck, may_be_covered: bool) {
+    pub(crate) fn fragment_rejected(&mut self, volume: u16, ack: BlockAck, may_be_covered: bool) {
         let tag = Tag(ack.block_id);
         let Self { devices, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let Some(part) = device.parts.get_mut(&tag).filter(|part| part.remote == Leg::Pending) else {
-            return self.misbehaved("Superseded or RetryWrite for a write that is not pending");
+        let Some(fragment) =
+            device.fragments.get_mut(&tag).filter(|fragment| fragment.remote == IoState::Pending)
+        else {
+            return self.protocol_error("Superseded or RetryWrite for a write that is not pending");
         };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-        if !part.take_answer(range) {
-            return self.misbehaved("an acknowledgement does not match the range of its write");
+        if !fragment.record_ack(range) {
+            return self.protocol_error("an acknowledgement does not match the range of its write");
         }
         let covers = |theirs: SectorRange| theirs.start <= range.start && range.end() <= theirs.end();
         let covered = may_be_covered && device.peer_writes.values().any(|write| covers(write.range));
-        part.begins_anew |= !covered;
-        if let Some(epoch) = part.epoch {
-            link.log.contested(epoch);
+        fragment.needs_restart |= !covered;
+        if let Some(epoch) = fragment.epoch {
+            link.transfer_log.record_rejection(epoch);
         }
-        self.part_progressed(volume, tag);
+        self.finish_fragment_if_done(volume, tag);
     }
 
     /// Resubmits a rejected write to both disks, after the peer write that it conflicted with. The fragment
     /// keeps the resync gate. The extents of the first attempt stay with that attempt's epoch.
-    pub(crate) fn begin_part_anew(&mut self, volume: u16, tag: Tag) {
-        let Some(part) = self.devices.get_mut(&volume).and_then(|d| d.parts.get_mut(&tag)) else { return };
-        part.begins_anew = false;
-        part.started = false;
-        part.acks_left = 0;
-        part.answered.clear();
-        part.refused = false;
-        part.local = Leg::None;
-        part.remote = Leg::None;
-        part.epoch = None;
-        part.extents = Vec::new();
-        self.gate_passed(volume, tag);
+    pub(crate) fn restart_fragment(&mut self, volume: u16, tag: Tag) {
+        let Some(fragment) = self.devices.get_mut(&volume).and_then(|d| d.fragments.get_mut(&tag)) else {
+            return;
+        };
+        fragment.needs_restart = false;
+        fragment.started = false;
+        fragment.acks_left = 0;
+        fragment.acked.clear();
+        fragment.has_neg_ack = false;
+        fragment.local = IoState::None;
+        fragment.remote = IoState::None;
+        fragment.epoch = None;
+        fragment.extents = Vec::new();
+        self.gate_acquired(volume, tag);
     }
 }
 
@@ -225,19 +235,19 @@ mod tests {
     }
 
     #[test]
-    fn what_others_leave_over() {
-        assert_eq!(without(r(8, 16), &[]), vec![r(8, 16)]);
-        assert_eq!(without(r(8, 16), &[r(0, 8), r(16, 20)]), vec![r(8, 16)]);
-        assert_eq!(without(r(8, 16), &[r(10, 12)]), vec![r(8, 10), r(12, 16)]);
-        assert_eq!(without(r(8, 16), &[r(0, 9), r(12, 13), r(15, 90)]), vec![r(9, 12), r(13, 15)]);
-        assert_eq!(without(r(8, 16), &[r(8, 16)]), vec![]);
-        assert_eq!(without(r(8, 16), &[r(0, 10), r(9, 30)]), vec![]);
+    fn subtracting_ranges_leaves_the_uncovered_parts() {
+        assert_eq!(subtract_ranges(r(8, 16), &[]), vec![r(8, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 8), r(16, 20)]), vec![r(8, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(10, 12)]), vec![r(8, 10), r(12, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 9), r(12, 13), r(15, 90)]), vec![r(9, 12), r(13, 15)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(8, 16)]), vec![]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 10), r(9, 30)]), vec![]);
     }
 
     #[test]
-    fn running_numbers_wrap_around() {
-        assert!(is_after(1, u32::MAX));
-        assert!(!is_after(u32::MAX, 1));
-        assert!(!is_after(7, 7));
+    fn sequence_numbers_wrap_around() {
+        assert!(seq_greater(1, u32::MAX));
+        assert!(!seq_greater(u32::MAX, 1));
+        assert!(!seq_greater(7, 7));
     }
 }

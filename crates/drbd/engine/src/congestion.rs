@@ -14,9 +14,9 @@ use drbd_format::wire::{BlockAck, Packet};
 use units::SectorRange;
 
 use crate::admin::NetOptions;
-use crate::device::{Device, Leg};
+use crate::device::{Device, IoState};
 use crate::event::{Level, Tag};
-use crate::link::Link;
+use crate::link::Connection;
 use crate::resource::Resource;
 use crate::state::State;
 use crate::verify::is_verifying;
@@ -28,66 +28,68 @@ pub(crate) const BLOCK: u32 = 0;
 const PULL_AHEAD: u32 = 1;
 
 /// The first protocol version with `P_OUT_OF_SYNC` and the Ahead and Behind states.
-const TELLS_WHAT_IS_MISSED: u32 = 96;
+const PROTOCOL_PULL_AHEAD: u32 = 96;
 
 /// The delay between the confirmation of the last write in flight and the resync that ends the Ahead state.
-const CALM: Duration = Duration::from_secs(1);
+const CATCH_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// The retry interval while requests of an earlier resync are still pending.
-const POSTPONED: Duration = Duration::from_millis(100);
+const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 
 impl Device {
     /// Returns the name of the congestion threshold that is reached, if any.
-    fn congestion(&self, link: &Link, options: &NetOptions) -> Option<&'static str> {
+    fn congestion(&self, link: &Connection, options: &NetOptions) -> Option<&'static str> {
         let fill = u64::from(options.congestion_fill_sectors);
-        if fill != 0 && link.log.sectors_of(self.volume) >= fill {
+        if fill != 0 && link.transfer_log.sectors_of(self.volume) >= fill {
             return Some("fill");
         }
-        let extents = self.disk.as_ref().map_or(0, |disk| disk.hot.referenced());
+        let extents = self.disk.as_ref().map_or(0, |disk| disk.activity_log.referenced());
         (extents >= options.congestion_extents as usize).then_some("extents")
     }
 }
 
 impl Resource {
     /// Pulls ahead or disconnects if the connection is congested. Called before each application write.
-    pub(crate) fn relieve_congestion(&mut self, volume: u16) {
+    pub(crate) fn check_congestion(&mut self, volume: u16) {
         let options = self.link.configuration.as_ref().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
         let Some(device) = self.devices.get(&volume) else { return };
         let state = device.state;
-        let has_met = matches!(state.conn, C::Connected | C::SyncSource | C::PausedSyncS);
-        let is_mirrored = (has_met || is_verifying(state.conn))
+        let is_established = matches!(state.conn, C::Connected | C::SyncSource | C::PausedSyncS);
+        let is_mirrored = (is_established || is_verifying(state.conn))
             && state.replicates()
             && self.link.is_open()
-            && self.link.agreed.protocol >= TELLS_WHAT_IS_MISSED;
+            && self.link.agreed.protocol >= PROTOCOL_PULL_AHEAD;
         if !is_mirrored || state.disk != D::UpToDate {
             return;
         }
-        let Some(what) = device.congestion(&self.link, options) else { return };
+        let Some(threshold) = device.congestion(&self.link, options) else { return };
         let pulls_ahead = options.on_congestion == PULL_AHEAD;
-        self.turn.info(format_args!("Congestion-{what} threshold reached"));
+        self.turn.info(format_args!("Congestion-{threshold} threshold reached"));
         if !pulls_ahead {
-            return self.stand_alone();
+            return self.go_standalone();
         }
-        self.link.close_epoch(&mut self.turn);
+        self.link.flush_epoch(&mut self.turn);
         self.transition(volume, State { conn: C::Ahead, ..state });
         // Flushes do not wait for a peer that is Behind.
-        self.epochs_moved();
+        self.finish_settled_flushes();
     }
 
     /// In state Ahead, starts the resync once no write to the peer is in flight.
     pub(crate) fn catch_up_if_due(&mut self, volume: u16) {
         let now = self.turn.now;
-        let is_free = self.link.log.sectors_of(volume) == 0;
+        let is_free = self.link.transfer_log.sectors_of(volume) == 0;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.state.conn != C::Ahead {
             device.catch_up_at = None;
             return;
         }
         match device.catch_up_at {
-            None if is_free && device.asked_handler.is_none() => device.catch_up_at = Some(now + CALM),
-            Some(at) if at <= now && (device.resync_unanswered > 0 || !device.peer_reads.is_empty()) => {
-                device.catch_up_at = Some(now + POSTPONED);
+            None if is_free && device.before_resync_handler.is_none() => {
+                device.catch_up_at = Some(now + CATCH_UP_DELAY)
+            }
+            Some(at) if at <= now && (device.resync_unacked > 0 || !device.peer_reads.is_empty()) => {
+                device.catch_up_at = Some(now + CATCH_UP_RETRY);
                 self.turn.log(Level::Warning, "postponing start_resync ...");
             }
             Some(at) if at <= now => {
@@ -102,7 +104,7 @@ impl Resource {
     ///
     /// The peer now considers the range in sync, but it may have been written here since. So the local bits
     /// stay set, and the peer is told again that the range is out of sync.
-    pub(crate) fn is_behind_again(&mut self, volume: u16, ack: BlockAck) -> bool {
+    pub(crate) fn resend_out_of_sync_if_ahead(&mut self, volume: u16, ack: BlockAck) -> bool {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get(&volume).filter(|d| d.state.conn == C::Ahead) else { return false };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
@@ -113,16 +115,18 @@ impl Resource {
     }
 
     /// Completes the protocol A writes that waited for the data socket's send queue to drain.
-    pub(crate) fn handed_over(&mut self) {
+    pub(crate) fn send_queue_drained(&mut self) {
         for volume in self.volumes() {
             let Some(device) = self.devices.get_mut(&volume) else { continue };
             let mut sent: Vec<Tag> = Vec::new();
-            for (&tag, part) in device.parts.iter_mut().filter(|(_, part)| part.remote == Leg::Queued) {
-                part.remote = Leg::Done;
+            for (&tag, fragment) in
+                device.fragments.iter_mut().filter(|(_, fragment)| fragment.remote == IoState::Queued)
+            {
+                fragment.remote = IoState::Done;
                 sent.push(tag);
             }
             for tag in sent {
-                self.part_progressed(volume, tag);
+                self.finish_fragment_if_done(volume, tag);
             }
         }
     }

@@ -8,10 +8,10 @@
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
-use crate::device::Purpose;
-use crate::event::Ticket;
-use crate::link::Asked;
-use crate::resource::{Resource, Then};
+use crate::device::DiskOpKind;
+use crate::event::CommandId;
+use crate::link::PendingStateChange;
+use crate::resource::{OnDurable, Resource};
 use crate::state::{State, code, refused};
 
 /// The bit position of the local disk state in a state word.
@@ -21,22 +21,22 @@ const DISK_SHIFT: u32 = 9;
 const DISK_MASK: u32 = 15;
 
 impl Resource {
-    pub(crate) fn detach(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn detach(&mut self, ticket: CommandId, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.disk.is_none() {
-            return self.answer(ticket, Ok(Vec::new()));
+            return self.reply(ticket, Ok(Vec::new()));
         }
         let is_connected = self.link.is_open() && device.state.conn >= C::Connected;
-        if let Err(number) = self.may_detach(volume) {
-            return self.answer(ticket, Err(refused(number)));
+        if let Err(error_code) = self.check_detach(volume) {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         if !is_connected {
-            return self.detach_agreed(ticket, volume);
+            return self.sync_and_detach(ticket, volume);
         }
-        if self.link.asked.is_some() {
-            return self.answer(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        if self.link.pending_change.is_some() {
+            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
-        self.link.asked = Some(Asked::Detach { ticket, volume });
+        self.link.pending_change = Some(PendingStateChange::Detach { ticket, volume });
         let mask = StateWord(DISK_MASK << DISK_SHIFT);
         let val = StateWord(u32::from(D::Failed.0) << DISK_SHIFT);
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
@@ -45,20 +45,23 @@ impl Resource {
     /// Whether a detach is in progress. Application I/O waits meanwhile (`drbd_suspend_io`): a peer that has
     /// agreed no longer replicates to this disk, so a local read could be stale.
     pub(crate) fn is_detaching(&self, volume: u16) -> bool {
-        matches!(self.link.asked, Some(Asked::Detach { volume: asked, .. }) if asked == volume)
-            || self.when_stable.iter().any(|w| w.volume == volume && matches!(w.then, Then::Detach { .. }))
+        matches!(self.link.pending_change, Some(PendingStateChange::Detach { volume: asked, .. }) if asked == volume)
+            || self
+                .durable_waiters
+                .iter()
+                .any(|w| w.volume == volume && matches!(w.then, OnDurable::Detach { .. }))
     }
 
-    fn may_detach(&self, volume: u16) -> Result<(), i32> {
+    fn check_detach(&self, volume: u16) -> Result<(), i32> {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return Ok(()) };
         let next = State::sanitized(State { disk: D::Diskless, ..os });
-        os.check(next, self.primaries(), self.link.is_introducing())
+        os.check(next, self.primaries(), self.link.is_exchanging_state())
     }
 
     /// Continues a detach after the peer's reply. A lost connection counts as consent.
-    pub(crate) fn detach_answered(&mut self, ticket: Ticket, volume: u16, reply: i32) {
-        let outcome = if reply < code::SUCCESS { Err(reply) } else { self.may_detach(volume) };
-        let Err(number) = outcome else { return self.detach_agreed(ticket, volume) };
+    pub(crate) fn detach_reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
+        let outcome = if reply < code::SUCCESS { Err(reply) } else { self.check_detach(volume) };
+        let Err(error_code) = outcome else { return self.sync_and_detach(ticket, volume) };
         if reply >= code::SUCCESS && self.link.is_open() {
             // The peer already considers the disk failed. Send it the real state.
             let Self { devices, turn, link, .. } = self;
@@ -66,33 +69,33 @@ impl Resource {
                 device.send_state(turn, link);
             }
         }
-        self.answer(ticket, Err(refused(number)));
+        self.reply(ticket, Err(refused(error_code)));
     }
 
     /// Writes the bitmap and the superblock before the disk is detached, so that the next attach reads
     /// current metadata.
-    fn detach_agreed(&mut self, ticket: Ticket, volume: u16) {
+    fn sync_and_detach(&mut self, ticket: CommandId, volume: u16) {
         let Self { devices, turn, .. } = self;
         if let Some(device) = devices.get_mut(&volume) {
-            device.write_bitmap(turn, Purpose::BitmapPages);
+            device.write_bitmap(turn, DiskOpKind::BitmapPages);
             if let Some(disk) = &mut device.disk {
-                disk.changed();
+                disk.mark_dirty();
             }
         }
-        self.when_stable(volume, Then::Detach { ticket });
+        self.when_durable(volume, OnDurable::Detach { ticket });
     }
 
     /// Detaches the disk, once its final metadata is durable.
-    pub(crate) fn detach_now(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn finish_detach(&mut self, ticket: CommandId, volume: u16) {
         self.drop_disk(volume);
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// `detach --force`: detaches at once, even the last UpToDate disk, and fails the operations that are
     /// pending on it.
-    pub(crate) fn detach_by_force(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn force_detach(&mut self, ticket: CommandId, volume: u16) {
         self.drop_disk(volume);
-        self.let_operations_go(volume);
-        self.answer(ticket, Ok(Vec::new()));
+        self.abort_disk_io(volume);
+        self.reply(ticket, Ok(Vec::new()));
     }
 }

@@ -8,11 +8,11 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::Uuids;
 use units::SectorRange;
 
-use crate::admin::{DiskOptions, SizeWish};
-use crate::event::{FrontId, FrontOp, Payload, Tag, Ticket};
+use crate::admin::{DiskOptions, ResizeParams};
+use crate::event::{CommandId, IoRequest, IoRequestId, Payload, Tag};
 use crate::generations::Generations;
 use crate::handlers::HandlerRun;
-use crate::hot_extents::HotExtents;
+use crate::hot_extents::ActivityLog;
 use crate::ranges::RangeLocks;
 use crate::remote_reads::RemoteRead;
 use crate::resize::Resizing;
@@ -34,11 +34,11 @@ pub struct Disk {
     /// The superblock as last read or written. Its UUIDs, flags and size are refreshed only before a write.
     pub superblock: SuperBlock,
     /// The local data generation UUIDs.
-    pub generations: Generations,
+    pub uuids: Generations,
     /// The blocks that differ, or may differ, from the peer's.
     pub bitmap: Bitmap,
     /// The extents that may differ from the peer's after a crash.
-    pub hot: HotExtents<Tag>,
+    pub activity_log: ActivityLog<Tag>,
     pub placement: Placement,
     pub layout: Layout,
     /// The sizes of the data and metadata devices when they were last measured.
@@ -50,7 +50,7 @@ pub struct Disk {
     /// The backing device's discard granularity, or 0 if it does not support discards.
     pub discard_granularity_bytes: u32,
     /// Some active extents are missing from the on-disk activity log, because of `al-updates no`.
-    pub has_unnamed_extents: bool,
+    pub has_unlogged_extents: bool,
     /// This node crashed as Primary and has not been in sync with the peer since.
     pub crashed_primary: bool,
     /// The disk state to enter when the Negotiating state ends (`new_state_tmp`).
@@ -64,12 +64,12 @@ pub struct Disk {
     /// Application writes may complete only once this superblock version is durable.
     pub completions_after: u64,
     /// The exposed UUID to fall back to if the disk fails before `completions_after` is durable.
-    pub exposed_until_then: u64,
+    pub previous_exposed_uuid: u64,
 }
 
 /// The progress of a write on one of the two nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Leg {
+pub enum IoState {
     /// The write does not go to this node.
     None,
     /// Submitted or sent, and not completed yet.
@@ -81,16 +81,16 @@ pub enum Leg {
     Failed,
 }
 
-impl Leg {
+impl IoState {
     /// Whether the write is pending or queued.
-    pub fn is_under_way(self) -> bool {
+    pub fn is_in_flight(self) -> bool {
         matches!(self, Self::Pending | Self::Queued)
     }
 }
 
 /// The kind of a request that modifies data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Change {
+pub enum WriteKind {
     /// Writes the request's payload.
     Write {
         /// Force unit access: the data must be durable before the write completes.
@@ -107,83 +107,83 @@ pub enum Change {
 /// A piece of an application write. Discards and zeroing requests are split at extent boundaries; other
 /// writes have one fragment.
 #[derive(Debug)]
-pub struct Part {
-    pub request: FrontId,
+pub struct WriteFragment {
+    pub request: IoRequestId,
     pub range: SectorRange,
-    pub change: Change,
+    pub kind: WriteKind,
     /// The activity log extents that the fragment references.
     pub extents: Vec<u32>,
     /// The fragment has its extents and its range lock, and was submitted.
     pub started: bool,
     /// The progress on the local disk.
-    pub local: Leg,
+    pub local: IoState,
     /// The progress on the peer.
-    pub remote: Leg,
+    pub remote: IoState,
     /// The epoch in which the fragment was sent. That epoch's confirmation releases the extents.
     pub epoch: Option<u32>,
     /// The fragment must be resubmitted once the local disk is done with it, for example after a write
     /// conflict.
-    pub begins_anew: bool,
+    pub needs_restart: bool,
     /// The fragment failed while I/O is suspended. It is completed or resubmitted when I/O resumes
     /// (`RQ_COMPLETION_SUSP`).
     pub frozen: bool,
     /// When the fragment was submitted to the disks.
-    pub begun_at: Instant,
+    pub started_at: Instant,
     /// The number of this fragment's packets that the peer has not acknowledged.
     pub acks_left: u32,
     /// The ranges acknowledged so far, if the fragment was sent in several packets.
-    pub answered: Vec<SectorRange>,
+    pub acked: Vec<SectorRange>,
     /// The peer sent a negative acknowledgement for one of the packets.
-    pub refused: bool,
+    pub has_neg_ack: bool,
 }
 
 /// An application write, discard or zeroing request in flight.
 #[derive(Debug)]
-pub struct FrontWrite {
+pub struct AppWrite {
     pub payload: Option<Payload>,
     /// The number of fragments that have not finished.
-    pub parts_left: u32,
+    pub fragments_left: u32,
     /// At least one fragment failed.
     pub failed: bool,
     /// At least one fragment did not reach the peer.
-    pub only_here: bool,
+    pub is_local_only: bool,
 }
 
 /// An application read in flight.
 #[derive(Debug)]
-pub struct FrontRead {
-    pub request: FrontId,
+pub struct AppRead {
+    pub request: IoRequestId,
     pub range: SectorRange,
     /// The requests sent to the peer, or `None` for a local read.
     pub remote: Option<RemoteRead>,
     /// When the read was submitted.
-    pub begun_at: Instant,
+    pub started_at: Instant,
 }
 
 /// An application flush in flight.
 #[derive(Debug)]
 pub struct FrontFlush {
     /// `None` for the engine's own flush before a demotion.
-    pub request: Option<FrontId>,
+    pub request: Option<IoRequestId>,
     /// The progress of the local flush.
-    pub local: Leg,
+    pub local: IoState,
     /// The epoch that the peer must confirm before the flush completes.
     pub epoch: Option<u32>,
-    pub begun_at: Instant,
+    pub started_at: Instant,
 }
 
 /// A write, discard or zeroing request received from the peer.
 #[derive(Debug)]
 pub struct PeerWrite {
     pub range: SectorRange,
-    pub change: Change,
+    pub kind: WriteKind,
     /// The peer's request identifier, echoed in the acknowledgement.
     pub block_id: u64,
     pub payload: Option<Payload>,
     /// The peer expects a `P_WRITE_ACK` (protocol C).
-    pub ack: bool,
+    pub needs_write_ack: bool,
     /// The write was acknowledged on receipt (protocol B), so the peer relies on it.
-    pub received: bool,
+    pub is_receive_acked: bool,
     /// The write itself was submitted, not only the preceding flush.
     pub written: bool,
     /// The disk must be flushed before this write.
@@ -192,7 +192,7 @@ pub struct PeerWrite {
     pub epoch: u64,
     /// The peer was diskless when the write arrived. Only the local disk gets the data, so the write goes
     /// through the activity log.
-    pub alone: bool,
+    pub is_peer_diskless: bool,
     /// The activity log extents that the write references. Empty unless the peer is diskless.
     pub extents: Vec<u32>,
     /// The sequence number from the peer's packet.
@@ -208,7 +208,7 @@ pub struct PeerWrite {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ReadKind {
     /// An application read on the peer (`P_DATA_REQUEST`).
-    Front,
+    Application,
     /// A plain resync request (`P_RS_DATA_REQUEST`).
     Resync,
     /// A resync request that accepts `P_RS_DEALLOCATED` for a range of zeroes (`P_RS_THIN_REQ`).
@@ -234,13 +234,13 @@ pub struct PeerRead {
 
 /// Identifies what a disk operation is for, so that its completion can be dispatched.
 #[derive(Debug)]
-pub enum Purpose {
+pub enum DiskOpKind {
     /// Writes the fragment that has the same tag as the operation.
-    Part,
+    Fragment,
     /// Serves an application read.
     Read,
     /// Serves an application flush.
-    FrontFlush,
+    Flush,
     /// Writes all or part of a peer write, or flushes before it.
     PeerWrite {
         /// The tag of the peer write.
@@ -251,9 +251,7 @@ pub enum Purpose {
     /// Computes or compares a digest of data read for the peer, or checks it for zeroes.
     PeerReadInspection,
     /// Reads the local copy of a block for online verify.
-    VerifyRead {
-        range: SectorRange,
-    },
+    VerifyRead { range: SectorRange },
     /// Compares a local block with the peer's digest, for online verify.
     VerifyCompare {
         range: SectorRange,
@@ -263,18 +261,11 @@ pub enum Purpose {
         digest: Payload,
     },
     /// Reads a block on the sync target, for checksum-based resync.
-    ChecksumRead {
-        range: SectorRange,
-    },
+    ChecksumRead { range: SectorRange },
     /// Computes the digest of a block, for checksum-based resync.
-    Checksum {
-        range: SectorRange,
-        block: Payload,
-    },
+    Checksum { range: SectorRange, block: Payload },
     /// Writes a block received from the sync source.
-    ResyncWrite {
-        sector: u64,
-    },
+    ResyncWrite { sector: u64 },
     /// Writes a block of a resync that has been aborted since.
     OrphanedResyncWrite {
         /// Stays locked until the write completes.
@@ -308,9 +299,9 @@ pub enum Purpose {
 
 /// The operation that holds or waits for a range lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Owner {
+pub enum LockOwner {
     /// A fragment of an application write.
-    Part(Tag),
+    Fragment(Tag),
     /// A write received from the peer.
     PeerWrite(Tag),
     /// A resync or verify read for the peer.
@@ -323,9 +314,9 @@ pub enum Owner {
 
 /// An application request that has not started, because the state is transient or I/O is suspended.
 #[derive(Debug)]
-pub struct Held {
-    pub request: FrontId,
-    pub op: FrontOp,
+pub struct QueuedRequest {
+    pub request: IoRequestId,
+    pub op: IoRequest,
     pub payload: Option<Payload>,
 }
 
@@ -333,7 +324,7 @@ pub struct Held {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum BitmapDue {
     /// The application writes in flight.
-    AfterChanges,
+    AfterWrites,
     /// The confirmation of this epoch. With protocols A and B, a completed write can get a NegAck until then.
     AfterEpoch(u32),
 }
@@ -354,7 +345,7 @@ pub struct Device {
     pub peer_uuids: Option<Uuids>,
     /// The out-of-sync block count last sent to the peer, so that both nodes resolve a split brain from the
     /// same numbers (`comm_bm_set`).
-    pub bits_told: u64,
+    pub bits_sent: u64,
     /// The logical block size of the peer's disk, or 0 if it is unknown.
     pub peer_block_bytes: u32,
     /// The usable size of the peer's disk (`p_size`).
@@ -362,7 +353,7 @@ pub struct Device {
     /// The resize in progress.
     pub resizing: Option<Resizing>,
     /// The `resize` commands that wait for the resize in progress.
-    pub resize_orders: VecDeque<(Ticket, SizeWish)>,
+    pub queued_resizes: VecDeque<(CommandId, ResizeParams)>,
     /// A `resize` command has grown the device. The new space is resynced when the peer reports its new size
     /// (`RESIZE_PENDING`).
     pub resize_pending: bool,
@@ -370,19 +361,19 @@ pub struct Device {
     /// (`RESYNC_AFTER_NEG`).
     pub resync_after_negotiation: bool,
     /// The current UUID that the target of the last resync had before it started, or 0.
-    pub target_had: u64,
+    pub last_target_uuid: u64,
     /// The UUID of the data that applications saw last (`ed_uuid`).
-    pub exposed: u64,
+    pub exposed_uuid: u64,
     /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
     /// yet. A local disk would lack those writes even if it had the exposed UUID.
     pub is_overtaken: bool,
     /// A new UUID whose disk failed before the UUID was durable, and the exposed UUID before it. A disk with
     /// the new UUID still holds everything that applications saw, unless another UUID was exposed or the peer
     /// took writes since.
-    pub begun_unseen: Option<(u64, u64)>,
+    pub unexposed_uuid: Option<(u64, u64)>,
     /// The peer's UUIDs arrived after the local disk was attached. So its next state is a reply to the
     /// attach, not an older packet.
-    pub peer_uuids_answer: bool,
+    pub has_peer_uuids_since_attach: bool,
     /// Both disks were Inconsistent and the peer was forced to Primary. Its next state must trigger a UUID
     /// comparison (`CONSIDER_RESYNC`).
     pub consider_resync: bool,
@@ -394,35 +385,35 @@ pub struct Device {
     pub early_sync_uuid: Option<u64>,
     /// The peer's disk was lost while I/O is suspended. A new UUID is generated if I/O resumes without the
     /// peer (`NEW_CUR_UUID`).
-    pub new_generation_due: bool,
+    pub new_uuid_due: bool,
     /// The `before-resync-*` handler that the resync waits for. Results from earlier handshakes are ignored.
-    pub asked_handler: Option<HandlerRun>,
+    pub before_resync_handler: Option<HandlerRun>,
     /// The resync attempt that starts once its sync UUID is durable. Earlier attempts are ignored.
-    pub named_resync: Option<Tag>,
+    pub sync_uuid_attempt: Option<Tag>,
     /// This node has agreed to become the target of a full resync that has not started yet.
-    pub gives_way: bool,
+    pub is_invalidated: bool,
     /// In state Ahead, the time at which the resync starts.
     pub catch_up_at: Option<Instant>,
     /// The number of resync replies that the target has not acknowledged (`rs_pending_cnt`).
-    pub resync_unanswered: u64,
+    pub resync_unacked: u64,
     /// The progress of receiving the peer's bitmap.
     pub bitmap_receiver: BitmapReceiver,
     /// Serializes overlapping operations on the local disk.
-    pub locks: RangeLocks<Owner>,
+    pub locks: RangeLocks<LockOwner>,
     /// Keeps application writes out of ranges that a resync or verify has requested, because the reply would
     /// overwrite a later local write. Peer writes bypass the gate: they precede the reply on the same socket,
     /// and the reply includes them.
     pub gate: RangeLocks<Tag>,
     /// The disk operations in flight.
-    pub operations: BTreeMap<Tag, Purpose>,
+    pub operations: BTreeMap<Tag, DiskOpKind>,
     /// The metadata jobs in flight, with their start times.
     pub meta_jobs: BTreeMap<Tag, Instant>,
     /// The fragments of the application writes in flight.
-    pub parts: BTreeMap<Tag, Part>,
-    pub writes: BTreeMap<FrontId, FrontWrite>,
+    pub fragments: BTreeMap<Tag, WriteFragment>,
+    pub writes: BTreeMap<IoRequestId, AppWrite>,
     /// With `read-balancing round-robin`, whether the last read went to the peer.
     pub read_by_peer: bool,
-    pub reads: BTreeMap<Tag, FrontRead>,
+    pub reads: BTreeMap<Tag, AppRead>,
     pub flushes: BTreeMap<Tag, FrontFlush>,
     pub peer_writes: BTreeMap<Tag, PeerWrite>,
     /// Peer writes that wait for acknowledgements with earlier sequence numbers.
@@ -432,16 +423,16 @@ pub struct Device {
     /// The highest sequence number received from the peer (`peer_seq`).
     pub peer_sequence: u32,
     /// Peer writes that wait until an overlapping local write is acknowledged.
-    pub contested_writes: Vec<Tag>,
+    pub conflicting_writes: Vec<Tag>,
     pub peer_reads: BTreeMap<Tag, PeerRead>,
     /// Application requests that wait for a stable state or for the write lease.
-    pub held: VecDeque<Held>,
+    pub queued: VecDeque<QueuedRequest>,
     /// Finished writes that may not complete while I/O is suspended or the write lease has expired.
-    pub withheld: Vec<FrontId>,
+    pub withheld: Vec<IoRequestId>,
     pub resync: Option<Resync>,
     pub verify: Option<Verify>,
     /// The default start sector of the next online verify (`ov_start_sector`).
-    pub verify_from: u64,
+    pub verify_start: u64,
     /// The sector at which the online verify stops (`ov_stop_sector`).
     pub verify_stop: u64,
     /// The counters for /proc/drbd.
@@ -451,9 +442,9 @@ pub struct Device {
     /// The value of `application_sectors` at the last resync throttling check.
     pub application_seen_sectors: u64,
     /// The peer's resync and verify reads that are throttled in favour of application I/O, oldest first.
-    pub slowed_reads: VecDeque<Tag>,
+    pub throttled_reads: VecDeque<Tag>,
     /// When the next throttled read may start.
-    pub slowed_until: Instant,
+    pub throttled_until: Instant,
 }
 
 impl Device {
@@ -466,34 +457,34 @@ impl Device {
             disk: None,
             size_sectors: 0,
             peer_uuids: None,
-            bits_told: 0,
+            bits_sent: 0,
             peer_block_bytes: 0,
             peer_disk_sectors: 0,
             resizing: None,
-            resize_orders: VecDeque::new(),
+            queued_resizes: VecDeque::new(),
             resize_pending: false,
             resync_after_negotiation: false,
-            target_had: 0,
-            exposed: 0,
+            last_target_uuid: 0,
+            exposed_uuid: 0,
             is_overtaken: false,
-            begun_unseen: None,
-            peer_uuids_answer: false,
+            unexposed_uuid: None,
+            has_peer_uuids_since_attach: false,
             consider_resync: false,
             bitmap_due: None,
             bitmap_job: None,
             early_sync_uuid: None,
-            new_generation_due: false,
-            asked_handler: None,
-            named_resync: None,
-            gives_way: false,
+            new_uuid_due: false,
+            before_resync_handler: None,
+            sync_uuid_attempt: None,
+            is_invalidated: false,
             catch_up_at: None,
-            resync_unanswered: 0,
+            resync_unacked: 0,
             bitmap_receiver: BitmapReceiver::new(),
             locks: RangeLocks::new(),
             gate: RangeLocks::new(),
             operations: BTreeMap::new(),
             meta_jobs: BTreeMap::new(),
-            parts: BTreeMap::new(),
+            fragments: BTreeMap::new(),
             writes: BTreeMap::new(),
             read_by_peer: false,
             reads: BTreeMap::new(),
@@ -502,19 +493,19 @@ impl Device {
             early_writes: VecDeque::new(),
             early_since: Instant(0),
             peer_sequence: 0,
-            contested_writes: Vec::new(),
+            conflicting_writes: Vec::new(),
             peer_reads: BTreeMap::new(),
-            held: VecDeque::new(),
+            queued: VecDeque::new(),
             withheld: Vec::new(),
             resync: None,
             verify: None,
-            verify_from: 0,
+            verify_start: 0,
             verify_stop: u64::MAX,
             counters: Counters::default(),
             application_sectors: 0,
             application_seen_sectors: 0,
-            slowed_reads: VecDeque::new(),
-            slowed_until: Instant(0),
+            throttled_reads: VecDeque::new(),
+            throttled_until: Instant(0),
         }
     }
 
@@ -562,12 +553,12 @@ impl Device {
         let kinds = [
             (!self.locks.is_idle() || !self.gate.is_idle(), "a locked range"),
             (!self.operations.is_empty(), "a disk operation"),
-            (!self.parts.is_empty() || !self.writes.is_empty(), "an application write"),
+            (!self.fragments.is_empty() || !self.writes.is_empty(), "an application write"),
             (!self.reads.is_empty(), "an application read"),
             (!self.flushes.is_empty(), "a flush"),
             (!self.peer_writes.is_empty(), "a write of the peer"),
             (!self.peer_reads.is_empty(), "a read of the peer"),
-            (!self.held.is_empty() || !self.withheld.is_empty(), "a queued request"),
+            (!self.queued.is_empty() || !self.withheld.is_empty(), "a queued request"),
             (self.resync.is_some(), "a resync"),
             (self.resizing.is_some(), "a resize"),
             (self.verify.is_some(), "a verify"),
@@ -621,7 +612,7 @@ impl Device {
         let primary = s.role == Role::Primary || s.serves_diskless_primary();
         set(MetaFlags::AL_CLEAN, false);
         set(MetaFlags::CRASHED_PRIMARY, disk.crashed_primary);
-        set(MetaFlags::AL_DISABLED, !disk.options.al_updates || disk.has_unnamed_extents);
+        set(MetaFlags::AL_DISABLED, !disk.options.al_updates || disk.has_unlogged_extents);
         set(MetaFlags::PRIMARY_IND, primary);
         set(MetaFlags::CONNECTED_IND, s.conn > C::WFReportParams);
         set(MetaFlags::CONSISTENT, s.disk > D::Inconsistent);

@@ -6,7 +6,7 @@
 use drbd_format::names::DiskState as D;
 use units::SectorRange;
 
-use crate::device::{BLOCK_SECTORS, Device, Leg, Purpose};
+use crate::device::{BLOCK_SECTORS, Device, DiskOpKind, IoState};
 use crate::event::{IoFault, Level, Tag};
 use crate::handlers::Handler;
 use crate::resource::Resource;
@@ -28,12 +28,16 @@ impl Device {
             return None;
         }
         // The maps are ordered by tag, which is close to the order of submission.
-        let part = self.parts.values().find(|part| part.local == Leg::Pending).map(|part| part.begun_at);
-        let read = self.reads.values().find(|read| read.remote.is_none()).map(|read| read.begun_at);
+        let fragment = self
+            .fragments
+            .values()
+            .find(|fragment| fragment.local == IoState::Pending)
+            .map(|fragment| fragment.started_at);
+        let read = self.reads.values().find(|read| read.remote.is_none()).map(|read| read.started_at);
         let flush =
-            self.flushes.values().find(|flush| flush.local == Leg::Pending).map(|flush| flush.begun_at);
+            self.flushes.values().find(|flush| flush.local == IoState::Pending).map(|flush| flush.started_at);
         let meta = self.meta_jobs.values().next().copied();
-        let oldest = [part, read, flush, meta].into_iter().flatten().min()?;
+        let oldest = [fragment, read, flush, meta].into_iter().flatten().min()?;
         Some(oldest + tenths(timeout_ds))
     }
 }
@@ -57,22 +61,24 @@ impl Resource {
     }
 
     /// Detaches the disk if a request has exceeded `disk-timeout`.
-    pub(crate) fn drop_overdue_disk(&mut self, volume: u16) {
+    pub(crate) fn check_disk_timeout(&mut self, volume: u16) {
         let deadline = self.devices.get(&volume).and_then(Device::disk_deadline);
         if deadline.is_some_and(|at| at <= self.turn.now) {
             self.turn.log(Level::Warning, "Local backing device failed to meet the disk-timeout");
             self.disk_failed(volume);
-            self.let_operations_go(volume);
+            self.abort_disk_io(volume);
         }
     }
 
     /// Fails all operations pending on a disk that was detached by force, whatever their real outcome will be
     /// (`tl_abort_disk_io`). The driver keeps their buffers, and keeps the device open, until they complete.
-    pub(crate) fn let_operations_go(&mut self, volume: u16) {
-        let is_at_disk = |purpose: &Purpose| {
+    pub(crate) fn abort_disk_io(&mut self, volume: u16) {
+        let is_at_disk = |kind: &DiskOpKind| {
             !matches!(
-                purpose,
-                Purpose::PeerReadInspection | Purpose::VerifyCompare { .. } | Purpose::Checksum { .. }
+                kind,
+                DiskOpKind::PeerReadInspection
+                    | DiskOpKind::VerifyCompare { .. }
+                    | DiskOpKind::Checksum { .. }
             )
         };
         let operations = self.devices.get(&volume).into_iter().flat_map(|d| &d.operations);
@@ -91,7 +97,7 @@ impl Resource {
     }
 
     /// Applies `on-io-error` after a read or write of user data has failed.
-    pub(crate) fn data_failed(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn data_io_failed(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);
         if !passes_on || device.state.disk <= D::Negotiating {

@@ -3,13 +3,13 @@
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
-use crate::device::{Leg, ReadKind};
+use crate::device::{IoState, ReadKind};
 use crate::event::{Action, Payload, SocketId};
-use crate::link::{Deferred, Stage};
+use crate::link::{DeferredPacket, HandshakeStage};
 use crate::resource::Resource;
 
 impl Resource {
-    pub(crate) fn received(
+    pub(crate) fn packet_received(
         &mut self,
         socket: SocketId,
         volume: u16,
@@ -17,42 +17,43 @@ impl Resource {
         payload: Option<(Payload, u32)>,
     ) {
         let on_data = self.link.data == Some(socket);
-        let brings_bytes =
+        let has_payload =
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
-        let taken = on_data && self.link.is_open() && brings_bytes;
+        let taken = on_data && self.link.is_open() && has_payload;
         if let Some((payload, _)) = payload.filter(|_| !taken) {
             // No handler takes this payload, so it would leak.
             self.turn.out.push(Action::Release { payload });
         }
         let payload = payload.filter(|_| taken);
-        if self.link.is_unnamed(socket) {
+        if self.link.is_unidentified(socket) {
             return match packet {
-                Packet::InitialData => self.named(socket, true),
-                Packet::InitialMeta => self.named(socket, false),
-                _ => self.malformed(socket, "the first packet is neither InitialData nor InitialMeta"),
+                Packet::InitialData => self.socket_identified(socket, true),
+                Packet::InitialMeta => self.socket_identified(socket, false),
+                _ => self.malformed_packet(socket, "the first packet is neither InitialData nor InitialMeta"),
             };
         }
         if !on_data && self.link.meta != Some(socket) {
             return;
         }
-        self.link.heard_at = self.turn.now;
-        if self.link.stage != Stage::Open {
-            let authenticates = on_data && matches!(self.link.stage, Stage::Challenge | Stage::Response);
+        self.link.last_received_at = self.turn.now;
+        if self.link.stage != HandshakeStage::Open {
+            let authenticates =
+                on_data && matches!(self.link.stage, HandshakeStage::Challenge | HandshakeStage::Response);
             return match packet {
                 Packet::ConnectionFeatures(features) if on_data => self.features_received(features),
-                Packet::AuthChallenge(bytes) if authenticates => self.challenged(&bytes),
-                Packet::AuthResponse(bytes) if authenticates => self.responded(&bytes),
-                Packet::Ping => self.pinged(),
+                Packet::AuthChallenge(bytes) if authenticates => self.challenge_received(&bytes),
+                Packet::AuthResponse(bytes) if authenticates => self.response_received(&bytes),
+                Packet::Ping => self.ping_received(),
                 other if authenticates => {
-                    self.authentication_missed(other.command());
+                    self.unexpected_packet_during_auth(other.command());
                 }
                 other => {
                     let text = format!("{} during the handshake", other.command());
-                    self.misbehaved(&text);
+                    self.protocol_error(&text);
                 }
             };
         }
-        if self.link.leaving_at.is_some() {
+        if self.link.standalone_at.is_some() {
             match packet {
                 Packet::Ping => self.link.send_meta(&mut self.turn, 0, Packet::PingAck),
                 Packet::PingAck => self.link.pinged_at = None,
@@ -63,8 +64,8 @@ impl Resource {
             }
             return;
         }
-        if on_data && self.defers() {
-            self.link.deferred.push_back(Deferred { volume, packet, payload });
+        if on_data && self.is_deferring_packets() {
+            self.link.deferred.push_back(DeferredPacket { volume, packet, payload });
         } else if on_data {
             self.on_data_socket(volume, packet, payload)
         } else {
@@ -88,106 +89,106 @@ impl Resource {
         }
         if let Some((payload, _)) = payload.filter(|_| !self.devices.contains_key(&volume)) {
             self.turn.out.push(Action::Release { payload });
-            return self.misbehaved("packet for a volume that is not configured on this node");
+            return self.protocol_error("packet for a volume that is not configured on this node");
         }
         match packet {
-            Packet::Data(data) => self.peer_changes(volume, data, None, payload),
+            Packet::Data(data) => self.peer_write_received(volume, data, None, payload),
             Packet::Trim { data, size } | Packet::Zeroes { data, size } => {
-                self.peer_changes(volume, data, Some(size), None);
+                self.peer_write_received(volume, data, Some(size), None);
             }
-            Packet::DataReply(data) => self.data_replied(volume, data, payload),
-            Packet::RsDataReply(data) => self.resync_data(volume, data, payload),
+            Packet::DataReply(data) => self.data_reply_received(volume, data, payload),
+            Packet::RsDataReply(data) => self.resync_data_received(volume, data, payload),
             Packet::Barrier { barrier } => self.barrier_received(barrier),
             Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => self.bitmap_received(volume, &packet),
-            Packet::DataRequest(ask) => self.peer_reads(volume, ask, ReadKind::Front),
-            Packet::RsDataRequest(ask) => self.peer_reads(volume, ask, ReadKind::Resync),
-            Packet::RsThinReq(ask) => self.peer_reads(volume, ask, ReadKind::Thin),
-            Packet::CsumRsRequest(ask) => match payload {
-                Some((digest, _)) => self.peer_reads(volume, ask, ReadKind::Checksum(digest)),
-                None => self.misbehaved("CsumRSRequest without a checksum"),
+            Packet::DataRequest(request) => self.peer_read_received(volume, request, ReadKind::Application),
+            Packet::RsDataRequest(request) => self.peer_read_received(volume, request, ReadKind::Resync),
+            Packet::RsThinReq(request) => self.peer_read_received(volume, request, ReadKind::Thin),
+            Packet::CsumRsRequest(request) => match payload {
+                Some((digest, _)) => self.peer_read_received(volume, request, ReadKind::Checksum(digest)),
+                None => self.protocol_error("CsumRSRequest without a checksum"),
             },
-            Packet::RsDeallocated { sector, blksize } => self.resync_zeroes(volume, sector, blksize),
-            Packet::OvRequest(ask) => self.digest_asked(volume, ask),
+            Packet::RsDeallocated { sector, blksize } => self.deallocated_received(volume, sector, blksize),
+            Packet::OvRequest(request) => self.verify_request_received(volume, request),
             Packet::OvReply(reply) => self.digest_received(volume, reply, payload),
             Packet::SyncParam(theirs) => self.sync_param_received(volume, &theirs),
             Packet::UnplugRemote => self.link.peer_epochs.urge(),
             Packet::DelayProbe { .. } => {}
             Packet::AuthChallenge(_) => self.unexpected_challenge(),
             Packet::Protocol(theirs) => self.protocol_received(&theirs),
-            Packet::ProtocolUpdate(theirs) => self.settings_changed(&theirs),
+            Packet::ProtocolUpdate(theirs) => self.protocol_update_received(&theirs),
             Packet::Uuids(uuids) => self.uuids_received(volume, uuids),
             Packet::Sizes(sizes) => self.sizes_received(volume, sizes),
             Packet::State(word) => self.state_received(volume, word),
             Packet::SyncUuid(uuid) => self.sync_uuid_received(volume, uuid),
-            Packet::StateChgReq { mask, val } => self.state_change_asked(volume, mask, val),
-            Packet::ConnStChgReq { mask, val } => self.connection_change_asked(mask, val),
+            Packet::StateChgReq { mask, val } => self.state_change_request_received(volume, mask, val),
+            Packet::ConnStChgReq { mask, val } => self.disconnect_request_received(mask, val),
             Packet::OutOfSync { sector, blksize } => self.out_of_sync_received(volume, sector, blksize),
             other => {
                 let text = format!("{} on the data socket is not supported", other.command());
-                self.misbehaved(&text);
+                self.protocol_error(&text);
             }
         }
     }
 
     fn on_meta_socket(&mut self, volume: u16, mut packet: Packet) {
-        let sequence = crate::link::numbered_mut(&mut packet).map(|ack| ack.seq_num);
-        self.acknowledged_or_answered(volume, packet);
+        let sequence = crate::link::sequenced_ack_mut(&mut packet).map(|ack| ack.seq_num);
+        self.dispatch_meta_packet(volume, packet);
         if let Some(sequence) = sequence {
-            self.acknowledgement_seen(volume, sequence);
+            self.ack_sequence_received(volume, sequence);
         }
     }
 
-    fn acknowledged_or_answered(&mut self, volume: u16, packet: Packet) {
+    fn dispatch_meta_packet(&mut self, volume: u16, packet: Packet) {
         match packet {
-            Packet::Ping => self.pinged(),
+            Packet::Ping => self.ping_received(),
             Packet::PingAck => self.link.pinged_at = None,
-            Packet::WriteAck(ack) | Packet::RecvAck(ack) => self.part_acked(volume, ack, Leg::Done),
-            Packet::Superseded(ack) => self.part_contested(volume, ack, true),
-            Packet::RetryWrite(ack) => self.part_contested(volume, ack, false),
+            Packet::WriteAck(ack) | Packet::RecvAck(ack) => self.fragment_acked(volume, ack, IoState::Done),
+            Packet::Superseded(ack) => self.fragment_rejected(volume, ack, true),
+            Packet::RetryWrite(ack) => self.fragment_rejected(volume, ack, false),
             Packet::RsWriteAck(ack) => {
-                self.resync_answered_by(volume, ack);
-                if !self.is_behind_again(volume, ack) {
+                self.count_resync_ack(volume, ack);
+                if !self.resend_out_of_sync_if_ahead(volume, ack) {
                     self.block_in_sync(volume, ack);
                 }
                 // `P_RS_WRITE_ACK` also acknowledges an application write during a resync.
-                self.part_acked(volume, ack, Leg::Done);
+                self.fragment_acked(volume, ack, IoState::Done);
             }
             Packet::NegAck(ack) => {
-                self.resync_answered_by(volume, ack);
-                self.part_acked(volume, ack, Leg::Failed);
+                self.count_resync_ack(volume, ack);
+                self.fragment_acked(volume, ack, IoState::Failed);
             }
-            Packet::NegDreply(ack) => self.data_refused(volume, ack),
-            Packet::OvResult(ack) => self.result_received(volume, ack),
+            Packet::NegDreply(ack) => self.neg_data_reply_received(volume, ack),
+            Packet::OvResult(ack) => self.verify_result_received(volume, ack),
             Packet::NegRsDreply(ack) | Packet::RsCancel(ack) if self.digest_refused(volume, ack.sector) => {}
             Packet::NegRsDreply(ack) => self.resync_refused(volume, ack, true),
             Packet::RsCancel(ack) => self.resync_refused(volume, ack, false),
-            Packet::RsIsInSync(ack) => self.checksum_is_equal(volume, ack),
+            Packet::RsIsInSync(ack) => self.is_in_sync_received(volume, ack),
             Packet::BarrierAck { barrier, set_size } => self.barrier_acked(barrier, set_size),
-            Packet::StateChgReply(code) => self.state_change_answered(volume, code),
-            Packet::ConnStChgReply(code) => self.connection_change_answered(code),
+            Packet::StateChgReply(code) => self.state_change_reply_received(volume, code),
+            Packet::ConnStChgReply(code) => self.disconnect_reply_received(code),
             Packet::DelayProbe { .. } => {}
             other => {
                 let text = format!("{} on the meta socket is not supported", other.command());
-                self.misbehaved(&text);
+                self.protocol_error(&text);
             }
         }
     }
 
     /// Handles `P_BARRIER_ACK`: the epoch is durable on the peer, so its activity log extents are released.
     fn barrier_acked(&mut self, barrier: u32, set_size: u32) {
-        match self.link.log.confirmed(barrier, set_size) {
+        match self.link.transfer_log.confirm(barrier, set_size) {
             Ok(writes) => {
                 for sent in writes {
                     let disk = self.devices.get_mut(&sent.volume).and_then(|d| d.disk.as_mut());
                     if let Some(disk) = disk.filter(|_| !sent.extents.is_empty()) {
-                        disk.hot.release(&sent.extents, self.turn.now);
+                        disk.activity_log.release(&sent.extents, self.turn.now);
                     }
                 }
-                self.epochs_moved();
+                self.finish_settled_flushes();
             }
             Err(wrong) => {
                 let text = format!("BarrierAck #{barrier} ({set_size} writes) received, expected {wrong:?}");
-                self.misbehaved(&text);
+                self.protocol_error(&text);
             }
         }
     }
@@ -196,7 +197,7 @@ impl Resource {
         let range = units::SectorRange::new(sector, u64::from(blksize) / 512);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors) {
-            return self.misbehaved("OutOfSync beyond the device");
+            return self.protocol_error("OutOfSync beyond the device");
         }
         device.set_out_of_sync(range);
     }

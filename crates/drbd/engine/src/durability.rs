@@ -4,11 +4,11 @@
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::MetaFlags;
 
-use crate::device::{Device, Disk, Purpose};
-use crate::event::{Action, FrontId, IoFault, MetaBlock, MetaStep, Tag};
-use crate::hot_extents::Plan;
-use crate::resource::{Resource, Then, WhenStable};
-use crate::turn::Turn;
+use crate::device::{Device, Disk, DiskOpKind};
+use crate::event::{Action, IoFault, IoRequestId, MetaBlock, MetaStep, Tag};
+use crate::hot_extents::AlUpdate;
+use crate::resource::{DurableWaiter, OnDurable, Resource};
+use crate::turn::Context;
 
 /// The number of bitmap bits in one 4 KiB page.
 const PAGE_BITS: u64 = 4096 * 8;
@@ -17,7 +17,7 @@ const PAGE_BITS: u64 = 4096 * 8;
 const EXTENT_BITS: u64 = 1024;
 
 /// Returns the bitmap's dirty pages for writing, and marks them clean.
-pub(crate) fn changed_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
+pub(crate) fn take_dirty_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
     let mut blocks = Vec::new();
     while let Some(page) = bitmap.take_dirty_page() {
         blocks.push(MetaBlock::BitmapPage { page: page as u32, bytes: Box::new(bitmap.page(page)) });
@@ -27,15 +27,15 @@ pub(crate) fn changed_pages(bitmap: &mut Bitmap) -> Vec<MetaBlock> {
 
 impl Disk {
     /// Marks the superblock as dirty (`drbd_md_mark_dirty`).
-    pub(crate) fn changed(&mut self) {
+    pub(crate) fn mark_dirty(&mut self) {
         self.version += 1;
     }
 
     /// Whether activity log writes may be skipped: `al-updates no` is set and durable in the superblock, so a
     /// crash causes a full resync.
-    fn keeps_no_log(&self) -> bool {
-        let is_told = self.superblock.flags.has(MetaFlags::AL_DISABLED) && self.version == self.stable;
-        !self.options.al_updates && is_told
+    fn is_al_disabled(&self) -> bool {
+        let is_recorded = self.superblock.flags.has(MetaFlags::AL_DISABLED) && self.version == self.stable;
+        !self.options.al_updates && is_recorded
     }
 }
 
@@ -47,22 +47,22 @@ impl Device {
         let Some(disk) = &mut self.disk else { return };
         let before = disk.superblock.clone();
         disk.superblock.flags = flags;
-        disk.superblock.uuids = disk.generations.0;
+        disk.superblock.uuids = disk.uuids.0;
         if size != 0 {
             disk.superblock.la_size_sectors = size;
         }
         if disk.superblock != before {
-            disk.changed();
+            disk.mark_dirty();
         }
     }
 
     /// Issues a metadata job, without its flushes if `md-flushes` is off.
-    pub(crate) fn meta_job(&mut self, turn: &mut Turn, purpose: Purpose, mut steps: Vec<MetaStep>) -> Tag {
+    pub(crate) fn meta_job(&mut self, turn: &mut Context, kind: DiskOpKind, mut steps: Vec<MetaStep>) -> Tag {
         let tag = turn.tag();
         if self.disk.as_ref().is_some_and(|disk| !disk.options.md_flushes) {
             steps.retain(|step| *step != MetaStep::Flush);
         }
-        self.operations.insert(tag, purpose);
+        self.operations.insert(tag, kind);
         self.meta_jobs.insert(tag, turn.now);
         turn.out.push(Action::Meta { tag, volume: self.volume, steps });
         tag
@@ -70,10 +70,10 @@ impl Device {
 
     /// Writes all dirty bitmap pages. The data is flushed first: on a sync target, a cleared bit must not
     /// reach the disk before its block does.
-    pub(crate) fn write_bitmap(&mut self, turn: &mut Turn, purpose: Purpose) -> Option<Tag> {
+    pub(crate) fn write_bitmap(&mut self, turn: &mut Context, kind: DiskOpKind) -> Option<Tag> {
         let disk = self.disk.as_mut()?;
-        let pages = changed_pages(&mut disk.bitmap);
-        if pages.is_empty() && matches!(purpose, Purpose::BitmapPages) {
+        let pages = take_dirty_pages(&mut disk.bitmap);
+        if pages.is_empty() && matches!(kind, DiskOpKind::BitmapPages) {
             return None;
         }
         self.counters.bm_writes += pages.len() as u64;
@@ -82,7 +82,7 @@ impl Device {
         } else {
             vec![MetaStep::Flush, MetaStep::Write(pages), MetaStep::Flush]
         };
-        Some(self.meta_job(turn, purpose, steps))
+        Some(self.meta_job(turn, kind, steps))
     }
 }
 
@@ -99,7 +99,7 @@ impl Resource {
         disk.writing = Some(disk.version);
         let (version, superblock) = (disk.version, disk.superblock.clone());
         let steps = vec![MetaStep::Write(vec![MetaBlock::SuperBlock(superblock)]), MetaStep::Flush];
-        device.meta_job(turn, Purpose::SuperBlock(version), steps);
+        device.meta_job(turn, DiskOpKind::SuperBlock(version), steps);
     }
 
     /// Handles the completion of a superblock write.
@@ -117,38 +117,38 @@ impl Resource {
 
     /// Defers `then` until the volume's current superblock is durable. Without a disk it runs at the end of
     /// this event.
-    pub(crate) fn when_stable(&mut self, volume: u16, then: Then) {
+    pub(crate) fn when_durable(&mut self, volume: u16, then: OnDurable) {
         let version = self.devices.get_mut(&volume).map_or(0, |device| {
             device.refresh_superblock();
             device.disk.as_ref().map_or(0, |disk| disk.version)
         });
-        self.when_stable.push(WhenStable { volume, version, then });
+        self.durable_waiters.push(DurableWaiter { volume, version, then });
     }
 
     /// Runs the deferred work whose superblock version is now durable.
-    pub(crate) fn run_when_stable(&mut self) {
+    pub(crate) fn run_durable_waiters(&mut self) {
         let devices = &self.devices;
-        let is_stable = |w: &WhenStable| {
+        let is_stable = |w: &DurableWaiter| {
             let disk = devices.get(&w.volume).and_then(|d| d.disk.as_ref());
             disk.is_none_or(|disk| disk.stable >= w.version)
         };
-        let (ready, waiting) = std::mem::take(&mut self.when_stable).into_iter().partition(is_stable);
-        self.when_stable = waiting;
-        let ready: Vec<WhenStable> = ready;
-        for WhenStable { volume, then, .. } in ready {
+        let (ready, waiting) = std::mem::take(&mut self.durable_waiters).into_iter().partition(is_stable);
+        self.durable_waiters = waiting;
+        let ready: Vec<DurableWaiter> = ready;
+        for DurableWaiter { volume, then, .. } in ready {
             match then {
-                Then::Answer { ticket, warnings } => self.answer(ticket, Ok(warnings)),
-                Then::Complete { request } => {
-                    self.fail_if_nobody_has_it(volume, request);
+                OnDurable::Reply { ticket, warnings } => self.reply(ticket, Ok(warnings)),
+                OnDurable::Complete { request } => {
+                    self.fail_write_if_lost(volume, request);
                     self.complete_write(volume, request);
                 }
-                Then::PeerWrite { tag } => {
-                    self.make_peer_write_hot(volume, tag);
+                OnDurable::PeerWrite { tag } => {
+                    self.log_peer_write(volume, tag);
                     // The activity log was already checked for this event, and the next event may be far off.
-                    self.plan_activity_log(volume);
+                    self.write_activity_log(volume);
                 }
-                Then::BeginResync { attempt } => self.resync_is_named(volume, attempt),
-                Then::Detach { ticket } => self.detach_now(ticket, volume),
+                OnDurable::BeginResync { attempt } => self.sync_uuid_durable(volume, attempt),
+                OnDurable::Detach { ticket } => self.finish_detach(ticket, volume),
             }
         }
     }
@@ -156,7 +156,7 @@ impl Resource {
     /// Fails a write that waited for a new UUID on a disk that has failed, if no UpToDate disk is left.
     /// Without that UUID, a peer that lacks the write would look current. The write is kept while I/O is
     /// suspended for lack of data, because the disk may return.
-    fn fail_if_nobody_has_it(&mut self, volume: u16, request: FrontId) {
+    fn fail_write_if_lost(&mut self, volume: u16, request: IoRequestId) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.disk.is_none()
             && !device.state.has_current_data()
@@ -168,31 +168,31 @@ impl Resource {
     }
 
     /// Writes the next activity log transaction, if a write waits for one or idle extents have expired.
-    pub(crate) fn plan_activity_log(&mut self, volume: u16) {
+    pub(crate) fn write_activity_log(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(disk) = &mut device.disk else { return };
-        let plan = disk.hot.plan().or_else(|| disk.hot.plan_cooling(turn.now));
-        let Some(Plan { transaction, evicted }) = plan else {
-            if disk.hot.starves() {
+        let plan = disk.activity_log.plan().or_else(|| disk.activity_log.plan_cooling(turn.now));
+        let Some(AlUpdate { transaction, evicted }) = plan else {
+            if disk.activity_log.is_starving() {
                 // Extents stay referenced until the peer confirms their epoch, so close the epoch.
-                link.close_epoch(turn);
-                for sent in link.log.give_up_extents() {
+                link.flush_epoch(turn);
+                for sent in link.transfer_log.take_unconfirmable_extents() {
                     if sent.volume == volume {
                         disk.bitmap.set_range(sent.range);
-                        disk.hot.release(&sent.extents, turn.now);
+                        disk.activity_log.release(&sent.extents, turn.now);
                     }
                 }
             }
-            disk.has_unnamed_extents &= !disk.hot.is_empty();
+            disk.has_unlogged_extents &= !disk.activity_log.is_empty();
             return;
         };
-        if disk.keeps_no_log() {
-            disk.has_unnamed_extents = true;
-            for tag in disk.hot.committed() {
-                self.extents_gained(volume, tag);
+        if disk.is_al_disabled() {
+            disk.has_unlogged_extents = true;
+            for tag in disk.activity_log.committed() {
+                self.extents_acquired(volume, tag);
             }
-            return self.plan_activity_log(volume);
+            return self.write_activity_log(volume);
         }
         let mut steps = Vec::new();
         if !evicted.is_empty() {
@@ -219,18 +219,18 @@ impl Resource {
         steps.push(MetaStep::Write(vec![MetaBlock::ActivityLog(transaction)]));
         steps.push(MetaStep::Flush);
         device.counters.al_writes += 1;
-        device.meta_job(turn, Purpose::ActivityLog, steps);
+        device.meta_job(turn, DiskOpKind::ActivityLog, steps);
     }
 
     /// Handles the completion of an activity log transaction, and continues the writes that waited for it.
     pub(crate) fn activity_log_written(&mut self, volume: u16, outcome: Result<(), IoFault>) {
         let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) else { return };
-        let admitted = disk.hot.committed();
+        let admitted = disk.activity_log.committed();
         if outcome.is_err() {
             self.disk_failed(volume);
         }
         for tag in admitted {
-            self.extents_gained(volume, tag);
+            self.extents_acquired(volume, tag);
         }
     }
 }

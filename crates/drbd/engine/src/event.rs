@@ -9,9 +9,9 @@ use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 use drbd_format::wire::{Agreed, Packet};
 use units::SectorRange;
 
-use crate::admin::{DiskOptions, Meeting, NetOptions, Refusal, ResourceOptions, SizeWish};
+use crate::admin::{ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions};
 use crate::handlers::{HandlerCall, HandlerRun};
-use crate::resync_order::Standing;
+use crate::resync_after::ResyncActivity;
 use crate::time::Instant;
 
 /// Identifies a disk operation until the driver reports its completion.
@@ -20,7 +20,7 @@ pub struct Tag(pub u64);
 
 /// Identifies an application request. The driver chooses the value.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct FrontId(pub u64);
+pub struct IoRequestId(pub u64);
 
 /// A handle for a buffer that the driver owns.
 ///
@@ -31,7 +31,7 @@ pub struct Payload(pub u64);
 
 impl Payload {
     /// The bit that distinguishes the driver's handles from those derived from tags.
-    pub const FROM_SHELL: u64 = 1 << 63;
+    pub const FROM_DRIVER: u64 = 1 << 63;
 }
 
 /// Identifies a TCP socket. The driver chooses the value and never reuses it within a resource.
@@ -40,7 +40,7 @@ pub struct SocketId(pub u64);
 
 /// Identifies an administrative command until the engine has replied to it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Ticket(pub u64);
+pub struct CommandId(pub u64);
 
 /// The error of a failed disk operation. The engine treats all causes alike.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -48,7 +48,7 @@ pub struct IoFault;
 
 /// The reason why an application request failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum FrontFault {
+pub enum RequestError {
     /// Neither the local disk nor the peer could perform the request.
     Io,
     /// The device is not Primary.
@@ -57,7 +57,7 @@ pub enum FrontFault {
 
 /// An application's block I/O request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum FrontOp {
+pub enum IoRequest {
     Read(SectorRange),
     /// Writes the payload that accompanies the request.
     Write {
@@ -98,40 +98,21 @@ pub struct FoundDisk {
 
 /// The part of an administrative command that the engine executes. Each is answered by an [`Action::Reply`].
 #[derive(Clone, Debug)]
-pub enum Order {
+pub enum AdminCommand {
     /// Attaches a disk that the driver has opened and whose metadata it has read.
-    Attach {
-        volume: u16,
-        disk: Box<FoundDisk>,
-        options: DiskOptions,
-    },
+    Attach { volume: u16, disk: Box<FoundDisk>, options: DiskOptions },
     /// Detaches the disk, with the peer's consent if connected.
-    Detach {
-        volume: u16,
-    },
+    Detach { volume: u16 },
     /// Grows the device to fit enlarged backing devices, or sets an explicit size.
-    Resize {
-        volume: u16,
-        wish: SizeWish,
-    },
+    Resize { volume: u16, resize_params: ResizeParams },
     /// Detaches the disk at once without asking the peer, even if it holds the only UpToDate data.
-    ForceDetach {
-        volume: u16,
-    },
+    ForceDetach { volume: u16 },
     /// Replaces the disk options of an attached volume.
-    DiskOptions {
-        volume: u16,
-        options: DiskOptions,
-    },
+    DiskOptions { volume: u16, options: DiskOptions },
     /// Replaces the options of the resource.
     ResourceOptions(ResourceOptions),
     /// Configures the network and starts connecting to the peer.
-    Connect {
-        local: SocketAddr,
-        peer: SocketAddr,
-        options: NetOptions,
-        meeting: Meeting,
-    },
+    Connect { local: SocketAddr, peer: SocketAddr, options: NetOptions, connect_params: ConnectParams },
     /// Replaces the net options of the configured connection.
     NetOptions(NetOptions),
     /// Closes the connection and goes StandAlone.
@@ -146,18 +127,11 @@ pub enum Order {
         force: bool,
     },
     /// Pauses or resumes the resync.
-    PauseSync {
-        volume: u16,
-        paused: bool,
-    },
+    PauseSync { volume: u16, paused: bool },
     /// Discards the local data: starts a full resync from the peer.
-    Invalidate {
-        volume: u16,
-    },
+    Invalidate { volume: u16 },
     /// Discards the peer's data: starts a full resync to the peer.
-    InvalidateRemote {
-        volume: u16,
-    },
+    InvalidateRemote { volume: u16 },
     /// Starts an online verify, which compares both disks block by block.
     Verify {
         volume: u16,
@@ -181,22 +155,18 @@ pub enum Order {
     },
     /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
     /// close the device.
-    GiveUp,
+    FailSuspendedIo,
     /// Marks the local data as Outdated.
-    Outdate {
-        volume: u16,
-    },
+    Outdate { volume: u16 },
     /// Demotes a volume to Secondary. The driver has ensured that the device is not open.
-    Secondary {
-        volume: u16,
-    },
+    Secondary { volume: u16 },
 }
 
-impl Order {
+impl AdminCommand {
     /// Whether the command must wait until the initial state exchange is complete. Roles and disk states must
     /// not change between sending the local state and receiving the peer's (`STATE_SENT`,
     /// `SS_IN_TRANSIENT_STATE`).
-    pub(crate) fn waits_for_introduction(&self) -> bool {
+    pub(crate) fn waits_for_state_exchange(&self) -> bool {
         !matches!(
             self,
             Self::DiskOptions { .. } | Self::Connect { .. } | Self::NetOptions(_) | Self::Disconnect { .. }
@@ -210,21 +180,15 @@ pub enum Event {
     /// An application has submitted a request.
     Submit {
         volume: u16,
-        request: FrontId,
-        op: FrontOp,
+        request: IoRequestId,
+        op: IoRequest,
         /// The data of a write.
         payload: Option<Payload>,
     },
     /// A disk operation has completed.
-    IoDone {
-        tag: Tag,
-        outcome: Result<(), IoFault>,
-    },
+    IoDone { tag: Tag, outcome: Result<(), IoFault> },
     /// An [`Action::Inspect`] has completed.
-    Inspected {
-        tag: Tag,
-        finding: Finding,
-    },
+    Inspected { tag: Tag, result: InspectionResult },
     /// A TCP connection was established.
     Opened {
         socket: SocketId,
@@ -244,7 +208,7 @@ pub enum Event {
     },
     /// A packet has arrived whose data does not match its `data-integrity-alg` digest
     /// ([`Integrity::received`]).
-    Altered {
+    DigestMismatch {
         socket: SocketId,
         /// The volume number from the packet header.
         volume: u16,
@@ -259,23 +223,18 @@ pub enum Event {
         why: String,
     },
     /// A socket was closed by the peer or has failed.
-    Closed {
-        socket: SocketId,
-    },
+    Closed { socket: SocketId },
     /// Reports the current sizes of a volume's disks. The driver sends this before a resize command, and
     /// before a packet that carries the peer's size or starts a handshake.
-    DiskMeasured {
-        volume: u16,
-        sizes: DiskSizes,
-    },
+    DiskMeasured { volume: u16, sizes: DiskSizes },
     /// An administrator has issued a command.
     Admin {
         /// Returned in the [`Action::Reply`].
-        ticket: Ticket,
-        order: Order,
+        ticket: CommandId,
+        command: AdminCommand,
     },
     /// The cluster has renewed the write lease.
-    Permit {
+    WriteLease {
         /// No application write completes after this time. `None` never expires.
         until: Option<Instant>,
     },
@@ -289,13 +248,13 @@ pub enum Event {
     },
     /// Reports that a socket's send queue is blocked. Sent again whenever the socket accepts some data, and
     /// when the queue is empty.
-    Sending {
+    SendBlocked {
         socket: SocketId,
         /// Data is still queued.
         waits: bool,
     },
     /// A handler program has exited.
-    HandlerEnded {
+    HandlerExited {
         run: HandlerRun,
         /// The handler's exit status.
         status: u8,
@@ -315,7 +274,7 @@ pub struct Integrity {
 
 /// A computation on a buffer, which the driver performs because the engine has no access to data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Question {
+pub enum Inspection {
     /// Computes the digest into a new payload. For data that could not be read the digest is all zeroes, as
     /// upstream's is.
     Digest(Digest),
@@ -327,7 +286,7 @@ pub enum Question {
 
 /// The result of an [`Inspection`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Finding {
+pub enum InspectionResult {
     /// The payload that holds the computed digest, and its length in bytes.
     Digest(Payload, u32),
     /// The result of a `HasDigest` or `IsZero` check.
@@ -342,7 +301,7 @@ pub struct SocketOptions {
     /// `rcvbuf-size`; 0 lets the kernel choose.
     pub receive_buffer_bytes: u32,
     /// The timeout of a connection attempt in seconds (`connect-int`).
-    pub dial_s: u32,
+    pub connect_timeout_s: u32,
 }
 
 /// A byte range within a payload.
@@ -421,7 +380,7 @@ pub enum Action {
         tag: Tag,
         /// `None` if the data could not be read.
         data: Option<Slice>,
-        question: Question,
+        inspection: Inspection,
     },
     /// Runs the steps of a metadata job in order. Completes with one [`Event::IoDone`].
     Meta {
@@ -467,9 +426,9 @@ pub enum Action {
     /// Completes an application request.
     Complete {
         volume: u16,
-        request: FrontId,
+        request: IoRequestId,
         /// A successful read carries its data.
-        outcome: Result<Option<Slice>, FrontFault>,
+        outcome: Result<Option<Slice>, RequestError>,
     },
     /// Creates a buffer of `len` bytes by concatenating `slices` and padding with zeroes.
     Gather {
@@ -484,8 +443,8 @@ pub enum Action {
         payload: Payload,
     },
     /// Replies to an administrative command.
-    Answer {
-        ticket: Ticket,
+    Reply {
+        ticket: CommandId,
         /// Warnings for the user on success, or the reason for the refusal.
         outcome: Result<Vec<String>, Refusal>,
     },
@@ -500,9 +459,9 @@ pub enum Action {
         sectors: u64,
     },
     /// Reports a change that may pause or resume the devices that depend on this one through `resync-after`.
-    Stands {
+    ResyncActivityChanged {
         minor: u32,
-        standing: Standing,
+        activity: ResyncActivity,
     },
     /// Runs a handler program. Completes with [`Event::HandlerExited`].
     RunHandler(HandlerCall),

@@ -7,8 +7,8 @@
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
 use crate::device::Device;
-use crate::event::{Level, Ticket};
-use crate::handlers::{After, Handler};
+use crate::event::{CommandId, Level};
+use crate::handlers::{Continuation, Handler};
 use crate::resource::Resource;
 use crate::roles::Promotion;
 use crate::state::{State, code, refused};
@@ -35,22 +35,22 @@ mod peer_state {
 
 /// The reason why `fence-peer` was started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum FenceFor {
+pub(crate) enum FenceReason {
     /// A Primary has lost its connection.
-    Loss,
+    ConnectionLoss,
     /// This promotion needs the peer to be outdated.
     Promotion(Promotion),
 }
 
 /// The result of `fence-peer`, as input to a promotion.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Fenced {
+pub(crate) enum FenceResult {
     /// The handler has not been run.
-    Unasked,
+    NotRun,
     /// The peer's disk is Outdated or worse.
-    Yes,
+    Outdated,
     /// The handler ran, but the peer may still have current data.
-    No,
+    Failed,
 }
 
 impl Device {
@@ -69,8 +69,8 @@ impl Resource {
 
     /// Returns the strictest policy among the volumes whose disk is Consistent or better.
     fn highest_fencing(&self) -> Option<u32> {
-        let worth = self.devices.values().filter(|d| d.disk.is_some() && d.state.disk >= D::Consistent);
-        worth.map(Device::fencing).max()
+        let consistent = self.devices.values().filter(|d| d.disk.is_some() && d.state.disk >= D::Consistent);
+        consistent.map(Device::fencing).max()
     }
 
     fn is_peer_outdated(&self) -> bool {
@@ -90,13 +90,16 @@ impl Resource {
                     self.turn.log(Level::Warning, "Not fencing peer, I'm not even Consistent myself.");
                     self.suspended.fencing = false;
                     if !self.suspended.any() {
-                        self.give_up_frozen();
+                        self.abandon_frozen();
                     }
                 }
             }
             Some(DONT_CARE) => {}
             Some(_) => {
-                let after = After::Fence { met: self.link.met, purpose: FenceFor::Loss };
+                let after = Continuation::Fence {
+                    connect_count: self.link.connect_count,
+                    reason: FenceReason::ConnectionLoss,
+                };
                 self.call_handler_then(Handler::FencePeer, None, after);
             }
         }
@@ -114,8 +117,8 @@ impl Resource {
             }
             Some(DONT_CARE) => false,
             Some(_) => {
-                let purpose = FenceFor::Promotion(promotion);
-                let after = After::Fence { met: self.link.met, purpose };
+                let reason = FenceReason::Promotion(promotion);
+                let after = Continuation::Fence { connect_count: self.link.connect_count, reason };
                 self.promoting = self.call_handler_then(Handler::FencePeer, None, after).is_some();
                 self.promoting
             }
@@ -123,17 +126,20 @@ impl Resource {
     }
 
     /// Handles the exit of `fence-peer`, and continues a promotion that waited for it.
-    pub(crate) fn fence_ended(&mut self, status: u8, met: u64, purpose: FenceFor) {
-        let is_fenced = self.take_fence_status(status, met);
-        if let FenceFor::Promotion(promotion) = purpose {
+    pub(crate) fn fence_handler_exited(&mut self, status: u8, connect_count: u64, reason: FenceReason) {
+        let is_fenced = self.apply_fence_status(status, connect_count);
+        if let FenceReason::Promotion(promotion) = reason {
             self.promoting = false;
-            self.promote_after_fencing(promotion, if is_fenced { Fenced::Yes } else { Fenced::No });
+            self.promote_after_fencing(
+                promotion,
+                if is_fenced { FenceResult::Outdated } else { FenceResult::Failed },
+            );
         }
     }
 
     /// Applies the exit status of `fence-peer`, unless the peer has reconnected since. Returns whether the
     /// peer is now outdated.
-    fn take_fence_status(&mut self, status: u8, met: u64) -> bool {
+    fn apply_fence_status(&mut self, status: u8, connect_count: u64) -> bool {
         let is_stonith = self.highest_fencing() == Some(STONITH);
         let is_current = self.devices.values().any(|d| d.state.disk == D::UpToDate);
         let outdate = |state: State| State { pdsk: D::Outdated, ..state };
@@ -158,7 +164,7 @@ impl Resource {
                 ("peer was stonithed", outdate)
             }
             // A handler may exit without a verdict because the peer has reconnected.
-            _ if self.link.met != met => {
+            _ if self.link.connect_count != connect_count => {
                 self.turn.info("Ignoring fence-peer exit code");
                 return false;
             }
@@ -169,22 +175,22 @@ impl Resource {
             }
         };
         self.turn.info(format_args!("fence-peer helper returned {status} ({text})"));
-        if self.link.met != met {
+        if self.link.connect_count != connect_count {
             self.turn.info("Ignoring fence-peer exit code");
         } else if self.link.state < C::WFReportParams {
-            self.change_while_alone(change);
+            self.change_all_volumes(change);
         }
         self.is_peer_outdated()
     }
 
     /// Applies `change` to all volumes, or to none if it is invalid for any of them.
-    fn change_while_alone(&mut self, change: fn(State) -> State) {
+    fn change_all_volumes(&mut self, change: fn(State) -> State) {
         let primaries = self.primaries();
         let wanted: Vec<_> =
             self.devices.iter().map(|(&v, d)| (v, d.state, State::sanitized(change(d.state)))).collect();
         let refusal = wanted.iter().find_map(|&(_, os, ns)| os.check(ns, primaries, false).err());
-        if let Some(number) = refusal {
-            let text = format!("State change failed: ({number})");
+        if let Some(error_code) = refusal {
+            let text = format!("State change failed: ({error_code})");
             return self.turn.log(Level::Error, text);
         }
         for (volume, _, ns) in wanted {
@@ -193,31 +199,31 @@ impl Resource {
     }
 
     /// Runs `unfence-peer` on the sync source after a resync, once all volumes are UpToDate on both nodes.
-    pub(crate) fn unfence_if_equal(&mut self, volume: u16) {
+    pub(crate) fn unfence_if_in_sync(&mut self, volume: u16) {
         let fenced = self.devices.get(&volume).is_some_and(|d| d.fencing() != DONT_CARE);
         let equal = self.devices.values().all(|d| d.state.disk == D::UpToDate && d.state.pdsk == D::UpToDate);
         if fenced && equal {
-            self.call_handler_then(Handler::UnfencePeer, None, After::Nothing);
+            self.call_handler_then(Handler::UnfencePeer, None, Continuation::Nothing);
         }
     }
 
     /// Handles the `outdate` command. It has no effect while Connected, because the data is as current as the
     /// peer's.
-    pub(crate) fn outdate(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn outdate(&mut self, ticket: CommandId, volume: u16) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         if os.disk == D::Inconsistent {
             // Upstream refuses this only while disconnected. While connected, the Inconsistent disk would
             // become UpToDate.
-            return self.answer(ticket, Err(refused(code::LOWER_THAN_OUTDATED)));
+            return self.reply(ticket, Err(refused(code::LOWER_THAN_OUTDATED)));
         }
         let ns = State::sanitized(State { disk: D::Outdated, ..os });
         if ns != os {
             let primaries = self.primaries();
-            if let Err(number) = os.check(ns, primaries, self.link.is_introducing()) {
-                return self.answer(ticket, Err(refused(number)));
+            if let Err(error_code) = os.check(ns, primaries, self.link.is_exchanging_state()) {
+                return self.reply(ticket, Err(refused(error_code)));
             }
             self.transition(volume, ns);
         }
-        self.when_stable(volume, crate::resource::Then::Answer { ticket, warnings: Vec::new() });
+        self.when_durable(volume, crate::resource::OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

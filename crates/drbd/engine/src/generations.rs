@@ -58,7 +58,7 @@ impl Generations {
 
     /// Whether a node that continues without its peer must start a new generation. It need not if it has
     /// already done so since the last resync.
-    pub fn needs_another(&self) -> bool {
+    pub fn needs_new_generation(&self) -> bool {
         self.0[BITMAP] == 0 || self.counts_from_resync()
     }
 
@@ -68,7 +68,7 @@ impl Generations {
     ///
     /// `target` is the target's last known current UUID, or 0. It stays in the history; otherwise a target
     /// that never started the resync would look like one side of a split brain.
-    pub fn leave_target(&mut self, random: u64, role: Role, target: u64) {
+    pub fn rotate_during_resync(&mut self, random: u64, role: Role, target: u64) {
         if target == 0 || self.0[3] & !1 != target & !1 {
             self.0[3] = self.0[2];
         }
@@ -77,7 +77,7 @@ impl Generations {
     }
 
     /// Moves the bitmap UUID into the history.
-    pub fn bitmap_done(&mut self) {
+    pub fn retire_bitmap_uuid(&mut self) {
         if self.0[BITMAP] != 0 {
             self.0[3] = self.0[2];
             self.0[2] = self.0[BITMAP];
@@ -98,7 +98,7 @@ impl Generations {
         if self.0[BITMAP] == 0 {
             self.0[BITMAP] = ancestor(uuid);
         }
-        self.bitmap_done();
+        self.retire_bitmap_uuid();
         if let Some(known) = known.filter(|known| !self.0[HISTORY[0]..].contains(known)) {
             self.0[HISTORY[1]] = known;
         }
@@ -113,9 +113,9 @@ impl Generations {
         let sync_uuid = self.0[CURRENT];
         let bitmap = if peer.bitmap == 0 { ancestor(sync_uuid) } else { peer.bitmap };
         self.0 = [sync_uuid, bitmap, peer.history[0], peer.history[1]];
-        self.bitmap_done();
+        self.retire_bitmap_uuid();
         self.0[BITMAP] = sync_uuid;
-        self.bitmap_done();
+        self.retire_bitmap_uuid();
         self.set_current(peer.current, role);
     }
 }
@@ -155,7 +155,7 @@ const NEEDS_WRITE_SAME: Verdict = Verdict::NeedsNewerPeer { protocol: 101, featu
 
 /// The inputs to the UUID comparison other than the UUIDs.
 #[derive(Clone, Copy, Debug)]
-pub struct Circumstances {
+pub struct UuidCompareInput {
     /// The negotiated protocol version.
     pub protocol: u32,
     /// The negotiated feature flags.
@@ -170,7 +170,7 @@ pub struct Circumstances {
 
 /// Compares the local UUIDs with the peer's. Returns the verdict and, for the log, the number of upstream's
 /// matching rule. Corrects either set if a resync's start or end was not recorded on both nodes.
-pub fn compare(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) -> (Verdict, u32) {
+pub fn compare(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput) -> (Verdict, u32) {
     let id = |v: u64| v & !1;
     let (self_current, peer_current) = (id(own.0[CURRENT]), id(peer.current));
     if self_current == JUST_CREATED && peer_current == JUST_CREATED {
@@ -183,20 +183,20 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) ->
         return (Verdict::SourceFull, 30);
     }
     if self_current == peer_current {
-        return compare_equal(own, peer, facts);
+        return compare_equal(own, peer, input);
     }
     if self_current == id(peer.bitmap) {
         return (Verdict::Target, 50);
     }
     let peer_h = [id(peer.history[0]), id(peer.history[1])];
     if self_current == peer_h[0] {
-        let last_sync_uuid_lost = if facts.protocol < 96 {
+        let last_sync_uuid_lost = if input.protocol < 96 {
             id(own.0[HISTORY[0]]) == peer_h[1]
         } else {
             peer_h[0].wrapping_add(NEW_BITMAP_OFFSET) == id(peer.bitmap)
         };
         if last_sync_uuid_lost {
-            if facts.protocol < 91 {
+            if input.protocol < 91 {
                 return (NEEDS_91, 51);
             }
             peer.bitmap = peer.history[0];
@@ -212,13 +212,13 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) ->
     }
     let self_h = HISTORY.map(|i| id(own.0[i]));
     if self_h[0] == peer_current {
-        let last_sync_uuid_lost = if facts.protocol < 96 {
+        let last_sync_uuid_lost = if input.protocol < 96 {
             self_h[1] == peer_h[0]
         } else {
             self_h[0].wrapping_add(NEW_BITMAP_OFFSET) == id(own.0[BITMAP])
         };
         if last_sync_uuid_lost {
-            if facts.protocol < 91 {
+            if input.protocol < 91 {
                 return (NEEDS_91, 71);
             }
             own.0[BITMAP] = own.0[HISTORY[0]];
@@ -251,10 +251,10 @@ fn share_a_lineage(own: &Generations, peer: &Uuids) -> bool {
 }
 
 /// Decides the case in which both current UUIDs are equal.
-fn compare_equal(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) -> (Verdict, u32) {
+fn compare_equal(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput) -> (Verdict, u32) {
     let id = |v: u64| v & !1;
     if peer.bitmap == 0 && own.0[BITMAP] != 0 {
-        if facts.protocol < 91 {
+        if input.protocol < 91 {
             return (NEEDS_91, 34);
         }
         // This node was the source and missed the end of the resync. Only the bitmap records what was written
@@ -264,7 +264,7 @@ fn compare_equal(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) 
         return (Verdict::Source, if missed { 34 } else { 36 });
     }
     if own.0[BITMAP] == 0 && peer.bitmap != 0 {
-        if facts.protocol < 91 {
+        if input.protocol < 91 {
             return (NEEDS_91, 35);
         }
         let missed = id(own.0[2]) == id(peer.bitmap) && id(own.0[3]) == id(peer.history[0]);
@@ -275,18 +275,18 @@ fn compare_equal(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) 
         return (Verdict::Target, if missed { 35 } else { 37 });
     }
     let peer_crashed = peer.flags.0 & UuidFlags::CRASHED_PRIMARY != 0;
-    if !facts.crashed_primary && !peer_crashed {
+    if !input.crashed_primary && !peer_crashed {
         return (Verdict::InSync, 40);
     }
-    match (facts.role == Role::Primary, facts.peer_role == Role::Primary) {
+    match (input.role == Role::Primary, input.peer_role == Role::Primary) {
         (false, false) => {}
-        _ if facts.features & Features::WSAME == 0 => return (NEEDS_WRITE_SAME, 41),
+        _ if input.features & Features::WSAME == 0 => return (NEEDS_WRITE_SAME, 41),
         (true, true) => return (Verdict::SplitBrainDistant, 41),
         (true, false) => return (Verdict::Source, 41),
         (false, true) => return (Verdict::Target, 41),
     }
-    let verdict = match (facts.crashed_primary, peer_crashed) {
-        (true, true) if facts.resolves_conflicts => Verdict::Target,
+    let verdict = match (input.crashed_primary, peer_crashed) {
+        (true, true) if input.resolves_conflicts => Verdict::Target,
         (true, _) => Verdict::Source,
         (false, _) => Verdict::Target,
     };
@@ -297,7 +297,7 @@ fn compare_equal(own: &mut Generations, peer: &mut Uuids, facts: Circumstances) 
 mod tests {
     use super::*;
 
-    const FACTS: Circumstances = Circumstances {
+    const INPUT: UuidCompareInput = UuidCompareInput {
         protocol: 101,
         features: 0,
         role: Role::Secondary,
@@ -306,15 +306,15 @@ mod tests {
         resolves_conflicts: false,
     };
 
-    fn told(g: Generations) -> Uuids {
+    fn as_packet(g: Generations) -> Uuids {
         let [current, bitmap, h0, h1] = g.0;
         Uuids { current, bitmap, history: [h0, h1], dirty_bits: 0, flags: UuidFlags(0) }
     }
 
     /// Returns the verdicts that the two nodes reach.
-    fn meet(a: Generations, b: Generations) -> (Verdict, Verdict) {
+    fn verdicts(a: Generations, b: Generations) -> (Verdict, Verdict) {
         let (mut own_a, mut own_b) = (a, b);
-        (compare(&mut own_a, &mut told(b), FACTS).0, compare(&mut own_b, &mut told(a), FACTS).0)
+        (compare(&mut own_a, &mut as_packet(b), INPUT).0, compare(&mut own_b, &mut as_packet(a), INPUT).0)
     }
 
     /// Returns the UUIDs of the source after the resync has started, of the target at that time, and of the
@@ -326,13 +326,13 @@ mod tests {
         begun.set_current(uuid, Role::Secondary);
         begun.0[BITMAP] = 0;
         let mut finished = begun;
-        finished.adopt(&told(before), Role::Secondary);
+        finished.adopt(&as_packet(before), Role::Secondary);
         (source, begun, finished)
     }
 
     /// Pairs of source and target: a source without a bitmap UUID, one that wrote while disconnected, and one
     /// with a new peer.
-    fn beginnings() -> [(Generations, Generations); 3] {
+    fn initial_states() -> [(Generations, Generations); 3] {
         let (own, common, old) = (0x1111_0000_0000_0000, 0x2222_0000_0000_0000, 0x3333_0000_0000_0000);
         [
             (Generations([common, 0, old, 0]), Generations([common, 0, old, 0])),
@@ -343,21 +343,21 @@ mod tests {
 
     #[test]
     fn a_source_that_goes_on_alone_is_not_taken_for_its_finished_target() {
-        for (source, target) in beginnings() {
+        for (source, target) in initial_states() {
             let (mut source, begun, finished) = resync(source, target);
             assert!(source.counts_from_resync(), "{source:x?}");
             let together = source;
-            source.leave_target(0xbbbb_0000_0000_0000, Role::Primary, target.current());
+            source.rotate_during_resync(0xbbbb_0000_0000_0000, Role::Primary, target.current());
             assert!(!source.counts_from_resync(), "once is enough: {source:x?}");
-            assert_eq!(meet(source, begun), (Verdict::Source, Verdict::Target), "still inconsistent");
-            assert_eq!(meet(source, finished), (Verdict::SourceFull, Verdict::TargetFull), "finished");
+            assert_eq!(verdicts(source, begun), (Verdict::Source, Verdict::Target), "still inconsistent");
+            assert_eq!(verdicts(source, finished), (Verdict::SourceFull, Verdict::TargetFull), "finished");
             let mut promoted = finished;
             promoted.rotate(0xcccc_0000_0000_0000, Role::Primary);
             let split = |v| matches!(v, Verdict::SplitBrain | Verdict::SplitBrainDistant);
-            let (a, b) = meet(source, promoted);
+            let (a, b) = verdicts(source, promoted);
             assert!(split(a) && split(b), "finished and promoted: {a:?} {b:?}");
             assert_eq!(
-                meet(together, promoted),
+                verdicts(together, promoted),
                 (Verdict::Target, Verdict::Source),
                 "the source did nothing"
             );
@@ -365,48 +365,48 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_never_began_stays_known_however_often_it_is_left() {
+    fn a_target_that_never_started_stays_in_the_history() {
         let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
         let target = Generations([common, 0, old, JUST_CREATED]);
         let mut source = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
         for round in 1..5_u64 {
             source.begin_sync(0, target.current());
-            source.leave_target(round << 56 | 0x6666_0000_0000, Role::Primary, target.current());
-            assert_eq!(meet(source, target), (Verdict::SourceFull, Verdict::TargetFull), "after {round}");
+            source.rotate_during_resync(round << 56 | 0x6666_0000_0000, Role::Primary, target.current());
+            assert_eq!(verdicts(source, target), (Verdict::SourceFull, Verdict::TargetFull), "after {round}");
         }
     }
 
     #[test]
-    fn a_split_brain_stays_one_after_resyncs_that_came_to_nothing() {
+    fn a_split_brain_is_still_detected_after_aborted_resyncs() {
         let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
         let mut winner = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
         let loser = Generations([0x4444_0000_0000_5550, common, old, JUST_CREATED]);
-        assert_eq!(meet(winner, loser), (Verdict::SplitBrain, Verdict::SplitBrain));
+        assert_eq!(verdicts(winner, loser), (Verdict::SplitBrain, Verdict::SplitBrain));
         for round in 1..4_u64 {
             // The split-brain victim discards its data but disconnects before the resync starts. The survivor
             // continues alone.
             winner.begin_sync(0, loser.current());
-            winner.leave_target(round << 56 | 0x6666_0000_0000, Role::Primary, loser.current());
+            winner.rotate_during_resync(round << 56 | 0x6666_0000_0000, Role::Primary, loser.current());
             let distant = (Verdict::SplitBrainDistant, Verdict::SplitBrainDistant);
-            assert_eq!(meet(winner, loser), distant, "after {round}: {winner:x?}");
+            assert_eq!(verdicts(winner, loser), distant, "after {round}: {winner:x?}");
         }
         // A source that crashed has no record of the resync's start.
         let source = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
         let (_, begun, _) = resync(source, Generations([0x5555_0000_0000_0000, 0, old, 0]));
-        assert_eq!(meet(source, begun).0, Verdict::SplitBrainDistant, "one is inconsistent: a full sync");
+        assert_eq!(verdicts(source, begun).0, Verdict::SplitBrainDistant, "one is inconsistent: a full sync");
         let stranger = Generations([0x7777_0000_0000_7770, 0x8888_0000_0000_8880, 0, JUST_CREATED]);
         let fresh = Generations([0x9999_0000_0000_9990, 0xaaaa_0000_0000_aaa0, 0xbbbb_0000_0000_bbb0, 0x10]);
-        assert_eq!(meet(stranger, fresh), (Verdict::Unrelated, Verdict::Unrelated));
+        assert_eq!(verdicts(stranger, fresh), (Verdict::Unrelated, Verdict::Unrelated));
     }
 
     #[test]
-    fn an_unsaid_end_of_a_resync_is_found_by_both() {
-        for (source, target) in beginnings() {
+    fn both_nodes_detect_a_missed_end_of_resync() {
+        for (source, target) in initial_states() {
             let (mut source, _, finished) = resync(source, target);
             for attempt in ["first", "after one that came to nothing"] {
-                let found = compare(&mut source, &mut told(finished), FACTS);
+                let found = compare(&mut source, &mut as_packet(finished), INPUT);
                 assert_eq!(found, (Verdict::Source, 34), "{attempt}");
-                let found = compare(&mut finished.clone(), &mut told(source), FACTS);
+                let found = compare(&mut finished.clone(), &mut as_packet(source), INPUT);
                 assert_eq!(found, (Verdict::Target, 35), "{attempt}");
             }
         }

@@ -10,7 +10,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use crate::event::{Action, Level};
-use crate::fencing::FenceFor;
+use crate::fencing::FenceReason;
 use crate::resource::Resource;
 
 /// The maximum number of running handlers. A flapping peer starts new ones each time, while old ones may
@@ -104,13 +104,13 @@ pub struct HandlerCall {
 
 /// The work that continues when a handler exits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum After {
+pub(crate) enum Continuation {
     /// Nothing depends on the handler.
     Nothing,
     /// Start the volume's resync, unless its connection state has changed since.
     Resync { volume: u16 },
     /// Apply the result of `fence-peer`. `connect_count` detects whether the peer has reconnected since.
-    Fence { met: u64, purpose: FenceFor },
+    Fence { connect_count: u64, reason: FenceReason },
 }
 
 /// A handler that has not exited yet.
@@ -118,20 +118,20 @@ pub(crate) enum After {
 struct Running {
     handler: Handler,
     subject: Subject,
-    after: After,
+    after: Continuation,
 }
 
 /// The running handlers of a resource.
 #[derive(Debug, Default)]
 pub(crate) struct Handlers {
-    made: u64,
+    last_run: u64,
     runs: BTreeMap<HandlerRun, Running>,
 }
 
 impl Resource {
     /// Starts a handler for a volume and ignores its result.
     pub(crate) fn call_handler(&mut self, handler: Handler, volume: u16) {
-        self.call_handler_then(handler, Some(volume), After::Nothing);
+        self.call_handler_then(handler, Some(volume), Continuation::Nothing);
     }
 
     /// Starts a handler for a volume, or for the resource if `volume` is `None`, and runs `after` when it
@@ -140,7 +140,7 @@ impl Resource {
         &mut self,
         handler: Handler,
         volume: Option<u16>,
-        after: After,
+        after: Continuation,
     ) -> Option<HandlerRun> {
         let subject = match volume {
             Some(volume) => Subject::Minor(self.devices.get(&volume)?.minor),
@@ -154,8 +154,8 @@ impl Resource {
             );
             return None;
         }
-        self.handlers.made += 1;
-        let run = HandlerRun(self.handlers.made);
+        self.handlers.last_run += 1;
+        let run = HandlerRun(self.handlers.last_run);
         self.turn.info(format_args!("helper command: {HELPER} {} {subject}", handler.name()));
         let peer = self.link.configuration.as_ref().map(|c| c.peer.ip());
         let call = HandlerCall { run, handler, subject: subject.clone(), peer };
@@ -165,7 +165,7 @@ impl Resource {
     }
 
     /// Logs a handler's exit and continues the work that waited for it.
-    pub(crate) fn handler_ended(&mut self, run: HandlerRun, status: u8) {
+    pub(crate) fn handler_exited(&mut self, run: HandlerRun, status: u8) {
         let Some(Running { handler, subject, after }) = self.handlers.runs.remove(&run) else { return };
         let level = if status == 0 { Level::Info } else { Level::Warning };
         let (name, raw) = (handler.name(), u32::from(status) << 8);
@@ -174,9 +174,13 @@ impl Resource {
             format_args!("helper command: {HELPER} {name} {subject} exit code {status} ({raw:#x})"),
         );
         match after {
-            After::Nothing => {}
-            After::Fence { met, purpose } => self.fence_ended(status, met, purpose),
-            After::Resync { volume } => self.resync_permitted(volume, run, handler, status),
+            Continuation::Nothing => {}
+            Continuation::Fence { connect_count, reason } => {
+                self.fence_handler_exited(status, connect_count, reason)
+            }
+            Continuation::Resync { volume } => {
+                self.before_resync_handler_exited(volume, run, handler, status)
+            }
         }
     }
 }

@@ -37,7 +37,7 @@ struct Planned<T> {
 
 /// An activity log transaction that the caller must write.
 #[derive(Debug, PartialEq)]
-pub struct Plan {
+pub struct AlUpdate {
     pub transaction: Transaction,
     /// The extents that lose their slot. Their bitmap bits must be durable before the transaction is written.
     pub evicted: Vec<u32>,
@@ -48,7 +48,7 @@ pub struct Plan {
 /// At most one transaction is in flight: the caller gets it from `plan`, writes it, and then calls
 /// `committed`.
 #[derive(Debug)]
-pub struct HotExtents<T> {
+pub struct ActivityLog<T> {
     slots: Vec<Slot>,
     by_extent: BTreeMap<u32, u16>,
     free: Vec<u16>,
@@ -62,7 +62,7 @@ pub struct HotExtents<T> {
     waiting: VecDeque<(Vec<u32>, T)>,
 }
 
-impl<T> HotExtents<T> {
+impl<T> ActivityLog<T> {
     /// Creates an empty log with `slots` slots (`al-extents`). `next_number` is the number of the next
     /// transaction.
     pub fn new(slots: u16, next_number: u32) -> Self {
@@ -114,15 +114,15 @@ impl<T> HotExtents<T> {
 
     /// References `extents` and returns `waiter` if all are active. Otherwise queues `waiter` until
     /// `committed` returns it.
-    pub fn take(&mut self, extents: &[u32], who: T) -> Option<T> {
+    pub fn acquire(&mut self, extents: &[u32], waiter: T) -> Option<T> {
         let all_hot = extents.iter().all(|e| self.by_extent.contains_key(e));
         if all_hot && self.waiting.is_empty() && !self.being_written(extents) {
             for &extent in extents {
                 self.reference(extent);
             }
-            return Some(who);
+            return Some(waiter);
         }
-        self.waiting.push_back((extents.to_vec(), who));
+        self.waiting.push_back((extents.to_vec(), waiter));
         None
     }
 
@@ -142,7 +142,7 @@ impl<T> HotExtents<T> {
 
     /// Builds the transaction that admits the first waiters. Returns `None` if there are no waiters, a
     /// transaction is in flight, or all slots are referenced (see `is_starving`).
-    pub fn plan(&mut self) -> Option<Plan> {
+    pub fn plan(&mut self) -> Option<AlUpdate> {
         if self.planned.is_some() || self.waiting.is_empty() {
             return None;
         }
@@ -157,11 +157,11 @@ impl<T> HotExtents<T> {
                 .filter_map(|e| self.by_extent.get(e))
                 .filter(|&&slot| self.slots[usize::from(slot)].references == 0)
                 .count();
-            let room = self.free.len() + self.idle.len() - hot_and_idle;
-            if cold.len() > room || updates.len() + cold.len() > UPDATES_MAX {
+            let available = self.free.len() + self.idle.len() - hot_and_idle;
+            if cold.len() > available || updates.len() + cold.len() > UPDATES_MAX {
                 break;
             }
-            let (extents, who) = self.waiting.pop_front().expect("the queue has a first waiter");
+            let (extents, waiter) = self.waiting.pop_front().expect("the queue has a first waiter");
             for &extent in extents.iter().filter(|e| !cold.contains(e)) {
                 self.reference(extent);
             }
@@ -177,18 +177,18 @@ impl<T> HotExtents<T> {
                 self.slots[usize::from(slot)] = Slot { extent, references: 1, idle_since: 0 };
                 updates.push((slot, extent));
             }
-            admitted.push(who);
+            admitted.push(waiter);
         }
         if admitted.is_empty() {
             return None;
         }
         let transaction = self.transaction(updates.clone());
         self.planned = Some(Planned { updates, admitted });
-        Some(Plan { transaction, evicted })
+        Some(AlUpdate { transaction, evicted })
     }
 
     /// Builds a transaction that drops the extents that have been idle for [`COLD_AFTER`], if one is due.
-    pub fn plan_cooling(&mut self, now: Instant) -> Option<Plan> {
+    pub fn plan_cooling(&mut self, now: Instant) -> Option<AlUpdate> {
         if self.next_cooling()? > now {
             return None;
         }
@@ -197,12 +197,12 @@ impl<T> HotExtents<T> {
             .iter()
             .take_while(|(_, (_, since))| now.since(*since) >= COLD_AFTER)
             .take(UPDATES_MAX)
-            .map(|(&place, &(slot, _))| (place, slot))
+            .map(|(&key, &(slot, _))| (key, slot))
             .collect();
         let mut updates = Vec::new();
         let mut evicted = Vec::new();
-        for (place, slot) in cold {
-            self.idle.remove(&place);
+        for (key, slot) in cold {
+            self.idle.remove(&key);
             let old = std::mem::replace(&mut self.slots[usize::from(slot)].extent, EXTENT_FREE);
             self.by_extent.remove(&old);
             self.free.push(slot);
@@ -212,7 +212,7 @@ impl<T> HotExtents<T> {
         self.cooled_at = now;
         let transaction = self.transaction(updates.clone());
         self.planned = Some(Planned { updates, admitted: Vec::new() });
-        Some(Plan { transaction, evicted })
+        Some(AlUpdate { transaction, evicted })
     }
 
     /// Returns when `plan_cooling` will next have work. Returns `None` while a transaction is in flight or a
@@ -248,13 +248,13 @@ impl<T> HotExtents<T> {
 
     /// Whether writes wait although no transaction is in flight, so that only releasing references can admit
     /// them.
-    pub fn starves(&self) -> bool {
+    pub fn is_starving(&self) -> bool {
         self.planned.is_none() && !self.waiting.is_empty()
     }
 
     /// Removes and returns all waiters that are not part of the transaction in flight.
     pub fn withdraw(&mut self) -> Vec<T> {
-        std::mem::take(&mut self.waiting).into_iter().map(|(_, who)| who).collect()
+        std::mem::take(&mut self.waiting).into_iter().map(|(_, waiter)| waiter).collect()
     }
 }
 
@@ -264,24 +264,24 @@ mod tests {
 
     #[test]
     fn extents_become_hot_by_a_transaction_and_stay_so() {
-        let mut hot = HotExtents::new(4, 7);
-        assert_eq!(hot.take(&[1], 'a'), None);
-        assert_eq!(hot.take(&[1, 2], 'b'), None);
+        let mut hot = ActivityLog::new(4, 7);
+        assert_eq!(hot.acquire(&[1], 'a'), None);
+        assert_eq!(hot.acquire(&[1, 2], 'b'), None);
         let plan = hot.plan().expect("two wait");
         assert_eq!(plan.transaction.number, 7);
         assert_eq!(plan.transaction.updates, vec![(3, 1), (2, 2)], "slots from the last one down");
         assert_eq!(plan.evicted, vec![]);
         assert_eq!(hot.plan(), None, "one transaction at a time");
         assert_eq!(hot.committed(), vec!['a', 'b']);
-        assert_eq!(hot.take(&[2], 'c'), Some('c'), "hot: nothing to write");
+        assert_eq!(hot.acquire(&[2], 'c'), Some('c'), "hot: nothing to write");
     }
 
     #[test]
-    fn what_is_idle_for_long_is_cold() {
+    fn idle_extents_are_dropped_after_a_while() {
         let at = |s: u64| Instant(s * 1_000_000_000);
-        let mut hot = HotExtents::new(4, 0);
-        hot.take(&[1], 'a');
-        hot.take(&[2], 'b');
+        let mut hot = ActivityLog::new(4, 0);
+        hot.acquire(&[1], 'a');
+        hot.acquire(&[2], 'b');
         hot.plan();
         hot.committed();
         hot.release(&[1], at(1));
@@ -290,7 +290,7 @@ mod tests {
         hot.release(&[2], at(6));
         assert_eq!(hot.next_cooling(), None, "a transaction is under way");
         assert_eq!((plan.evicted, plan.transaction.updates), (vec![1], vec![(3, EXTENT_FREE)]));
-        assert_eq!(hot.take(&[1], 'c'), None, "cold");
+        assert_eq!(hot.acquire(&[1], 'c'), None, "cold");
         assert_eq!(hot.committed(), vec![]);
         assert_eq!(hot.next_cooling(), None, "a write waits");
         assert_eq!(hot.plan().map(|p| p.transaction.updates), Some(vec![(3, 1)]));
@@ -300,19 +300,19 @@ mod tests {
 
     #[test]
     fn only_unreferenced_extents_lose_their_slot_oldest_first() {
-        let mut hot = HotExtents::new(2, 0);
-        hot.take(&[1], 'a');
-        hot.take(&[2], 'b');
+        let mut hot = ActivityLog::new(2, 0);
+        hot.acquire(&[1], 'a');
+        hot.acquire(&[2], 'b');
         hot.plan();
         hot.committed();
-        hot.take(&[3], 'c');
+        hot.acquire(&[3], 'c');
         assert_eq!(hot.plan(), None);
-        assert!(hot.starves(), "both slots are referenced");
+        assert!(hot.is_starving(), "both slots are referenced");
         hot.release(&[2], Instant(0));
         hot.release(&[1], Instant(0));
         let plan = hot.plan().expect("slots are idle now");
         assert_eq!(plan.evicted, vec![2]);
         assert_eq!(hot.committed(), vec!['c']);
-        assert_eq!(hot.take(&[1], 'd'), Some('d'));
+        assert_eq!(hot.acquire(&[1], 'd'), Some('d'));
     }
 }

@@ -28,12 +28,12 @@ impl Resource {
 
     /// Adopts the digest that the peer announced for its packets. If it is unsupported, goes StandAlone and
     /// returns false.
-    pub(crate) fn peer_integrity(&mut self, theirs: &Protocol) -> bool {
+    pub(crate) fn set_peer_integrity(&mut self, theirs: &Protocol) -> bool {
         let name = &theirs.integrity_alg;
         let received = Digest::by_name(name);
         if received.is_none() && !name.is_empty() {
             self.turn.log(Level::Error, format_args!("peer data-integrity-alg {name} not supported"));
-            self.stand_alone();
+            self.go_standalone();
             return false;
         }
         if self.link.options().data_integrity_alg != *name {
@@ -51,7 +51,7 @@ impl Resource {
 
     /// Drops the connection after a digest mismatch. The peer marks its unacknowledged writes out of sync and
     /// resends them in the next resync.
-    pub(crate) fn altered(&mut self, socket: SocketId, volume: u16, packet: &Packet, bytes: u32) {
+    pub(crate) fn digest_mismatch(&mut self, socket: SocketId, volume: u16, packet: &Packet, bytes: u32) {
         if self.link.data != Some(socket) {
             return;
         }
@@ -65,6 +65,6 @@ impl Resource {
                 .turn
                 .log(Level::Error, format_args!("drbd{minor}: Digest integrity check FAILED. Broken NICs?")),
         }
-        self.lose(C::ProtocolError);
+        self.lose_connection(C::ProtocolError);
     }
 }

@@ -3,15 +3,15 @@
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{StateWord, UuidFlags, Uuids};
 
-use crate::admin::Meeting;
+use crate::admin::ConnectParams;
 use crate::event::Level;
 use crate::generations::JUST_CREATED;
-use crate::protocol_version::SKIPS_INITIAL_SYNC;
+use crate::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
 use crate::resource::Resource;
 use crate::state::State;
 
 /// Whether `word` describes a node that is about to be a sync target and still has its stale data.
-fn is_old_target(word: StateWord) -> bool {
+fn is_stale_target(word: StateWord) -> bool {
     let is_target =
         matches!(word.conn(), C::StartingSyncT | C::WFBitMapT | C::WFSyncUUID | C::PausedSyncT | C::Behind);
     is_target && matches!(word.disk(), D::Outdated | D::Consistent)
@@ -20,37 +20,40 @@ fn is_old_target(word: StateWord) -> bool {
 impl Resource {
     /// Disconnects a diskless Primary from a peer whose data is not the generation that applications have
     /// seen.
-    fn refuse_other_data(&mut self, exposed: u64) {
+    fn refuse_wrong_generation(&mut self, exposed: u64) {
         self.turn
             .log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
-        self.stand_alone();
+        self.go_standalone();
     }
 
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("packet for a volume that is not configured on this node");
+            return self.protocol_error("packet for a volume that is not configured on this node");
         };
         let diskless_primary = device.state.disk < D::Inconsistent && device.state.role == Role::Primary;
         // A peer that is disconnecting may still generate a new UUID for the writes that it received from
         // this node.
-        let introducing = (device.state.conn < C::Connected && device.state.conn != C::TearDown)
+        let is_handshaking = (device.state.conn < C::Connected && device.state.conn != C::TearDown)
             || device.state.pdsk == D::Diskless;
-        if diskless_primary && introducing && device.exposed & !1 != uuids.current & !1 && device.exposed != 0
+        if diskless_primary
+            && is_handshaking
+            && device.exposed_uuid & !1 != uuids.current & !1
+            && device.exposed_uuid != 0
         {
-            let exposed = device.exposed;
-            return self.refuse_other_data(exposed);
+            let exposed = device.exposed_uuid;
+            return self.refuse_wrong_generation(exposed);
         }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
             && device.state.conn == C::Connected
-            && self.link.agreed.protocol >= SKIPS_INITIAL_SYNC
-            && device.disk.as_ref().is_some_and(|d| d.generations.current() == JUST_CREATED);
+            && self.link.agreed.protocol >= PROTOCOL_SKIP_INITIAL_SYNC
+            && device.disk.as_ref().is_some_and(|d| d.uuids.current() == JUST_CREATED);
         device.peer_uuids = Some(uuids);
-        device.peer_uuids_answer = true;
+        device.has_peer_uuids_since_attach = true;
         let holds_our_data = !matches!(device.state.pdsk, D::Inconsistent | D::Outdated);
         if diskless_primary && holds_our_data {
             // The peer has generated a new UUID for the writes that it receives from this node.
-            device.is_overtaken &= device.exposed & !1 == uuids.current & !1;
-            device.exposed = uuids.current;
+            device.is_overtaken &= device.exposed_uuid & !1 == uuids.current & !1;
+            device.exposed_uuid = uuids.current;
         }
         if skip {
             let state = device.state;
@@ -59,11 +62,11 @@ impl Resource {
             if let Some(disk) = &mut device.disk {
                 let size = device.size_sectors;
                 disk.bitmap.clear_range(units::SectorRange::new(0, size));
-                disk.generations.set_current(uuids.current, state.role);
-                disk.generations.0[1] = 0;
-                disk.changed();
+                disk.uuids.set_current(uuids.current, state.role);
+                disk.uuids.0[1] = 0;
+                disk.mark_dirty();
             }
-            device.write_bitmap(&mut self.turn, crate::device::Purpose::BitmapPages);
+            device.write_bitmap(&mut self.turn, crate::device::DiskOpKind::BitmapPages);
             self.turn.info("Accepted new current UUID, preparing to skip initial sync");
             self.transition(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
             // The last state that the peer received may predate this change.
@@ -77,7 +80,7 @@ impl Resource {
     /// Handles the peer's `P_STATE`, and compares the UUIDs if that is due (`receive_state`).
     pub(crate) fn state_received(&mut self, volume: u16, word: StateWord) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("packet for a volume that is not configured on this node");
+            return self.protocol_error("packet for a volume that is not configured on this node");
         };
         let os = device.state;
         if os.conn <= C::TearDown {
@@ -85,7 +88,7 @@ impl Resource {
         }
         // The local disk may have failed since the UUIDs of the peer's new disk arrived. Then nothing has
         // compared them yet.
-        let exposed = device.exposed;
+        let exposed = device.exposed_uuid;
         if os.role == Role::Primary
             && os.disk <= D::Failed
             && os.pdsk == D::Diskless
@@ -93,7 +96,7 @@ impl Resource {
             && exposed != 0
             && device.peer_uuids.is_some_and(|uuids| uuids.current & !1 != exposed & !1)
         {
-            return self.refuse_other_data(exposed);
+            return self.refuse_wrong_generation(exposed);
         }
         let mut peer_disk = word.disk();
         if peer_disk == D::Negotiating {
@@ -135,7 +138,7 @@ impl Resource {
         if matches!(os.conn, C::SyncSource | C::PausedSyncS) && prepares {
             peer_disk = D::Inconsistent;
         }
-        if os.conn == C::Connected && os.disk <= D::Failed && is_old_target(word) {
+        if os.conn == C::Connected && os.disk <= D::Failed && is_stale_target(word) {
             // This state was in flight when the local disk failed, so the peer never got its resync. It must
             // not become UpToDate the way a connected Outdated disk does (upstream allows that): applications
             // would read stale data.
@@ -158,8 +161,8 @@ impl Resource {
             // The peer is congested and now sends only the ranges of its writes.
             ns.conn = C::Behind;
             // Cancel a resync that was about to start.
-            device.asked_handler = None;
-            device.named_resync = None;
+            device.before_resync_handler = None;
+            device.sync_uuid_attempt = None;
         }
         let compare_now = os.conn < C::Connected
             || (os.conn == C::Connected && (word.disk() == D::Negotiating || os.disk == D::Negotiating))
@@ -176,7 +179,9 @@ impl Resource {
         }
         // The peer sent this before it learned of the newly attached disk, so its UUIDs may be stale.
         let premature = crossed
-            || os.disk == D::Negotiating && word.disk() >= D::Negotiating && !device.peer_uuids_answer;
+            || os.disk == D::Negotiating
+                && word.disk() >= D::Negotiating
+                && !device.has_peer_uuids_since_attach;
         let comparable = !premature
             && device.peer_uuids.is_some()
             && word.disk() >= D::Negotiating
@@ -198,8 +203,8 @@ impl Resource {
                     }
                 }
                 // After a dry run, the peer will connect again for real.
-                None if self.link.peer_is_tentative => return self.lose(C::ProtocolError),
-                None => return self.leave(),
+                None if self.link.peer_is_tentative => return self.lose_connection(C::ProtocolError),
+                None => return self.disconnect_after_delay(),
             }
         }
         ns.peer = word.role();
@@ -212,13 +217,13 @@ impl Resource {
             && let Some(disk) = &device.disk
         {
             ns.disk = disk.negotiated;
-            let same = device.holds_what_was_seen(disk.generations.current());
+            let same = device.covers_exposed_data(disk.uuids.current());
             if ns.conn == C::Connected && ns.role == Role::Primary && !same {
                 // No resync can bring this disk up to the data that applications have seen.
                 ns.disk = D::Failed;
             }
         }
-        let is_due = self.devices.get(&volume).is_some_and(|d| d.new_generation_due);
+        let is_due = self.devices.get(&volume).is_some_and(|d| d.new_uuid_due);
         let may_have_crashed = matches!(peer_disk, D::Consistent | D::Outdated);
         let counts_as_equal = ns.conn == C::Connected && os.conn < C::Connected;
         if may_have_crashed && is_due && counts_as_equal {
@@ -228,9 +233,9 @@ impl Resource {
             self.turn.log(Level::Error, "Aborting Connect, can not thaw IO with an only Consistent peer");
             self.suspended.user = false;
             let lost = std::mem::take(&mut self.frozen);
-            self.writes_went(lost);
-            self.begin_due_generations();
-            return self.lose(C::ProtocolError);
+            self.mark_writes_out_of_sync(lost);
+            self.generate_due_uuids();
+            return self.lose_connection(C::ProtocolError);
         }
         let differs = device.disk.as_ref().is_some_and(|disk| disk.bitmap.count() != 0);
         let waited_for_disk = self.suspended.no_data && os.role == Role::Primary && os.disk >= D::Consistent;
@@ -239,19 +244,19 @@ impl Resource {
             // acknowledged and then lost with its power. (Upstream considers the disks in sync because it
             // resends the pending writes, but it misses the completed ones.)
             self.turn.log(Level::Error, "Aborting Connect, the peer may lack what it acknowledged");
-            self.new_generation(volume);
-            return self.lose(C::ProtocolError);
+            self.new_current_generation(volume);
+            return self.lose_connection(C::ProtocolError);
         }
         let ns = State::sanitized(ns);
         if os.conn < C::Connected && ns.conn >= C::Connected {
             let primaries = self.primaries();
-            if let Err(number) = os.check(ns, primaries, true) {
-                let text = format!("State change failed: ({number})");
+            if let Err(error_code) = os.check(ns, primaries, true) {
+                let text = format!("State change failed: ({error_code})");
                 self.turn.log(Level::Error, text);
-                return self.stand_alone();
+                return self.go_standalone();
             }
             self.link.state = C::Connected;
-            self.link.met += 1;
+            self.link.connect_count += 1;
         }
         self.transition(volume, ns);
         if ns.disk == D::Failed {
@@ -260,21 +265,21 @@ impl Resource {
         // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
         // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
         // target.)
-        let told_to_sync = os.conn > C::WFReportParams
+        let must_notify_peer = os.conn > C::WFReportParams
             && ns.conn > C::Connected
             && !matches!(ns.conn, C::SyncTarget | C::PausedSyncT)
             && word.conn() <= C::Connected
             && word.disk() != D::Negotiating;
-        if told_to_sync {
+        if must_notify_peer {
             let Self { devices, turn, link, .. } = self;
             if let Some(device) = devices.get_mut(&volume) {
-                link.replies(0);
+                link.account_reply(0);
                 device.send_uuids(turn, link);
                 device.send_state(turn, link);
             }
         }
         if let Some(configuration) = &mut self.link.configuration {
-            configuration.meeting = Meeting::default();
+            configuration.params = ConnectParams::default();
         }
     }
 }

@@ -45,7 +45,7 @@ mod replication;
 mod resize;
 mod resource;
 mod resync;
-pub mod resync_order;
+pub mod resync_after;
 mod resync_savings;
 mod roles;
 mod secret;

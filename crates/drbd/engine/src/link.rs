@@ -7,27 +7,27 @@ use std::time::Duration;
 use drbd_format::names::ConnectionState;
 use drbd_format::wire::{Agreed, BlockAck, Features, PROTOCOL_MAX, Packet};
 
-use crate::admin::{Meeting, NetOptions};
-use crate::event::{Action, Integrity, Payload, Slice, SocketId, Ticket};
+use crate::admin::{ConnectParams, NetOptions};
+use crate::event::{Action, CommandId, Integrity, Payload, Slice, SocketId};
 use crate::patience::Stall;
 use crate::roles::Promotion;
 use crate::time::Instant;
 use crate::transfer_log::TransferLog;
-use crate::turn::Turn;
+use crate::turn::Context;
 
 /// The network configuration from the `Connect` command.
 #[derive(Clone, Debug)]
-pub struct Configuration {
+pub struct NetConfig {
     pub local: SocketAddr,
     pub peer: SocketAddr,
     pub options: NetOptions,
     /// Applies to the next handshake only.
-    pub meeting: Meeting,
+    pub params: ConnectParams,
 }
 
 /// A received packet whose processing waits for a resize.
 #[derive(Debug)]
-pub struct Deferred {
+pub struct DeferredPacket {
     /// The volume number from the packet header.
     pub volume: u16,
     pub packet: Packet,
@@ -37,7 +37,7 @@ pub struct Deferred {
 
 /// The progress of the connection handshake.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Stage {
+pub enum HandshakeStage {
     /// The data socket, the meta socket or both are still missing.
     Sockets,
     /// Waiting for the peer's `P_CONNECTION_FEATURES`.
@@ -53,44 +53,38 @@ pub enum Stage {
 /// The disk that a clean disconnect marks as Outdated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outdates {
-    Nobody,
+    Neither,
     /// The peer's disk, because this node is Primary and has a fencing policy.
     Peer,
     /// The local disk, because the peer refused to disconnect otherwise.
-    Us,
+    Local,
 }
 
 /// A state change that waits for the peer's consent (`P_STATE_CHG_REQ`, `P_CONN_ST_CHG_REQ`).
 #[derive(Clone, Debug)]
-pub enum Asked {
+pub enum PendingStateChange {
     /// A promotion to Primary.
     Primary(Promotion),
     /// The start of a full resync or of an online verify.
     Resync {
-        ticket: Ticket,
+        ticket: CommandId,
         volume: u16,
         /// The requested local state: `StartingSyncS`, `StartingSyncT`, or `VerifyS` for a verify.
         side: ConnectionState,
     },
     /// A detach of the local disk.
-    Detach {
-        ticket: Ticket,
-        volume: u16,
-    },
+    Detach { ticket: CommandId, volume: u16 },
     /// A clean disconnect.
-    Disconnect {
-        ticket: Ticket,
-        outdates: Outdates,
-    },
+    Disconnect { ticket: CommandId, outdates: Outdates },
 }
 
-impl Asked {
+impl PendingStateChange {
     /// Whether this change conflicts with a concurrent request from the peer for `volume`.
-    pub fn concerns(&self, volume: u16) -> bool {
+    pub fn conflicts_with(&self, volume: u16) -> bool {
         match self {
-            Self::Primary(Promotion { volume: asked, .. })
-            | Self::Resync { volume: asked, .. }
-            | Self::Detach { volume: asked, .. } => *asked == volume,
+            Self::Primary(Promotion { volume: requested, .. })
+            | Self::Resync { volume: requested, .. }
+            | Self::Detach { volume: requested, .. } => *requested == volume,
             Self::Disconnect { .. } => true,
         }
     }
@@ -162,7 +156,7 @@ impl PeerEpochs {
     }
 
     /// Whether any received write has not been confirmed to the peer as durable.
-    pub fn hold_writes(&self) -> bool {
+    pub fn has_unconfirmed_writes(&self) -> bool {
         self.epochs.iter().any(|epoch| epoch.count > 0)
     }
 
@@ -206,7 +200,7 @@ impl Default for PeerEpochs {
 
 /// An accepted socket that has not sent `P_INITIAL_DATA` or `P_INITIAL_META` yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Unnamed {
+pub struct UnidentifiedSocket {
     pub socket: SocketId,
     /// When the socket was accepted.
     pub since: Instant,
@@ -214,9 +208,9 @@ pub struct Unnamed {
 
 /// The connection of a resource to its peer (`struct drbd_connection`).
 #[derive(Debug)]
-pub struct Link {
+pub struct Connection {
     /// `None` while the resource is StandAlone.
-    pub configuration: Option<Configuration>,
+    pub configuration: Option<NetConfig>,
     /// The options that apply without a configuration.
     defaults: NetOptions,
     /// The state of the connection as a whole. Never above `Connected`: resync states are per device.
@@ -224,9 +218,9 @@ pub struct Link {
     pub data: Option<SocketId>,
     pub meta: Option<SocketId>,
     /// The number of handshakes that reached `Connected` (`connect_cnt`).
-    pub met: u64,
+    pub connect_count: u64,
     /// Accepted sockets whose initial packet is still missing, oldest first.
-    pub unnamed: Vec<Unnamed>,
+    pub unidentified: Vec<UnidentifiedSocket>,
     /// The sockets that this node initiated.
     pub dialled: Vec<SocketId>,
     /// The sockets whose send queue is blocked.
@@ -239,8 +233,8 @@ pub struct Link {
     pub barrier_sent_at: Instant,
     /// Incremented whenever the connection is dropped, to recognize the completions of requests from an
     /// earlier one.
-    pub connection: u64,
-    pub stage: Stage,
+    pub incarnation: u64,
+    pub stage: HandshakeStage,
     /// The peer's features, if they arrived before the meta socket was identified. The two sockets are not
     /// ordered.
     pub early_features: Option<Features>,
@@ -263,13 +257,13 @@ pub struct Link {
     /// When the current handshake stage times out.
     pub stage_deadline: Option<Instant>,
     /// After a failed handshake, the time to go StandAlone. Until then only pings are answered.
-    pub leaving_at: Option<Instant>,
+    pub standalone_at: Option<Instant>,
     /// When the last packet arrived from the peer.
-    pub heard_at: Instant,
+    pub last_received_at: Instant,
     /// When the unanswered ping was sent, if there is one.
     pub pinged_at: Option<Instant>,
     /// The writes sent to the peer and not confirmed as durable.
-    pub log: TransferLog,
+    pub transfer_log: TransferLog,
     /// When the last write was added to the open epoch.
     pub epoch_touched_at: Instant,
     /// A write of the open epoch has completed to the application (protocols A and B), so the next write
@@ -286,12 +280,12 @@ pub struct Link {
     /// The cluster has fenced the peer. No handshake takes place until the next `Connect`.
     pub fenced: bool,
     /// The state change that waits for the peer's consent.
-    pub asked: Option<Asked>,
+    pub pending_change: Option<PendingStateChange>,
     /// Packets from the data socket that wait until a resize caused by the peer has finished.
-    pub deferred: VecDeque<Deferred>,
+    pub deferred: VecDeque<DeferredPacket>,
 }
 
-impl Link {
+impl Connection {
     /// Creates an unconfigured connection in state StandAlone.
     pub fn new() -> Self {
         Self {
@@ -300,15 +294,15 @@ impl Link {
             state: ConnectionState::StandAlone,
             data: None,
             meta: None,
-            unnamed: Vec::new(),
-            met: 0,
+            unidentified: Vec::new(),
+            connect_count: 0,
             dialled: Vec::new(),
             stalls: Vec::new(),
             unsent_reply_bytes: 0,
             unread_ping_acks: 0,
             barrier_sent_at: Instant(0),
-            connection: 0,
-            stage: Stage::Sockets,
+            incarnation: 0,
+            stage: HandshakeStage::Sockets,
             early_features: None,
             protocol_max: PROTOCOL_MAX,
             agreed: Agreed::NOTHING,
@@ -319,10 +313,10 @@ impl Link {
             dialling: false,
             complete_since: None,
             stage_deadline: None,
-            leaving_at: None,
-            heard_at: Instant(0),
+            standalone_at: None,
+            last_received_at: Instant(0),
             pinged_at: None,
-            log: TransferLog::new(),
+            transfer_log: TransferLog::new(),
             epoch_touched_at: Instant(0),
             epoch_has_completed: false,
             urged: None,
@@ -330,7 +324,7 @@ impl Link {
             sequences: BTreeMap::new(),
             peer_is_tentative: false,
             fenced: false,
-            asked: None,
+            pending_change: None,
             deferred: VecDeque::new(),
         }
     }
@@ -357,25 +351,25 @@ impl Link {
 
     /// Whether the handshake is complete, so that device packets may be sent.
     pub fn is_open(&self) -> bool {
-        self.stage == Stage::Open && self.data.is_some() && self.meta.is_some()
+        self.stage == HandshakeStage::Open && self.data.is_some() && self.meta.is_some()
     }
 
     /// Whether the initial state exchange is in progress (`WFReportParams`). Roles and disk states must not
     /// change meanwhile.
-    pub fn is_introducing(&self) -> bool {
+    pub fn is_exchanging_state(&self) -> bool {
         self.state == ConnectionState::WFReportParams
     }
 
     /// Sends a packet on the data socket, if there is one.
-    pub fn send(&self, turn: &mut Turn, volume: u16, packet: Packet, data: Option<Slice>) {
+    pub fn send(&self, turn: &mut Context, volume: u16, packet: Packet, data: Option<Slice>) {
         if let Some(socket) = self.data {
             turn.out.push(Action::Send { socket, volume, packet, data });
         }
     }
 
     /// Sends a packet on the meta socket. An acknowledgement gets the volume's next sequence number.
-    pub fn send_meta(&mut self, turn: &mut Turn, volume: u16, mut packet: Packet) {
-        if let Some(ack) = numbered_mut(&mut packet) {
+    pub fn send_meta(&mut self, turn: &mut Context, volume: u16, mut packet: Packet) {
+        if let Some(ack) = sequenced_ack_mut(&mut packet) {
             ack.seq_num = self.next_sequence(volume);
         }
         if let Some(socket) = self.meta {
@@ -392,7 +386,7 @@ impl Link {
     }
 
     /// Restarts the sequence numbers at 1 for a new connection.
-    pub fn number_anew(&mut self) {
+    pub fn reset_sequences(&mut self) {
         self.sequences.clear();
     }
 
@@ -402,15 +396,15 @@ impl Link {
     }
 
     /// Whether `socket` was accepted and has not sent its initial packet.
-    pub fn is_unnamed(&self, socket: SocketId) -> bool {
-        self.unnamed.iter().any(|unnamed| unnamed.socket == socket)
+    pub fn is_unidentified(&self, socket: SocketId) -> bool {
+        self.unidentified.iter().any(|unidentified| unidentified.socket == socket)
     }
 
     /// Removes `socket` from the unidentified sockets. Returns false if it was not among them.
-    pub fn forget_unnamed(&mut self, socket: SocketId) -> bool {
-        let before = self.unnamed.len();
-        self.unnamed.retain(|unnamed| unnamed.socket != socket);
-        self.unnamed.len() < before
+    pub fn remove_unidentified(&mut self, socket: SocketId) -> bool {
+        let before = self.unidentified.len();
+        self.unidentified.retain(|unidentified| unidentified.socket != socket);
+        self.unidentified.len() < before
     }
 
     /// Returns `max-epoch-size`.
@@ -419,20 +413,20 @@ impl Link {
     }
 
     /// Closes the open epoch, unless it is empty, and makes sure that the peer confirms it without delay.
-    pub fn close_epoch(&mut self, turn: &mut Turn) {
+    pub fn flush_epoch(&mut self, turn: &mut Context) {
         self.end_epoch(turn);
-        let newest = self.log.newest_closed();
+        let newest = self.transfer_log.newest_closed();
         // The peer delays the flush for a full epoch unless it is told that a request waits.
-        if newest != self.urged && self.log.newest_closed_len() >= self.epoch_writes_max() {
+        if newest != self.urged && self.transfer_log.newest_closed_len() >= self.epoch_writes_max() {
             self.urged = newest;
             self.send(turn, 0, Packet::UnplugRemote, None);
         }
     }
 
     /// Closes the open epoch, unless it is empty, by sending a barrier.
-    pub fn end_epoch(&mut self, turn: &mut Turn) {
+    pub fn end_epoch(&mut self, turn: &mut Context) {
         self.epoch_has_completed = false;
-        if let Some(barrier) = self.log.close() {
+        if let Some(barrier) = self.transfer_log.close() {
             self.barrier_sent_at = turn.now;
             self.send(turn, 0, Packet::Barrier { barrier }, None);
         }
@@ -440,17 +434,17 @@ impl Link {
 
     /// Returns when both sockets will have been open for `socket-check-timeout`. If that option is unset,
     /// upstream waits for `ping-timeout`. Lockstep does not, because it notices a closed socket at any stage.
-    pub fn introduction_at(&self) -> Option<Instant> {
+    pub fn handshake_start(&self) -> Option<Instant> {
         self.complete_since.map(|since| since + crate::time::tenths(self.options().socket_check_timeout_ds))
     }
 
     /// Returns the timeout for each handshake packet: four times `ping-timeout`, as upstream.
-    pub fn handshake_patience(&self) -> Duration {
+    pub fn handshake_timeout(&self) -> Duration {
         crate::time::tenths(self.options().ping_timeout_ds) * 4
     }
 }
 
-impl Default for Link {
+impl Default for Connection {
     fn default() -> Self {
         Self::new()
     }
@@ -458,7 +452,7 @@ impl Default for Link {
 
 /// Returns the body of an acknowledgement that carries a sequence number (those for which upstream calls
 /// `update_peer_seq`).
-pub fn numbered_mut(packet: &mut Packet) -> Option<&mut BlockAck> {
+pub fn sequenced_ack_mut(packet: &mut Packet) -> Option<&mut BlockAck> {
     match packet {
         Packet::RecvAck(ack)
         | Packet::WriteAck(ack)

@@ -10,18 +10,18 @@ use drbd_format::wire::{Packet, SyncParam};
 use crate::admin::{NetOptions, ReplicationProtocol};
 use crate::congestion::BLOCK;
 use crate::connect::protocol_packet;
-use crate::event::{Level, Ticket};
+use crate::event::{CommandId, Level};
 use crate::resource::Resource;
 use crate::state::{code, refused};
 
 /// The first protocol version with `P_PROTOCOL_UPDATE`.
-const SETTINGS_CHANGE: u32 = 100;
+const PROTOCOL_UPDATE: u32 = 100;
 
 /// The first protocol version whose `P_SYNC_PARAM` carries `verify-alg`. The next version adds `csums-alg`.
-const NAMES_VERIFY_ALG: u32 = 88;
+const PROTOCOL_VERIFY_ALG: u32 = 88;
 
 /// Returns the error code if `options` are invalid in themselves.
-pub(crate) fn fault(options: &NetOptions) -> Option<i32> {
+pub(crate) fn validation_error(options: &NetOptions) -> Option<i32> {
     if options.allow_two_primaries && options.protocol != ReplicationProtocol::C {
         return Some(code::NOT_PROTO_C);
     }
@@ -34,8 +34,8 @@ pub(crate) fn fault(options: &NetOptions) -> Option<i32> {
         (&options.data_integrity_alg, code::INTEGRITY_ALG),
     ];
     let unknown = |name: &str| !name.is_empty() && Digest::by_name(name).is_none();
-    if let Some((_, number)) = digests.into_iter().find(|(name, _)| unknown(name)) {
-        return Some(number);
+    if let Some((_, error_code)) = digests.into_iter().find(|(name, _)| unknown(name)) {
+        return Some(error_code);
     }
     let hmac = &options.cram_hmac_alg;
     (!hmac.is_empty() && CramHmac::by_name(hmac).is_none()).then_some(code::AUTH_ALG)
@@ -43,27 +43,29 @@ pub(crate) fn fault(options: &NetOptions) -> Option<i32> {
 
 impl Resource {
     /// Handles the `net-options` command, which replaces all options of a configured connection.
-    pub(crate) fn change_net_options(&mut self, ticket: Ticket, options: NetOptions) {
+    pub(crate) fn change_net_options(&mut self, ticket: CommandId, options: NetOptions) {
         let Some(old) = self.link.configuration.as_ref().map(|c| c.options.clone()) else {
-            return self.answer(ticket, Err(refused(code::NO_NET_CONFIG)));
+            return self.reply(ticket, Err(refused(code::NO_NET_CONFIG)));
         };
-        if let Some(number) = self.change_fault(&old, &options).or_else(|| fault(&options)) {
-            return self.answer(ticket, Err(refused(number)));
+        if let Some(error_code) =
+            self.net_options_change_error(&old, &options).or_else(|| validation_error(&options))
+        {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         let Some(configuration) = &mut self.link.configuration else { return };
         configuration.options = options;
         if self.link.is_open() {
-            self.tell_net_options(&old);
+            self.send_net_options(&old);
         }
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// Returns the error code if `new` cannot replace `old` in the current state.
-    fn change_fault(&self, old: &NetOptions, new: &NetOptions) -> Option<i32> {
+    fn net_options_change_error(&self, old: &NetOptions, new: &NetOptions) -> Option<i32> {
         let agreed_upon = old.protocol != new.protocol
             || old.allow_two_primaries != new.allow_two_primaries
             || old.data_integrity_alg != new.data_integrity_alg;
-        if agreed_upon && self.link.is_open() && self.link.agreed.protocol < SETTINGS_CHANGE {
+        if agreed_upon && self.link.is_open() && self.link.agreed.protocol < PROTOCOL_UPDATE {
             return Some(code::NEED_APV_100);
         }
         let runs = |states: &[C]| self.devices.values().any(|d| states.contains(&d.state.conn));
@@ -78,11 +80,11 @@ impl Resource {
     }
 
     /// Sends the peer the changed options that concern it.
-    fn tell_net_options(&mut self, old: &NetOptions) {
+    fn send_net_options(&mut self, old: &NetOptions) {
         let Some(configuration) = &self.link.configuration else { return };
         let options = configuration.options.clone();
-        if self.link.agreed.protocol >= SETTINGS_CHANGE {
-            let packet = protocol_packet(&options, configuration.meeting);
+        if self.link.agreed.protocol >= PROTOCOL_UPDATE {
+            let packet = protocol_packet(&options, configuration.params);
             self.link.send(&mut self.turn, 0, Packet::ProtocolUpdate(packet), None);
             if options.data_integrity_alg != old.data_integrity_alg {
                 self.change_sent_integrity();
@@ -101,8 +103,8 @@ impl Resource {
         let protocol = self.link.agreed.protocol;
         let ours = self.link.options().clone();
         let settings = [
-            ("verify-alg", &ours.verify_alg, &theirs.verify_alg, NAMES_VERIFY_ALG),
-            ("csums-alg", &ours.csums_alg, &theirs.csums_alg, NAMES_VERIFY_ALG + 1),
+            ("verify-alg", &ours.verify_alg, &theirs.verify_alg, PROTOCOL_VERIFY_ALG),
+            ("csums-alg", &ours.csums_alg, &theirs.csums_alg, PROTOCOL_VERIFY_ALG + 1),
         ];
         for (what, ours, theirs, since) in settings {
             if protocol < since || ours == theirs {
@@ -111,14 +113,14 @@ impl Resource {
             if conn == C::WFReportParams {
                 let text = format!("Different {what} settings. me=\"{ours}\" peer=\"{theirs}\"");
                 self.turn.log(Level::Error, text);
-                return self.stand_alone();
+                return self.go_standalone();
             }
             if theirs.is_empty() {
                 continue;
             }
             if Digest::by_name(theirs).is_none() {
                 self.turn.log(Level::Error, format_args!("Can not allocate \"{theirs}\" as {what}"));
-                return self.stand_alone();
+                return self.go_standalone();
             }
             let Some(configuration) = &mut self.link.configuration else { return };
             let options = &mut configuration.options;

@@ -14,9 +14,9 @@ use crate::device::{BLOCK_SECTORS, Device};
 use crate::time::Instant;
 
 /// The interval between two steps of the controller (`SLEEP_TIME`).
-pub const TURN: Duration = Duration::from_millis(100);
+pub const STEP: Duration = Duration::from_millis(100);
 
-const TURNS_PER_S: i64 = 10;
+const STEPS_PER_S: i64 = 10;
 
 /// The device counts as idle with up to this much application I/O between two checks.
 const IDLE_SECTORS: u64 = 64;
@@ -32,39 +32,39 @@ pub fn longest_blocks(allowed_sectors: u64, options: &DiskOptions) -> u64 {
 
 /// The state of the resync controller, and the request allowance from its last step.
 #[derive(Debug)]
-pub struct Pace {
+pub struct ResyncController {
     /// The sectors received since the last step.
     arrived: i64,
     /// The sectors requested, minus those that had arrived by the last step.
     in_flight: i64,
     /// The planned corrections for the coming steps, nearest first.
     plan: VecDeque<i64>,
-    turn_at: Instant,
+    next_step_at: Instant,
     /// The sectors that may still be requested in this step.
     allowed: u64,
     /// The target rate in KiB per second, as of the last step.
     wanted: u64,
     /// The resync is throttled in this step, in favour of application I/O.
-    held: bool,
+    throttled: bool,
     /// With a fixed rate, the start of the accounting period. `fixed_requested` counts the sectors requested
     /// since.
     fixed_from: Instant,
-    fixed_asked: u64,
+    fixed_requested: u64,
 }
 
-impl Pace {
+impl ResyncController {
     /// Creates a controller with nothing in flight. Its first step is due at once.
     pub fn new(now: Instant) -> Self {
         Self {
             arrived: 0,
             in_flight: 0,
             plan: VecDeque::new(),
-            turn_at: now,
+            next_step_at: now,
             allowed: 0,
             wanted: 0,
-            held: false,
+            throttled: false,
             fixed_from: now,
-            fixed_asked: 0,
+            fixed_requested: 0,
         }
     }
 
@@ -74,58 +74,58 @@ impl Pace {
     }
 
     /// Accounts for requested sectors that have arrived or were refused.
-    pub fn came(&mut self, sectors: u64) {
+    pub fn record_reply(&mut self, sectors: u64) {
         self.arrived += sectors as i64;
     }
 
     /// Accounts for a new request.
-    pub fn asked(&mut self, sectors: u64) {
+    pub fn record_request(&mut self, sectors: u64) {
         self.in_flight += sectors as i64;
         self.allowed = self.allowed.saturating_sub(sectors);
-        self.fixed_asked += sectors;
+        self.fixed_requested += sectors;
     }
 
     /// Whether the next step is due.
     pub fn is_due(&self, now: Instant) -> bool {
-        now >= self.turn_at
+        now >= self.next_step_at
     }
 
     /// Returns when the resync should next try to send requests.
     pub fn deadline(&self, now: Instant, is_fixed: bool) -> Instant {
         let fixed = now + Duration::from_millis(20);
-        match (is_fixed && !self.held, self.turn_at > now) {
+        match (is_fixed && !self.throttled, self.next_step_at > now) {
             (true, _) => fixed,
-            (false, true) => self.turn_at,
-            (false, false) => now + TURN,
+            (false, true) => self.next_step_at,
+            (false, false) => now + STEP,
         }
     }
 
     /// Runs one step of the controller. `throttled` allows no requests in this step. `buffers` is
     /// `max-buffers`, which limits the data in flight.
-    pub fn decide(&mut self, now: Instant, options: &DiskOptions, buffers: u32, held: bool) {
-        self.turn_at = now + TURN;
-        self.held = held;
+    pub fn step(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
+        self.next_step_at = now + STEP;
+        self.throttled = throttled;
         let arrived = std::mem::take(&mut self.arrived);
         self.in_flight = (self.in_flight - arrived).max(0);
         if options.c_plan_ahead_ds == 0 {
             self.wanted = u64::from(options.resync_rate_kib_per_s);
             return;
         }
-        let sectors = self.controlled(options, arrived) / BLOCK_SECTORS as i64 * BLOCK_SECTORS as i64;
-        self.wanted = (sectors / 2 * TURNS_PER_S) as u64;
+        let sectors = self.plan_step(options, arrived) / BLOCK_SECTORS as i64 * BLOCK_SECTORS as i64;
+        self.wanted = (sectors / 2 * STEPS_PER_S) as u64;
         let room = i64::from(buffers / 2) * BLOCK_SECTORS as i64 - self.in_flight;
-        self.allowed = if held { 0 } else { sectors.min(room).max(0) as u64 };
+        self.allowed = if throttled { 0 } else { sectors.min(room).max(0) as u64 };
     }
 
     /// Returns the sectors to request in this step, given that `arrived` sectors came in during the last one.
-    fn controlled(&mut self, options: &DiskOptions, arrived: i64) -> i64 {
+    fn plan_step(&mut self, options: &DiskOptions, arrived: i64) -> i64 {
         let steps = i64::from(options.c_plan_ahead_ds);
         if self.plan.len() as i64 != steps {
             self.plan = std::iter::repeat_n(0, options.c_plan_ahead_ds as usize).collect();
         }
-        let per_turn = |kib_per_s: u32| i64::from(kib_per_s) * 2 / TURNS_PER_S;
+        let per_step = |kib_per_s: u32| i64::from(kib_per_s) * 2 / STEPS_PER_S;
         let want = if self.in_flight + arrived == 0 {
-            per_turn(options.resync_rate_kib_per_s) * steps
+            per_step(options.resync_rate_kib_per_s) * steps
         } else if options.c_fill_target_sectors != 0 {
             i64::from(options.c_fill_target_sectors)
         } else {
@@ -138,31 +138,31 @@ impl Pace {
         }
         let now = self.plan.pop_front().unwrap_or(0);
         self.plan.push_back(0);
-        (arrived + now).clamp(0, per_turn(options.c_max_rate_kib_per_s))
+        (arrived + now).clamp(0, per_step(options.c_max_rate_kib_per_s))
     }
 
     /// Returns the number of sectors that may be requested now.
     pub fn allowance(&mut self, now: Instant, options: &DiskOptions) -> u64 {
-        if options.c_plan_ahead_ds != 0 || self.held {
-            return if self.held { 0 } else { self.allowed };
+        if options.c_plan_ahead_ds != 0 || self.throttled {
+            return if self.throttled { 0 } else { self.allowed };
         }
         // Unused allowance accumulates for at most a tenth of a second.
         let rate = u64::from(options.resync_rate_kib_per_s) * 2;
         let since_ms = now.since(self.fixed_from).as_millis() as u64;
         let mut allowed = rate.saturating_mul(since_ms + 50) / 1000;
-        if allowed > self.fixed_asked + rate / 10 {
+        if allowed > self.fixed_requested + rate / 10 {
             self.fixed_from = now;
-            self.fixed_asked = 0;
+            self.fixed_requested = 0;
             allowed = rate / 10;
         }
-        allowed.saturating_sub(self.fixed_asked)
+        allowed.saturating_sub(self.fixed_requested)
     }
 }
 
 impl Device {
     /// Whether the resync should pause, because applications have used the device since the last check and
     /// the resync is faster than `c-min-rate`.
-    pub(crate) fn resync_should_wait(&mut self, now: Instant) -> bool {
+    pub(crate) fn should_throttle_resync(&mut self, now: Instant) -> bool {
         let (progress, left) = match (&self.verify, &self.resync) {
             (Some(verify), _) => (&verify.progress, verify.left),
             (None, Some(resync)) => (&resync.progress, self.dirty_blocks()),
@@ -174,7 +174,7 @@ impl Device {
             return false;
         }
         self.application_seen_sectors = self.application_sectors;
-        progress.late_speed_kib_per_s(now, left) > u64::from(least)
+        progress.recent_speed_kib_per_s(now, left) > u64::from(least)
     }
 }
 
@@ -187,95 +187,98 @@ mod tests {
     }
 
     /// Returns the sectors requested in each step, if every request is answered within its step.
-    fn course(options: &DiskOptions, turns: u64) -> Vec<u64> {
-        let mut pace = Pace::new(Instant(0));
-        let mut course = Vec::new();
-        for turn in 0..turns {
-            let now = Instant(0) + TURN * turn as u32;
-            assert!(pace.is_due(now));
-            pace.decide(now, options, 1 << 20, false);
-            let sectors = pace.allowance(now, options);
-            pace.asked(sectors);
-            assert_eq!(pace.allowance(now, options), 0, "one turn's worth a turn");
-            pace.came(sectors);
-            course.push(sectors);
+    fn requests_per_step(options: &DiskOptions, steps: u64) -> Vec<u64> {
+        let mut controller = ResyncController::new(Instant(0));
+        let mut requests = Vec::new();
+        for step in 0..steps {
+            let now = Instant(0) + STEP * step as u32;
+            assert!(controller.is_due(now));
+            controller.step(now, options, 1 << 20, false);
+            let sectors = controller.allowance(now, options);
+            controller.record_request(sectors);
+            assert_eq!(controller.allowance(now, options), 0, "one turn's worth a turn");
+            controller.record_reply(sectors);
+            requests.push(sectors);
         }
-        course
+        requests
     }
 
     #[test]
-    fn it_begins_with_the_rate_and_goes_on_with_the_fill_target() {
+    fn the_controller_starts_at_resync_rate_then_follows_the_fill_target() {
         // 30 MiB/s is 6144 sectors per step. (Capture 01a: 65496 KB in 1.7 to 2.1 s.)
-        let course = course(&options(), 600);
-        assert_eq!(course[..4], [6144, 6456, 6776, 7120]);
-        let first_20_kib = course[..20].iter().sum::<u64>() / 2;
+        let requests = requests_per_step(&options(), 600);
+        assert_eq!(requests[..4], [6144, 6456, 6776, 7120]);
+        let first_20_kib = requests[..20].iter().sum::<u64>() / 2;
         assert!((65_496..110_000).contains(&first_20_kib), "{first_20_kib} KiB in two seconds");
-        assert!(course.iter().all(|&sectors| sectors <= 20480), "at most 100 MiB/s: {course:?}");
+        assert!(requests.iter().all(|&sectors| sectors <= 20480), "at most 100 MiB/s: {requests:?}");
     }
 
     /// Two kernel nodes took 42.6 s for 512 MiB with the default options, limited only by the controller.
     /// (Their steps were slightly longer, because they end on a timer tick.)
     #[test]
-    fn at_the_defaults_it_rises_as_upstreams() {
+    fn the_default_ramp_up_matches_upstream() {
         let options = DiskOptions::default();
-        let mut pace = Pace::new(Instant(0));
-        let (mut came, mut turns) = (0, 0_u32);
-        while came < 512 << 11 {
-            let now = Instant(0) + TURN * turns;
-            pace.decide(now, &options, 2048, false);
-            let allowed = pace.allowance(now, &options);
+        let mut controller = ResyncController::new(Instant(0));
+        let (mut received, mut steps) = (0, 0_u32);
+        while received < 512 << 11 {
+            let now = Instant(0) + STEP * steps;
+            controller.step(now, &options, 2048, false);
+            let allowed = controller.allowance(now, &options);
             let sectors =
                 if allowed < BLOCK_SECTORS { 0 } else { longest_blocks(allowed, &options) * BLOCK_SECTORS };
-            pace.asked(sectors);
-            pace.came(sectors);
-            came += sectors;
-            turns += 1;
+            controller.record_request(sectors);
+            controller.record_reply(sectors);
+            received += sectors;
+            steps += 1;
         }
-        assert!((340..430).contains(&turns), "{turns} turns of a tenth of a second");
+        assert!((340..430).contains(&steps), "{steps} turns of a tenth of a second");
     }
 
     #[test]
-    fn a_slow_link_gets_what_fills_it() {
+    fn a_slow_link_stays_near_the_fill_target() {
         let options = DiskOptions { c_fill_target_sectors: 800, resync_rate_kib_per_s: 250, ..options() };
-        let mut pace = Pace::new(Instant(0));
-        let (mut under_way, mut late) = (0, 0);
-        for turn in 0..600_u32 {
-            let now = Instant(0) + TURN * turn;
-            pace.decide(now, &options, 1 << 20, false);
-            let sectors = pace.allowance(now, &options);
-            pace.asked(sectors);
-            under_way += sectors;
+        let mut controller = ResyncController::new(Instant(0));
+        let (mut in_flight, mut late) = (0, 0);
+        for step in 0..600_u32 {
+            let now = Instant(0) + STEP * step;
+            controller.step(now, &options, 1 << 20, false);
+            let sectors = controller.allowance(now, &options);
+            controller.record_request(sectors);
+            in_flight += sectors;
             // The link carries 400 sectors per step.
-            let came = under_way.min(400);
-            pace.came(came);
-            under_way -= came;
-            if turn > 500 {
-                late = late.max(under_way);
+            let received = in_flight.min(400);
+            controller.record_reply(received);
+            in_flight -= received;
+            if step > 500 {
+                late = late.max(in_flight);
             }
         }
         assert!((200..=1200).contains(&late), "{late} sectors wait with a target of 800");
     }
 
     #[test]
-    fn buffers_and_users_of_the_device_limit_it() {
-        let mut pace = Pace::new(Instant(0));
-        pace.decide(Instant(0), &options(), 64, false);
-        assert_eq!(pace.allowance(Instant(0), &options()), 32 * 8, "half the buffers of a page each");
-        pace.decide(Instant(0) + TURN, &options(), 64, true);
-        assert_eq!(pace.allowance(Instant(0) + TURN, &options()), 0, "held");
+    fn max_buffers_and_throttling_limit_the_allowance() {
+        let mut controller = ResyncController::new(Instant(0));
+        controller.step(Instant(0), &options(), 64, false);
+        assert_eq!(controller.allowance(Instant(0), &options()), 32 * 8, "half the buffers of a page each");
+        controller.step(Instant(0) + STEP, &options(), 64, true);
+        assert_eq!(controller.allowance(Instant(0) + STEP, &options()), 0, "held");
     }
 
     #[test]
     fn a_fixed_rate_is_kept() {
         let options = DiskOptions { c_plan_ahead_ds: 0, resync_rate_kib_per_s: 1024, ..options() };
-        let mut pace = Pace::new(Instant(0));
-        let mut asked = 0;
+        let mut controller = ResyncController::new(Instant(0));
+        let mut requested = 0;
         for ms in 0..2000_u32 {
             let now = Instant(0) + Duration::from_millis(1) * ms;
-            let sectors = pace.allowance(now, &options);
-            pace.asked(sectors);
-            asked += sectors;
+            let sectors = controller.allowance(now, &options);
+            controller.record_request(sectors);
+            requested += sectors;
         }
-        assert!((4096..4096 + 256).contains(&asked), "{asked} sectors in two seconds at 2048 a second");
+        assert!(
+            (4096..4096 + 256).contains(&requested),
+            "{requested} sectors in two seconds at 2048 a second"
+        );
     }
 }

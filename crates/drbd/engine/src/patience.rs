@@ -10,9 +10,9 @@ use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
 use crate::admin::NetOptions;
-use crate::device::{Device, Leg};
+use crate::device::{Device, IoState};
 use crate::event::{Level, SocketId};
-use crate::link::{Link, Stage};
+use crate::link::{Connection, HandshakeStage};
 use crate::resource::Resource;
 use crate::time::{Instant, tenths};
 
@@ -35,10 +35,10 @@ pub struct Stall {
     periods: u32,
 }
 
-impl Link {
+impl Connection {
     /// Returns how long the peer may take for a request (`timeout` times `ko-count`), or `None` if there is
     /// no limit.
-    fn request_patience(&self) -> Option<Duration> {
+    fn request_timeout(&self) -> Option<Duration> {
         let options = &self.configuration.as_ref()?.options;
         (options.ko_count != 0).then(|| tenths(options.timeout_ds) * options.ko_count)
     }
@@ -52,19 +52,22 @@ impl Device {
     /// Returns when the oldest write that the peer has not acknowledged was sent.
     fn oldest_unacknowledged(&self) -> Option<Instant> {
         // Fragments are ordered by tag, which is close to the order of sending.
-        self.parts.values().find(|part| part.remote == Leg::Pending).map(|part| part.begun_at)
+        self.fragments
+            .values()
+            .find(|fragment| fragment.remote == IoState::Pending)
+            .map(|fragment| fragment.started_at)
     }
 }
 
-impl Link {
+impl Connection {
     /// Whether the send queue of `socket` is blocked.
-    fn stalls(&self, socket: Option<SocketId>) -> bool {
+    fn is_stalled(&self, socket: Option<SocketId>) -> bool {
         self.stalls.iter().any(|stall| Some(stall.socket) == socket)
     }
 
     /// Whether the data socket's send queue is blocked.
     pub fn is_full(&self) -> bool {
-        self.stalls(self.data)
+        self.is_stalled(self.data)
     }
 
     /// Returns `max-buffers` in bytes: the memory that the peer's requests may occupy.
@@ -73,14 +76,14 @@ impl Link {
     }
 
     /// Whether the peer is reading its replies. If not, no further requests are read from it.
-    pub fn peer_takes_answers(&self, buffers_bytes: u64) -> bool {
-        let is_behind = self.stalls(self.data) && self.unsent_reply_bytes >= buffers_bytes;
-        !is_behind && !self.stalls(self.meta)
+    pub fn peer_reads_replies(&self, buffers_bytes: u64) -> bool {
+        let is_behind = self.is_stalled(self.data) && self.unsent_reply_bytes >= buffers_bytes;
+        !is_behind && !self.is_stalled(self.meta)
     }
 
     /// Accounts for a reply with `bytes` of data, if it has to wait in the send queue.
-    pub fn replies(&mut self, bytes: u64) {
-        if self.stalls(self.data) {
+    pub fn account_reply(&mut self, bytes: u64) {
+        if self.is_stalled(self.data) {
             self.unsent_reply_bytes += bytes + WAITING_PACKET_BYTES;
         }
     }
@@ -88,16 +91,16 @@ impl Link {
 
 impl Resource {
     /// Answers the peer's ping. Drops the connection if the peer keeps pinging without reading the answers.
-    pub(crate) fn pinged(&mut self) {
-        if self.link.stage == Stage::Sockets {
+    pub(crate) fn ping_received(&mut self) {
+        if self.link.stage == HandshakeStage::Sockets {
             // The peer believes that it is connected, but one of its sockets is unknown here. The missing
             // answer makes it reconnect.
             return;
         }
         self.link.unread_ping_acks =
-            if self.link.stalls(self.link.meta) { self.link.unread_ping_acks + 1 } else { 0 };
+            if self.link.is_stalled(self.link.meta) { self.link.unread_ping_acks + 1 } else { 0 };
         if self.link.unread_ping_acks > UNREAD_PING_ACKS_MAX {
-            return self.misbehaved("more pings than it reads answers");
+            return self.protocol_error("more pings than it reads answers");
         }
         self.link.send_meta(&mut self.turn, 0, Packet::PingAck);
     }
@@ -116,12 +119,12 @@ impl Resource {
     }
 
     /// Records that a socket's send queue is blocked, which restarts its timeout, or that the queue is empty.
-    pub(crate) fn sending(&mut self, socket: SocketId, waits: bool) {
+    pub(crate) fn send_blocked(&mut self, socket: SocketId, waits: bool) {
         self.link.stalls.retain(|stall| stall.socket != socket);
         let is_ours = self.link.data == Some(socket) || self.link.is_meta(socket);
         if !waits && self.link.data == Some(socket) {
             self.link.unsent_reply_bytes = 0;
-            self.handed_over();
+            self.send_queue_drained();
         }
         if waits && is_ours {
             self.link.stalls.push(Stall { socket, since: self.turn.now, periods: 0 });
@@ -129,23 +132,23 @@ impl Resource {
     }
 
     /// Runs the connection's timers: connection attempts, handshake, pings, and request timeouts.
-    pub(crate) fn keep_time(&mut self) {
+    pub(crate) fn handle_timers(&mut self) {
         let now = self.turn.now;
-        self.promote_again_if_due();
+        self.retry_promotion_if_due();
         if self.link.dial_at.is_some_and(|at| at <= now) {
             self.link.dial_at = None;
             self.dial();
         }
-        if self.link.leaving_at.is_some_and(|at| at <= now) {
-            return self.stand_alone();
+        if self.link.standalone_at.is_some_and(|at| at <= now) {
+            return self.go_standalone();
         }
-        self.close_silent_sockets();
+        self.close_unidentified_sockets();
         if self.link.complete_since.is_some() {
-            self.introduce_if_complete();
+            self.start_handshake_if_ready();
         }
         if self.link.stage_deadline.is_some_and(|at| at <= now) {
             self.turn.log(Level::Error, "handshake timed out: the peer did not answer; reconnecting");
-            return self.lose(C::NetworkFailure);
+            return self.lose_connection(C::NetworkFailure);
         }
         if !self.link.is_open() {
             return;
@@ -155,37 +158,37 @@ impl Resource {
         let ping_interval = Duration::from_secs(u64::from(options.ping_int_s));
         if let Some(pinged) = self.link.pinged_at {
             // Any packet received since the ping also shows that the peer is alive.
-            if now.since(pinged.max(self.link.heard_at)) >= ping_timeout {
+            if now.since(pinged.max(self.link.last_received_at)) >= ping_timeout {
                 self.turn.log(Level::Error, "PingAck did not arrive in time.");
-                return self.lose(C::NetworkFailure);
+                return self.lose_connection(C::NetworkFailure);
             }
-        } else if now.since(self.link.heard_at) >= ping_interval {
+        } else if now.since(self.link.last_received_at) >= ping_interval {
             self.ping();
         }
         let missed = |d: &Device| !d.early_writes.is_empty() && now.since(d.early_since) >= ping_timeout;
         if self.devices.values().any(missed) {
             self.turn.log(Level::Error, "Timed out waiting for missing ack packets; disconnecting");
-            return self.lose(C::ProtocolError);
+            return self.lose_connection(C::ProtocolError);
         }
         if self.is_request_overdue() || self.is_socket_stuck() {
-            self.lose(C::Timeout);
+            self.lose_connection(C::Timeout);
         }
     }
 
     /// Whether the oldest unacknowledged write has timed out or, if there is none, the last barrier.
     fn is_request_overdue(&mut self) -> bool {
-        let Some(patience) = self.link.request_patience() else { return false };
+        let Some(limit) = self.link.request_timeout() else { return false };
         let now = self.turn.now;
         if let Some(sent) = self.devices.values().filter_map(Device::oldest_unacknowledged).min() {
             let waited = now.since(sent);
-            if waited < patience {
+            if waited < limit {
                 return false;
             }
             self.log_overdue("finish a request", waited);
             return true;
         }
         let waited = now.since(self.link.barrier_sent_at);
-        if !self.link.log.awaits_confirmation() || waited < patience {
+        if !self.link.transfer_log.awaits_confirmation() || waited < limit {
             return false;
         }
         self.log_overdue("answer a P_BARRIER", waited);
@@ -228,23 +231,29 @@ impl Resource {
     }
 
     /// Closes accepted sockets that have not sent their initial packet within the handshake timeout.
-    fn close_silent_sockets(&mut self) {
-        let (now, patience) = (self.turn.now, self.link.handshake_patience());
-        while let Some(first) = self.link.unnamed.first().filter(|s| now.since(s.since) >= patience) {
+    fn close_unidentified_sockets(&mut self) {
+        let (now, limit) = (self.turn.now, self.link.handshake_timeout());
+        while let Some(first) = self.link.unidentified.first().filter(|s| now.since(s.since) >= limit) {
             let socket = first.socket;
-            self.link.unnamed.remove(0);
-            self.close(socket, false);
+            self.link.unidentified.remove(0);
+            self.close_socket(socket, false);
         }
     }
 
     /// Returns when the next of the connection's timers expires.
-    pub(crate) fn link_deadline(&self) -> Option<Instant> {
+    pub(crate) fn connection_deadline(&self) -> Option<Instant> {
         let link = &self.link;
-        let patience = link.handshake_patience();
-        let silent = link.unnamed.first().map(|s| s.since + patience);
-        let promotion = self.second_promotion.map(|(at, _)| at);
-        let alone =
-            [link.dial_at, link.stage_deadline, link.leaving_at, link.introduction_at(), silent, promotion];
+        let limit = link.handshake_timeout();
+        let silent = link.unidentified.first().map(|s| s.since + limit);
+        let promotion = self.promotion_retry.map(|(at, _)| at);
+        let alone = [
+            link.dial_at,
+            link.stage_deadline,
+            link.standalone_at,
+            link.handshake_start(),
+            silent,
+            promotion,
+        ];
         let mut first = alone.into_iter().flatten().min();
         let mut by = |at: Instant| first = Some(first.map_or(at, |first: Instant| first.min(at)));
         let Some(options) = link.configuration.as_ref().map(|c| &c.options).filter(|_| link.is_open()) else {
@@ -255,16 +264,16 @@ impl Resource {
         }
         let ping_timeout = tenths(options.ping_timeout_ds);
         by(match link.pinged_at {
-            Some(at) => at.max(link.heard_at) + ping_timeout,
-            None => link.heard_at + Duration::from_secs(u64::from(options.ping_int_s)),
+            Some(at) => at.max(link.last_received_at) + ping_timeout,
+            None => link.last_received_at + Duration::from_secs(u64::from(options.ping_int_s)),
         });
         for device in self.devices.values().filter(|d| !d.early_writes.is_empty()) {
             by(device.early_since + ping_timeout);
         }
-        if let Some(patience) = link.request_patience() {
+        if let Some(limit) = link.request_timeout() {
             match self.devices.values().filter_map(Device::oldest_unacknowledged).min() {
-                Some(sent) => by(sent + patience),
-                None if link.log.awaits_confirmation() => by(link.barrier_sent_at + patience),
+                Some(sent) => by(sent + limit),
+                None if link.transfer_log.awaits_confirmation() => by(link.barrier_sent_at + limit),
                 None => {}
             }
         }

@@ -7,12 +7,12 @@ use units::SectorRange;
 
 use crate::admin::ReplicationProtocol;
 use crate::application::extents_of;
-use crate::conflicts::without;
-use crate::device::{Change, Device, Owner, PeerWrite, Purpose};
+use crate::conflicts::subtract_ranges;
+use crate::device::{Device, DiskOpKind, LockOwner, PeerWrite, WriteKind};
 use crate::event::{Action, IoFault, Payload, Slice, SocketId, Tag};
 use crate::link::PeerEpoch;
-use crate::protocol_version::CONNECTION_HAS_VOLUMES;
-use crate::resource::{Resource, Then};
+use crate::protocol_version::PROTOCOL_VOLUMES;
+use crate::resource::{OnDurable, Resource};
 
 /// The block ID that marks resync requests and their acknowledgements (`ID_SYNCER`).
 pub const ID_SYNCER: u64 = u64::MAX;
@@ -34,16 +34,16 @@ pub(crate) fn checked_range(
     size_sectors: u64,
     bytes_max: u64,
 ) -> Option<SectorRange> {
-    let sound = bytes != 0 && bytes.is_multiple_of(512) && bytes <= bytes_max;
+    let is_valid = bytes != 0 && bytes.is_multiple_of(512) && bytes <= bytes_max;
     let count = bytes / 512;
-    (sound && sector.checked_add(count)? <= size_sectors).then(|| SectorRange::new(sector, count))
+    (is_valid && sector.checked_add(count)? <= size_sectors).then(|| SectorRange::new(sector, count))
 }
 
 impl Device {
     /// Returns the buffer memory held by the peer's writes and by its reads that have started (`pp_in_use`).
     fn peer_buffer_bytes(&self) -> u64 {
         let writes = self.peer_writes.values().filter(|write| write.payload.is_some());
-        let slowed = self.slowed_reads.iter().filter_map(|tag| self.peer_reads.get(tag));
+        let slowed = self.throttled_reads.iter().filter_map(|tag| self.peer_reads.get(tag));
         let waiting: u64 = slowed.map(|read| read.range.bytes()).sum();
         let reads: u64 = self.peer_reads.values().map(|read| read.range.bytes()).sum();
         writes.map(|write| write.range.bytes()).sum::<u64>() + reads - waiting
@@ -55,12 +55,15 @@ impl Resource {
     /// requests in flight.
     pub fn wants_data(&self) -> bool {
         let of_verify = |d: &Device| d.verify.as_ref().map_or(0, |verify| verify.answered());
-        let under_way = |d: &Device| d.peer_writes.len() + d.peer_reads.len() + of_verify(d);
-        let requests = self.devices.values().map(under_way).sum::<usize>();
+        let in_flight = |d: &Device| d.peer_writes.len() + d.peer_reads.len() + of_verify(d);
+        let requests = self.devices.values().map(in_flight).sum::<usize>();
         let buffers_bytes = self.link.buffers_bytes();
         let fits = requests as u64 * REQUEST_BYTES_MAX <= buffers_bytes
             || self.devices.values().map(Device::peer_buffer_bytes).sum::<u64>() < buffers_bytes;
-        requests < PEER_REQUESTS_MAX && fits && self.link.peer_takes_answers(buffers_bytes) && !self.defers()
+        requests < PEER_REQUESTS_MAX
+            && fits
+            && self.link.peer_reads_replies(buffers_bytes)
+            && !self.is_deferring_packets()
     }
 
     /// Whether `socket` is the meta socket, which carries acknowledgements and must always be read.
@@ -69,7 +72,7 @@ impl Resource {
     }
 
     /// Handles a write, discard or zeroing request from the peer.
-    pub(crate) fn peer_changes(
+    pub(crate) fn peer_write_received(
         &mut self,
         volume: u16,
         data: Data,
@@ -87,25 +90,26 @@ impl Resource {
             if let Some(payload) = release {
                 self.turn.out.push(Action::Release { payload });
             }
-            return self.misbehaved("write request beyond the end of the device or with an invalid length");
+            return self
+                .protocol_error("write request beyond the end of the device or with an invalid length");
         };
-        let change = match size {
-            None => Change::Write { fua: data.flags.has(DataFlags::FUA) },
+        let kind = match size {
+            None => WriteKind::Write { fua: data.flags.has(DataFlags::FUA) },
             Some(_) if data.flags.has(DataFlags::ZEROES) && !data.flags.has(DataFlags::DISCARD) => {
-                Change::Zeroes { may_unmap: false }
+                WriteKind::Zeroes { may_unmap: false }
             }
-            Some(_) => Change::Zeroes { may_unmap: true },
+            Some(_) => WriteKind::Zeroes { may_unmap: true },
         };
         let (receive_ack, write_ack) = self.acks_wanted(data.flags);
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let alone = device.state.pdsk < D::Inconsistent;
+        let is_peer_diskless = device.state.pdsk < D::Inconsistent;
         let slots = device.disk.as_ref().map_or(usize::MAX, |disk| disk.superblock.al_extents as usize);
-        if alone && extents_of(range).len() > slots {
+        if is_peer_diskless && extents_of(range).len() > slots {
             if let Some(payload) = release {
                 turn.out.push(Action::Release { payload });
             }
-            return self.misbehaved("a discard of more extents than the activity log has slots");
+            return self.protocol_error("a discard of more extents than the activity log has slots");
         }
         device.counters.received_kib += range.bytes() / 1024;
         let epoch = link.peer_epochs.open();
@@ -120,25 +124,25 @@ impl Resource {
         let tag = turn.tag();
         let write = PeerWrite {
             range,
-            change,
+            kind,
             block_id: data.block_id,
             payload: release,
-            ack: write_ack,
-            received: receive_ack,
+            needs_write_ack: write_ack,
+            is_receive_acked: receive_ack,
             written: false,
             flush_first: data.flags.has(DataFlags::FLUSH),
             epoch,
-            alone,
+            is_peer_diskless,
             extents: Vec::new(),
             sequence: data.seq_num,
             steps_left: 0,
             failed: false,
         };
         device.peer_writes.insert(tag, write);
-        if alone {
+        if is_peer_diskless {
             device.set_out_of_sync(range);
         }
-        self.peer_write_in_turn(volume, tag);
+        self.sequence_peer_write(volume, tag);
     }
 
     /// Continues a peer write once it is in sequence.
@@ -147,8 +151,10 @@ impl Resource {
     /// superblock says that the activity log applies, and then until the log contains its extents.
     pub(crate) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get(&volume) else { return };
-        if device.has_usable_disk() && device.peer_writes.get(&tag).is_some_and(|write| write.alone) {
-            self.when_stable(volume, Then::PeerWrite { tag });
+        if device.has_usable_disk()
+            && device.peer_writes.get(&tag).is_some_and(|write| write.is_peer_diskless)
+        {
+            self.when_durable(volume, OnDurable::PeerWrite { tag });
         } else {
             self.lock_peer_write(volume, tag);
         }
@@ -158,20 +164,20 @@ impl Resource {
     pub(crate) fn lock_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(range) = device.peer_writes.get(&tag).map(|write| write.range) else { return };
-        if device.locks.lock(range, Owner::PeerWrite(tag)).is_some() {
+        if device.locks.lock(range, LockOwner::PeerWrite(tag)).is_some() {
             self.peer_write_locked(volume, tag);
         }
     }
 
     /// Takes the activity log extents for a diskless peer's write, now that the superblock is durable.
-    pub(crate) fn make_peer_write_hot(&mut self, volume: u16, tag: Tag) {
+    pub(crate) fn log_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.has_usable_disk()
             && let Some(disk) = &mut device.disk
             && let Some(write) = device.peer_writes.get_mut(&tag)
         {
             write.extents = extents_of(write.range);
-            if disk.hot.take(&write.extents, tag).is_none() {
+            if disk.activity_log.acquire(&write.extents, tag).is_none() {
                 return;
             }
         }
@@ -181,7 +187,7 @@ impl Resource {
     /// Returns whether a write needs a receive acknowledgement and a write acknowledgement. From protocol
     /// version 100 on its flags decide; before that, the replication protocol.
     fn acks_wanted(&self, flags: DataFlags) -> (bool, bool) {
-        if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
+        if self.link.agreed.protocol >= PROTOCOL_VOLUMES {
             return (flags.has(DataFlags::SEND_RECEIVE_ACK), flags.has(DataFlags::SEND_WRITE_ACK));
         }
         let protocol = self.link.options().protocol;
@@ -194,55 +200,55 @@ impl Resource {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let usable = device.has_usable_disk();
-        let ours = if resolves_conflicts { device.unanswered() } else { Vec::new() };
+        let ours = if resolves_conflicts { device.unacked_ranges() } else { Vec::new() };
         let may_unmap = device.discards_zero();
         let Some(write) = device.peer_writes.get_mut(&tag) else { return };
         if !usable {
             write.failed = true;
-            return self.end_peer_write(volume, tag);
+            return self.finish_peer_write(volume, tag);
         }
         let is_orphaned = link.peer_epochs.get_mut(write.epoch).is_none();
         if is_orphaned && device.state.role == Role::Primary {
             // The write's connection is lost, and a local application may have written the range since. The
             // range is already out of sync.
-            return self.end_peer_write(volume, tag);
+            return self.finish_peer_write(volume, tag);
         }
-        let purpose = || Purpose::PeerWrite { write: tag };
+        let op_kind = || DiskOpKind::PeerWrite { write: tag };
         if std::mem::take(&mut write.flush_first) {
             write.steps_left = 1;
-            device.operations.insert(tag, purpose());
+            device.operations.insert(tag, op_kind());
             turn.out.push(Action::Flush { tag, volume });
             return;
         }
         write.written = true;
-        let pieces = without(write.range, &ours);
+        let pieces = subtract_ranges(write.range, &ours);
         let is_whole = pieces.iter().map(|piece| piece.count).sum::<u64>() == write.range.count;
-        if !is_whole && matches!(write.change, Change::Write { fua: true }) {
+        if !is_whole && matches!(write.kind, WriteKind::Write { fua: true }) {
             // The local write that replaces part of this FUA write must be durable too. It has completed,
             // because the range lock was free.
             write.steps_left += 1;
             let tag = turn.tag();
-            device.operations.insert(tag, purpose());
+            device.operations.insert(tag, op_kind());
             turn.out.push(Action::Flush { tag, volume });
         }
         for range in pieces {
             write.steps_left += 1;
             let tag = turn.tag();
-            device.operations.insert(tag, purpose());
+            device.operations.insert(tag, op_kind());
             device.counters.disk_written_kib += range.bytes() / 1024;
             device.application_sectors += range.count;
             let offset = ((range.start - write.range.start) * 512) as u32;
             let data = write.payload.map(|payload| Slice { payload, offset, len: range.bytes() as u32 });
-            turn.out.push(match (write.change, data) {
-                (Change::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
-                (Change::Zeroes { may_unmap: false }, _) => {
+            turn.out.push(match (write.kind, data) {
+                (WriteKind::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
+                (WriteKind::Zeroes { may_unmap: false }, _) => {
                     Action::WriteZeroes { tag, volume, range, may_unmap: false }
                 }
                 _ => Action::WriteZeroes { tag, volume, range, may_unmap },
             });
         }
         if write.steps_left == 0 {
-            self.end_peer_write(volume, tag);
+            self.finish_peer_write(volume, tag);
         }
     }
 
@@ -256,19 +262,19 @@ impl Resource {
             return;
         }
         if write.written || write.failed {
-            self.end_peer_write(volume, tag);
+            self.finish_peer_write(volume, tag);
         } else {
             self.start_peer_write(volume, tag);
         }
     }
 
     /// Finishes a peer write: acknowledges it and releases its extents, payload and range lock.
-    fn end_peer_write(&mut self, volume: u16, tag: Tag) {
+    fn finish_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(write) = device.peer_writes.remove(&tag) else { return };
         let outcome = if write.failed { Err(IoFault) } else { Ok(()) };
         if let Some(disk) = device.disk.as_mut().filter(|_| !write.extents.is_empty()) {
-            disk.hot.release(&write.extents, self.turn.now);
+            disk.activity_log.release(&write.extents, self.turn.now);
         }
         let Self { turn, link, .. } = self;
         if let Some(payload) = write.payload {
@@ -279,14 +285,14 @@ impl Resource {
             epoch.active -= 1;
             let ack = link.ack(write.range.start, write.range.bytes() as u32, write.block_id);
             match outcome {
-                Ok(()) if write.ack => link.send_meta(turn, volume, Packet::WriteAck(ack)),
+                Ok(()) if write.needs_write_ack => link.send_meta(turn, volume, Packet::WriteAck(ack)),
                 Ok(()) => {}
                 Err(IoFault) => link.send_meta(turn, volume, Packet::NegAck(ack)),
             }
         }
         self.unlock(volume, write.range);
         if outcome.is_err() {
-            self.data_failed(volume, write.range);
+            self.data_io_failed(volume, write.range);
         }
     }
 
@@ -294,7 +300,7 @@ impl Resource {
     pub(crate) fn barrier_received(&mut self, barrier: u32) {
         let epochs = &mut self.link.peer_epochs.epochs;
         if epochs.len() > PEER_REQUESTS_MAX {
-            return self.misbehaved("too many unconfirmed barriers");
+            return self.protocol_error("too many unconfirmed barriers");
         }
         if let Some(open) = epochs.back_mut() {
             open.barrier = Some(barrier);
@@ -319,7 +325,7 @@ impl Resource {
         for device in devices.values_mut().filter(|d| d.has_usable_disk()) {
             if device.disk.as_ref().is_some_and(|disk| disk.options.disk_flushes) {
                 let tag = turn.tag();
-                device.operations.insert(tag, Purpose::EpochFlush { connection: link.connection });
+                device.operations.insert(tag, DiskOpKind::EpochFlush { connection: link.incarnation });
                 link.peer_epochs.flushes_left += 1;
                 turn.out.push(Action::Flush { tag, volume: device.volume });
             }
@@ -330,13 +336,13 @@ impl Resource {
     }
 
     /// Handles the completion of one volume's flush for the peer's epochs.
-    pub(crate) fn epoch_flush_done(&mut self, volume: u16, connection: u64, outcome: Result<(), IoFault>) {
+    pub(crate) fn epoch_flush_done(&mut self, volume: u16, incarnation: u64, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             // The epochs stay unconfirmed. Dropping the disk also drops the connection, so the peer marks
             // their writes out of sync.
             return self.disk_failed(volume);
         }
-        if connection != self.link.connection {
+        if incarnation != self.link.incarnation {
             return;
         }
         let epochs = &mut self.link.peer_epochs;

@@ -7,52 +7,55 @@ use drbd_format::auth::Digest;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{BlockRequest, Data, DataFlags, Packet};
 
-use crate::device::{Device, Owner, PeerRead, Purpose, ReadKind};
-use crate::event::{Action, Finding, IoFault, Payload, Question, Slice, Tag};
-use crate::link::Link;
+use crate::device::{Device, DiskOpKind, LockOwner, PeerRead, ReadKind};
+use crate::event::{Action, Inspection, InspectionResult, IoFault, Payload, Slice, Tag};
+use crate::link::Connection;
 use crate::pace;
 use crate::peer_io::{ID_SYNCER, checked_range};
 use crate::protocol_version::reply_bytes_max;
 use crate::resource::Resource;
-use crate::turn::Turn;
+use crate::turn::Context;
 
 impl Resource {
     /// Validates a read request from the peer, and starts or queues it.
-    pub(crate) fn peer_reads(&mut self, volume: u16, ask: BlockRequest, kind: ReadKind) {
+    pub(crate) fn peer_read_received(&mut self, volume: u16, request: BlockRequest, kind: ReadKind) {
         let longest = reply_bytes_max(&self.link.agreed);
         let range = self.devices.get(&volume).and_then(|device| {
-            checked_range(ask.sector, u64::from(ask.blksize), device.size_sectors, longest)
+            checked_range(request.sector, u64::from(request.blksize), device.size_sectors, longest)
         });
         let Some(range) = range else {
             if let ReadKind::Checksum(payload) = kind {
                 self.turn.out.push(Action::Release { payload });
             }
-            return self.misbehaved("read request beyond the end of the device or with an invalid length");
+            return self
+                .protocol_error("read request beyond the end of the device or with an invalid length");
         };
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let tag = self.turn.tag();
-        let (block_id, connection) = (ask.block_id, self.link.connection);
-        device.peer_reads.insert(tag, PeerRead { range, block_id, kind, waits_for_gate: false, connection });
-        if kind == ReadKind::Front {
+        let (block_id, incarnation) = (request.block_id, self.link.incarnation);
+        device
+            .peer_reads
+            .insert(tag, PeerRead { range, block_id, kind, waits_for_gate: false, connection: incarnation });
+        if kind == ReadKind::Application {
             device.application_sectors += range.count;
             return self.start_peer_read(volume, tag);
         }
-        device.slowed_reads.push_back(tag);
-        self.resume_slowed_reads(volume);
+        device.throttled_reads.push_back(tag);
+        self.resume_throttled_reads(volume);
     }
 
     /// Starts the peer's queued resync reads, only one per controller step while applications use the disk
     /// (upstream sleeps in `receive_DataRequest`). A Primary peer is not throttled here, because that would
     /// slow its reads; it throttles itself.
-    pub(crate) fn resume_slowed_reads(&mut self, volume: u16) {
+    pub(crate) fn resume_throttled_reads(&mut self, volume: u16) {
         let now = self.turn.now;
         while let Some(device) = self.devices.get_mut(&volume) {
-            if now < device.slowed_until {
+            if now < device.throttled_until {
                 return;
             }
-            let Some(tag) = device.slowed_reads.pop_front() else { return };
-            if device.state.peer != Role::Primary && device.resync_should_wait(now) {
-                device.slowed_until = now + pace::TURN;
+            let Some(tag) = device.throttled_reads.pop_front() else { return };
+            if device.state.peer != Role::Primary && device.should_throttle_resync(now) {
+                device.throttled_until = now + pace::STEP;
             }
             let Some(read) = device.peer_reads.get_mut(&tag) else { continue };
             if read.kind == ReadKind::Verify && device.gate.lock(read.range, tag).is_none() {
@@ -69,20 +72,20 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(read) = device.peer_reads.get_mut(&tag) else { return };
         read.waits_for_gate = false;
-        if device.locks.lock(read.range, Owner::PeerRead(tag)).is_some() {
+        if device.locks.lock(read.range, LockOwner::PeerRead(tag)).is_some() {
             self.start_peer_read(volume, tag);
         }
     }
 
     /// Drops the peer's throttled reads after the connection was lost.
-    pub(crate) fn drop_slowed_reads(&mut self, volume: u16) {
+    pub(crate) fn drop_throttled_reads(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        for tag in std::mem::take(&mut device.slowed_reads) {
+        for tag in std::mem::take(&mut device.throttled_reads) {
             if let Some(PeerRead { kind: ReadKind::Checksum(payload), .. }) = device.peer_reads.remove(&tag) {
                 self.turn.out.push(Action::Release { payload });
             }
         }
-        device.slowed_until = self.turn.now;
+        device.throttled_until = self.turn.now;
     }
 
     /// Submits a peer read to the disk, or refuses it if the disk is not UpToDate.
@@ -91,89 +94,89 @@ impl Resource {
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(range) = device.peer_reads.get(&tag).map(|r| r.range) else { return };
         if device.state.disk != D::UpToDate || device.disk.is_none() {
-            return self.end_peer_read(volume, tag, None);
+            return self.finish_peer_read(volume, tag, None);
         }
-        device.operations.insert(tag, Purpose::PeerRead);
+        device.operations.insert(tag, DiskOpKind::PeerRead);
         device.counters.disk_read_kib += range.bytes() / 1024;
         turn.out.push(Action::Read { tag, volume, range });
     }
 
     /// Handles the disk's completion of a peer read.
     pub(crate) fn peer_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let question = self.question_about(volume, tag, outcome);
-        let asked = self.devices.get(&volume).and_then(|d| d.peer_reads.get(&tag));
-        let asked = asked.map(|read| read.range);
+        let inspection = self.inspection_for(volume, tag, outcome);
+        let requested = self.devices.get(&volume).and_then(|d| d.peer_reads.get(&tag));
+        let requested = requested.map(|read| read.range);
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        if let (Some(question), Some(read)) = (question, device.peer_reads.get(&tag)) {
+        if let (Some(inspection), Some(read)) = (inspection, device.peer_reads.get(&tag)) {
             let data = Slice { payload: Payload(tag.0), offset: 0, len: read.range.bytes() as u32 };
-            device.operations.insert(tag, Purpose::PeerReadInspection);
-            turn.out.push(Action::Inspect { tag, data: outcome.is_ok().then_some(data), question });
+            device.operations.insert(tag, DiskOpKind::PeerReadInspection);
+            turn.out.push(Action::Inspect { tag, data: outcome.is_ok().then_some(data), inspection });
         } else {
-            self.end_peer_read(volume, tag, outcome.is_ok().then_some(PeerAnswer::Data));
+            self.finish_peer_read(volume, tag, outcome.is_ok().then_some(ReadReply::Data));
         }
-        if let (true, Some(range)) = (outcome.is_err(), asked) {
+        if let (true, Some(range)) = (outcome.is_err(), requested) {
             self.resync_block_failed(volume, range);
-            self.data_failed(volume, range);
+            self.data_io_failed(volume, range);
         }
     }
 
     /// Returns the inspection that the data needs before the reply can be sent, if any.
-    fn question_about(&self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) -> Option<Question> {
+    fn inspection_for(&self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) -> Option<Inspection> {
         let read = self.devices.get(&volume)?.peer_reads.get(&tag)?;
         let digest = |name: &str| Digest::by_name(name);
         let options = self.link.options();
-        if read.connection != self.link.connection {
+        if read.connection != self.link.incarnation {
             return None;
         }
         match read.kind {
-            ReadKind::Verify => digest(&options.verify_alg).map(Question::Digest),
-            ReadKind::Thin if outcome.is_ok() => Some(Question::IsZero),
+            ReadKind::Verify => digest(&options.verify_alg).map(Inspection::Digest),
+            ReadKind::Thin if outcome.is_ok() => Some(Inspection::IsZero),
             ReadKind::Checksum(theirs) if outcome.is_ok() => {
-                digest(&options.csums_alg).map(|alg| Question::HasDigest(alg, theirs))
+                digest(&options.csums_alg).map(|alg| Inspection::HasDigest(alg, theirs))
             }
             _ => None,
         }
     }
 
     /// Replies to a peer read according to the result of its inspection.
-    pub(crate) fn peer_read_inspected(&mut self, volume: u16, tag: Tag, finding: Finding) {
+    pub(crate) fn peer_read_inspected(&mut self, volume: u16, tag: Tag, result: InspectionResult) {
         let Some(read) = self.devices.get(&volume).and_then(|d| d.peer_reads.get(&tag)) else { return };
-        let answer = match (read.kind, finding) {
-            (ReadKind::Verify, Finding::Digest(payload, len)) => PeerAnswer::Digest(payload, len),
-            (ReadKind::Thin, Finding::Is(true)) => PeerAnswer::Zeroes,
-            (ReadKind::Checksum(_), Finding::Is(true)) => PeerAnswer::InSync,
-            _ => PeerAnswer::Data,
+        let answer = match (read.kind, result) {
+            (ReadKind::Verify, InspectionResult::Digest(payload, len)) => ReadReply::Digest(payload, len),
+            (ReadKind::Thin, InspectionResult::Is(true)) => ReadReply::Zeroes,
+            (ReadKind::Checksum(_), InspectionResult::Is(true)) => ReadReply::InSync,
+            _ => ReadReply::Data,
         };
-        self.end_peer_read(volume, tag, Some(answer));
+        self.finish_peer_read(volume, tag, Some(answer));
     }
 
     /// Replies to a peer read and releases its payloads and locks. `reply` is `None` if the data could not be
     /// read.
-    fn end_peer_read(&mut self, volume: u16, tag: Tag, answer: Option<PeerAnswer>) {
+    fn finish_peer_read(&mut self, volume: u16, tag: Tag, answer: Option<ReadReply>) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(read) = device.peer_reads.remove(&tag) else { return };
-        let is_awaited = read.connection == link.connection;
+        let is_awaited = read.connection == link.incarnation;
         if is_awaited {
-            device.answer_peer_read(turn, link, tag, &read, answer);
+            device.send_read_reply(turn, link, tag, &read, answer);
         }
         // A failed read has no buffer, but releasing an unknown handle is harmless.
         turn.out.push(Action::Release { payload: Payload(tag.0) });
         if let ReadKind::Checksum(payload) = read.kind {
             turn.out.push(Action::Release { payload });
         }
-        if let Some(PeerAnswer::Digest(payload, _)) = answer {
+        if let Some(ReadReply::Digest(payload, _)) = answer {
             turn.out.push(Action::Release { payload });
         }
-        if read.kind == ReadKind::Front {
+        if read.kind == ReadKind::Application {
             return;
         }
         if read.kind == ReadKind::Verify {
             if is_awaited && answer.is_some() {
                 self.digest_sent(volume, read.range);
             } else {
-                self.leave_gate(volume, read.range);
+                self.release_gate(volume, read.range);
             }
         }
         self.unlock(volume, read.range);
@@ -182,7 +185,7 @@ impl Resource {
 
 /// The kinds of positive reply to a peer read.
 #[derive(Clone, Copy, Debug)]
-enum PeerAnswer {
+enum ReadReply {
     /// The data that was read.
     Data,
     /// The payload with the data's digest, and its length in bytes.
@@ -194,31 +197,32 @@ enum PeerAnswer {
 }
 
 impl Device {
-    fn answer_peer_read(
+    fn send_read_reply(
         &mut self,
-        turn: &mut Turn,
-        link: &mut Link,
+        turn: &mut Context,
+        link: &mut Connection,
         tag: Tag,
         read: &PeerRead,
-        answer: Option<PeerAnswer>,
+        answer: Option<ReadReply>,
     ) {
         let (volume, sector, blksize) = (self.volume, read.range.start, read.range.bytes() as u32);
-        let is_front = read.kind == ReadKind::Front;
-        let is_synced = !matches!(read.kind, ReadKind::Front | ReadKind::Verify);
+        let is_application = read.kind == ReadKind::Application;
+        let is_synced = !matches!(read.kind, ReadKind::Application | ReadKind::Verify);
         if is_synced && self.state.conn == C::Ahead {
             // In state Ahead the data could be overwritten before it arrives, and the peer would not be told.
             let ack = link.ack(sector, blksize, read.block_id);
             return link.send_meta(turn, volume, Packet::RsCancel(ack));
         }
-        self.resync_unanswered +=
-            u64::from(is_synced && matches!(answer, Some(PeerAnswer::Data | PeerAnswer::Zeroes)));
+        self.resync_unacked +=
+            u64::from(is_synced && matches!(answer, Some(ReadReply::Data | ReadReply::Zeroes)));
         match answer {
-            Some(PeerAnswer::Data) => {
-                let block_id = if is_front { read.block_id } else { ID_SYNCER };
-                let head = Data { sector, block_id, seq_num: 0, flags: DataFlags(0) };
-                let packet = if is_front { Packet::DataReply(head) } else { Packet::RsDataReply(head) };
+            Some(ReadReply::Data) => {
+                let block_id = if is_application { read.block_id } else { ID_SYNCER };
+                let header = Data { sector, block_id, seq_num: 0, flags: DataFlags(0) };
+                let packet =
+                    if is_application { Packet::DataReply(header) } else { Packet::RsDataReply(header) };
                 self.counters.sent_kib += u64::from(blksize) / 1024;
-                link.replies(u64::from(blksize));
+                link.account_reply(u64::from(blksize));
                 link.send(
                     turn,
                     volume,
@@ -226,23 +230,23 @@ impl Device {
                     Some(Slice { payload: Payload(tag.0), offset: 0, len: blksize }),
                 );
             }
-            Some(PeerAnswer::Digest(payload, len)) => {
+            Some(ReadReply::Digest(payload, len)) => {
                 let reply = BlockRequest { sector, block_id: ID_SYNCER, blksize };
-                link.replies(u64::from(len));
+                link.account_reply(u64::from(len));
                 link.send(turn, volume, Packet::OvReply(reply), Some(Slice { payload, offset: 0, len }));
             }
-            Some(PeerAnswer::Zeroes) => {
-                link.replies(0);
+            Some(ReadReply::Zeroes) => {
+                link.account_reply(0);
                 link.send(turn, volume, Packet::RsDeallocated { sector, blksize }, None);
             }
-            Some(PeerAnswer::InSync) => {
+            Some(ReadReply::InSync) => {
                 self.equal_checksum(turn.now, read.range);
                 let ack = link.ack(sector, blksize, read.block_id);
                 link.send_meta(turn, volume, Packet::RsIsInSync(ack));
             }
             None => {
                 let ack = link.ack(sector, blksize, read.block_id);
-                let packet = if is_front { Packet::NegDreply(ack) } else { Packet::NegRsDreply(ack) };
+                let packet = if is_application { Packet::NegDreply(ack) } else { Packet::NegRsDreply(ack) };
                 link.send_meta(turn, volume, packet);
             }
         }

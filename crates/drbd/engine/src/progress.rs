@@ -17,7 +17,7 @@ pub struct Progress {
     /// The number of blocks to process at the start (`rs_total`).
     pub total: u64,
     /// The start time (`rs_start`).
-    pub began: Instant,
+    pub started_at: Instant,
     /// The recent samples of time and remaining blocks, oldest first.
     marks: Vec<(Instant, u64)>,
     /// When the current pause started. `paused` is the total of the earlier pauses.
@@ -28,7 +28,7 @@ pub struct Progress {
 impl Progress {
     /// Starts tracking `total` blocks.
     pub fn new(now: Instant, total: u64) -> Self {
-        Self { total, began: now, marks: vec![(now, total)], paused_since: None, paused: Duration::ZERO }
+        Self { total, started_at: now, marks: vec![(now, total)], paused_since: None, paused: Duration::ZERO }
     }
 
     /// Returns the blocks per second since `mark`.
@@ -40,21 +40,21 @@ impl Progress {
 
     /// Returns the progress for status output, with `left` blocks remaining. It uses the kernel's arithmetic
     /// (`drbd_syncer_progress`): whole seconds, and the recent speed over the last seven samples.
-    pub fn shown(&self, now: Instant, left: u64, wanted_kib_per_s: Option<u64>) -> SyncProgress {
+    pub fn status(&self, now: Instant, left: u64, wanted_kib_per_s: Option<u64>) -> SyncProgress {
         const STALLED_S: u64 = 180;
         let oldest = self.marks.len().saturating_sub(MARKS - 1);
-        let (marked, left_then) = self.marks.get(oldest).copied().unwrap_or((self.began, self.total));
+        let (marked, left_then) = self.marks.get(oldest).copied().unwrap_or((self.started_at, self.total));
         let since_mark_s = now.since(marked).as_secs();
-        let late_s = since_mark_s.max(1);
-        let done_of_late = left_then.saturating_sub(left);
-        let active_s = now.since(self.began).saturating_sub(self.paused).as_secs().max(1);
+        let recent_s = since_mark_s.max(1);
+        let done_recently = left_then.saturating_sub(left);
+        let active_s = now.since(self.started_at).saturating_sub(self.paused).as_secs().max(1);
         SyncProgress {
             total_kib: self.total * 4,
             left_kib: left * 4,
-            speed_kib_per_s: done_of_late / late_s * 4,
+            speed_kib_per_s: done_recently / recent_s * 4,
             average_kib_per_s: self.total.saturating_sub(left) / active_s * 4,
             wanted_kib_per_s,
-            finish_s: late_s.saturating_mul(left / (done_of_late / 100 + 1)) / 100,
+            finish_s: recent_s.saturating_mul(left / (done_recently / 100 + 1)) / 100,
             is_stalled: since_mark_s > STALLED_S,
         }
     }
@@ -72,9 +72,9 @@ impl Progress {
     }
 
     /// Returns the speed since the second-newest sample.
-    pub fn late_speed_kib_per_s(&self, now: Instant, left: u64) -> u64 {
+    pub fn recent_speed_kib_per_s(&self, now: Instant, left: u64) -> u64 {
         let late = self.marks.iter().rev().nth(1).or(self.marks.first());
-        Self::speed(late.copied().unwrap_or((self.began, self.total)), now, left) * 4
+        Self::speed(late.copied().unwrap_or((self.started_at, self.total)), now, left) * 4
     }
 
     /// Adds a sample if the newest one is at least [`MARK_INTERVAL`] old.
@@ -91,7 +91,7 @@ impl Progress {
     /// active time, which counts as at least one second.
     pub fn summary(&self, now: Instant, blocks: u64) -> (u64, u64, u64) {
         let paused = self.paused.as_secs();
-        let active = now.since(self.began).as_secs().saturating_sub(paused).max(1);
+        let active = now.since(self.started_at).as_secs().saturating_sub(paused).max(1);
         (active + paused, paused, blocks * 4 / active)
     }
 }
@@ -123,7 +123,7 @@ mod tests {
             let (now, left) = steps.pop().unwrap();
             steps.into_iter().for_each(|(time, left)| progress.mark(time, left));
             let wanted = lines.next().unwrap().parse().unwrap();
-            let shown = progress_text(connection, &progress.shown(now, left, Some(wanted)), false).unwrap();
+            let shown = progress_text(connection, &progress.status(now, left, Some(wanted)), false).unwrap();
             assert_eq!(shown, format!("{}\n", lines.next().unwrap()), "{case}");
             checked += 1;
         }

@@ -8,24 +8,24 @@ use crate::event::Level;
 use crate::resource::Resource;
 
 /// The first protocol version in which the sync source waits for the target to report the end of a resync.
-pub(crate) const TARGET_SAYS_WHEN_DONE: u32 = 96;
+pub(crate) const PROTOCOL_TARGET_REPORTS_END: u32 = 96;
 
 /// The first protocol version that can skip the initial resync (`new-current-uuid --clear-bitmap`).
-pub(crate) const SKIPS_INITIAL_SYNC: u32 = 90;
+pub(crate) const PROTOCOL_SKIP_INITIAL_SYNC: u32 = 90;
 
 /// The first protocol version that supports `connect --tentative`.
-pub(crate) const MEETS_TENTATIVELY: u32 = 92;
+pub(crate) const PROTOCOL_TENTATIVE: u32 = 92;
 
 /// The first protocol version with the FUA, flush and discard flags on writes.
-const WRITES_HAVE_KINDS: u32 = 95;
+const PROTOCOL_WRITE_FLAGS: u32 = 95;
 
 /// The first protocol version with volumes, connection-wide state change requests, online changes of
 /// settings, and per-write acknowledgement flags.
-pub(crate) const CONNECTION_HAS_VOLUMES: u32 = 100;
+pub(crate) const PROTOCOL_VOLUMES: u32 = 100;
 
 /// Builds the `P_CONNECTION_FEATURES` packet. Feature flags are offered only together with the newest
 /// protocol version.
-pub(crate) fn offer(protocol_max: u32) -> Features {
+pub(crate) fn offered_features(protocol_max: u32) -> Features {
     let all = Features::TRIM | Features::THIN_RESYNC | Features::WSAME | Features::WZEROES;
     let feature_flags = if protocol_max >= PROTOCOL_MAX { all } else { 0 };
     Features { protocol_min: PROTOCOL_MIN, feature_flags, protocol_max }
@@ -35,10 +35,10 @@ pub(crate) fn offer(protocol_max: u32) -> Features {
 /// `drbd_send_dblock`).
 pub(crate) fn known_flags(flags: DataFlags, agreed: &Agreed) -> DataFlags {
     let mut known = DataFlags::MAY_SET_IN_SYNC.0 | DataFlags::SYNC.0;
-    if agreed.protocol >= WRITES_HAVE_KINDS {
+    if agreed.protocol >= PROTOCOL_WRITE_FLAGS {
         known |= DataFlags::FUA.0 | DataFlags::FLUSH.0 | DataFlags::DISCARD.0 | DataFlags::ZEROES.0;
     }
-    if agreed.protocol >= CONNECTION_HAS_VOLUMES {
+    if agreed.protocol >= PROTOCOL_VOLUMES {
         known |= DataFlags::SEND_RECEIVE_ACK.0 | DataFlags::SEND_WRITE_ACK.0;
     }
     DataFlags(flags.0 & known)
@@ -47,7 +47,7 @@ pub(crate) fn known_flags(flags: DataFlags, agreed: &Agreed) -> DataFlags {
 /// Returns the size of the largest read reply that the negotiated version can carry.
 pub(crate) fn reply_bytes_max(agreed: &Agreed) -> u64 {
     // Versions 95 to 99 limit the size of requests, but their header can describe any reply.
-    if agreed.protocol < WRITES_HAVE_KINDS {
+    if agreed.protocol < PROTOCOL_WRITE_FLAGS {
         u64::from(agreed.bio_bytes_max())
     } else {
         drbd_format::wire::BIO_BYTES_MAX as u64
@@ -64,7 +64,7 @@ impl Resource {
     /// Whether the negotiated version can address all configured volumes. Logs an error if not.
     pub(crate) fn volumes_fit_protocol(&mut self) -> bool {
         let protocol = self.link.agreed.protocol;
-        let fit = protocol >= CONNECTION_HAS_VOLUMES || self.devices.keys().all(|&volume| volume == 0);
+        let fit = protocol >= PROTOCOL_VOLUMES || self.devices.keys().all(|&volume| volume == 0);
         if !fit {
             let text = format!("protocol version {protocol} knows no volumes but 0, and there are more here");
             self.turn.log(Level::Error, text);
@@ -74,8 +74,8 @@ impl Resource {
 
     /// Sends a disconnect request in the packet type that the negotiated version uses
     /// (`conn_send_state_req`).
-    pub(crate) fn send_leave_request(&mut self, mask: StateWord, val: StateWord) {
-        let packet = if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
+    pub(crate) fn send_disconnect_request(&mut self, mask: StateWord, val: StateWord) {
+        let packet = if self.link.agreed.protocol >= PROTOCOL_VOLUMES {
             Packet::ConnStChgReq { mask, val }
         } else {
             Packet::StateChgReq { mask, val }
@@ -85,14 +85,14 @@ impl Resource {
 
     /// Whether a `P_STATE_CHG_REQ` is really a disconnect request, for which older versions have no packet of
     /// their own.
-    pub(crate) fn concerns_connection(&self, val: StateWord) -> bool {
-        self.link.agreed.protocol < CONNECTION_HAS_VOLUMES && val.conn() == C::Disconnecting
+    pub(crate) fn is_legacy_disconnect_request(&self, val: StateWord) -> bool {
+        self.link.agreed.protocol < PROTOCOL_VOLUMES && val.conn() == C::Disconnecting
     }
 
     /// Replies to a disconnect request in the packet type that the negotiated version uses
     /// (`conn_send_sr_reply`).
-    pub(crate) fn answer_about_connection(&mut self, reply: i32) {
-        let packet = if self.link.agreed.protocol >= CONNECTION_HAS_VOLUMES {
+    pub(crate) fn send_disconnect_reply(&mut self, reply: i32) {
+        let packet = if self.link.agreed.protocol >= PROTOCOL_VOLUMES {
             Packet::ConnStChgReply(reply)
         } else {
             Packet::StateChgReply(reply)

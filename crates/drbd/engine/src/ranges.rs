@@ -24,13 +24,13 @@ impl<T> RangeLocks<T> {
 
     /// Locks `range` and returns `owner`, if no holder or waiter overlaps it. Otherwise queues `owner` until
     /// `unlock` returns it.
-    pub fn lock(&mut self, range: SectorRange, who: T) -> Option<T> {
+    pub fn lock(&mut self, range: SectorRange, owner: T) -> Option<T> {
         if self.is_held(range) || self.waiting.iter().any(|(w, _)| w.overlaps(range)) {
-            self.waiting.push_back((range, who));
+            self.waiting.push_back((range, owner));
             return None;
         }
         self.held.insert(range.start, range.end());
-        Some(who)
+        Some(owner)
     }
 
     /// Locks `range` only if that is possible without waiting.
@@ -58,13 +58,13 @@ impl<T> RangeLocks<T> {
         }
         let mut passed_over: Vec<SectorRange> = Vec::new();
         let mut still = VecDeque::with_capacity(self.waiting.len());
-        for (range, who) in std::mem::take(&mut self.waiting) {
+        for (range, owner) in std::mem::take(&mut self.waiting) {
             if self.is_held(range) || passed_over.iter().any(|p| p.overlaps(range)) {
                 passed_over.push(range);
-                still.push_back((range, who));
+                still.push_back((range, owner));
             } else {
                 self.held.insert(range.start, range.end());
-                admitted.push(who);
+                admitted.push(owner);
             }
         }
         self.waiting = still;
@@ -75,11 +75,11 @@ impl<T> RangeLocks<T> {
     pub fn withdraw(&mut self, mut gone: impl FnMut(&T) -> bool) -> (Vec<T>, Vec<T>) {
         let mut withdrawn = Vec::new();
         let mut still = VecDeque::with_capacity(self.waiting.len());
-        for (range, who) in std::mem::take(&mut self.waiting) {
-            if gone(&who) {
-                withdrawn.push(who);
+        for (range, owner) in std::mem::take(&mut self.waiting) {
+            if gone(&owner) {
+                withdrawn.push(owner);
             } else {
-                still.push_back((range, who));
+                still.push_back((range, owner));
             }
         }
         self.waiting = still;
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "was not held")]
-    fn letting_go_what_one_does_not_hold_is_a_bug() {
+    fn unlocking_a_range_that_is_not_held_panics() {
         let mut locks = RangeLocks::new();
         locks.lock(r(0, 8), ());
         locks.unlock(r(0, 4));

@@ -4,7 +4,7 @@
 
 use units::SectorRange;
 
-use crate::device::{Device, Leg};
+use crate::device::{Device, IoState};
 
 /// The values of `enum drbd_read_balancing`. 0 prefers the local disk. So does `when-congested-remote`,
 /// because current kernels do not report congestion.
@@ -30,7 +30,7 @@ impl Device {
                 self.read_by_peer
             }
             policy::LEAST_PENDING => {
-                let writes = self.parts.values().filter(|part| part.remote == Leg::Pending).count();
+                let writes = self.fragments.values().filter(|part| part.remote == IoState::Pending).count();
                 let reads = self.reads.values().filter(|read| read.remote.is_some()).count();
                 self.operations.len() > writes + reads
             }

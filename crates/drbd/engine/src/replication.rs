@@ -4,16 +4,16 @@ use drbd_format::wire::{Agreed, Data, DataFlags, Features, Packet};
 use units::SectorRange;
 
 use crate::admin::ReplicationProtocol;
-use crate::device::{Change, Part};
+use crate::device::{WriteFragment, WriteKind};
 use crate::event::{Action, Payload, Slice, Tag};
-use crate::link::Link;
+use crate::link::Connection;
 use crate::protocol_version::known_flags;
-use crate::transfer_log::Sent;
-use crate::turn::Turn;
+use crate::transfer_log::SentWrite;
+use crate::turn::Context;
 
 /// The packet type that carries a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Kind {
+enum PacketKind {
     Data,
     Trim,
     Zeroes,
@@ -21,20 +21,20 @@ enum Kind {
 
 /// The wire representation of a write fragment.
 #[derive(Debug)]
-pub(crate) struct Message {
-    kind: Kind,
+pub(crate) struct WritePackets {
+    kind: PacketKind,
     block_id: u64,
     flags: DataFlags,
     /// The packet carries explicit zeroes, because the peer supports neither `P_ZEROES` nor `P_TRIM`.
-    is_blank: bool,
+    is_zero_filled: bool,
     /// The maximum length of one packet's range.
     sectors_max: u64,
 }
 
-impl Message {
+impl WritePackets {
     /// Chooses the packet type and flags for a fragment.
-    pub(crate) fn about(
-        part: &Part,
+    pub(crate) fn for_fragment(
+        fragment: &WriteFragment,
         tag: Tag,
         protocol: ReplicationProtocol,
         agreed: &Agreed,
@@ -48,69 +48,72 @@ impl Message {
         if syncing {
             flags = flags.with(DataFlags::MAY_SET_IN_SYNC);
         }
-        let (kind, flags) = match part.change {
-            Change::Write { fua: true } => (Kind::Data, flags.with(DataFlags::FUA).with(DataFlags::SYNC)),
-            Change::Write { fua: false } => (Kind::Data, flags),
-            Change::Zeroes { may_unmap } if agreed.has(Features::WZEROES) => {
-                let unmap = if may_unmap { DataFlags::DISCARD } else { DataFlags(0) };
-                (Kind::Zeroes, flags.with(DataFlags::ZEROES).with(unmap))
+        let (kind, flags) = match fragment.kind {
+            WriteKind::Write { fua: true } => {
+                (PacketKind::Data, flags.with(DataFlags::FUA).with(DataFlags::SYNC))
             }
-            Change::Discard | Change::Zeroes { .. } if agreed.has(Features::TRIM) => {
-                (Kind::Trim, flags.with(DataFlags::DISCARD))
+            WriteKind::Write { fua: false } => (PacketKind::Data, flags),
+            WriteKind::Zeroes { may_unmap } if agreed.has(Features::WZEROES) => {
+                let unmap = if may_unmap { DataFlags::DISCARD } else { DataFlags(0) };
+                (PacketKind::Zeroes, flags.with(DataFlags::ZEROES).with(unmap))
+            }
+            WriteKind::Discard | WriteKind::Zeroes { .. } if agreed.has(Features::TRIM) => {
+                (PacketKind::Trim, flags.with(DataFlags::DISCARD))
             }
             // A discarded range reads as zeroes on this node, so it must on the peer too.
-            Change::Discard | Change::Zeroes { .. } => (Kind::Data, flags),
+            WriteKind::Discard | WriteKind::Zeroes { .. } => (PacketKind::Data, flags),
         };
-        let is_blank = kind == Kind::Data && !matches!(part.change, Change::Write { .. });
-        let sectors_max = if kind == Kind::Data { u64::from(agreed.bio_bytes_max()) / 512 } else { u64::MAX };
-        Self { kind, block_id: tag.0, flags: known_flags(flags, agreed), is_blank, sectors_max }
+        let is_zero_filled = kind == PacketKind::Data && !matches!(fragment.kind, WriteKind::Write { .. });
+        let sectors_max =
+            if kind == PacketKind::Data { u64::from(agreed.bio_bytes_max()) / 512 } else { u64::MAX };
+        Self { kind, block_id: tag.0, flags: known_flags(flags, agreed), is_zero_filled, sectors_max }
     }
 
     fn packet(&self, range: SectorRange, seq_num: u32) -> Packet {
         let data = Data { sector: range.start, block_id: self.block_id, seq_num, flags: self.flags };
         let size = range.bytes() as u32;
         match self.kind {
-            Kind::Data => Packet::Data(data),
-            Kind::Trim => Packet::Trim { data, size },
-            Kind::Zeroes => Packet::Zeroes { data, size },
+            PacketKind::Data => Packet::Data(data),
+            PacketKind::Trim => Packet::Trim { data, size },
+            PacketKind::Zeroes => Packet::Zeroes { data, size },
         }
     }
 
     /// Sends the fragment, records it in the transfer log, and counts the acknowledgements to expect.
     pub(crate) fn send(
         &self,
-        turn: &mut Turn,
-        link: &mut Link,
+        turn: &mut Context,
+        link: &mut Connection,
         volume: u16,
-        part: &mut Part,
+        fragment: &mut WriteFragment,
         bytes: Option<Slice>,
     ) {
-        let bytes = bytes.filter(|_| self.kind == Kind::Data);
-        let blank = self.is_blank.then(|| {
-            let len = (part.range.count.min(self.sectors_max) * 512) as u32;
+        let bytes = bytes.filter(|_| self.kind == PacketKind::Data);
+        let zeroes = self.is_zero_filled.then(|| {
+            let len = (fragment.range.count.min(self.sectors_max) * 512) as u32;
             let payload = Payload(turn.tag().0);
             turn.out.push(Action::Gather { payload, len, slices: Vec::new() });
             payload
         });
         link.epoch_touched_at = turn.now;
-        if link.epoch_has_completed || link.log.open_len() >= link.epoch_writes_max() {
+        if link.epoch_has_completed || link.transfer_log.open_len() >= link.epoch_writes_max() {
             link.end_epoch(turn);
         }
         // All packets of a fragment go into one epoch, so that one barrier acknowledgement covers them.
-        for piece in pieces(part.range, self.sectors_max) {
-            part.acks_left += 1;
-            let is_last = piece.end() == part.range.end();
-            let extents = if is_last { part.extents.clone() } else { Vec::new() };
-            part.epoch = Some(link.log.sent(Sent { volume, range: piece, extents }));
-            let (offset, len) = ((piece.start - part.range.start) as u32 * 512, piece.bytes() as u32);
-            let data = match blank {
+        for piece in pieces(fragment.range, self.sectors_max) {
+            fragment.acks_left += 1;
+            let is_last = piece.end() == fragment.range.end();
+            let extents = if is_last { fragment.extents.clone() } else { Vec::new() };
+            fragment.epoch = Some(link.transfer_log.push(SentWrite { volume, range: piece, extents }));
+            let (offset, len) = ((piece.start - fragment.range.start) as u32 * 512, piece.bytes() as u32);
+            let data = match zeroes {
                 Some(payload) => Some(Slice { payload, offset: 0, len }),
                 None => bytes.map(|whole| Slice { offset: whole.offset + offset, len, ..whole }),
             };
             let packet = self.packet(piece, link.next_sequence(volume));
             link.send(turn, volume, packet, data);
         }
-        if let Some(payload) = blank {
+        if let Some(payload) = zeroes {
             turn.out.push(Action::Release { payload });
         }
     }

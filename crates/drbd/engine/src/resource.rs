@@ -6,25 +6,25 @@ use drbd_format::names::{ConnectionState as C, Role};
 
 use crate::admin::{DiskOptions, Refusal, ResourceOptions};
 use crate::device::Device;
-use crate::event::{Action, Actions, Event, FrontId, Order, Tag, Ticket};
+use crate::event::{Action, Actions, AdminCommand, CommandId, Event, IoRequestId, Tag};
 use crate::handlers::Handlers;
-use crate::link::Link;
+use crate::link::Connection;
 use crate::roles::{Demotion, Promotion};
 use crate::state::State;
 use crate::status::{ResourceStatus, WriteOrdering};
-use crate::suspension::{Patience, Suspended};
+use crate::suspension::{Suspended, SuspendedIoPolicy};
 use crate::time::Instant;
-use crate::transfer_log::Sent;
-use crate::turn::{Entropy, Turn};
+use crate::transfer_log::SentWrite;
+use crate::turn::{Context, Entropy};
 
 /// The cluster's write lease. Application writes start and complete only while it is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Permit {
+pub(crate) struct WriteLease {
     /// `None` never expires.
     pub until: Option<Instant>,
 }
 
-impl Permit {
+impl WriteLease {
     pub(crate) fn allows(self, now: Instant) -> bool {
         self.until.is_none_or(|until| now <= until)
     }
@@ -32,25 +32,25 @@ impl Permit {
 
 /// Work that is deferred until `version` of a volume's superblock is durable.
 #[derive(Debug)]
-pub(crate) struct WhenStable {
+pub(crate) struct DurableWaiter {
     pub volume: u16,
     pub version: u64,
-    pub then: Then,
+    pub then: OnDurable,
 }
 
 /// The work to do once a superblock is durable.
 #[derive(Debug)]
-pub(crate) enum Then {
+pub(crate) enum OnDurable {
     /// Reply to an administrative command.
-    Answer { ticket: Ticket, warnings: Vec<String> },
+    Reply { ticket: CommandId, warnings: Vec<String> },
     /// Complete an application write.
-    Complete { request: FrontId },
+    Complete { request: IoRequestId },
     /// Continue a write from a diskless peer.
     PeerWrite { tag: Tag },
     /// Start a resync as its source, unless the connection state has changed since.
     BeginResync { attempt: Tag },
     /// Detach the disk and reply to the command.
-    Detach { ticket: Ticket },
+    Detach { ticket: CommandId },
 }
 
 /// The replication state machine of one DRBD resource: a connection and its volumes.
@@ -69,33 +69,33 @@ pub(crate) enum Then {
 pub struct Resource {
     pub(crate) name: String,
     pub(crate) options: ResourceOptions,
-    pub(crate) link: Link,
+    pub(crate) link: Connection,
     pub(crate) devices: BTreeMap<u16, Device>,
-    pub(crate) permit: Permit,
-    pub(crate) when_stable: Vec<WhenStable>,
+    pub(crate) lease: WriteLease,
+    pub(crate) durable_waiters: Vec<DurableWaiter>,
     /// The demotion in progress.
     pub(crate) demoting: Option<Demotion>,
     /// Commands that wait for the initial state exchange with the peer.
-    pub(crate) delayed: VecDeque<(Ticket, Order)>,
+    pub(crate) delayed: VecDeque<(CommandId, AdminCommand)>,
     /// The reasons why application I/O is suspended.
     pub(crate) suspended: Suspended,
     /// Writes that the lost peer did not confirm, kept while I/O is suspended for fencing.
-    pub(crate) frozen: Vec<Sent>,
+    pub(crate) frozen: Vec<SentWrite>,
     /// Whether suspended I/O waits or fails.
-    pub(crate) patience: Patience,
+    pub(crate) io_policy: SuspendedIoPolicy,
     /// A promotion waits for the `fence-peer` handler.
     pub(crate) promoting: bool,
     /// A promotion that was refused because the peer is Primary, and the time of its retry.
-    pub(crate) second_promotion: Option<(Instant, Promotion)>,
+    pub(crate) promotion_retry: Option<(Instant, Promotion)>,
     pub(crate) handlers: Handlers,
-    pub(crate) turn: Turn,
+    pub(crate) turn: Context,
 }
 
 impl Resource {
     /// Whether completions must be withheld, because I/O is suspended or the write lease has expired. Once
     /// suspended I/O is being failed, the lease no longer delays it.
-    pub(crate) fn is_held(&self) -> bool {
-        let is_permitted = self.permit.allows(self.turn.now) || self.patience == Patience::Lost;
+    pub(crate) fn is_completion_blocked(&self) -> bool {
+        let is_permitted = self.lease.allows(self.turn.now) || self.io_policy == SuspendedIoPolicy::Failed;
         !is_permitted || self.suspended.any()
     }
 
@@ -104,19 +104,19 @@ impl Resource {
         Self {
             name: name.to_owned(),
             options: ResourceOptions::default(),
-            link: Link::new(),
+            link: Connection::new(),
             devices: BTreeMap::new(),
-            permit: Permit { until: None },
-            when_stable: Vec::new(),
+            lease: WriteLease { until: None },
+            durable_waiters: Vec::new(),
             demoting: None,
             delayed: VecDeque::new(),
             suspended: Suspended::default(),
             frozen: Vec::new(),
-            patience: Patience::default(),
+            io_policy: SuspendedIoPolicy::default(),
             promoting: false,
-            second_promotion: None,
+            promotion_retry: None,
             handlers: Handlers::default(),
-            turn: Turn::new(name, entropy),
+            turn: Context::new(name, entropy),
         }
     }
 
@@ -159,54 +159,54 @@ impl Resource {
         match event {
             Event::Submit { volume, request, op, payload } => self.submit(volume, request, op, payload),
             Event::IoDone { tag, outcome } => self.io_done(tag, outcome),
-            Event::Inspected { tag, finding } => self.inspected(tag, finding),
-            Event::Opened { socket, outgoing } => self.opened(socket, outgoing),
+            Event::Inspected { tag, result } => self.inspected(tag, result),
+            Event::Opened { socket, outgoing } => self.socket_opened(socket, outgoing),
             Event::DialFailed => self.dial_failed(),
             Event::Received { socket, volume, packet, payload } => {
-                self.received(socket, volume, packet, payload);
+                self.packet_received(socket, volume, packet, payload);
             }
-            Event::Altered { socket, volume, packet, bytes } => {
-                self.altered(socket, volume, &packet, bytes);
+            Event::DigestMismatch { socket, volume, packet, bytes } => {
+                self.digest_mismatch(socket, volume, &packet, bytes);
             }
-            Event::Malformed { socket, why } => self.malformed(socket, &why),
-            Event::Closed { socket } => self.closed(socket),
+            Event::Malformed { socket, why } => self.malformed_packet(socket, &why),
+            Event::Closed { socket } => self.socket_closed(socket),
             Event::DiskMeasured { volume, sizes } => self.disk_measured(volume, sizes),
-            Event::Admin { ticket, order } => self.order(ticket, order),
-            Event::Permit { until } => self.permit = Permit { until },
+            Event::Admin { ticket, command } => self.run_command(ticket, command),
+            Event::WriteLease { until } => self.lease = WriteLease { until },
             Event::PeerFenced => self.peer_fenced(),
-            Event::ResyncWaits { volume, waits } => self.wait_for_others(volume, waits),
-            Event::Sending { socket, waits } => self.sending(socket, waits),
-            Event::HandlerEnded { run, status } => self.handler_ended(run, status),
+            Event::ResyncWaits { volume, waits } => self.set_resync_dependency_pause(volume, waits),
+            Event::SendBlocked { socket, waits } => self.send_blocked(socket, waits),
+            Event::HandlerExited { run, status } => self.handler_exited(run, status),
             Event::Timeout => {}
         }
-        self.settle();
+        self.run_pending_work();
         *out = std::mem::take(&mut self.turn.out);
     }
 
     /// Runs after every event: starts all work that the event has unblocked or whose time has come.
-    fn settle(&mut self) {
-        self.keep_time();
+    fn run_pending_work(&mut self) {
+        self.handle_timers();
         self.thaw_if_due();
-        self.fail_what_waits();
-        self.give_delayed_orders();
+        self.apply_suspended_io_policy();
+        self.run_delayed_commands();
         let volumes = self.volumes();
         for &volume in &volumes {
-            self.resize_if_quiet(volume);
+            self.resize_if_drained(volume);
         }
-        self.take_deferred();
+        self.process_deferred_packets();
         for &volume in &volumes {
             self.complete_withheld(volume);
-            self.resume_held(volume);
-            self.plan_activity_log(volume);
+            self.start_queued_requests(volume);
+            self.write_activity_log(volume);
             self.exchange_bitmap_if_due(volume);
-            self.resume_contested_writes(volume);
-            self.resume_slowed_reads(volume);
+            self.resume_conflicting_writes(volume);
+            self.resume_throttled_reads(volume);
             self.request_resync_blocks(volume);
             self.finish_resync_if_done(volume);
             self.request_digests(volume);
             self.finish_verify_if_done(volume);
             self.catch_up_if_due(volume);
-            self.drop_overdue_disk(volume);
+            self.check_disk_timeout(volume);
         }
         self.close_idle_epoch();
         self.acknowledge_epochs();
@@ -214,20 +214,20 @@ impl Resource {
         for &volume in &volumes {
             self.write_superblock(volume);
         }
-        self.run_when_stable();
+        self.run_durable_waiters();
     }
 
     /// Whether the connection or any volume is still in the initial state exchange (`WFReportParams`).
-    pub(crate) fn is_introducing(&self) -> bool {
-        self.link.is_introducing() || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
+    pub(crate) fn is_exchanging_state(&self) -> bool {
+        self.link.is_exchanging_state() || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
     }
 
     pub(crate) fn volumes(&self) -> Vec<u16> {
         self.devices.keys().copied().collect()
     }
 
-    pub(crate) fn answer(&mut self, ticket: Ticket, outcome: Result<Vec<String>, Refusal>) {
-        self.turn.out.push(Action::Answer { ticket, outcome });
+    pub(crate) fn reply(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>) {
+        self.turn.out.push(Action::Reply { ticket, outcome });
     }
 
     /// Returns the strongest write ordering method that the options of all disks allow
@@ -262,7 +262,7 @@ impl Resource {
                 .devices
                 .values()
                 .map(|d| {
-                    let mut status = d.status(&self.link, self.turn.now, self.permit, self.suspended);
+                    let mut status = d.status(&self.link, self.turn.now, self.lease, self.suspended);
                     status.counters.write_ordering = write_ordering;
                     status
                 })
@@ -273,11 +273,12 @@ impl Resource {
     /// Describes a lock, socket or request that is still outstanding. Tests use it to check that an idle
     /// resource leaks nothing.
     pub fn leftovers(&self) -> Option<String> {
-        let link = (!self.link.unnamed.is_empty()).then(|| "an unidentified socket".to_owned());
-        let link = link.or_else(|| (!self.link.log.is_empty()).then(|| "unconfirmed epochs".to_owned()));
+        let link = (!self.link.unidentified.is_empty()).then(|| "an unidentified socket".to_owned());
+        let link =
+            link.or_else(|| (!self.link.transfer_log.is_empty()).then(|| "unconfirmed epochs".to_owned()));
         let link = link.or_else(|| (!self.frozen.is_empty()).then(|| "frozen writes".to_owned()));
         let waiting =
-            (!self.when_stable.is_empty()).then(|| "work that waits for a superblock write".to_owned());
+            (!self.durable_waiters.is_empty()).then(|| "work that waits for a superblock write".to_owned());
         link.or(waiting).or_else(|| {
             self.devices
                 .values()

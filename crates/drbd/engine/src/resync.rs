@@ -12,14 +12,14 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{BlockAck, Data, Packet};
 use units::SectorRange;
 
-use crate::device::{BLOCK_SECTORS, BitmapDue, Device, Owner, Purpose};
+use crate::device::{BLOCK_SECTORS, BitmapDue, Device, DiskOpKind, LockOwner};
 use crate::event::{Action, IoFault, Payload, Slice, Tag};
-use crate::handlers::{After, Handler, HandlerRun};
-use crate::pace::{self, Pace};
+use crate::handlers::{Continuation, Handler, HandlerRun};
+use crate::pace::{self, ResyncController};
 use crate::peer_io::ID_SYNCER;
 use crate::progress::Progress;
-use crate::protocol_version::TARGET_SAYS_WHEN_DONE;
-use crate::resource::{Resource, Then};
+use crate::protocol_version::PROTOCOL_TARGET_REPORTS_END;
+use crate::resource::{OnDurable, Resource};
 use crate::resync_savings::Savings;
 use crate::state::State;
 use crate::time::Instant;
@@ -35,7 +35,7 @@ const BITMAP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A resync request that the target has not finished.
 #[derive(Debug)]
-struct Asked {
+struct ResyncRequest {
     range: SectorRange,
     payload: Option<Payload>,
     /// The source replied that the range holds only zeroes.
@@ -46,12 +46,12 @@ struct Asked {
     writing: Option<Tag>,
 }
 
-impl Asked {
+impl ResyncRequest {
     fn new(range: SectorRange) -> Self {
         Self { range, payload: None, is_zero: false, checksum: None, writing: None }
     }
 
-    fn has_come(&self) -> bool {
+    fn has_reply(&self) -> bool {
         self.payload.is_some() || self.is_zero
     }
 }
@@ -72,10 +72,10 @@ pub struct Resync {
     ready_at: Option<u64>,
     /// Target: the next bitmap bit to examine.
     position: u64,
-    in_flight: BTreeMap<u64, Asked>,
+    in_flight: BTreeMap<u64, ResyncRequest>,
     in_flight_sectors: u64,
     /// Target: limits the request rate.
-    pub(crate) pace: Pace,
+    pub(crate) controller: ResyncController,
     bitmap_written: Instant,
     /// Target: the metadata job that makes the finished resync durable.
     ending: Option<Tag>,
@@ -95,7 +95,7 @@ impl Resync {
             position: 0,
             in_flight: BTreeMap::new(),
             in_flight_sectors: 0,
-            pace: Pace::new(now),
+            controller: ResyncController::new(now),
             bitmap_written: now,
             ending: None,
             preparing: None,
@@ -105,46 +105,46 @@ impl Resync {
 
 impl Resync {
     /// Returns the number of requests that the source has not answered.
-    pub(crate) fn asked(&self) -> usize {
-        self.in_flight.values().filter(|asked| !asked.has_come()).count()
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.in_flight.values().filter(|request| !request.has_reply()).count()
     }
 
     /// Records `tag` as the current checksum step, read or digest, of the request at `sector`.
-    pub(crate) fn checksum_begins(&mut self, sector: u64, tag: Tag) {
-        if let Some(asked) = self.in_flight.get_mut(&sector) {
-            asked.checksum = Some(tag);
+    pub(crate) fn set_checksum_step(&mut self, sector: u64, tag: Tag) {
+        if let Some(request) = self.in_flight.get_mut(&sector) {
+            request.checksum = Some(tag);
         }
     }
 
     /// Whether `tag` is the current checksum step of the request at `sector`, rather than one of an aborted
     /// resync.
     pub(crate) fn awaits_checksum(&self, sector: u64, tag: Tag) -> bool {
-        self.in_flight.get(&sector).is_some_and(|asked| asked.checksum == Some(tag))
+        self.in_flight.get(&sector).is_some_and(|request| request.checksum == Some(tag))
     }
 
     /// Removes a pending request that needs no data. Returns its range, or `None` if no such request is
     /// pending.
-    pub(crate) fn need_not_come(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
-        let asked = self.in_flight.get(&sector)?;
-        if asked.has_come() || asked.range.bytes() != u64::from(bytes) {
+    pub(crate) fn remove_in_sync_request(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
+        let request = self.in_flight.get(&sector)?;
+        if request.has_reply() || request.range.bytes() != u64::from(bytes) {
             return None;
         }
         let range = self.in_flight.remove(&sector)?.range;
         self.in_flight_sectors -= range.count;
-        self.pace.came(range.count);
+        self.controller.record_reply(range.count);
         Some(range)
     }
 
     /// Records that a pending request was answered with zeroes. Returns its range, or `None` if no such
     /// request is pending.
-    pub(crate) fn zeroes_came(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
-        let asked = self.in_flight.get_mut(&sector)?;
-        if asked.has_come() || asked.range.bytes() != u64::from(bytes) {
+    pub(crate) fn record_zeroes_reply(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
+        let request = self.in_flight.get_mut(&sector)?;
+        if request.has_reply() || request.range.bytes() != u64::from(bytes) {
             return None;
         }
-        asked.is_zero = true;
-        self.pace.came(asked.range.count);
-        Some(asked.range)
+        request.is_zero = true;
+        self.controller.record_reply(request.range.count);
+        Some(request.range)
     }
 }
 
@@ -153,7 +153,7 @@ impl Device {
     pub(crate) fn resync_deadline(&self, now: Instant) -> Option<Instant> {
         let resync = self.resync.as_ref().filter(|_| self.state.conn == C::SyncTarget)?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
-        Some(resync.pace.deadline(now, is_fixed))
+        Some(resync.controller.deadline(now, is_fixed))
     }
 }
 
@@ -169,18 +169,18 @@ impl Resource {
             device.bitmap_due = None;
             return;
         }
-        if due == BitmapDue::AfterChanges && device.parts.is_empty() {
-            link.close_epoch(turn);
-            device.bitmap_due = link.log.newest_closed().map(BitmapDue::AfterEpoch);
+        if due == BitmapDue::AfterWrites && device.fragments.is_empty() {
+            link.flush_epoch(turn);
+            device.bitmap_due = link.transfer_log.newest_closed().map(BitmapDue::AfterEpoch);
         }
         let over = match device.bitmap_due {
             None => true,
-            Some(BitmapDue::AfterEpoch(epoch)) => link.log.is_settled(epoch),
-            Some(BitmapDue::AfterChanges) => false,
+            Some(BitmapDue::AfterEpoch(epoch)) => link.transfer_log.is_settled(epoch),
+            Some(BitmapDue::AfterWrites) => false,
         };
         if over {
             device.bitmap_due = None;
-            device.bitmap_job = device.write_bitmap(turn, Purpose::BitmapBeforeExchange);
+            device.bitmap_job = device.write_bitmap(turn, DiskOpKind::BitmapBeforeExchange);
         }
     }
 
@@ -191,20 +191,27 @@ impl Resource {
             C::SyncTarget => Handler::BeforeResyncTarget,
             _ => Handler::BeforeResyncSource,
         };
-        let asked = self.call_handler_then(handler, Some(volume), After::Resync { volume });
-        match (self.devices.get_mut(&volume), asked) {
-            (Some(device), Some(run)) => device.asked_handler = Some(run),
-            _ => self.lose(C::ProtocolError),
+        let request = self.call_handler_then(handler, Some(volume), Continuation::Resync { volume });
+        match (self.devices.get_mut(&volume), request) {
+            (Some(device), Some(run)) => device.before_resync_handler = Some(run),
+            _ => self.lose_connection(C::ProtocolError),
         }
     }
 
     /// Starts the resync or drops the connection, according to the exit status of the `before-resync-*`
     /// handler (`drbd_start_resync`).
-    pub(crate) fn resync_permitted(&mut self, volume: u16, run: HandlerRun, handler: Handler, status: u8) {
-        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.asked_handler == Some(run)) else {
+    pub(crate) fn before_resync_handler_exited(
+        &mut self,
+        volume: u16,
+        run: HandlerRun,
+        handler: Handler,
+        status: u8,
+    ) {
+        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.before_resync_handler == Some(run))
+        else {
             return;
         };
-        device.asked_handler = None;
+        device.before_resync_handler = None;
         let name = handler.name();
         match (handler, status) {
             (_, 0) => {}
@@ -215,43 +222,43 @@ impl Resource {
             _ => {
                 let text = format!("{name} handler returned {status}, dropping connection.");
                 self.turn.info(text);
-                return self.stand_alone();
+                return self.go_standalone();
             }
         }
         if handler == Handler::BeforeResyncTarget {
-            self.resync_begins(volume, C::SyncTarget);
+            self.enter_resync(volume, C::SyncTarget);
         } else {
-            self.name_resync(volume);
+            self.generate_sync_uuid(volume);
         }
     }
 
     /// Generates the sync UUID on the source, and makes it durable before the target gets it
     /// (`drbd_gen_and_send_sync_uuid`). A source that lost the UUID in a crash would otherwise see a split
     /// brain.
-    fn name_resync(&mut self, volume: u16) {
+    fn generate_sync_uuid(&mut self, volume: u16) {
         let random = self.turn.random_u64();
         let attempt = self.turn.tag();
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(disk) = &mut device.disk else { return };
-        device.target_had = device.peer_uuids.map_or(0, |peer| peer.current);
-        disk.generations.begin_sync(random, device.target_had);
-        disk.changed();
-        device.named_resync = Some(attempt);
-        self.when_stable(volume, Then::BeginResync { attempt });
+        device.last_target_uuid = device.peer_uuids.map_or(0, |peer| peer.current);
+        disk.uuids.begin_sync(random, device.last_target_uuid);
+        disk.mark_dirty();
+        device.sync_uuid_attempt = Some(attempt);
+        self.when_durable(volume, OnDurable::BeginResync { attempt });
     }
 
     /// Starts the resync now that its sync UUID is durable, unless the connection state has changed since.
-    pub(crate) fn resync_is_named(&mut self, volume: u16, attempt: Tag) {
+    pub(crate) fn sync_uuid_durable(&mut self, volume: u16, attempt: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if device.named_resync.take_if(|named| *named == attempt).is_some() && device.disk.is_some() {
-            self.resync_begins(volume, C::SyncSource);
+        if device.sync_uuid_attempt.take_if(|named| *named == attempt).is_some() && device.disk.is_some() {
+            self.enter_resync(volume, C::SyncSource);
             self.write_superblock(volume);
         }
     }
 
-    fn resync_begins(&mut self, volume: u16, side: C) {
+    fn enter_resync(&mut self, volume: u16, side: C) {
         // An earlier resync may be left over from before the source pulled ahead.
-        self.abandon_resync(volume);
+        self.abort_resync(volume);
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let left = device.dirty_blocks();
@@ -272,7 +279,7 @@ impl Resource {
         self.turn.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
         if matches!(conn, C::SyncTarget | C::PausedSyncT) {
             let Some(device) = self.devices.get_mut(&volume) else { return };
-            let job = device.write_bitmap(&mut self.turn, Purpose::BitmapBeforeResync);
+            let job = device.write_bitmap(&mut self.turn, DiskOpKind::BitmapBeforeResync);
             if let Some(resync) = &mut device.resync {
                 resync.preparing = job;
             }
@@ -281,7 +288,12 @@ impl Resource {
 
     /// Handles the completion of the target's initial bitmap write. Requests may start once the superblock
     /// says Inconsistent.
-    pub(crate) fn resync_may_begin(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn bitmap_written_before_resync(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        outcome: Result<(), IoFault>,
+    ) {
         if outcome.is_err() {
             return self.disk_failed(volume);
         }
@@ -306,13 +318,13 @@ impl Resource {
         if device.state.conn != C::SyncTarget || !ready || resync.ending.is_some() {
             return;
         }
-        let is_due = resync.pace.is_due(now);
-        let held = is_due && device.resync_should_wait(now);
+        let is_due = resync.controller.is_due(now);
+        let throttled = is_due && device.should_throttle_resync(now);
         let (Some(disk), Some(resync)) = (&mut device.disk, &mut device.resync) else { return };
         if is_due {
-            resync.pace.decide(now, &disk.options, link.options().max_buffers, held);
+            resync.controller.step(now, &disk.options, link.options().max_buffers, throttled);
         }
-        let mut allowed = resync.pace.allowance(now, &disk.options);
+        let mut allowed = resync.controller.allowance(now, &disk.options);
         let bits = disk.bitmap.bits();
         let mut wrapped = false;
         let mut begun = Vec::new();
@@ -339,48 +351,48 @@ impl Resource {
             resync.position = end;
             let start = first * BLOCK_SECTORS;
             let range = SectorRange::new(start, (end * BLOCK_SECTORS).min(device.size_sectors) - start);
-            if resync.in_flight.values().any(|asked| asked.range.overlaps(range))
+            if resync.in_flight.values().any(|request| request.range.overlaps(range))
                 || !device.gate.try_lock(range)
             {
                 continue;
             }
-            resync.in_flight.insert(start, Asked::new(range));
+            resync.in_flight.insert(start, ResyncRequest::new(range));
             resync.in_flight_sectors += range.count;
-            resync.pace.asked(range.count);
+            resync.controller.record_request(range.count);
             allowed = allowed.saturating_sub(range.count);
             begun.push(range);
         }
         if now.since(resync.bitmap_written) >= BITMAP_INTERVAL {
             resync.bitmap_written = now;
-            device.write_bitmap(turn, Purpose::BitmapPages);
+            device.write_bitmap(turn, DiskOpKind::BitmapPages);
         }
         for range in begun {
-            self.ask_for_blocks(volume, range);
+            self.send_resync_request(volume, range);
         }
     }
 
     /// Target: handles `P_RS_DATA_REPLY` by writing the block.
-    pub(crate) fn resync_data(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
-        let Some((payload, len)) = payload else { return self.misbehaved("RSDataReply without data") };
+    pub(crate) fn resync_data_received(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
+        let Some((payload, len)) = payload else { return self.protocol_error("RSDataReply without data") };
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         device.counters.received_kib += u64::from(len) / 1024;
         let usable = device.has_usable_disk();
-        let asked = device.resync.as_mut().and_then(|r| r.in_flight.get_mut(&reply.sector));
-        match asked {
-            Some(asked) if asked.range.bytes() == u64::from(len) && !asked.has_come() && usable => {
-                asked.payload = Some(payload);
-                let range = asked.range;
+        let request = device.resync.as_mut().and_then(|r| r.in_flight.get_mut(&reply.sector));
+        match request {
+            Some(request) if request.range.bytes() == u64::from(len) && !request.has_reply() && usable => {
+                request.payload = Some(payload);
+                let range = request.range;
                 if let Some(resync) = &mut device.resync {
-                    resync.pace.came(range.count);
+                    resync.controller.record_reply(range.count);
                 }
-                if device.locks.lock(range, Owner::Resync(range.start)).is_some() {
+                if device.locks.lock(range, LockOwner::Resync(range.start)).is_some() {
                     self.start_resync_write(volume, range.start);
                 }
             }
             Some(_) => {
                 turn.out.push(Action::Release { payload });
-                self.misbehaved("RSDataReply does not match the length of its request");
+                self.protocol_error("RSDataReply does not match the length of its request");
             }
             // The request belongs to a resync that was aborted, for example because the disk failed.
             None => turn.out.push(Action::Release { payload }),
@@ -391,13 +403,13 @@ impl Resource {
     pub(crate) fn start_resync_write(&mut self, volume: u16, sector: u64) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let asked = device.resync.as_mut().and_then(|r| r.in_flight.get_mut(&sector));
-        let Some(asked) = asked.filter(|a| a.payload.is_some() || a.is_zero) else { return };
+        let request = device.resync.as_mut().and_then(|r| r.in_flight.get_mut(&sector));
+        let Some(request) = request.filter(|a| a.payload.is_some() || a.is_zero) else { return };
         let tag = turn.tag();
-        asked.writing = Some(tag);
-        let (range, payload) = (asked.range, asked.payload);
+        request.writing = Some(tag);
+        let (range, payload) = (request.range, request.payload);
         let may_unmap = device.discards_zero();
-        device.operations.insert(tag, Purpose::ResyncWrite { sector });
+        device.operations.insert(tag, DiskOpKind::ResyncWrite { sector });
         device.counters.disk_written_kib += range.bytes() / 1024;
         turn.out.push(match payload {
             Some(payload) => {
@@ -422,16 +434,16 @@ impl Resource {
         if resync.in_flight.get(&sector).and_then(|a| a.writing) != Some(tag) {
             return;
         }
-        let Some(asked) = resync.in_flight.remove(&sector) else { return };
-        resync.in_flight_sectors -= asked.range.count;
-        if let Some(payload) = asked.payload {
+        let Some(request) = resync.in_flight.remove(&sector) else { return };
+        resync.in_flight_sectors -= request.range.count;
+        if let Some(payload) = request.payload {
             turn.out.push(Action::Release { payload });
         }
-        let len = asked.range.bytes() as u32;
+        let len = request.range.bytes() as u32;
         match outcome {
             Ok(()) => {
                 if let Some(disk) = &mut device.disk {
-                    disk.bitmap.clear_range(asked.range);
+                    disk.bitmap.clear_range(request.range);
                 }
                 let ack = link.ack(sector, len, ID_SYNCER);
                 link.send_meta(turn, volume, Packet::RsWriteAck(ack));
@@ -441,35 +453,35 @@ impl Resource {
                 link.send_meta(turn, volume, Packet::NegAck(ack));
             }
         }
-        self.unlock(volume, asked.range);
-        self.leave_gate(volume, asked.range);
+        self.unlock(volume, request.range);
+        self.release_gate(volume, request.range);
         if outcome.is_err() {
-            self.resync_block_failed(volume, asked.range);
-            self.data_failed(volume, asked.range);
+            self.resync_block_failed(volume, request.range);
+            self.data_io_failed(volume, request.range);
         }
     }
 
     /// Target: handles a refused request. `is_permanent` is set for a read error (`P_NEG_RS_DREPLY`) and
     /// clear for `P_RS_CANCEL`.
-    pub(crate) fn resync_refused(&mut self, volume: u16, ack: BlockAck, for_good: bool) {
+    pub(crate) fn resync_refused(&mut self, volume: u16, ack: BlockAck, is_permanent: bool) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(resync) = &mut device.resync else { return };
-        if resync.in_flight.get(&ack.sector).is_none_or(|asked| asked.has_come()) {
+        if resync.in_flight.get(&ack.sector).is_none_or(|request| request.has_reply()) {
             return;
         }
-        let Some(asked) = resync.in_flight.remove(&ack.sector) else { return };
-        resync.in_flight_sectors -= asked.range.count;
-        resync.pace.came(asked.range.count);
-        if for_good {
-            resync.failed += asked.range.count.div_ceil(BLOCK_SECTORS);
+        let Some(request) = resync.in_flight.remove(&ack.sector) else { return };
+        resync.in_flight_sectors -= request.range.count;
+        resync.controller.record_reply(request.range.count);
+        if is_permanent {
+            resync.failed += request.range.count.div_ceil(BLOCK_SECTORS);
         }
-        self.leave_gate(volume, asked.range);
+        self.release_gate(volume, request.range);
     }
 
     /// Source: counts the target's positive or negative acknowledgement of a resync block.
-    pub(crate) fn resync_answered_by(&mut self, volume: u16, ack: BlockAck) {
+    pub(crate) fn count_resync_ack(&mut self, volume: u16, ack: BlockAck) {
         if let Some(device) = self.devices.get_mut(&volume).filter(|_| ack.block_id == ID_SYNCER) {
-            device.resync_unanswered = device.resync_unanswered.saturating_sub(1);
+            device.resync_unacked = device.resync_unacked.saturating_sub(1);
         }
     }
 
@@ -479,7 +491,7 @@ impl Resource {
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
         if !inside || range.count == 0 {
-            return self.misbehaved("an acknowledgement beyond the device");
+            return self.protocol_error("an acknowledgement beyond the device");
         }
         let now = self.turn.now;
         // Ignore a late acknowledgement from an aborted resync: the block may have been written here since.
@@ -491,8 +503,8 @@ impl Resource {
 
     /// Finishes the resync if only failed blocks remain out of sync.
     pub(crate) fn finish_resync_if_done(&mut self, volume: u16) {
-        let says_when_done = self.link.agreed.protocol >= TARGET_SAYS_WHEN_DONE;
-        let leaves = self.is_detaching(volume);
+        let target_reports_end = self.link.agreed.protocol >= PROTOCOL_TARGET_REPORTS_END;
+        let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let left = device.dirty_blocks();
         let Some(resync) = &mut device.resync else { return };
@@ -502,18 +514,18 @@ impl Resource {
         match device.state.conn {
             // A source that has agreed to a detach no longer replicates to this disk, so it must not become
             // UpToDate.
-            C::SyncTarget | C::PausedSyncT if leaves => {}
+            C::SyncTarget | C::PausedSyncT if is_detaching => {}
             C::SyncTarget | C::PausedSyncT if resync.ready_at.is_some() => {
                 // Flush the data first, then write the cleared bits. The superblock follows when this job
                 // completes.
-                let job = device.write_bitmap(&mut self.turn, Purpose::ResyncEnd);
+                let job = device.write_bitmap(&mut self.turn, DiskOpKind::ResyncEnd);
                 if let Some(resync) = &mut device.resync {
                     resync.ending = job;
                 }
             }
             // The target reports when everything is durable. Until then its disk does not count as UpToDate.
             C::SyncSource | C::PausedSyncS
-                if resync.failed != 0 || resync.target_is_done || !says_when_done =>
+                if resync.failed != 0 || resync.target_is_done || !target_reports_end =>
             {
                 self.resync_finished(volume);
             }
@@ -522,16 +534,16 @@ impl Resource {
     }
 
     /// Target: finishes the resync once its data and bitmap are durable.
-    pub(crate) fn resync_end_stable(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn resync_end_durable(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             return self.disk_failed(volume);
         }
-        let leaves = self.is_detaching(volume);
+        let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let syncing = matches!(device.state.conn, C::SyncTarget | C::PausedSyncT);
         match device.resync.as_mut().filter(|resync| syncing && resync.ending == Some(tag)) {
             // If the peer refuses the detach, the resync finishes afterwards.
-            Some(resync) if leaves => resync.ending = None,
+            Some(resync) if is_detaching => resync.ending = None,
             Some(_) => self.resync_finished(volume),
             None => {}
         }
@@ -552,13 +564,13 @@ impl Resource {
             let role = device.state.role;
             if let Some(disk) = &mut device.disk {
                 if target && let Some(peer) = &device.peer_uuids {
-                    disk.generations.adopt(peer, role);
+                    disk.uuids.adopt(peer, role);
                 } else {
-                    disk.generations.bitmap_done();
+                    disk.uuids.retire_bitmap_uuid();
                 }
-                disk.changed();
+                disk.mark_dirty();
                 if let Some(peer) = &mut device.peer_uuids {
-                    let [current, bitmap, h0, h1] = disk.generations.0;
+                    let [current, bitmap, h0, h1] = disk.uuids.0;
                     peer.current = current;
                     peer.bitmap = bitmap;
                     peer.history = [h0, h1];
@@ -581,41 +593,43 @@ impl Resource {
         if target {
             self.call_handler(Handler::AfterResyncTarget, volume);
         } else {
-            self.unfence_if_equal(volume);
+            self.unfence_if_in_sync(volume);
         }
     }
 
     /// Aborts the resync, and releases the locks and payloads of its pending requests.
-    pub(crate) fn abandon_resync(&mut self, volume: u16) {
+    pub(crate) fn abort_resync(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(resync) = &mut device.resync else { return };
         // Blocks that are being written keep their locks until the disk completes them.
-        let (kept, gone): (BTreeMap<u64, Asked>, BTreeMap<u64, Asked>) =
+        let (writing, dropped): (BTreeMap<u64, ResyncRequest>, BTreeMap<u64, ResyncRequest>) =
             std::mem::take(&mut resync.in_flight).into_iter().partition(|(_, a)| a.writing.is_some());
-        let orphans = kept;
+        let orphans = writing;
         device.resync = None;
-        for (_, asked) in orphans {
-            if let Some(tag) = asked.writing {
-                device
-                    .operations
-                    .insert(tag, Purpose::OrphanedResyncWrite { range: asked.range, payload: asked.payload });
+        for (_, request) in orphans {
+            if let Some(tag) = request.writing {
+                device.operations.insert(
+                    tag,
+                    DiskOpKind::OrphanedResyncWrite { range: request.range, payload: request.payload },
+                );
             }
         }
-        let waiting: Vec<u64> = gone
+        let waiting: Vec<u64> = dropped
             .iter()
             .filter(|(_, a)| a.payload.is_some() || a.is_zero)
             .map(|(&sector, _)| sector)
             .collect();
-        let (_, admitted) =
-            device.locks.withdraw(|owner| matches!(owner, Owner::Resync(sector) if waiting.contains(sector)));
-        for (_, asked) in gone {
-            if let Some(payload) = asked.payload {
+        let (_, admitted) = device
+            .locks
+            .withdraw(|owner| matches!(owner, LockOwner::Resync(sector) if waiting.contains(sector)));
+        for (_, request) in dropped {
+            if let Some(payload) = request.payload {
                 self.turn.out.push(Action::Release { payload });
             }
-            self.leave_gate(volume, asked.range);
+            self.release_gate(volume, request.range);
         }
         for owner in admitted {
-            self.lock_gained(volume, owner);
+            self.lock_acquired(volume, owner);
         }
     }
 }

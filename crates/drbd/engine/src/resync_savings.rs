@@ -7,16 +7,16 @@ use drbd_format::auth::Digest;
 use drbd_format::wire::{BlockAck, BlockRequest, Features, Packet};
 use units::SectorRange;
 
-use crate::device::{BLOCK_SECTORS, Device, Owner, Purpose};
-use crate::event::{Action, Finding, IoFault, Payload, Question, Slice, Tag};
-use crate::link::Link;
+use crate::device::{BLOCK_SECTORS, Device, DiskOpKind, LockOwner};
+use crate::event::{Action, Inspection, InspectionResult, IoFault, Payload, Slice, Tag};
+use crate::link::Connection;
 use crate::peer_io::{ID_SYNCER, REQUEST_BYTES_MAX};
 use crate::resource::Resource;
 use crate::time::Instant;
-use crate::turn::Turn;
+use crate::turn::Context;
 
 /// The first protocol version with checksum-based resync.
-const HAS_CHECKSUMS: u32 = 89;
+const PROTOCOL_CHECKSUMS: u32 = 89;
 
 /// The most that one checksum covers, 128 KiB. All of it is sent if a single byte differs.
 const CHECKSUM_BLOCKS_MAX: u64 = 32;
@@ -34,25 +34,25 @@ pub struct Savings {
 
 /// Rounds `rs-discard-granularity` up to the disk's discard granularity, and returns it in blocks. Returns 0
 /// if either is 0 (`sanitize_disk_conf`).
-fn thin_blocks(asked_bytes: u32, own_bytes: u32) -> u64 {
-    if asked_bytes == 0 || own_bytes == 0 {
+fn thin_blocks(configured_bytes: u32, disk_bytes: u32) -> u64 {
+    if configured_bytes == 0 || disk_bytes == 0 {
         return 0;
     }
-    let whole = u64::from(asked_bytes.max(own_bytes)).next_multiple_of(u64::from(own_bytes));
+    let whole = u64::from(configured_bytes.max(disk_bytes)).next_multiple_of(u64::from(disk_bytes));
     whole.min(REQUEST_BYTES_MAX) / 512 / BLOCK_SECTORS
 }
 
 impl Savings {
     /// Chooses the request types for a resync that starts now with this device as its target.
-    pub fn of(device: &Device, link: &Link) -> Self {
+    pub fn of(device: &Device, link: &Connection) -> Self {
         let options = link.options();
         let Some(disk) = &device.disk else { return Self::default() };
-        let checksums = link.agreed.protocol >= HAS_CHECKSUMS
+        let checksums = link.agreed.protocol >= PROTOCOL_CHECKSUMS
             && Digest::by_name(&options.csums_alg).is_some()
             && (!options.csums_after_crash_only || disk.crashed_primary);
         let is_thin = !checksums && link.agreed.has(Features::THIN_RESYNC);
-        let (asked, own) = (disk.options.rs_discard_granularity_bytes, disk.discard_granularity_bytes);
-        Self { checksums, equal: 0, thin_blocks: if is_thin { thin_blocks(asked, own) } else { 0 } }
+        let (requested, own) = (disk.options.rs_discard_granularity_bytes, disk.discard_granularity_bytes);
+        Self { checksums, equal: 0, thin_blocks: if is_thin { thin_blocks(requested, own) } else { 0 } }
     }
 
     /// Returns the maximum length in blocks of a request that starts at block `first`. Checksum requests are
@@ -102,27 +102,28 @@ impl Device {
 
 impl Resource {
     /// Target: sends a checksum, thin or plain request for a range whose gate it holds.
-    pub(crate) fn ask_for_blocks(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn send_resync_request(&mut self, volume: u16, range: SectorRange) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(resync) = &mut device.resync else { return };
-        let ask = BlockRequest { sector: range.start, block_id: ID_SYNCER, blksize: range.bytes() as u32 };
+        let request =
+            BlockRequest { sector: range.start, block_id: ID_SYNCER, blksize: range.bytes() as u32 };
         if resync.savings.checksums {
             let tag = turn.tag();
-            resync.checksum_begins(range.start, tag);
-            device.operations.insert(tag, Purpose::ChecksumRead { range });
+            resync.set_checksum_step(range.start, tag);
+            device.operations.insert(tag, DiskOpKind::ChecksumRead { range });
             device.counters.disk_read_kib += range.bytes() / 1024;
             turn.out.push(Action::Read { tag, volume, range });
         } else if resync.savings.is_thin(range) {
-            link.send(turn, volume, Packet::RsThinReq(ask), None);
+            link.send(turn, volume, Packet::RsThinReq(request), None);
         } else {
-            link.send(turn, volume, Packet::RsDataRequest(ask), None);
+            link.send(turn, volume, Packet::RsDataRequest(request), None);
         }
     }
 
     /// Target: computes the checksum of a block that has been read. No lock against peer writes is needed:
     /// any write that the source has and this read missed is already in flight to this node.
-    pub(crate) fn read_for_checksum(
+    pub(crate) fn checksum_read_done(
         &mut self,
         volume: u16,
         tag: Tag,
@@ -138,11 +139,11 @@ impl Resource {
             (Some(alg), Ok(())) if awaited => {
                 let next = turn.tag();
                 if let Some(resync) = &mut device.resync {
-                    resync.checksum_begins(range.start, next);
+                    resync.set_checksum_step(range.start, next);
                 }
-                device.operations.insert(next, Purpose::Checksum { range, block });
+                device.operations.insert(next, DiskOpKind::Checksum { range, block });
                 let data = Some(Slice { payload: block, offset: 0, len: range.bytes() as u32 });
-                turn.out.push(Action::Inspect { tag: next, data, question: Question::Digest(alg) });
+                turn.out.push(Action::Inspect { tag: next, data, inspection: Inspection::Digest(alg) });
             }
             (_, Ok(())) => turn.out.push(Action::Release { payload: block }),
             (_, Err(IoFault)) => self.disk_failed(volume),
@@ -150,51 +151,53 @@ impl Resource {
     }
 
     /// Target: sends `P_CSUM_RS_REQUEST` with the computed checksum.
-    pub(crate) fn checksum_known(
+    pub(crate) fn checksum_computed(
         &mut self,
         volume: u16,
         tag: Tag,
         range: SectorRange,
         block: Payload,
-        finding: Finding,
+        result: InspectionResult,
     ) {
         let Self { devices, turn, link, .. } = self;
         turn.out.push(Action::Release { payload: block });
-        let Finding::Digest(payload, len) = finding else { return };
+        let InspectionResult::Digest(payload, len) = result else { return };
         let awaited = devices
             .get(&volume)
             .and_then(|d| d.resync.as_ref())
             .is_some_and(|r| r.awaits_checksum(range.start, tag));
         if awaited {
-            let ask =
+            let request =
                 BlockRequest { sector: range.start, block_id: ID_SYNCER, blksize: range.bytes() as u32 };
-            link.send(turn, volume, Packet::CsumRsRequest(ask), Some(Slice { payload, offset: 0, len }));
+            link.send(turn, volume, Packet::CsumRsRequest(request), Some(Slice { payload, offset: 0, len }));
         }
         turn.out.push(Action::Release { payload });
     }
 
     /// Target: handles `P_RS_IS_IN_SYNC`, the reply to a matching checksum.
-    pub(crate) fn checksum_is_equal(&mut self, volume: u16, ack: BlockAck) {
+    pub(crate) fn is_in_sync_received(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let asked = device.resync.as_mut().and_then(|r| r.need_not_come(ack.sector, ack.blksize));
-        let Some(range) = asked else { return };
+        let requested =
+            device.resync.as_mut().and_then(|r| r.remove_in_sync_request(ack.sector, ack.blksize));
+        let Some(range) = requested else { return };
         device.equal_checksum(self.turn.now, range);
-        self.leave_gate(volume, range);
+        self.release_gate(volume, range);
     }
 
     /// Target: handles `P_RS_DEALLOCATED` by zeroing the requested range.
-    pub(crate) fn resync_zeroes(&mut self, volume: u16, sector: u64, blksize: u32) {
+    pub(crate) fn deallocated_received(&mut self, volume: u16, sector: u64, blksize: u32) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let usable = device.has_usable_disk();
-        let asked = device.resync.as_mut().filter(|_| usable).and_then(|r| r.zeroes_came(sector, blksize));
-        let Some(range) = asked else { return };
-        if device.locks.lock(range, Owner::Resync(range.start)).is_some() {
+        let requested =
+            device.resync.as_mut().filter(|_| usable).and_then(|r| r.record_zeroes_reply(sector, blksize));
+        let Some(range) = requested else { return };
+        if device.locks.lock(range, LockOwner::Resync(range.start)).is_some() {
             self.start_resync_write(volume, range.start);
         }
     }
 
     /// Logs how much data the checksums saved.
-    pub(crate) fn report_savings(turn: &mut Turn, minor: u32, savings: Savings, total: u64) {
+    pub(crate) fn report_savings(turn: &mut Context, minor: u32, savings: Savings, total: u64) {
         if let Some(line) = savings.summary(total) {
             turn.info(format_args!("drbd{minor}: {line}"));
         }
@@ -206,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_follow_what_is_saved() {
+    fn requests_are_aligned_for_checksums_and_thin_resync() {
         let checksums = Savings { checksums: true, ..Savings::default() };
         assert_eq!([0, 1, 2, 12, 32, 64].map(|at| checksums.longest(at)), [32, 1, 2, 4, 32, 32]);
         let thin = Savings { thin_blocks: 16, ..Savings::default() };
@@ -216,9 +219,9 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_zeroes_is_what_the_disk_gives_back() {
+    fn thin_requests_are_multiples_of_the_discard_granularity() {
         const KIB: u32 = 1024;
-        for (asked, own, blocks) in [
+        for (requested, own, blocks) in [
             (0, 4 * KIB, 0),
             (64 * KIB, 0, 0),
             (64 * KIB, 4 * KIB, 16),
@@ -226,12 +229,12 @@ mod tests {
             (80 * KIB, 64 * KIB, 32),
             (64 * KIB, 4096 * KIB, 256),
         ] {
-            assert_eq!(thin_blocks(asked, own), blocks, "{asked} of {own}");
+            assert_eq!(thin_blocks(requested, own), blocks, "{requested} of {own}");
         }
     }
 
     #[test]
-    fn the_kernels_line() {
+    fn the_summary_matches_the_kernels_log_line() {
         let savings = Savings { checksums: true, equal: 1536, thin_blocks: 0 };
         let line = "75 % had equal checksums, eliminated: 6144K; transferred 2048K total 8192K";
         assert_eq!(savings.summary(2048).as_deref(), Some(line));

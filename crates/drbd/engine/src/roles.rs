@@ -3,10 +3,10 @@
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
 
-use crate::event::{Level, Ticket};
-use crate::fencing::Fenced;
-use crate::link::Asked;
-use crate::resource::{Resource, Then};
+use crate::event::{CommandId, Level};
+use crate::fencing::FenceResult;
+use crate::link::PendingStateChange;
+use crate::resource::{OnDurable, Resource};
 use crate::state::{Primaries, State, code, refused};
 use crate::time::tenths;
 
@@ -14,20 +14,20 @@ use crate::time::tenths;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Promotion {
     /// Whom to answer.
-    pub ticket: Ticket,
+    pub ticket: CommandId,
     /// Of which volume.
     pub volume: u16,
     /// Declare the local data UpToDate if necessary (`--force`).
     pub force: bool,
     /// This is the retry after the peer was found to be Primary. The delay gives a dead peer time to be
     /// detected.
-    pub is_second_try: bool,
+    pub is_retry: bool,
 }
 
 /// A `secondary` command, which waits until the volume has no request in flight and has been flushed.
 #[derive(Debug)]
 pub(crate) struct Demotion {
-    ticket: Ticket,
+    ticket: CommandId,
     volume: u16,
     flushing: bool,
 }
@@ -62,44 +62,44 @@ impl Resource {
     pub(crate) fn promote(&mut self, promotion: Promotion) {
         let Some(role) = self.devices.get(&promotion.volume).map(|d| d.state.role) else { return };
         if role == Role::Primary {
-            return self.answer(promotion.ticket, Ok(Vec::new()));
+            return self.reply(promotion.ticket, Ok(Vec::new()));
         }
-        let promotes = self.promoting || self.second_promotion.is_some();
-        if self.link.asked.is_some() || self.demoting.is_some() || promotes {
-            return self.answer(promotion.ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        let promotes = self.promoting || self.promotion_retry.is_some();
+        if self.link.pending_change.is_some() || self.demoting.is_some() || promotes {
+            return self.reply(promotion.ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if self.link.is_open() {
             self.ping();
         }
-        self.promote_after_fencing(promotion, Fenced::Unasked);
+        self.promote_after_fencing(promotion, FenceResult::NotRun);
     }
 
     /// Retries a promotion that was refused because the peer was Primary, once its delay has passed.
-    pub(crate) fn promote_again_if_due(&mut self) {
-        if let Some((_, promotion)) = self.second_promotion.take_if(|(at, _)| *at <= self.turn.now) {
-            self.promote_after_fencing(promotion, Fenced::Unasked);
+    pub(crate) fn retry_promotion_if_due(&mut self) {
+        if let Some((_, promotion)) = self.promotion_retry.take_if(|(at, _)| *at <= self.turn.now) {
+            self.promote_after_fencing(promotion, FenceResult::NotRun);
         }
     }
 
     /// Continues a promotion with the given fencing result. Runs `fence-peer` first if only that is missing,
     /// and asks a connected peer for consent.
-    pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: Fenced) {
+    pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: FenceResult) {
         let Promotion { ticket, volume, .. } = promotion;
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let is_forced = match self.as_primary(os, promotion.force, fenced) {
             Ok((_, is_forced)) => is_forced,
-            Err(code::TWO_PRIMARIES) if !promotion.is_second_try => {
-                let patience = tenths(self.link.options().ping_timeout_ds + 1);
-                let second = Promotion { is_second_try: true, ..promotion };
-                self.second_promotion = Some((self.turn.now + patience, second));
+            Err(code::TWO_PRIMARIES) if !promotion.is_retry => {
+                let delay = tenths(self.link.options().ping_timeout_ds + 1);
+                let second = Promotion { is_retry: true, ..promotion };
+                self.promotion_retry = Some((self.turn.now + delay, second));
                 return;
             }
-            Err(number) => {
+            Err(error_code) => {
                 let is_consistent = os.disk == D::Consistent;
-                let asks =
-                    number == code::PRIMARY_NOP || (number == code::NO_UP_TO_DATE_DISK && is_consistent);
-                if !(asks && fenced == Fenced::Unasked && self.fence_for_promotion(promotion)) {
-                    self.answer(ticket, Err(refused(number)));
+                let needs_fencing = error_code == code::PRIMARY_NOP
+                    || (error_code == code::NO_UP_TO_DATE_DISK && is_consistent);
+                if !(needs_fencing && fenced == FenceResult::NotRun && self.fence_for_promotion(promotion)) {
+                    self.reply(ticket, Err(refused(error_code)));
                 }
                 return;
             }
@@ -114,15 +114,15 @@ impl Resource {
             val.0 |= u32::from(D::UpToDate.0) << 9;
         }
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
-        self.link.asked = Some(Asked::Primary(promotion));
+        self.link.pending_change = Some(PendingStateChange::Primary(promotion));
     }
 
     /// Handles the peer's reply to a promotion request.
-    pub(crate) fn promotion_answered(&mut self, promotion: Promotion, reply: i32) {
+    pub(crate) fn promotion_reply_received(&mut self, promotion: Promotion, reply: i32) {
         if reply < code::SUCCESS {
-            return self.answer(promotion.ticket, Err(refused(reply)));
+            return self.reply(promotion.ticket, Err(refused(reply)));
         }
-        self.promote_now(promotion, Fenced::Unasked);
+        self.promote_now(promotion, FenceResult::NotRun);
         let Self { devices, turn, link, .. } = self;
         if let Some(device) = devices.get(&promotion.volume).filter(|d| d.state.role != Role::Primary) {
             // The promotion failed locally after all, and the peer already considers this node Primary.
@@ -131,11 +131,11 @@ impl Resource {
     }
 
     /// Promotes the volume, once the peer has agreed or is not connected.
-    fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: Fenced) {
+    fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: FenceResult) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let (ns, is_forced) = match self.as_primary(os, force, fenced) {
             Ok(found) => found,
-            Err(number) => return self.answer(ticket, Err(refused(number))),
+            Err(error_code) => return self.reply(ticket, Err(refused(error_code))),
         };
         if os.pdsk > ns.pdsk && ns.fences {
             self.turn.log(Level::Warning, "Forced into split brain situation!");
@@ -146,13 +146,13 @@ impl Resource {
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let alone = device.state.conn < C::Connected || device.state.pdsk <= D::Failed;
-        let needs_another = device.disk.as_ref().is_some_and(|d| d.generations.needs_another());
-        if is_forced || (alone && needs_another) {
-            self.new_generation(volume);
+        let needs_new_generation = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
+        if is_forced || (alone && needs_new_generation) {
+            self.new_current_generation(volume);
         } else if let Some(disk) = &mut device.disk {
-            let current = disk.generations.current();
-            disk.generations.set_current(current, Role::Primary);
-            disk.changed();
+            let current = disk.uuids.current();
+            disk.uuids.set_current(current, Role::Primary);
+            disk.mark_dirty();
         }
         let Self { devices, turn, link, .. } = self;
         if let Some(device) = devices.get_mut(&volume).filter(|_| link.is_open()) {
@@ -162,18 +162,18 @@ impl Resource {
             device.send_state(turn, link);
         }
         if let Some(configuration) = &mut self.link.configuration {
-            configuration.meeting.discard_my_data = false;
+            configuration.params.discard_my_data = false;
         }
-        self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
     /// Returns the volume's state after a promotion, and whether that forces its data to UpToDate. A forced
     /// promotion may also declare the peer Outdated.
-    fn as_primary(&self, os: State, force: bool, fenced: Fenced) -> Result<(State, bool), i32> {
-        let (primaries, introducing) = (self.primaries(), self.is_introducing());
-        let check = |wanted: State| os.check(State::sanitized(wanted), primaries, introducing);
+    fn as_primary(&self, os: State, force: bool, fenced: FenceResult) -> Result<(State, bool), i32> {
+        let (primaries, is_exchanging_state) = (self.primaries(), self.is_exchanging_state());
+        let check = |wanted: State| os.check(State::sanitized(wanted), primaries, is_exchanging_state);
         let mut wanted = State { role: Role::Primary, ..os };
-        if fenced == Fenced::Yes && os.disk == D::Consistent {
+        if fenced == FenceResult::Outdated && os.disk == D::Consistent {
             wanted.disk = D::UpToDate;
         }
         let mut outcome = check(wanted);
@@ -183,20 +183,20 @@ impl Resource {
             wanted.disk = D::UpToDate;
             outcome = check(wanted);
         }
-        if outcome == Err(code::PRIMARY_NOP) && force && fenced == Fenced::No {
+        if outcome == Err(code::PRIMARY_NOP) && force && fenced == FenceResult::Failed {
             wanted.pdsk = D::Outdated;
             outcome = check(wanted);
         }
         outcome.map(|()| (State::sanitized(wanted), is_forced))
     }
 
-    pub(crate) fn demote(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn demote(&mut self, ticket: CommandId, volume: u16) {
         let Some(role) = self.devices.get(&volume).map(|d| d.state.role) else { return };
         if role != Role::Primary {
-            return self.answer(ticket, Ok(Vec::new()));
+            return self.reply(ticket, Ok(Vec::new()));
         }
         if self.demoting.is_some() {
-            return self.answer(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         self.demoting = Some(Demotion { ticket, volume, flushing: false });
     }
@@ -206,7 +206,7 @@ impl Resource {
     pub(crate) fn finish_demotion(&mut self) {
         let Some(demotion) = &mut self.demoting else { return };
         let volume = demotion.volume;
-        if self.devices.get(&volume).is_some_and(|d| d.is_busy() || !d.held.is_empty()) {
+        if self.devices.get(&volume).is_some_and(|d| d.is_busy() || !d.queued.is_empty()) {
             return;
         }
         if !demotion.flushing {
@@ -219,9 +219,9 @@ impl Resource {
         let Some(Demotion { ticket, .. }) = self.demoting.take() else { return };
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if let Some(disk) = &mut device.disk {
-            let current = disk.generations.current();
-            disk.generations.set_current(current, Role::Secondary);
-            disk.changed();
+            let current = disk.uuids.current();
+            disk.uuids.set_current(current, Role::Secondary);
+            disk.mark_dirty();
         }
         let state = device.state;
         self.transition(volume, State { role: Role::Secondary, ..state });
@@ -229,6 +229,6 @@ impl Resource {
         if let Some(device) = devices.get(&volume).filter(|_| link.is_open()) {
             device.send_state(turn, link);
         }
-        self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

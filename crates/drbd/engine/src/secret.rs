@@ -33,7 +33,7 @@ mod tests {
     use crate::admin::NetOptions;
 
     #[test]
-    fn options_are_shown_without_it() {
+    fn debug_output_hides_the_secret() {
         let options = NetOptions { shared_secret: "dupersupersecret".into(), ..NetOptions::default() };
         let shown = format!("{options:?} {options:#?}");
         assert!(shown.contains("shared_secret: hidden") && !shown.contains("dupersupersecret"), "{shown}");

@@ -8,10 +8,10 @@ use drbd_format::wire::Sizes;
 
 use crate::device::{Device, Disk};
 use crate::event::{Action, Level};
-use crate::resize::{Cause, Told, flags};
+use crate::resize::{PeerSizes, ResizeCause, flags};
 use crate::resource::Resource;
 use crate::state::State;
-use crate::turn::Turn;
+use crate::turn::Context;
 
 /// Returns the smaller value, treating 0 as unset.
 fn min_not_zero(a: u64, b: u64) -> u64 {
@@ -20,14 +20,14 @@ fn min_not_zero(a: u64, b: u64) -> u64 {
 
 /// Computes the device size from the two disks' capacities, the last agreed size and the configured size. 0
 /// means unknown or unset.
-pub(crate) fn new_size(own: u64, peer: u64, agreed: u64, asked: u64) -> u64 {
+pub(crate) fn new_size(own: u64, peer: u64, agreed: u64, configured: u64) -> u64 {
     let possible = match (own, peer, agreed) {
         (own, peer, _) if own != 0 && peer != 0 => own.min(peer),
         (own, peer, agreed) if agreed != 0 => min_not_zero(agreed, min_not_zero(own, peer)),
         (own, peer, _) => own.max(peer),
     };
     // A configured size that is too large is ignored. Upstream logs it and does the same.
-    if asked == 0 || asked > possible { possible } else { asked }
+    if configured == 0 || configured > possible { possible } else { configured }
 }
 
 impl Disk {
@@ -50,7 +50,7 @@ fn is_block_size(bytes: u32) -> bool {
 
 /// Warns if two sizes differ by more than an eighth, which suggests a configuration error
 /// (`warn_if_differ_considerably`).
-fn warn_if_far_apart(turn: &mut Turn, what: &str, theirs: u64, ours: u64) {
+fn warn_if_far_apart(turn: &mut Context, what: &str, theirs: u64, ours: u64) {
     let apart = theirs.abs_diff(ours);
     if theirs != 0 && ours != 0 && (apart > theirs >> 3 || apart > ours >> 3) {
         turn.log(Level::Warning, format_args!("Considerable difference in {what}: {theirs}s vs. {ours}s"));
@@ -71,7 +71,7 @@ impl Resource {
     /// Handles the peer's `P_SIZES`.
     pub(crate) fn sizes_received(&mut self, volume: u16, sizes: Sizes) {
         let Some(device) = self.devices.get_mut(&volume) else {
-            return self.misbehaved("packet for a volume that is not configured on this node");
+            return self.protocol_error("packet for a volume that is not configured on this node");
         };
         device.peer_disk_sectors = sizes.d_size;
         if let Some(limits) = sizes.limits.filter(|limits| is_block_size(limits.logical_block_size)) {
@@ -89,37 +89,38 @@ impl Resource {
         let Some(device) = devices.get_mut(&volume) else { return };
         let (state, known) = (device.state, device.size_sectors);
         let Some(disk) = &mut device.disk else { return };
-        let (own, asked) = (disk.capacity_sectors(), disk.options.size_sectors);
+        let (own, configured) = (disk.capacity_sectors(), disk.options.size_sectors);
         warn_if_far_apart(turn, "lower level device sizes", sizes.d_size, own);
-        warn_if_far_apart(turn, "user requested size", sizes.u_size, asked);
-        let introducing = state.conn == C::WFReportParams;
+        warn_if_far_apart(turn, "user requested size", sizes.u_size, configured);
+        let is_handshaking = state.conn == C::WFReportParams;
         // After the handshake, a size from the peer comes from a `resize` command there and overrides the
         // local one.
-        let u_size = if introducing { min_not_zero(asked, sizes.u_size) } else { sizes.u_size };
+        let u_size = if is_handshaking { min_not_zero(configured, sizes.u_size) } else { sizes.u_size };
         let new = new_size(own, sizes.d_size, known, u_size);
-        let meets_data = state.conn < C::Connected || state.pdsk == D::Diskless;
-        if new < known && state.disk >= D::Outdated && meets_data {
+        let is_first_contact = state.conn < C::Connected || state.pdsk == D::Diskless;
+        if new < known && state.disk >= D::Outdated && is_first_contact {
             turn.log(
                 Level::Error,
                 format_args!("The peer's disk size is too small! ({new} < {known} sectors)"),
             );
-            return self.stand_alone();
+            return self.go_standalone();
         }
-        if u_size != asked {
+        if u_size != configured {
             disk.options.size_sectors = u_size;
-            turn.info(format_args!("Peer sets u_size to {u_size} sectors (old: {asked})"));
+            turn.info(format_args!("Peer sets u_size to {u_size} sectors (old: {configured})"));
         }
         // Record the limit of the peer's DRBD, not only that of its disk
         // (`drbd_reconsider_queue_parameters`).
         let peer_bio = sizes.max_bio_size.max(link.agreed.bio_bytes_max());
         if std::mem::replace(&mut disk.superblock.peer_max_bio_bytes, peer_bio) != peer_bio {
-            disk.changed();
+            disk.mark_dirty();
         }
-        let told = Told { c_size: sizes.c_size, flags: sizes.dds_flags, connection: self.link.connection };
-        match self.determine_size(volume, told.flags, None) {
-            Ok(Some(plan)) => self.begin_resizing(volume, plan, Cause::Told(told)),
-            Ok(None) => self.size_taken(volume, told, false),
-            Err(_) => self.misbehaved("a size that leaves no room for the meta-data"),
+        let peer_sizes =
+            PeerSizes { c_size: sizes.c_size, flags: sizes.dds_flags, incarnation: self.link.incarnation };
+        match self.determine_size(volume, peer_sizes.flags, None) {
+            Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Peer(peer_sizes)),
+            Ok(None) => self.peer_size_applied(volume, peer_sizes, false),
+            Err(_) => self.protocol_error("a size that leaves no room for the meta-data"),
         }
     }
 
@@ -142,29 +143,30 @@ impl Resource {
                         "The peer's device size is too small! ({new} < {known} sectors); demote me first!"
                     ),
                 );
-                return self.stand_alone();
+                return self.go_standalone();
             } else {
                 self.set_size(volume, new);
             }
         }
-        let told = Told { c_size: sizes.c_size, flags: sizes.dds_flags, connection: self.link.connection };
-        self.size_taken(volume, told, false);
+        let peer_sizes =
+            PeerSizes { c_size: sizes.c_size, flags: sizes.dds_flags, incarnation: self.link.incarnation };
+        self.peer_size_applied(volume, peer_sizes, false);
     }
 
     /// Finishes handling the peer's `P_SIZES`: replies with the local size if it differs, and resyncs any
     /// added space.
-    pub(crate) fn size_taken(&mut self, volume: u16, told: Told, grew: bool) {
+    pub(crate) fn peer_size_applied(&mut self, volume: u16, peer_sizes: PeerSizes, grew: bool) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let disk_changed = device.disk.as_mut().is_some_and(|disk| {
             std::mem::replace(&mut disk.known_bytes, disk.sizes.data_bytes) != disk.sizes.data_bytes
         });
-        if device.state.conn <= C::WFReportParams || told.connection != link.connection {
+        if device.state.conn <= C::WFReportParams || peer_sizes.incarnation != link.incarnation {
             return;
         }
-        if told.c_size != device.size_sectors || disk_changed {
-            link.replies(0);
-            device.send_sizes_with(turn, link, told.flags);
+        if peer_sizes.c_size != device.size_sectors || disk_changed {
+            link.account_reply(0);
+            device.send_sizes_with(turn, link, peer_sizes.flags);
         }
         let was_pending = std::mem::take(&mut device.resize_pending);
         let is_due = was_pending || grew && device.state.conn == C::Connected;
@@ -173,7 +175,7 @@ impl Resource {
         }
         if device.state.pdsk < D::Inconsistent || device.state.disk < D::Inconsistent {
             device.resync_after_negotiation = true;
-        } else if told.flags & flags::NO_RESYNC != 0 {
+        } else if peer_sizes.flags & flags::NO_RESYNC != 0 {
             turn.info("Resync of new storage suppressed with --assume-clean");
         } else {
             self.resync_after_growth(volume);
@@ -210,10 +212,10 @@ impl Resource {
     pub(crate) fn set_size(&mut self, volume: u16, sectors: u64) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         device.size_sectors = sectors;
-        self.size_is_known(volume);
+        self.report_size(volume);
     }
 
-    pub(crate) fn size_is_known(&mut self, volume: u16) {
+    pub(crate) fn report_size(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
         let (minor, sectors) = (device.minor, device.size_sectors);
         self.turn.info(format_args!("drbd{minor}: size = {} KB", sectors / 2));
@@ -223,7 +225,7 @@ impl Resource {
 
 impl Device {
     /// Whether `size` or `layout` differs from the current one, so that the metadata must be rewritten.
-    pub(crate) fn differs(&self, size: u64, layout: &Layout) -> bool {
+    pub(crate) fn needs_resize(&self, size: u64, layout: &Layout) -> bool {
         self.size_sectors != size || self.disk.as_ref().is_some_and(|disk| disk.layout != *layout)
     }
 }
@@ -233,8 +235,8 @@ mod tests {
     use super::new_size;
 
     #[test]
-    fn sizes_are_upstreams() {
-        for (own, peer, agreed, asked, expected) in [
+    fn new_size_matches_upstream() {
+        for (own, peer, agreed, configured, expected) in [
             (100, 80, 0, 0, 80),
             (80, 100, 50, 0, 80),
             // Without the peer's capacity the agreed size stays, unless the local disk has shrunk.
@@ -247,7 +249,11 @@ mod tests {
             (100, 80, 80, 40, 40),
             (0, 0, 0, 0, 0),
         ] {
-            assert_eq!(new_size(own, peer, agreed, asked), expected, "{own} {peer} {agreed} {asked}");
+            assert_eq!(
+                new_size(own, peer, agreed, configured),
+                expected,
+                "{own} {peer} {agreed} {configured}"
+            );
         }
     }
 }

@@ -34,7 +34,7 @@ pub mod policy {
 }
 
 /// Converts the peer's policy to the local point of view, by swapping `discard-local` and `discard-remote`.
-pub fn seen_from_here(theirs: u32) -> u32 {
+pub fn convert_peer_policy(theirs: u32) -> u32 {
     match theirs {
         policy::DISCARD_LOCAL => policy::DISCARD_REMOTE,
         policy::DISCARD_REMOTE => policy::DISCARD_LOCAL,
@@ -44,7 +44,7 @@ pub fn seen_from_here(theirs: u32) -> u32 {
 
 /// The inputs to the recovery policies. Both nodes know the same values.
 #[derive(Clone, Copy, Debug)]
-pub struct Sides {
+pub struct SplitBrainInput {
     pub role: Role,
     pub peer_role: Role,
     /// The local bitmap UUID. Its lowest bit is set if this node was Primary when the connection was lost.
@@ -61,14 +61,14 @@ pub struct Sides {
 
 /// Applies the configured policy. Returns `Source` or `Target`, or `SplitBrain` if the policy does not
 /// decide.
-pub fn recover(options: &NetOptions, sides: Sides) -> Verdict {
+pub fn recover(options: &NetOptions, sides: SplitBrainInput) -> Verdict {
     let is_primary = sides.role == Role::Primary;
     let without = || without_primaries(options.after_sb_0pri, sides);
     match (is_primary, sides.peer_role == Role::Primary) {
         (false, false) => without(),
         (true, true) => match options.after_sb_2pri {
             policy::VIOLENTLY => without(),
-            policy::CALL_HELPER => unless_we_must_step_down(without(), is_primary),
+            policy::CALL_HELPER => unless_primary_is_victim(without(), is_primary),
             _ => Verdict::SplitBrain,
         },
         _ => match (options.after_sb_1pri, without()) {
@@ -77,14 +77,14 @@ pub fn recover(options: &NetOptions, sides: Sides) -> Verdict {
             (policy::VIOLENTLY, verdict) => verdict,
             (policy::DISCARD_SECONDARY, _) if is_primary => Verdict::Source,
             (policy::DISCARD_SECONDARY, _) => Verdict::Target,
-            (policy::CALL_HELPER, verdict) => unless_we_must_step_down(verdict, is_primary),
+            (policy::CALL_HELPER, verdict) => unless_primary_is_victim(verdict, is_primary),
             _ => Verdict::SplitBrain,
         },
     }
 }
 
 /// Whether this node is Primary and the `call-pri-lost-after-sb` policy chooses it as the victim.
-pub fn steps_down(options: &NetOptions, sides: Sides) -> bool {
+pub fn is_primary_victim(options: &NetOptions, sides: SplitBrainInput) -> bool {
     let chosen = match sides.peer_role {
         Role::Primary => options.after_sb_2pri,
         _ => options.after_sb_1pri,
@@ -97,11 +97,11 @@ pub fn steps_down(options: &NetOptions, sides: Sides) -> bool {
 /// Leaves the split brain unresolved if the victim is Primary. It cannot be demoted here, because its device
 /// is open for as long as it is Primary. (Upstream tries to demote, and runs `pri-lost-after-sb` if the
 /// device is open.)
-fn unless_we_must_step_down(verdict: Verdict, is_primary: bool) -> Verdict {
+fn unless_primary_is_victim(verdict: Verdict, is_primary: bool) -> Verdict {
     if is_primary && verdict == Verdict::Target { Verdict::SplitBrain } else { verdict }
 }
 
-fn without_primaries(which: u32, sides: Sides) -> Verdict {
+fn without_primaries(which: u32, sides: SplitBrainInput) -> Verdict {
     let arbitrary = if sides.resolves_conflicts { Verdict::Target } else { Verdict::Source };
     let (ours, theirs) = (sides.changes, sides.peer_changes);
     let by_age = match (sides.bitmap & 1, sides.peer_bitmap & 1) {
@@ -145,8 +145,8 @@ mod tests {
 
     const POLICIES: std::ops::RangeInclusive<u32> = 0..=policy::VIOLENTLY;
 
-    fn mirrored(sides: Sides) -> Sides {
-        Sides {
+    fn mirrored(sides: SplitBrainInput) -> SplitBrainInput {
+        SplitBrainInput {
             role: sides.peer_role,
             peer_role: sides.role,
             bitmap: sides.peer_bitmap,
@@ -157,12 +157,12 @@ mod tests {
         }
     }
 
-    fn all_sides() -> Vec<Sides> {
+    fn all_sides() -> Vec<SplitBrainInput> {
         let mut all = Vec::new();
         for case in 0..2 * 2 * 2 * 2 * 3 * 3 * 2 {
             let pick = |div: u64, of: u64| case / div % of;
             let role = |n: u64| if n == 0 { Role::Secondary } else { Role::Primary };
-            all.push(Sides {
+            all.push(SplitBrainInput {
                 role: role(pick(1, 2)),
                 peer_role: role(pick(2, 2)),
                 bitmap: 0x10 | pick(4, 2),
@@ -185,7 +185,8 @@ mod tests {
                     after_sb_2pri: policy,
                     ..NetOptions::default()
                 };
-                let theirs = NetOptions { after_sb_0pri: seen_from_here(after_sb_0pri), ..options.clone() };
+                let theirs =
+                    NetOptions { after_sb_0pri: convert_peer_policy(after_sb_0pri), ..options.clone() };
                 for sides in all_sides() {
                     let (ours, peers) = (recover(&options, sides), recover(&theirs, mirrored(sides)));
                     // If only one node finds no resolution, it drops the connection and no data changes.
@@ -201,7 +202,7 @@ mod tests {
     /// Reproduces the outcomes of captures 05c and 05d.
     #[test]
     fn the_captured_scenarios_end_as_captured() {
-        let secondary = Sides {
+        let secondary = SplitBrainInput {
             role: Role::Secondary,
             peer_role: Role::Secondary,
             bitmap: 0x11,
@@ -212,16 +213,19 @@ mod tests {
         };
         let zero = NetOptions { after_sb_0pri: policy::DISCARD_ZERO_CHANGES, ..NetOptions::default() };
         assert_eq!(recover(&zero, secondary), Verdict::Target);
-        assert_eq!(recover(&zero, Sides { changes: 1, ..secondary }), Verdict::SplitBrain);
+        assert_eq!(recover(&zero, SplitBrainInput { changes: 1, ..secondary }), Verdict::SplitBrain);
         let discard = NetOptions { after_sb_1pri: policy::DISCARD_SECONDARY, ..NetOptions::default() };
         let peer_role = Role::Primary;
-        assert_eq!(recover(&discard, Sides { peer_role, changes: 9, ..secondary }), Verdict::Target);
+        assert_eq!(
+            recover(&discard, SplitBrainInput { peer_role, changes: 9, ..secondary }),
+            Verdict::Target
+        );
         assert_eq!(recover(&discard, secondary), Verdict::SplitBrain);
     }
 
     #[test]
-    fn who_was_primary_first_is_older() {
-        let older = Sides {
+    fn the_node_that_was_primary_first_is_the_older_one() {
+        let older = SplitBrainInput {
             role: Role::Secondary,
             peer_role: Role::Secondary,
             bitmap: 0x11,
@@ -233,6 +237,10 @@ mod tests {
         let by = |after_sb_0pri| recover(&NetOptions { after_sb_0pri, ..NetOptions::default() }, older);
         assert_eq!(by(policy::DISCARD_YOUNGER_PRIMARY), Verdict::Source);
         assert_eq!(by(policy::DISCARD_OLDER_PRIMARY), Verdict::Target);
-        assert_eq!(by(policy::DISCARD_LEAST_CHANGES), Verdict::Source, "on a tie the conflict resolver is the victim");
+        assert_eq!(
+            by(policy::DISCARD_LEAST_CHANGES),
+            Verdict::Source,
+            "on a tie the conflict resolver is the victim"
+        );
     }
 }

@@ -7,7 +7,7 @@ use drbd_format::names::{ConnectionState, DiskState, Role};
 use drbd_format::wire::StateWord;
 
 use crate::admin::Refusal;
-use crate::resync_order::Standing;
+use crate::resync_after::ResyncActivity;
 
 /// DRBD's result codes: `enum drbd_state_rv` (`SS_*`, up to 2) and `enum drbd_ret_code` (`ERR_*`, above 100).
 pub mod code {
@@ -229,16 +229,16 @@ impl State {
     }
 
     /// Returns the error code if this state is invalid (`is_valid_state`).
-    pub fn fault(self, primaries: Primaries) -> Option<i32> {
+    pub fn validation_error(self, primaries: Primaries) -> Option<i32> {
         let primary = self.role == Role::Primary;
         let alone_without_data = self.conn < C::Connected && self.disk < D::UpToDate;
-        let nobody_has_data = self.disk <= D::Inconsistent && self.pdsk <= D::Inconsistent;
+        let has_no_usable_data = self.disk <= D::Inconsistent && self.pdsk <= D::Inconsistent;
         let alone = primary && !primaries.two_allowed;
         if alone && self.peer == Role::Primary {
             Some(code::TWO_PRIMARIES)
         } else if alone && primaries.peer_role == Role::Primary {
             Some(code::OTHER_VOLUME_PEER_PRIMARY)
-        } else if primary && (alone_without_data || nobody_has_data) {
+        } else if primary && (alone_without_data || has_no_usable_data) {
             Some(code::NO_UP_TO_DATE_DISK)
         } else if self.fences && primary && self.conn < C::Connected && self.pdsk >= D::DUnknown {
             Some(code::PRIMARY_NOP)
@@ -263,7 +263,7 @@ impl State {
 
     /// Returns the error code if the transition to `next` is invalid, even though `next` itself may be valid
     /// (`is_valid_soft_transition`).
-    pub fn step_fault(self, next: Self, handshake_under_way: bool) -> Option<i32> {
+    pub fn transition_error(self, next: Self, is_exchanging_state: bool) -> Option<i32> {
         if next.conn == C::Disconnecting && self.conn == C::StandAlone {
             return Some(code::ALREADY_STANDALONE);
         }
@@ -282,7 +282,7 @@ impl State {
         }
         let connecting = (next.conn == C::WFReportParams && self.conn == C::WFConnection)
             || (next.conn >= C::Connected && self.conn == C::WFReportParams);
-        if handshake_under_way && !connecting {
+        if is_exchanging_state && !connecting {
             return Some(code::IN_TRANSIENT_STATE);
         }
         // Do not promote during the handshake of a resync that the peer's `primary --force` started.
@@ -299,14 +299,14 @@ impl State {
     }
 
     /// Validates a requested (not forced) change to `next`. Returns the error code if it is refused.
-    pub fn check(self, next: Self, primaries: Primaries, handshake_under_way: bool) -> Result<(), i32> {
-        if let Some(code) = next.fault(primaries) {
+    pub fn check(self, next: Self, primaries: Primaries, is_exchanging_state: bool) -> Result<(), i32> {
+        if let Some(code) = next.validation_error(primaries) {
             // A violation that already exists does not block a change that leaves it as it is.
-            if self.fault(primaries) != Some(code) {
+            if self.validation_error(primaries) != Some(code) {
                 return Err(code);
             }
         }
-        self.step_fault(next, handshake_under_way).map_or(Ok(()), Err)
+        self.transition_error(next, is_exchanging_state).map_or(Ok(()), Err)
     }
 
     /// Whether writes are sent to the peer (`drbd_should_do_remote`).
@@ -321,8 +321,8 @@ impl State {
     }
 
     /// Returns the part of the state that `resync-after` dependencies look at.
-    pub fn standing(self) -> Standing {
-        Standing {
+    pub fn resync_activity(self) -> ResyncActivity {
+        ResyncActivity {
             has_disk: self.disk != D::Diskless,
             syncs: matches!(self.conn, C::SyncSource | C::SyncTarget | C::PausedSyncS | C::PausedSyncT),
             verifies: matches!(self.conn, C::VerifyS | C::VerifyT),

@@ -4,22 +4,22 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
 
 use crate::event::Level;
-use crate::link::Asked;
-use crate::protocol_version::CONNECTION_HAS_VOLUMES;
+use crate::link::PendingStateChange;
+use crate::protocol_version::PROTOCOL_VOLUMES;
 use crate::resource::Resource;
 use crate::state::{State, code, mirrored};
 use crate::verify::is_verifying;
 
 impl Resource {
     /// Validates and applies a state change that the peer requests, and replies (`receive_req_state`).
-    pub(crate) fn state_change_asked(&mut self, volume: u16, mask: StateWord, val: StateWord) {
-        if self.concerns_connection(val) {
-            return self.connection_change_asked(mask, val);
+    pub(crate) fn state_change_request_received(&mut self, volume: u16, mask: StateWord, val: StateWord) {
+        if self.is_legacy_disconnect_request(val) {
+            return self.disconnect_request_received(mask, val);
         }
         let concurrent = self.link.resolves_conflicts
-            && self.link.asked.as_ref().is_some_and(|asked| asked.concerns(volume));
+            && self.link.pending_change.as_ref().is_some_and(|pending| pending.conflicts_with(volume));
         let primaries = self.primaries();
-        let introducing = self.link.is_introducing();
+        let is_exchanging_state = self.link.is_exchanging_state();
         let Some(device) = self.devices.get(&volume) else { return };
         let os = device.state;
         let (mask, val) = (mirrored(mask), mirrored(val));
@@ -38,17 +38,17 @@ impl Resource {
         }
         // The peer may outdate the local disk, or start a full resync or a verify. It may change no other
         // local state.
-        let orders = matches!(val.conn, C::StartingSyncS | C::StartingSyncT | C::VerifyT);
-        let verify_fault = is_verifying(val.conn).then(|| self.verify_fault(os, val.conn)).flatten();
-        let not_served =
-            (mask.conn != C::StandAlone && !orders) || (mask.disk != D::Diskless && val.disk != D::Outdated);
+        let starts_sync_or_verify = matches!(val.conn, C::StartingSyncS | C::StartingSyncT | C::VerifyT);
+        let verify_fault = is_verifying(val.conn).then(|| self.verify_error(os, val.conn)).flatten();
+        let is_unsupported = (mask.conn != C::StandAlone && !starts_sync_or_verify)
+            || (mask.disk != D::Diskless && val.disk != D::Outdated);
         // The peer wrongly considers the local disk UpToDate, or it would not ask to detach.
         let takes_last_data = os.peer == Role::Primary
             && os.disk < D::UpToDate
             && os.pdsk == D::UpToDate
             && ns.pdsk <= D::Failed;
         let ns = State::sanitized(ns);
-        let reply = if not_served {
+        let reply = if is_unsupported {
             code::NOT_SUPPORTED
         } else if concurrent || (ns.role == Role::Primary && self.is_demoting(volume)) {
             code::CONCURRENT_STATE_CHANGE
@@ -56,10 +56,10 @@ impl Resource {
             code::NOTHING_TO_DO
         } else if takes_last_data {
             code::NO_UP_TO_DATE_DISK
-        } else if let Some(number) = verify_fault {
-            number
+        } else if let Some(error_code) = verify_fault {
+            error_code
         } else {
-            os.check(ns, primaries, introducing).err().unwrap_or(code::SUCCESS)
+            os.check(ns, primaries, is_exchanging_state).err().unwrap_or(code::SUCCESS)
         };
         if reply == code::SUCCESS {
             self.transition(volume, ns);
@@ -67,11 +67,11 @@ impl Resource {
         self.link.send_meta(&mut self.turn, volume, Packet::StateChgReply(reply));
     }
 
-    pub(crate) fn state_change_answered(&mut self, volume: u16, reply: i32) {
-        if self.link.agreed.protocol < CONNECTION_HAS_VOLUMES
-            && matches!(self.link.asked, Some(Asked::Disconnect { .. }))
+    pub(crate) fn state_change_reply_received(&mut self, volume: u16, reply: i32) {
+        if self.link.agreed.protocol < PROTOCOL_VOLUMES
+            && matches!(self.link.pending_change, Some(PendingStateChange::Disconnect { .. }))
         {
-            return self.connection_change_answered(reply);
+            return self.disconnect_reply_received(reply);
         }
         // The peer's reason goes to the log. The command only reports that the peer refused (`got_RqSReply`).
         let reply = if reply < code::SUCCESS {
@@ -81,20 +81,22 @@ impl Resource {
         } else {
             reply
         };
-        match self.link.asked.take() {
-            Some(Asked::Primary(promotion)) if promotion.volume == volume => {
-                self.promotion_answered(promotion, reply);
+        match self.link.pending_change.take() {
+            Some(PendingStateChange::Primary(promotion)) if promotion.volume == volume => {
+                self.promotion_reply_received(promotion, reply);
             }
-            Some(Asked::Resync { ticket, volume: asked, side: C::VerifyS }) if asked == volume => {
-                self.verify_answered(ticket, volume, reply);
+            Some(PendingStateChange::Resync { ticket, volume: pending, side: C::VerifyS })
+                if pending == volume =>
+            {
+                self.verify_reply_received(ticket, volume, reply);
             }
-            Some(Asked::Detach { ticket, volume: asked }) if asked == volume => {
-                self.detach_answered(ticket, volume, reply);
+            Some(PendingStateChange::Detach { ticket, volume: pending }) if pending == volume => {
+                self.detach_reply_received(ticket, volume, reply);
             }
-            Some(Asked::Resync { ticket, volume: asked, side }) if asked == volume => {
-                self.resync_answered(ticket, volume, side, reply);
+            Some(PendingStateChange::Resync { ticket, volume: pending, side }) if pending == volume => {
+                self.resync_reply_received(ticket, volume, side, reply);
             }
-            other => self.link.asked = other,
+            other => self.link.pending_change = other,
         }
     }
 }

@@ -152,21 +152,21 @@ pub struct SyncProgress {
 impl crate::device::Device {
     pub(crate) fn status(
         &self,
-        link: &crate::link::Link,
+        link: &crate::link::Connection,
         now: crate::time::Instant,
-        permit: crate::resource::Permit,
+        lease: crate::resource::WriteLease,
         suspended: crate::suspension::Suspended,
     ) -> DeviceStatus {
         let left = self.dirty_blocks();
         let mut counters = self.counters;
         counters.local_count = self.operations.len() as u64;
-        let parts = self.parts.values().filter(|p| p.remote == crate::device::Leg::Pending).count();
-        let of_resync = self.resync.as_ref().map_or(0, |resync| resync.asked());
+        let parts = self.fragments.values().filter(|p| p.remote == crate::device::IoState::Pending).count();
+        let of_resync = self.resync.as_ref().map_or(0, |resync| resync.pending_requests());
         let of_verify = self.verify.as_ref().map_or(0, |verify| verify.asked() + verify.answered());
         counters.pending = (parts + of_resync + of_verify) as u64;
         counters.unacked = (self.peer_writes.len() + self.peer_reads.len()) as u64;
         counters.application_pending = (self.writes.len() + self.reads.len()) as u64;
-        counters.epochs = link.log.len().max(1) as u64;
+        counters.epochs = link.transfer_log.len().max(1) as u64;
         counters.out_of_sync_kib = left * 4;
         let disk = self.disk.as_ref();
         DeviceStatus {
@@ -180,10 +180,10 @@ impl crate::device::Device {
             size_sectors: self.size_sectors,
             block_bytes: self.block_bytes(),
             backing: String::new(),
-            uuids: disk.map_or([0; 4], |d| d.generations.0),
+            uuids: disk.map_or([0; 4], |d| d.uuids.0),
             md_flags: self.meta_flags().0,
             flags: DeviceFlags {
-                io_suspended: !permit.allows(now) || suspended.any(),
+                io_suspended: !lease.allows(now) || suspended.any(),
                 suspended_user: suspended.user,
                 suspended_no_data: suspended.no_data,
                 suspended_fencing: suspended.fencing,
@@ -201,7 +201,7 @@ impl crate::device::Device {
             sync: self.verify_progress(now).or_else(|| {
                 self.resync.as_ref().map(|resync| {
                     let is_target = self.state.conn == ConnectionState::SyncTarget;
-                    resync.progress.shown(now, left, is_target.then(|| resync.pace.wanted_kib_per_s()))
+                    resync.progress.status(now, left, is_target.then(|| resync.controller.wanted_kib_per_s()))
                 })
             }),
         }
@@ -209,8 +209,9 @@ impl crate::device::Device {
 
     fn verify_progress(&self, now: crate::time::Instant) -> Option<SyncProgress> {
         let verify = self.verify.as_ref()?;
-        let wanted = (self.state.conn == ConnectionState::VerifyS).then(|| verify.pace.wanted_kib_per_s());
-        Some(verify.progress.shown(now, verify.left, wanted))
+        let wanted =
+            (self.state.conn == ConnectionState::VerifyS).then(|| verify.controller.wanted_kib_per_s());
+        Some(verify.progress.status(now, verify.left, wanted))
     }
 
     /// Whether every block is out of sync, so that the activity log adds no information (`AL_SUSPENDED`).

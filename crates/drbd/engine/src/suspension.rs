@@ -7,11 +7,11 @@
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
-use crate::device::{Device, Leg};
-use crate::event::{FrontFault, Level, Tag, Ticket};
-use crate::resource::{Resource, Then};
+use crate::device::{Device, IoState};
+use crate::event::{CommandId, Level, RequestError, Tag};
+use crate::resource::{OnDurable, Resource};
 use crate::state::State;
-use crate::transfer_log::Sent;
+use crate::transfer_log::SentWrite;
 
 /// `on-no-data-accessible suspend-io` (`OND_SUSPEND_IO`).
 pub(crate) const SUSPEND_IO: u32 = 1;
@@ -29,14 +29,14 @@ pub(crate) struct Suspended {
 
 /// What happens to application requests while I/O is suspended.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) enum Patience {
+pub(crate) enum SuspendedIoPolicy {
     /// Requests wait until I/O resumes.
     #[default]
-    Endless,
+    Wait,
     /// Requests fail as soon as they would have to wait.
-    None,
+    Fail,
     /// Requests have been failed, so all later ones fail too.
-    Lost,
+    Failed,
 }
 
 impl Suspended {
@@ -51,7 +51,7 @@ fn may_diverge(state: State) -> bool {
 }
 
 /// Whether this node is Primary and neither disk is UpToDate.
-fn is_blind(state: State) -> bool {
+fn is_primary_without_data(state: State) -> bool {
     state.role == Role::Primary && state.disk < D::UpToDate && state.pdsk < D::UpToDate
 }
 
@@ -69,10 +69,10 @@ impl Resource {
             self.suspended.fencing = true;
         }
         let waits = self.options.on_no_data_accessible == SUSPEND_IO;
-        if waits && is_blind(ns) && !is_blind(os) {
+        if waits && is_primary_without_data(ns) && !is_primary_without_data(os) {
             self.suspended.no_data = true;
         }
-        self.tell_of_suspension(before);
+        self.log_suspension_change(before);
     }
 
     /// Suspends I/O, if the policies require it, before the requests in flight on a lost connection are
@@ -84,7 +84,7 @@ impl Resource {
         }
     }
 
-    fn tell_of_suspension(&mut self, before: Suspended) {
+    fn log_suspension_change(&mut self, before: Suspended) {
         if before.any() != self.suspended.any() {
             let (from, to) = (u8::from(before.any()), u8::from(self.suspended.any()));
             self.turn.info(format_args!("susp( {from} -> {to} )"));
@@ -93,20 +93,20 @@ impl Resource {
 
     /// Handles the writes that a lost peer did not confirm. They are frozen while I/O is suspended for
     /// fencing, and otherwise marked out of sync.
-    pub(crate) fn writes_lost(&mut self, lost: Vec<Sent>) {
+    pub(crate) fn handle_unconfirmed_writes(&mut self, lost: Vec<SentWrite>) {
         if self.suspended.fencing {
             return self.frozen.extend(lost);
         }
-        self.writes_went(lost);
+        self.mark_writes_out_of_sync(lost);
     }
 
     /// Marks writes that the peer does not have as out of sync, and releases their activity log extents.
-    pub(crate) fn writes_went(&mut self, lost: Vec<Sent>) {
+    pub(crate) fn mark_writes_out_of_sync(&mut self, lost: Vec<SentWrite>) {
         for sent in lost {
             let Some(device) = self.devices.get_mut(&sent.volume) else { continue };
             device.set_out_of_sync(sent.range);
             if let Some(disk) = device.disk.as_mut().filter(|_| !sent.extents.is_empty()) {
-                disk.hot.release(&sent.extents, self.turn.now);
+                disk.activity_log.release(&sent.extents, self.turn.now);
             }
         }
     }
@@ -119,10 +119,11 @@ impl Resource {
         let is_current = device.state.disk == D::UpToDate;
         // A peer that is not UpToDate will be overwritten by a resync from whichever disk returns.
         let is_peer_current = device.state.pdsk == D::UpToDate;
-        let Some(part) = device.parts.get_mut(&tag) else { return false };
-        let kept = (part.local == Leg::Done && is_current) || (part.remote == Leg::Done && is_peer_current);
-        part.frozen |= suspended.no_data && !kept;
-        part.frozen
+        let Some(fragment) = device.fragments.get_mut(&tag) else { return false };
+        let kept = (fragment.local == IoState::Done && is_current)
+            || (fragment.remote == IoState::Done && is_peer_current);
+        fragment.frozen |= suspended.no_data && !kept;
+        fragment.frozen
     }
 
     /// Whether writes for a lost peer are frozen instead of failed.
@@ -145,11 +146,11 @@ impl Resource {
             self.suspended.no_data &= !has_data;
             // The peer is back with its disk, so both continue in the same generation.
             for device in self.devices.values_mut().filter(|d| d.state.pdsk >= D::Inconsistent) {
-                device.new_generation_due = false;
+                device.new_uuid_due = false;
             }
-            self.begin_due_generations();
+            self.generate_due_uuids();
             if !self.suspended.no_data {
-                self.begin_frozen_anew();
+                self.resend_frozen();
             }
         } else {
             if before.fencing && is_peer_outdated {
@@ -157,94 +158,95 @@ impl Resource {
                 // from a power failure. Mark them before the new UUID: if the disk fails first, the peer must
                 // not count as complete.
                 let lost = std::mem::take(&mut self.frozen);
-                self.writes_went(lost);
-                self.begin_due_generations();
+                self.mark_writes_out_of_sync(lost);
+                self.generate_due_uuids();
                 self.suspended.fencing = false;
             }
             self.suspended.no_data &= !has_data;
             // Do this even if I/O stays suspended for another reason: after `resume-io` the writes must be on
             // the returned disk.
             if before.no_data && !self.suspended.no_data {
-                self.restart_failed();
+                self.restart_frozen();
             }
             if !self.suspended.any() {
-                self.give_up_frozen();
+                self.abandon_frozen();
             }
         }
-        self.tell_of_suspension(before);
+        self.log_suspension_change(before);
     }
 
     /// Resends the unacknowledged writes to a peer that has reconnected without losing power (`RESEND`). It
     /// still has the acknowledged writes, unless it has lost its disk.
-    fn begin_frozen_anew(&mut self) {
+    fn resend_frozen(&mut self) {
         let has_disk = |device: &Device| device.state.pdsk >= D::Inconsistent;
         let (kept, lost) = std::mem::take(&mut self.frozen)
             .into_iter()
             .partition(|sent| self.devices.get(&sent.volume).is_some_and(has_disk));
-        self.writes_went(lost);
-        let kept: Vec<Sent> = kept;
+        self.mark_writes_out_of_sync(lost);
+        let kept: Vec<SentWrite> = kept;
         for sent in kept {
             let disk = self.devices.get_mut(&sent.volume).and_then(|d| d.disk.as_mut());
             if let Some(disk) = disk.filter(|_| !sent.extents.is_empty()) {
-                disk.hot.release(&sent.extents, self.turn.now);
+                disk.activity_log.release(&sent.extents, self.turn.now);
             }
         }
-        self.restart_failed();
-        self.epochs_moved();
+        self.restart_frozen();
+        self.finish_settled_flushes();
     }
 
     /// Resubmits all frozen fragments.
-    fn restart_failed(&mut self) {
+    fn restart_frozen(&mut self) {
         for volume in self.volumes() {
-            for tag in self.frozen_parts(volume) {
+            for tag in self.frozen_fragments(volume) {
                 let Some(device) = self.devices.get_mut(&volume) else { continue };
-                let Some(part) = device.parts.get_mut(&tag) else { continue };
-                part.frozen = false;
-                part.begins_anew = true;
-                if part.epoch.is_none()
-                    && let Some(disk) = device.disk.as_mut().filter(|_| !part.extents.is_empty())
+                let Some(fragment) = device.fragments.get_mut(&tag) else { continue };
+                fragment.frozen = false;
+                fragment.needs_restart = true;
+                if fragment.epoch.is_none()
+                    && let Some(disk) = device.disk.as_mut().filter(|_| !fragment.extents.is_empty())
                 {
-                    disk.hot.release(&part.extents, self.turn.now);
+                    disk.activity_log.release(&fragment.extents, self.turn.now);
                 }
-                self.part_progressed(volume, tag);
+                self.finish_fragment_if_done(volume, tag);
             }
         }
     }
 
     /// Continues without the peer: marks the frozen writes out of sync and finishes them
     /// (`CONNECTION_LOST_WHILE_PENDING`).
-    pub(crate) fn give_up_frozen(&mut self) {
+    pub(crate) fn abandon_frozen(&mut self) {
         let lost = std::mem::take(&mut self.frozen);
-        self.writes_went(lost);
+        self.mark_writes_out_of_sync(lost);
         for volume in self.volumes() {
-            for tag in self.frozen_parts(volume) {
-                if let Some(part) = self.devices.get_mut(&volume).and_then(|d| d.parts.get_mut(&tag)) {
-                    part.frozen = false;
+            for tag in self.frozen_fragments(volume) {
+                if let Some(fragment) = self.devices.get_mut(&volume).and_then(|d| d.fragments.get_mut(&tag))
+                {
+                    fragment.frozen = false;
                 }
-                self.part_progressed(volume, tag);
+                self.finish_fragment_if_done(volume, tag);
             }
         }
-        self.epochs_moved();
+        self.finish_settled_flushes();
     }
 
-    fn frozen_parts(&self, volume: u16) -> Vec<Tag> {
-        let parts = self.devices.get(&volume).map(|d| &d.parts);
-        parts.into_iter().flatten().filter(|(_, part)| part.frozen).map(|(&tag, _)| tag).collect()
+    fn frozen_fragments(&self, volume: u16) -> Vec<Tag> {
+        let fragments = self.devices.get(&volume).map(|d| &d.fragments);
+        fragments.into_iter().flatten().filter(|(_, fragment)| fragment.frozen).map(|(&tag, _)| tag).collect()
     }
 
     /// Generates the new UUIDs that were postponed while I/O was suspended for fencing.
-    pub(crate) fn begin_due_generations(&mut self) {
+    pub(crate) fn generate_due_uuids(&mut self) {
         for volume in self.volumes() {
-            let Some(device) = self.devices.get_mut(&volume).filter(|d| d.new_generation_due) else {
+            let Some(device) = self.devices.get_mut(&volume).filter(|d| d.new_uuid_due) else {
                 continue;
             };
-            device.new_generation_due = false;
+            device.new_uuid_due = false;
             if device.disk.is_some() {
-                self.new_generation(volume);
+                self.new_current_generation(volume);
             } else {
                 let random = self.turn.random_u64();
                 if let Some(device) = self.devices.get_mut(&volume) {
-                    device.exposed = random;
+                    device.exposed_uuid = random;
                 }
                 let text =
                     "Resumed without access to data; please tear down before attempting to re-configure.";
@@ -256,79 +258,79 @@ impl Resource {
     /// Starts a new generation on each Primary volume that still shares its UUID with the lost peer, such as
     /// a disk that returned while I/O was suspended. (Upstream keeps the UUID, and considers the disks in
     /// sync when they reconnect.)
-    fn go_on_alone(&mut self) {
+    fn new_uuids_if_shared(&mut self) {
         for volume in self.volumes() {
             let is_shared = |device: &Device| {
                 let disk = device.disk.as_ref();
                 device.state.role == Role::Primary
-                    && disk.is_some_and(|disk| disk.generations.needs_another())
+                    && disk.is_some_and(|disk| disk.uuids.needs_new_generation())
             };
             if self.devices.get(&volume).is_some_and(is_shared) {
-                self.new_generation(volume);
+                self.new_current_generation(volume);
             }
         }
     }
 
     /// Makes suspended I/O fail from now on, so that applications can close the device. Similar to DRBD 9's
     /// `secondary --force`.
-    pub(crate) fn give_up(&mut self, ticket: Ticket) {
-        if self.role() == Role::Primary && self.patience == Patience::Endless {
-            self.patience = Patience::None;
+    pub(crate) fn fail_suspended_io(&mut self, ticket: CommandId) {
+        if self.role() == Role::Primary && self.io_policy == SuspendedIoPolicy::Wait {
+            self.io_policy = SuspendedIoPolicy::Fail;
         }
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// Fails the suspended requests if the policy says so. Some may be on the local disk only, so the next
     /// handshake treats this node like a crashed Primary.
-    pub(crate) fn fail_what_waits(&mut self) {
+    pub(crate) fn apply_suspended_io_policy(&mut self) {
         if self.role() != Role::Primary {
-            self.patience = Patience::Endless;
+            self.io_policy = SuspendedIoPolicy::Wait;
         }
-        if self.patience == Patience::Endless || !self.is_held() {
+        if self.io_policy == SuspendedIoPolicy::Wait || !self.is_completion_blocked() {
             return;
         }
         let before = std::mem::take(&mut self.suspended);
-        self.patience = Patience::Lost;
+        self.io_policy = SuspendedIoPolicy::Failed;
         for volume in self.volumes() {
             let Some(device) = self.devices.get_mut(&volume) else { continue };
             // No write succeeds from now on, so no new generation is needed.
-            device.new_generation_due = false;
+            device.new_uuid_due = false;
             device.writes.values_mut().for_each(|write| write.failed = true);
             // While connected, every write in flight reaches both disks.
             let is_cut_off = device.state.conn < C::Connected;
             if let Some(disk) = device.disk.as_mut().filter(|_| is_cut_off) {
                 disk.crashed_primary = true;
-                disk.changed();
+                disk.mark_dirty();
             }
-            for held in std::mem::take(&mut device.held) {
-                self.fail_front(volume, held.request, held.payload, FrontFault::Io);
+            for queued in std::mem::take(&mut device.queued) {
+                self.fail_request(volume, queued.request, queued.payload, RequestError::Io);
             }
         }
-        self.give_up_frozen();
-        self.tell_of_suspension(before);
+        self.abandon_frozen();
+        self.log_suspension_change(before);
     }
 
     /// Handles the `suspend-io` command.
-    pub(crate) fn suspend_io(&mut self, ticket: Ticket) {
+    pub(crate) fn suspend_io(&mut self, ticket: CommandId) {
         let before = self.suspended;
         self.suspended.user = true;
-        self.tell_of_suspension(before);
-        self.answer(ticket, Ok(Vec::new()));
+        self.log_suspension_change(before);
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// Handles the `resume-io` command: clears every reason for suspension and continues with the data that
     /// is available.
-    pub(crate) fn resume_io(&mut self, ticket: Ticket, volume: u16) {
+    pub(crate) fn resume_io(&mut self, ticket: CommandId, volume: u16) {
         let before = self.suspended;
-        self.begin_due_generations();
+        self.generate_due_uuids();
         self.suspended = Suspended::default();
         if self.link.is_open() && self.devices.values().all(|d| d.state.conn >= C::Connected) {
-            self.begin_frozen_anew();
+            self.resend_frozen();
         } else {
-            self.go_on_alone();
-            self.give_up_frozen();
+            self.new_uuids_if_shared();
+            self.abandon_frozen();
         }
-        self.tell_of_suspension(before);
-        self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
+        self.log_suspension_change(before);
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

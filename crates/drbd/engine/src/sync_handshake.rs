@@ -5,11 +5,11 @@ use drbd_format::wire::UuidFlags;
 
 use crate::admin::NetOptions;
 use crate::event::Level;
-use crate::generations::{Circumstances, Generations, Verdict, compare};
+use crate::generations::{Generations, UuidCompareInput, Verdict, compare};
 use crate::handlers::Handler;
 use crate::resource::Resource;
-use crate::split_brain::{Sides, policy, recover, steps_down};
-use crate::turn::Turn;
+use crate::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
+use crate::turn::Context;
 
 impl Resource {
     /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state,
@@ -36,8 +36,8 @@ impl Resource {
         let disk = device.disk.as_mut()?;
         let peer = device.peer_uuids.as_mut()?;
         let own_disk = if device.state.disk == D::Negotiating { disk.negotiated } else { device.state.disk };
-        let discard = link.configuration.as_ref().is_some_and(|c| c.meeting.discard_my_data);
-        let facts = Circumstances {
+        let discard = link.configuration.as_ref().is_some_and(|c| c.params.discard_my_data);
+        let input = UuidCompareInput {
             protocol: link.agreed.protocol,
             features: link.agreed.features,
             role: device.state.role,
@@ -45,12 +45,12 @@ impl Resource {
             crashed_primary: disk.crashed_primary,
             resolves_conflicts: link.resolves_conflicts,
         };
-        let before = disk.generations;
-        let (mut verdict, rule) = compare(&mut disk.generations, peer, facts);
-        if disk.generations != before {
-            disk.changed();
+        let before = disk.uuids;
+        let (mut verdict, rule) = compare(&mut disk.uuids, peer, input);
+        if disk.uuids != before {
+            disk.mark_dirty();
         }
-        let Generations([c, b, h0, h1]) = disk.generations;
+        let Generations([c, b, h0, h1]) = disk.uuids;
         turn.info("drbd_sync_handshake:");
         turn.info(format_args!("self {c:016X}:{b:016X}:{h0:016X}:{h1:016X} bits:{}", disk.bitmap.count()));
         turn.info(format_args!(
@@ -86,27 +86,28 @@ impl Resource {
             };
         }
         if matches!(verdict, Verdict::SplitBrain | Verdict::SplitBrainDistant) {
-            let sides = Sides {
+            let sides = SplitBrainInput {
                 role: device.state.role,
                 peer_role,
-                bitmap: disk.generations.bitmap(),
+                bitmap: disk.uuids.bitmap(),
                 peer_bitmap: peer.bitmap,
-                changes: device.bits_told,
+                changes: device.bits_sent,
                 peer_changes: peer.dirty_bits,
                 resolves_conflicts: link.resolves_conflicts,
             };
             // The policies apply only to a new connection. A disk that is attached while the other one serves
             // I/O must not win, because it lacks the latest writes.
             let options = link.options();
-            let meet = device.state.conn < C::Connected;
-            let options = if meet { options } else { &without_policies(options) };
+            let is_new_connection = device.state.conn < C::Connected;
+            let options = if is_new_connection { options } else { &without_policies(options) };
             let peer_discards = peer.flags.0 & UuidFlags::DISCARD_MY_DATA != 0;
             calls.push(Handler::InitialSplitBrain);
             let is_distant = verdict == Verdict::SplitBrainDistant;
-            if (!is_distant || options.always_asbp) && steps_down(options, sides) {
+            if (!is_distant || options.always_asbp) && is_primary_victim(options, sides) {
                 calls.push(Handler::PriLostAfterSb);
             }
-            let Some(solution) = solved(turn, options, verdict, sides, (discard, peer_discards)) else {
+            let Some(solution) = resolve_split_brain(turn, options, verdict, sides, (discard, peer_discards))
+            else {
                 calls.push(Handler::SplitBrain);
                 return None;
             };
@@ -129,7 +130,7 @@ impl Resource {
             turn.log(Level::Warning, "Becoming SyncTarget, violating the stable-data assumption");
         }
         let is_full = matches!(verdict, Verdict::SourceFull | Verdict::TargetFull);
-        if link.peer_is_tentative || link.configuration.as_ref().is_some_and(|c| c.meeting.tentative) {
+        if link.peer_is_tentative || link.configuration.as_ref().is_some_and(|c| c.params.tentative) {
             let (side, extent) = (
                 if source { C::SyncSource } else { C::SyncTarget },
                 if is_full { "full" } else { "bit-map based" },
@@ -165,11 +166,11 @@ fn without_policies(options: &NetOptions) -> NetOptions {
 /// Resolves a split brain by policy, or by `--discard-my-data` (`discards` is local, peer). Returns `None` if
 /// it stays unresolved. If the bitmaps track different generations they are incomplete, so the resync is a
 /// full one.
-fn solved(
-    turn: &mut Turn,
+fn resolve_split_brain(
+    turn: &mut Context,
     options: &NetOptions,
     verdict: Verdict,
-    sides: Sides,
+    sides: SplitBrainInput,
     discards: (bool, bool),
 ) -> Option<Verdict> {
     let is_distant = verdict == Verdict::SplitBrainDistant;

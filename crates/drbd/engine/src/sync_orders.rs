@@ -8,38 +8,40 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord, UuidFlags, Uuids};
 use units::SectorRange;
 
-use crate::device::Purpose;
-use crate::event::{IoFault, Tag, Ticket};
+use crate::device::DiskOpKind;
+use crate::event::{CommandId, IoFault, Tag};
 use crate::generations::JUST_CREATED;
-use crate::link::Asked;
-use crate::protocol_version::SKIPS_INITIAL_SYNC;
-use crate::resource::{Resource, Then};
+use crate::link::PendingStateChange;
+use crate::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
+use crate::resource::{OnDurable, Resource};
 use crate::state::{State, code, refused};
 
 impl Resource {
     /// Handles the `pause-sync` and `resume-sync` commands.
-    pub(crate) fn pause_sync(&mut self, ticket: Ticket, volume: u16, paused: bool) {
+    pub(crate) fn pause_sync(&mut self, ticket: CommandId, volume: u16, paused: bool) {
         let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
         if state.user_isp == paused {
-            let number = match (paused, state.conn) {
+            let error_code = match (paused, state.conn) {
                 (true, _) => code::PAUSE_IS_SET,
                 (false, C::PausedSyncS | C::PausedSyncT) if state.aftr_isp => code::PIC_AFTER_DEP,
                 (false, C::PausedSyncS | C::PausedSyncT) if state.peer_isp => code::PIC_PEER_DEP,
                 (false, _) => code::PAUSE_IS_CLEAR,
             };
-            return self.answer(ticket, Err(refused(number)));
+            return self.reply(ticket, Err(refused(error_code)));
         }
         let next = State { user_isp: paused, ..state };
         let primaries = self.primaries();
-        if let Err(number) = state.check(State::sanitized(next), primaries, self.link.is_introducing()) {
-            return self.answer(ticket, Err(refused(number)));
+        if let Err(error_code) =
+            state.check(State::sanitized(next), primaries, self.link.is_exchanging_state())
+        {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         self.transition(volume, next);
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// Pauses or resumes the resync because of a `resync-after` dependency (`aftr_isp`).
-    pub(crate) fn wait_for_others(&mut self, volume: u16, waits: bool) {
+    pub(crate) fn set_resync_dependency_pause(&mut self, volume: u16, waits: bool) {
         if let Some(state) = self.devices.get(&volume).map(|d| d.state) {
             self.transition(volume, State { aftr_isp: waits, ..state });
         }
@@ -47,10 +49,10 @@ impl Resource {
 
     /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
     /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
-    pub(crate) fn invalidate(&mut self, ticket: Ticket, volume: u16, side: C) {
+    pub(crate) fn invalidate(&mut self, ticket: CommandId, volume: u16, side: C) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.disk.is_none() {
-            return self.answer(ticket, Err(refused(code::NO_DISK)));
+            return self.reply(ticket, Err(refused(code::NO_DISK)));
         }
         let os = device.state;
         let alone = os.conn == C::StandAlone;
@@ -60,37 +62,37 @@ impl Resource {
             _ => State { conn: side, ..os },
         };
         if !alone && os.conn < C::Connected {
-            return self.answer(ticket, Err(refused(code::NEED_CONNECTION)));
+            return self.reply(ticket, Err(refused(code::NEED_CONNECTION)));
         }
         let primaries = self.primaries();
-        if let Err(number) = os.check(State::sanitized(ns), primaries, self.link.is_introducing()) {
-            return self.answer(ticket, Err(refused(number)));
+        if let Err(error_code) = os.check(State::sanitized(ns), primaries, self.link.is_exchanging_state()) {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         if ns.conn == side {
-            return self.ask_for_resync(ticket, volume, side);
+            return self.request_full_resync(ticket, volume, side);
         }
         // Write the bits before the state: a crash in between then only leaves extra bits set.
         let Self { devices, turn, .. } = self;
         if let Some(device) = devices.get_mut(&volume) {
             device.set_all_out_of_sync();
-            device.write_bitmap(turn, Purpose::BitmapPages);
+            device.write_bitmap(turn, DiskOpKind::BitmapPages);
         }
         self.transition(volume, ns);
-        self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
-    fn ask_for_resync(&mut self, ticket: Ticket, volume: u16, side: C) {
-        if self.link.asked.is_some() || self.is_demoting(volume) {
-            return self.answer(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+    fn request_full_resync(&mut self, ticket: CommandId, volume: u16, side: C) {
+        if self.link.pending_change.is_some() || self.is_demoting(volume) {
+            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
-        self.link.asked = Some(Asked::Resync { ticket, volume, side });
+        self.link.pending_change = Some(PendingStateChange::Resync { ticket, volume, side });
         let mask = StateWord(31 << 4);
         let val = StateWord(u32::from(side.0) << 4);
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     /// Handles the peer's reply to a request for a full resync.
-    pub(crate) fn resync_answered(&mut self, ticket: Ticket, volume: u16, side: C, reply: i32) {
+    pub(crate) fn resync_reply_received(&mut self, ticket: CommandId, volume: u16, side: C, reply: i32) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
         let primaries = self.primaries();
         let ns = State::sanitized(State { conn: side, ..os });
@@ -105,24 +107,29 @@ impl Resource {
             _ if overtaken => None,
             _ => os.check(ns, primaries, false).err(),
         };
-        if let Some(number) = refusal {
-            return self.answer(ticket, Err(refused(number)));
+        if let Some(error_code) = refusal {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         self.transition(volume, ns);
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 
     /// Sets all bits and writes the bitmap, which must be durable before an agreed full resync starts.
-    pub(crate) fn mark_everything(&mut self, volume: u16) {
+    pub(crate) fn prepare_full_resync(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         device.set_all_out_of_sync();
-        device.bitmap_job = device.write_bitmap(turn, Purpose::BitmapBeforeFullSync);
+        device.bitmap_job = device.write_bitmap(turn, DiskOpKind::BitmapBeforeFullSync);
     }
 
     /// Continues a full resync once its bitmap is durable. The source starts it, and the target waits for the
     /// sync UUID.
-    pub(crate) fn everything_is_marked(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(crate) fn bitmap_written_before_full_resync(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        outcome: Result<(), IoFault>,
+    ) {
         if outcome.is_err() {
             return self.disk_failed(volume);
         }
@@ -145,24 +152,24 @@ impl Resource {
 
     /// Handles `new-current-uuid`. `clear_bitmap` also declares both disks identical. While connected, the
     /// command is allowed only to skip the initial resync.
-    pub(crate) fn new_current_uuid(&mut self, ticket: Ticket, volume: u16, clear_bitmap: bool) {
+    pub(crate) fn new_current_uuid(&mut self, ticket: CommandId, volume: u16, clear_bitmap: bool) {
         let Some(device) = self.devices.get(&volume) else { return };
-        let Some(disk) = &device.disk else { return self.answer(ticket, Err(refused(code::NO_DISK))) };
-        let is_new = disk.generations.current() & !1 == JUST_CREATED;
+        let Some(disk) = &device.disk else { return self.reply(ticket, Err(refused(code::NO_DISK))) };
+        let is_new = disk.uuids.current() & !1 == JUST_CREATED;
         let skips = clear_bitmap
             && is_new
             && device.state.conn == C::Connected
-            && self.link.agreed.protocol >= SKIPS_INITIAL_SYNC;
+            && self.link.agreed.protocol >= PROTOCOL_SKIP_INITIAL_SYNC;
         if !skips && device.state.conn != C::StandAlone {
-            return self.answer(ticket, Err(refused(code::CONNECTED)));
+            return self.reply(ticket, Err(refused(code::CONNECTED)));
         }
         if skips {
             self.turn.info("Preparing to skip initial sync");
         }
         if let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) {
-            disk.generations.bitmap_done();
+            disk.uuids.retire_bitmap_uuid();
         }
-        self.new_generation(volume);
+        self.new_current_generation(volume);
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let state = device.state;
@@ -171,7 +178,7 @@ impl Resource {
             if let Some(disk) = &mut device.disk {
                 disk.bitmap.clear_range(all);
             }
-            device.write_bitmap(turn, Purpose::BitmapPages);
+            device.write_bitmap(turn, DiskOpKind::BitmapPages);
         }
         if skips {
             if let Some(mut uuids) = device.uuids(false) {
@@ -179,15 +186,15 @@ impl Resource {
                 link.send(turn, volume, Packet::Uuids(uuids), None);
             }
             if let Some(disk) = &mut device.disk {
-                disk.generations.0[1] = 0;
-                disk.changed();
-                let (current, history) = (disk.generations.current(), [0, 0]);
+                disk.uuids.0[1] = 0;
+                disk.mark_dirty();
+                let (current, history) = (disk.uuids.current(), [0, 0]);
                 if let Some(peer) = &mut device.peer_uuids {
                     *peer = Uuids { current, bitmap: 0, history, ..*peer };
                 }
             }
             self.transition(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
         }
-        self.when_stable(volume, Then::Answer { ticket, warnings: Vec::new() });
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 }

@@ -10,7 +10,7 @@ use units::SectorRange;
 
 /// A write that was sent to the peer and is not confirmed as durable.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sent {
+pub struct SentWrite {
     pub volume: u16,
     pub range: SectorRange,
     /// The activity log extents that the write references. Empty without a local disk.
@@ -20,9 +20,9 @@ pub struct Sent {
 #[derive(Debug, Default)]
 struct Epoch {
     number: u32,
-    writes: Vec<Sent>,
+    writes: Vec<SentWrite>,
     /// The number of writes that the peer rejected because of a write conflict.
-    contested: usize,
+    rejected: usize,
 }
 
 impl Epoch {
@@ -32,8 +32,8 @@ impl Epoch {
 
     /// Whether `count` is a valid write count for this epoch. Peers differ in whether they count rejected
     /// writes.
-    fn has(&self, count: usize) -> bool {
-        (self.writes.len() - self.contested..=self.writes.len()).contains(&count)
+    fn accepts_count(&self, count: usize) -> bool {
+        (self.writes.len() - self.rejected..=self.writes.len()).contains(&count)
     }
 }
 
@@ -75,7 +75,7 @@ impl TransferLog {
     }
 
     /// Adds a write to the open epoch, and returns the epoch's number.
-    pub fn sent(&mut self, write: Sent) -> u32 {
+    pub fn push(&mut self, write: SentWrite) -> u32 {
         *self.sectors.entry(write.volume).or_default() += write.range.count;
         self.open.writes.push(write);
         self.open.number
@@ -87,10 +87,10 @@ impl TransferLog {
     }
 
     /// Records that the peer rejected a write of epoch `number` because of a conflict.
-    pub fn contested(&mut self, number: u32) {
+    pub fn record_rejection(&mut self, number: u32) {
         let epochs = self.closed.iter_mut().chain([&mut self.open]);
         if let Some(epoch) = epochs.into_iter().find(|epoch| epoch.number == number) {
-            epoch.contested += 1;
+            epoch.rejected += 1;
         }
     }
 
@@ -107,7 +107,7 @@ impl TransferLog {
 
     /// Whether a barrier acknowledgement is expected for any closed epoch.
     pub fn awaits_confirmation(&self) -> bool {
-        self.closed.iter().any(|epoch| epoch.contested == 0)
+        self.closed.iter().any(|epoch| epoch.rejected == 0)
     }
 
     /// Returns the number of the newest closed epoch that is not confirmed.
@@ -124,7 +124,7 @@ impl TransferLog {
     /// and all epochs before it contain rejected writes. DRBD 8.4 never confirms such an epoch.
     pub fn is_settled(&self, number: u32) -> bool {
         match self.closed.iter().position(|epoch| epoch.number == number) {
-            Some(at) => self.closed.iter().take(at + 1).all(|epoch| epoch.contested > 0),
+            Some(at) => self.closed.iter().take(at + 1).all(|epoch| epoch.rejected > 0),
             None => self.open.number != number,
         }
     }
@@ -134,11 +134,11 @@ impl TransferLog {
     ///
     /// # Errors
     /// If another epoch is due first or the write count differs. The nodes then disagree about what was sent.
-    pub fn confirmed(&mut self, number: u32, count: u32) -> Result<Vec<Sent>, WrongBarrier> {
-        let skipped = self.closed.iter().take_while(|e| e.number != number && e.contested > 0).count();
+    pub fn confirm(&mut self, number: u32, count: u32) -> Result<Vec<SentWrite>, WrongBarrier> {
+        let skipped = self.closed.iter().take_while(|e| e.number != number && e.rejected > 0).count();
         match self.closed.get(skipped) {
-            Some(epoch) if epoch.number == number && epoch.has(count as usize) => {
-                let writes: Vec<Sent> =
+            Some(epoch) if epoch.number == number && epoch.accepts_count(count as usize) => {
+                let writes: Vec<SentWrite> =
                     self.closed.drain(..=skipped).flat_map(|epoch| epoch.writes).collect();
                 for write in &writes {
                     *self.sectors.entry(write.volume).or_default() -= write.range.count;
@@ -151,14 +151,14 @@ impl TransferLog {
 
     /// Takes the extents from the oldest closed epochs that the peer may never confirm, so that the caller
     /// can release them.
-    pub fn give_up_extents(&mut self) -> Vec<Sent> {
-        let epochs = self.closed.iter_mut().take_while(|epoch| epoch.contested > 0);
+    pub fn take_unconfirmable_extents(&mut self) -> Vec<SentWrite> {
+        let epochs = self.closed.iter_mut().take_while(|epoch| epoch.rejected > 0);
         let writes = epochs.flat_map(|epoch| &mut epoch.writes).filter(|sent| !sent.extents.is_empty());
-        writes.map(|sent| Sent { extents: std::mem::take(&mut sent.extents), ..*sent }).collect()
+        writes.map(|sent| SentWrite { extents: std::mem::take(&mut sent.extents), ..*sent }).collect()
     }
 
     /// Clears a volume's extent references, because its disk and activity log are gone.
-    pub fn forget_extents(&mut self, volume: u16) {
+    pub fn clear_extents(&mut self, volume: u16) {
         let epochs = self.closed.iter_mut().chain([&mut self.open]);
         for sent in epochs.flat_map(|e| &mut e.writes).filter(|w| w.volume == volume) {
             sent.extents.clear();
@@ -166,7 +166,7 @@ impl TransferLog {
     }
 
     /// Empties the log after the connection was lost, and returns all unconfirmed writes.
-    pub fn lost(&mut self) -> Vec<Sent> {
+    pub fn take_all(&mut self) -> Vec<SentWrite> {
         let next = Epoch::new(self.open.number.wrapping_add(1));
         let open = std::mem::replace(&mut self.open, next);
         self.sectors.clear();
@@ -184,25 +184,25 @@ impl Default for TransferLog {
 mod tests {
     use super::*;
 
-    fn write(start: u64) -> Sent {
-        Sent { volume: 0, range: SectorRange::new(start, 8), extents: vec![0] }
+    fn write(start: u64) -> SentWrite {
+        SentWrite { volume: 0, range: SectorRange::new(start, 8), extents: vec![0] }
     }
 
     #[test]
     fn epochs_are_confirmed_in_order_and_whole() {
         let mut log = TransferLog::new();
-        log.sent(write(0));
-        log.sent(write(8));
+        log.push(write(0));
+        log.push(write(8));
         assert_eq!(log.close(), Some(1));
         assert_eq!(log.close(), None, "an empty epoch is not closed");
-        log.sent(write(16));
+        log.push(write(16));
         assert_eq!(log.close(), Some(2));
-        assert_eq!(log.confirmed(2, 1), Err(WrongBarrier { expected: Some((1, 2)) }));
-        assert_eq!(log.confirmed(1, 1), Err(WrongBarrier { expected: Some((1, 2)) }));
-        assert_eq!(log.confirmed(1, 2), Ok(vec![write(0), write(8)]));
-        log.sent(write(24));
+        assert_eq!(log.confirm(2, 1), Err(WrongBarrier { expected: Some((1, 2)) }));
+        assert_eq!(log.confirm(1, 1), Err(WrongBarrier { expected: Some((1, 2)) }));
+        assert_eq!(log.confirm(1, 2), Ok(vec![write(0), write(8)]));
+        log.push(write(24));
         assert_eq!(log.sectors_of(0), 16);
-        assert_eq!(log.lost(), vec![write(16), write(24)]);
+        assert_eq!(log.take_all(), vec![write(16), write(24)]);
         assert!(log.is_empty() && log.sectors_of(0) == 0);
     }
 
@@ -211,22 +211,22 @@ mod tests {
     #[test]
     fn an_epoch_with_writes_that_were_not_taken_is_confirmed_by_a_later_one() {
         let mut log = TransferLog::new();
-        let first = log.sent(write(0));
-        log.sent(write(8));
+        let first = log.push(write(0));
+        log.push(write(8));
         log.close();
-        let second = log.sent(write(16));
+        let second = log.push(write(16));
         log.close();
-        log.contested(first);
+        log.record_rejection(first);
         assert!(log.is_settled(first), "the peer will never confirm it");
         assert!(!log.is_settled(second));
-        assert_eq!(log.confirmed(second, 1).map(|sent| sent.len()), Ok(3));
-        let third = log.sent(write(24));
-        log.sent(write(32));
+        assert_eq!(log.confirm(second, 1).map(|sent| sent.len()), Ok(3));
+        let third = log.push(write(24));
+        log.push(write(32));
         log.close();
-        log.contested(third);
-        assert_eq!(log.confirmed(third, 0), Err(WrongBarrier { expected: Some((third, 2)) }));
-        assert_eq!(log.give_up_extents().len(), 2);
-        assert_eq!(log.confirmed(third, 1).map(|sent| sent.len()), Ok(2), "a peer that does not count it");
-        assert_eq!(log.confirmed(third, 1), Err(WrongBarrier { expected: None }));
+        log.record_rejection(third);
+        assert_eq!(log.confirm(third, 0), Err(WrongBarrier { expected: Some((third, 2)) }));
+        assert_eq!(log.take_unconfirmable_extents().len(), 2);
+        assert_eq!(log.confirm(third, 1).map(|sent| sent.len()), Ok(2), "a peer that does not count it");
+        assert_eq!(log.confirm(third, 1), Err(WrongBarrier { expected: None }));
     }
 }

@@ -3,13 +3,13 @@
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
-use crate::device::{BitmapDue, Device, Purpose};
+use crate::device::{BitmapDue, Device, DiskOpKind};
 use crate::event::{Action, Level};
 use crate::handlers::Handler;
 use crate::resource::Resource;
 use crate::state::State;
-use crate::turn::Turn;
-use crate::verify::{can_stop, is_verifying};
+use crate::turn::Context;
+use crate::verify::{is_verifying, supports_stop_sector};
 
 /// Whether a change of the peer's disk state means that its data is no longer reachable
 /// (`lost_contact_to_peer_data`).
@@ -20,7 +20,7 @@ fn lost_contact(before: D, after: D) -> bool {
 }
 
 /// Logs a state change in the kernel's format.
-fn describe(turn: &mut Turn, minor: u32, os: State, ns: State) {
+fn log_state_change(turn: &mut Context, minor: u32, os: State, ns: State) {
     let mut text = String::new();
     let mut field = |name: &str, a: &dyn std::fmt::Display, b: &dyn std::fmt::Display| {
         text.push_str(&format!("{name}( {a} -> {b} ) "));
@@ -58,13 +58,13 @@ impl Device {
     /// Decides the state of a Negotiating disk when the connection is lost: the disk gets the state that its
     /// metadata implies. The returned flag is set if applications have seen another generation, so that the
     /// disk must be detached.
-    fn without_negotiation(&self, next: State) -> (State, bool) {
+    fn resolve_aborted_negotiation(&self, next: State) -> (State, bool) {
         let Some(disk) =
             self.disk.as_ref().filter(|_| next.conn < C::Connected && next.disk == D::Negotiating)
         else {
             return (next, false);
         };
-        if next.role == Role::Primary && !self.holds_what_was_seen(disk.generations.current()) {
+        if next.role == Role::Primary && !self.covers_exposed_data(disk.uuids.current()) {
             return (State { disk: D::Failed, ..next }, true);
         }
         (State { disk: disk.negotiated, ..next }, false)
@@ -73,22 +73,22 @@ impl Device {
 
 impl Device {
     /// Whether a disk with the current UUID `current` holds all data that applications have seen.
-    pub(crate) fn holds_what_was_seen(&self, current: u64) -> bool {
-        let unseen = self.begun_unseen.is_some_and(|(begun, followed)| {
-            begun & !1 == current & !1 && followed & !1 == self.exposed & !1
+    pub(crate) fn covers_exposed_data(&self, current: u64) -> bool {
+        let unseen = self.unexposed_uuid.is_some_and(|(begun, followed)| {
+            begun & !1 == current & !1 && followed & !1 == self.exposed_uuid & !1
         });
-        !self.is_overtaken && (self.exposed == 0 || self.exposed & !1 == current & !1 || unseen)
+        !self.is_overtaken && (self.exposed_uuid == 0 || self.exposed_uuid & !1 == current & !1 || unseen)
     }
 
     /// Makes the disk Inconsistent if the connection is lost between agreeing to a full resync and starting
     /// it. The next handshake would otherwise find equal UUIDs and skip the resync.
-    fn without_full_sync(&mut self, next: State) -> State {
-        self.gives_way &= !matches!(next.conn, C::Connected | C::SyncTarget | C::PausedSyncT);
-        if self.gives_way && next.conn < C::Connected {
-            self.gives_way = false;
+    fn resolve_aborted_full_sync(&mut self, next: State) -> State {
+        self.is_invalidated &= !matches!(next.conn, C::Connected | C::SyncTarget | C::PausedSyncT);
+        if self.is_invalidated && next.conn < C::Connected {
+            self.is_invalidated = false;
             return State { disk: next.disk.min(D::Inconsistent), ..next };
         }
-        self.gives_way |= next.conn == C::StartingSyncT;
+        self.is_invalidated |= next.conn == C::StartingSyncT;
         next
     }
 }
@@ -98,17 +98,19 @@ impl Resource {
     pub(crate) fn transition(&mut self, volume: u16, next: State) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let os = device.state;
-        let (next, unusable) = device.without_negotiation(next);
-        let ns = State::sanitized(device.without_full_sync(next));
+        let (next, unusable) = device.resolve_aborted_negotiation(next);
+        let ns = State::sanitized(device.resolve_aborted_full_sync(next));
         if os == ns {
             return;
         }
         device.state = ns;
         self.suspend_if_due(volume, os, ns);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        describe(&mut self.turn, device.minor, os, ns);
-        if os.standing() != ns.standing() {
-            self.turn.out.push(Action::Stands { minor: device.minor, standing: ns.standing() });
+        log_state_change(&mut self.turn, device.minor, os, ns);
+        if os.resync_activity() != ns.resync_activity() {
+            self.turn
+                .out
+                .push(Action::ResyncActivityChanged { minor: device.minor, activity: ns.resync_activity() });
         }
         if os.disk == D::Inconsistent
             && os.pdsk == D::Inconsistent
@@ -119,7 +121,7 @@ impl Resource {
         }
         if os.serves_diskless_primary() && !ns.serves_diskless_primary() {
             // The bitmap must be written before the superblock stops saying that the activity log applies.
-            self.write_changed_bitmap(volume);
+            self.write_dirty_bitmap(volume);
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let both = |s: State| s.disk == D::UpToDate && s.pdsk == D::UpToDate;
@@ -133,14 +135,14 @@ impl Resource {
             && ns.disk >= D::Consistent
             && let Some(disk) = &device.disk
         {
-            device.exposed = disk.generations.current();
+            device.exposed_uuid = disk.uuids.current();
             device.is_overtaken = false;
         }
         if ns.disk == D::Diskless && ns.conn >= C::Connected && ns.pdsk == D::UpToDate {
-            device.begun_unseen = None;
+            device.unexposed_uuid = None;
         }
-        let is_blind = |s: State| s.role == Role::Primary && s.disk < D::UpToDate && s.pdsk < D::UpToDate;
-        if is_blind(ns) && !is_blind(os) {
+        let lacks_data = |s: State| s.role == Role::Primary && s.disk < D::UpToDate && s.pdsk < D::UpToDate;
+        if lacks_data(ns) && !lacks_data(os) {
             self.call_handler(Handler::PriOnInconDegr, volume);
         }
         let source = |conn: C| matches!(conn, C::SyncSource | C::PausedSyncS);
@@ -149,13 +151,13 @@ impl Resource {
         }
         self.after_connection_change(volume, os, ns);
         self.rotate_generation_if_alone(volume, os, ns);
-        self.tell_peer(volume, os, ns);
+        self.notify_peer(volume, os, ns);
         if os.role == Role::Primary && ns.role == Role::Secondary && ns.conn <= C::Connected {
-            self.write_changed_bitmap(volume);
+            self.write_dirty_bitmap(volume);
         }
         let syncs = |conn: C| conn > C::Connected && conn < C::Ahead;
         if syncs(os.conn) && !syncs(ns.conn) {
-            self.write_changed_bitmap(volume);
+            self.write_dirty_bitmap(volume);
         }
         self.resync_after_negotiation(volume);
         if unusable {
@@ -164,10 +166,10 @@ impl Resource {
         }
     }
 
-    fn write_changed_bitmap(&mut self, volume: u16) {
+    fn write_dirty_bitmap(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         if let Some(device) = devices.get_mut(&volume) {
-            device.write_bitmap(turn, Purpose::BitmapPages);
+            device.write_bitmap(turn, DiskOpKind::BitmapPages);
         }
     }
 
@@ -175,7 +177,7 @@ impl Resource {
     fn send_sync_uuid(&mut self, volume: u16) {
         let Self { devices, turn, link, .. } = self;
         if let Some(disk) = devices.get(&volume).and_then(|device| device.disk.as_ref()) {
-            let uuid = disk.generations.bitmap();
+            let uuid = disk.uuids.bitmap();
             link.send(turn, volume, drbd_format::wire::Packet::SyncUuid(uuid), None);
         }
     }
@@ -185,7 +187,7 @@ impl Resource {
         let Some(device) = devices.get_mut(&volume) else { return };
         if os.conn != C::WFBitMapS && ns.conn == C::WFBitMapS {
             device.bitmap_receiver = drbd_format::bitmap::BitmapReceiver::new();
-            device.bitmap_due = Some(BitmapDue::AfterChanges);
+            device.bitmap_due = Some(BitmapDue::AfterWrites);
             // A bitmap write from an aborted exchange lacks the changes made since.
             device.bitmap_job = None;
         }
@@ -193,12 +195,12 @@ impl Resource {
             device.bitmap_receiver = drbd_format::bitmap::BitmapReceiver::new();
         }
         if os.conn != ns.conn {
-            device.asked_handler = None;
-            device.named_resync = None;
+            device.before_resync_handler = None;
+            device.sync_uuid_attempt = None;
         }
         if ns.conn == C::Connected {
             // A target that lost its disk never acknowledges the remaining blocks.
-            device.resync_unanswered = 0;
+            device.resync_unacked = 0;
         }
         if let Some(resync) = &mut device.resync {
             resync.progress.paused(turn.now, matches!(ns.conn, C::PausedSyncS | C::PausedSyncT));
@@ -207,14 +209,14 @@ impl Resource {
         if !starts_sync(ns.conn) {
             device.early_sync_uuid = None;
         } else if !starts_sync(os.conn) {
-            self.mark_everything(volume);
+            self.prepare_full_resync(volume);
         }
         let pulled_ahead = os.conn != C::Ahead && ns.conn == C::Ahead;
         if os.conn > C::Connected && (ns.conn == C::Connected || pulled_ahead) {
-            self.abandon_resync(volume);
+            self.abort_resync(volume);
         }
         if is_verifying(os.conn) && !is_verifying(ns.conn) {
-            self.leave_verify(volume);
+            self.clean_up_verify(volume);
         }
         if os.conn == C::Connected && is_verifying(ns.conn) {
             self.begin_verify(volume, ns.conn);
@@ -225,13 +227,13 @@ impl Resource {
     fn rotate_generation_if_alone(&mut self, volume: u16, os: State, ns: State) {
         let Some(device) = self.devices.get(&volume) else { return };
         let Some(disk) = &device.disk else { return };
-        let alone = disk.generations.needs_another() && ns.disk >= D::UpToDate;
+        let alone = disk.uuids.needs_new_generation() && ns.disk >= D::UpToDate;
         let has_primary = ns.role == Role::Primary || ns.peer == Role::Primary;
         // Another Primary may keep writing whatever its disk state is here: it may never have learned that it
         // was to become a sync target. (Upstream relies on the disk state, and mistakes a split brain for an
         // old copy.)
-        let parts = |a: State, b: State| a.conn >= C::Connected && b.conn < C::Connected;
-        let leaves_primary = os.role == Role::Primary && os.peer == Role::Primary && parts(os, ns);
+        let disconnects = |a: State, b: State| a.conn >= C::Connected && b.conn < C::Connected;
+        let leaves_primary = os.role == Role::Primary && os.peer == Role::Primary && disconnects(os, ns);
         let lost = (lost_contact(os.pdsk, ns.pdsk) || leaves_primary) && has_primary;
         let peer_promoted_diskless =
             ns.pdsk < D::Inconsistent && os.peer != Role::Primary && ns.peer == Role::Primary;
@@ -241,10 +243,10 @@ impl Resource {
         let got_disk_alone = os.disk == D::Negotiating && has_primary && is_only_disk;
         if alone && lost && self.suspended.fencing {
             if let Some(device) = self.devices.get_mut(&volume) {
-                device.new_generation_due = true;
+                device.new_uuid_due = true;
             }
         } else if alone && (lost || peer_promoted_diskless || got_disk_alone) {
-            self.new_generation(volume);
+            self.new_current_generation(volume);
             let Self { devices, turn, link, .. } = self;
             if let Some(device) = devices.get_mut(&volume).filter(|_| link.is_open()) {
                 device.send_uuids(turn, link);
@@ -254,30 +256,30 @@ impl Resource {
 
     /// Generates a new current UUID (`drbd_uuid_new_current`). Application writes do not complete until it is
     /// durable.
-    pub(crate) fn new_generation(&mut self, volume: u16) {
+    pub(crate) fn new_current_generation(&mut self, volume: u16) {
         let random = self.turn.random_u64();
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let role = device.state.role;
         let Some(disk) = &mut device.disk else { return };
-        if disk.generations.counts_from_resync() {
-            disk.generations.leave_target(random, role, device.target_had);
+        if disk.uuids.counts_from_resync() {
+            disk.uuids.rotate_during_resync(random, role, device.last_target_uuid);
         } else {
-            disk.generations.rotate(random, role);
+            disk.uuids.rotate(random, role);
         }
         if disk.stable >= disk.completions_after {
             // If applications have seen writes that the peer may lack, only the new generation can serve
             // them.
             let peer_has_all = disk.bitmap.count() == 0;
-            let current = disk.generations.current();
-            disk.exposed_until_then = if peer_has_all { device.exposed } else { current };
+            let current = disk.uuids.current();
+            disk.previous_exposed_uuid = if peer_has_all { device.exposed_uuid } else { current };
         }
-        disk.changed();
+        disk.mark_dirty();
         disk.completions_after = disk.version;
-        device.exposed = disk.generations.current();
+        device.exposed_uuid = disk.uuids.current();
         // This replaces a postponed new UUID. After a second rotation the bitmap UUID would no longer match
         // the peer's data.
-        device.new_generation_due = false;
-        let [current, bitmap, h0, h1] = disk.generations.0;
+        device.new_uuid_due = false;
+        let [current, bitmap, h0, h1] = disk.uuids.0;
         let minor = device.minor;
         self.turn.info(format_args!(
             "drbd{minor}: new current UUID {current:016X}:{bitmap:016X}:{h0:016X}:{h1:016X}"
@@ -285,7 +287,7 @@ impl Resource {
         self.write_superblock(volume);
     }
 
-    fn tell_peer(&mut self, volume: u16, os: State, ns: State) {
+    fn notify_peer(&mut self, volume: u16, os: State, ns: State) {
         let Self { devices, turn, link, .. } = self;
         if !link.is_open() || ns.conn < C::Connected {
             return;
@@ -300,10 +302,10 @@ impl Resource {
         // A target that was still preparing may count as UpToDate on its source, whose disk has failed.
         let left_old = os.disk > D::Inconsistent && os.conn > C::Connected && ns.conn == C::Connected;
         let damaged = ns.disk == D::Inconsistent && (os.disk == D::UpToDate || left_old);
-        let introduced = os.conn == C::WFReportParams;
+        let was_exchanging_state = os.conn == C::WFReportParams;
         let paused = (os.user_isp, os.aftr_isp) != (ns.user_isp, ns.aftr_isp);
         // The target does not know the verify's stop sector, which may also have changed since the start.
-        let verified = os.conn == C::VerifyS && ns.conn == C::Connected && can_stop(link);
+        let verified = os.conn == C::VerifyS && ns.conn == C::Connected && supports_stop_sector(link);
         if attaching {
             device.send_sizes(turn, link);
         }
@@ -315,7 +317,7 @@ impl Resource {
             || target_done
             || disk_gone
             || damaged
-            || introduced
+            || was_exchanging_state
             || paused
             || verified
             || pulled_ahead
@@ -330,14 +332,14 @@ impl Resource {
         let attached = self.devices.get(&volume).filter(|d| d.disk.is_some());
         let Some(state) = attached.map(|d| d.state) else { return };
         self.transition(volume, State { disk: D::Failed, ..state });
-        self.abandon_resync(volume);
-        self.link.log.forget_extents(volume);
+        self.abort_resync(volume);
+        self.link.transfer_log.clear_extents(volume);
         for sent in self.frozen.iter_mut().filter(|sent| sent.volume == volume) {
             sent.extents.clear();
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        for part in device.parts.values_mut() {
-            part.extents.clear();
+        for fragment in device.fragments.values_mut() {
+            fragment.extents.clear();
         }
         for write in device.peer_writes.values_mut() {
             write.extents.clear();
@@ -345,8 +347,8 @@ impl Resource {
         if let Some(disk) = device.disk.as_ref().filter(|disk| disk.stable < disk.completions_after) {
             // Applications never saw the generation that is lost with the disk, so a peer with the previous
             // one may serve them.
-            device.exposed = disk.exposed_until_then;
-            device.begun_unseen = Some((disk.generations.current(), device.exposed));
+            device.exposed_uuid = disk.previous_exposed_uuid;
+            device.unexposed_uuid = Some((disk.uuids.current(), device.exposed_uuid));
         }
         if device.state.role == Role::Primary
             && device.state.conn >= C::Connected
@@ -355,22 +357,22 @@ impl Resource {
         {
             // I/O continues on the peer's disk. The peer may have generated a new UUID when it agreed to the
             // detach, and sent it while the local disk was still attached.
-            device.exposed = peer.current;
+            device.exposed_uuid = peer.current;
         }
-        let waiting = device.disk.as_mut().map(|disk| disk.hot.withdraw()).unwrap_or_default();
-        let admitted = device.disk.as_mut().map(|disk| disk.hot.committed()).unwrap_or_default();
+        let waiting = device.disk.as_mut().map(|disk| disk.activity_log.withdraw()).unwrap_or_default();
+        let admitted = device.disk.as_mut().map(|disk| disk.activity_log.committed()).unwrap_or_default();
         device.disk = None;
         device.state.fences = false;
         let state = device.state;
         self.transition(volume, State { disk: D::Diskless, ..state });
         self.turn.out.push(Action::DropDisk { volume });
         for tag in waiting.into_iter().chain(admitted) {
-            self.extents_gained(volume, tag);
+            self.extents_acquired(volume, tag);
         }
-        if self.link.peer_epochs.hold_writes() {
+        if self.link.peer_epochs.has_unconfirmed_writes() {
             // The peer's writes can no longer be flushed. Its barriers must not be confirmed, but its flushes
             // must not wait forever. Losing the connection makes it mark those writes out of sync.
-            self.lose(C::NetworkFailure);
+            self.lose_connection(C::NetworkFailure);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::time::Instant;
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
 
 /// The current time, the output list, and the sources of tags and randomness.
-pub struct Turn {
+pub struct Context {
     /// The time of the event that is being handled.
     pub now: Instant,
     /// The actions that the event has produced so far.
@@ -17,7 +17,7 @@ pub struct Turn {
     prefix: String,
 }
 
-impl Turn {
+impl Context {
     /// Creates a context whose log messages start with the resource name `name`.
     pub fn new(name: &str, entropy: Entropy) -> Self {
         Self { now: Instant(0), out: Vec::new(), next_tag: 1, entropy, prefix: name.to_owned() }
@@ -54,7 +54,7 @@ impl Turn {
     }
 }
 
-impl std::fmt::Debug for Turn {
+impl std::fmt::Debug for Context {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Context(at {:?}, {} actions)", self.now, self.out.len())
     }

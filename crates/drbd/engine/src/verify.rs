@@ -13,16 +13,16 @@ use drbd_format::auth::Digest;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use units::SectorRange;
 
-use crate::device::{BLOCK_SECTORS, Device, Owner};
+use crate::device::{BLOCK_SECTORS, Device, LockOwner};
 use crate::event::{Action, Level, Payload, Tag};
 use crate::handlers::Handler;
-use crate::link::Link;
-use crate::pace::Pace;
+use crate::link::Connection;
+use crate::pace::ResyncController;
 use crate::progress::Progress;
 use crate::resource::Resource;
 use crate::state::State;
 use crate::time::Instant;
-use crate::turn::Turn;
+use crate::turn::Context;
 
 /// The block ID in `P_OV_RESULT` for equal digests.
 pub(crate) const ID_IN_SYNC: u64 = 4711;
@@ -32,10 +32,10 @@ pub(crate) const ID_OUT_OF_SYNC: u64 = 4712;
 
 /// The first protocol version in which a verify may start at any sector. The target learns the sector from
 /// the first request.
-pub(crate) const BEGINS_ANYWHERE: u32 = 90;
+pub(crate) const PROTOCOL_VERIFY_START: u32 = 90;
 
 /// Whether the peer supports a verify that stops before the end of the device (`verify_can_do_stop_sector`).
-pub(crate) fn can_stop(link: &Link) -> bool {
+pub(crate) fn supports_stop_sector(link: &Connection) -> bool {
     link.agreed.protocol >= 97 && link.agreed.protocol != 100
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn is_verifying(conn: C) -> bool {
 
 /// A block whose digest the source has requested.
 #[derive(Debug)]
-pub(crate) struct Compared {
+pub(crate) struct VerifyRequest {
     pub range: SectorRange,
     /// The target's digest, once it has arrived.
     pub digest: Option<Payload>,
@@ -72,10 +72,10 @@ pub struct Verify {
     pub left: u64,
     /// Source: the first sector of the next request.
     pub(crate) position: u64,
-    pub(crate) asked: BTreeMap<u64, Compared>,
+    pub(crate) asked: BTreeMap<u64, VerifyRequest>,
     /// Source: the next block, while it waits at the resync gate for local writes.
     pub(crate) waiting: Option<(Tag, SectorRange)>,
-    pub(crate) pace: Pace,
+    pub(crate) controller: ResyncController,
     pub(crate) ending: Ending,
     /// Target: the blocks whose digest was sent and whose result has not arrived.
     pub(crate) answered: BTreeMap<u64, SectorRange>,
@@ -94,7 +94,7 @@ impl Verify {
             position: from,
             asked: BTreeMap::new(),
             waiting: None,
-            pace: Pace::new(now),
+            controller: ResyncController::new(now),
             ending: Ending::NotYet,
             answered: BTreeMap::new(),
             is_fresh: true,
@@ -142,18 +142,18 @@ impl Device {
             .as_ref()
             .filter(|v| self.state.conn == C::VerifyS && v.ending == Ending::NotYet && v.waiting.is_none())?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
-        Some(verify.pace.deadline(now, is_fixed))
+        Some(verify.controller.deadline(now, is_fixed))
     }
 
     /// Records the result for a block. A differing block is marked out of sync, and adjacent ones are logged
     /// together (`drbd_ov_out_of_sync_found`, `ov_out_of_sync_print`).
-    pub(crate) fn note_compared(&mut self, turn: &mut Turn, range: SectorRange, is_equal: bool) {
+    pub(crate) fn record_comparison(&mut self, turn: &mut Context, range: SectorRange, is_equal: bool) {
         if !is_equal {
             self.set_out_of_sync(range);
         }
         let Some(verify) = &mut self.verify else { return };
-        let goes_on = verify.differs.filter(|run| !is_equal && run.end() == range.start);
-        if let Some(run) = goes_on {
+        let continued = verify.differs.filter(|run| !is_equal && run.end() == range.start);
+        if let Some(run) = continued {
             verify.differs = Some(SectorRange::new(run.start, run.count + range.count));
             return;
         }
@@ -163,7 +163,7 @@ impl Device {
         }
     }
 
-    fn report_differences(&mut self, turn: &mut Turn) {
+    fn report_differences(&mut self, turn: &mut Context) {
         let run = self.verify.as_mut().and_then(|verify| verify.differs.take());
         if let Some(run) = run {
             let (minor, start, count) = (self.minor, run.start, run.count);
@@ -190,7 +190,7 @@ impl Resource {
 
     /// Initializes the verify when the device enters `VerifyS` or `VerifyT` (`set_ov_position`).
     pub(crate) fn begin_verify(&mut self, volume: u16, conn: C) {
-        let anywhere = self.link.agreed.protocol >= BEGINS_ANYWHERE;
+        let anywhere = self.link.agreed.protocol >= PROTOCOL_VERIFY_START;
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let blocks = device.blocks();
@@ -198,8 +198,8 @@ impl Resource {
             return;
         }
         let is_source = conn == C::VerifyS;
-        let asked_for = if anywhere && is_source { device.verify_from } else { 0 };
-        let from = asked_for.min((blocks - 1) * BLOCK_SECTORS);
+        let requested_start = if anywhere && is_source { device.verify_start } else { 0 };
+        let from = requested_start.min((blocks - 1) * BLOCK_SECTORS);
         device.verify = Some(Verify::new(now, from, blocks));
         let minor = device.minor;
         if is_source {
@@ -208,11 +208,11 @@ impl Resource {
     }
 
     /// Continues a verify request, on the source or the target, that has acquired the resync gate.
-    pub(crate) fn verify_gate_passed(&mut self, volume: u16, tag: Tag) {
+    pub(crate) fn verify_gate_acquired(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let waited = device.verify.as_mut().and_then(|v| v.waiting.take_if(|(waiting, _)| *waiting == tag));
         if let Some((_, range)) = waited {
-            return self.ask_for_digest(volume, range);
+            return self.send_verify_request(volume, range);
         }
         self.lock_peer_read(volume, tag);
     }
@@ -246,18 +246,18 @@ impl Resource {
 
     /// Cleans up after a finished or aborted verify: releases its locks and payloads, and records where to
     /// continue.
-    pub(crate) fn leave_verify(&mut self, volume: u16) {
+    pub(crate) fn clean_up_verify(&mut self, volume: u16) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         device.report_differences(turn);
         let blocks = device.blocks();
         let Some(mut verify) = device.verify.take() else { return };
-        device.verify_from = if verify.left == 0 { 0 } else { verify.reached(blocks) };
+        device.verify_start = if verify.left == 0 { 0 } else { verify.reached(blocks) };
         if verify.left != 0 {
-            let (minor, reached) = (device.minor, device.verify_from);
+            let (minor, reached) = (device.minor, device.verify_start);
             turn.info(format_args!("drbd{minor}: Online Verify reached sector {reached}"));
         }
-        let asked = std::mem::take(&mut verify.asked);
+        let requests = std::mem::take(&mut verify.asked);
         let waiting = verify.waiting.take();
         let reads: Vec<Tag> =
             device.peer_reads.iter().filter(|(_, r)| r.waits_for_gate).map(|(&t, _)| t).collect();
@@ -269,21 +269,21 @@ impl Resource {
         }
         let (_, owners) = device
             .locks
-            .withdraw(|owner| matches!(owner, Owner::Verify(sector) if asked.contains_key(sector)));
+            .withdraw(|owner| matches!(owner, LockOwner::Verify(sector) if requests.contains_key(sector)));
         let mut left = Vec::new();
-        for compared in asked.into_values() {
-            turn.out.extend(compared.digest.map(|payload| Action::Release { payload }));
-            left.push(compared.range);
+        for request in requests.into_values() {
+            turn.out.extend(request.digest.map(|payload| Action::Release { payload }));
+            left.push(request.range);
         }
         left.extend(verify.answered.into_values());
         for range in left {
             admitted.extend(device.gate.unlock(range));
         }
         for tag in admitted {
-            self.gate_passed(volume, tag);
+            self.gate_acquired(volume, tag);
         }
         for owner in owners {
-            self.lock_gained(volume, owner);
+            self.lock_acquired(volume, owner);
         }
     }
 }

@@ -8,24 +8,24 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
 use crate::device::BLOCK_SECTORS;
-use crate::event::Ticket;
-use crate::link::Asked;
+use crate::event::CommandId;
+use crate::link::PendingStateChange;
 use crate::resource::Resource;
 use crate::state::{State, code, refused};
 
 /// The first protocol version with online verify.
-const VERIFIES: u32 = 88;
+const PROTOCOL_VERIFY: u32 = 88;
 
 impl Resource {
     /// Returns the error code if a device in state `os` cannot enter the verify state `conn`.
-    pub(crate) fn verify_fault(&self, os: State, conn: C) -> Option<i32> {
+    pub(crate) fn verify_error(&self, os: State, conn: C) -> Option<i32> {
         if os.conn < C::Connected {
             return Some(code::NEED_CONNECTION);
         }
         if self.link.options().verify_alg.is_empty() {
             return Some(code::NO_VERIFY_ALG);
         }
-        if self.link.agreed.protocol < VERIFIES {
+        if self.link.agreed.protocol < PROTOCOL_VERIFY {
             return Some(code::NOT_SUPPORTED);
         }
         if os.conn > C::Connected && os.conn != conn {
@@ -36,42 +36,42 @@ impl Resource {
     }
 
     /// Handles the `verify` command. If a verify is already running, it gets the new stop sector.
-    pub(crate) fn verify(&mut self, ticket: Ticket, volume: u16, start: Option<u64>, stop: Option<u64>) {
+    pub(crate) fn verify(&mut self, ticket: CommandId, volume: u16, start: Option<u64>, stop: Option<u64>) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
-        if let Some(number) = self.verify_fault(os, C::VerifyS) {
-            return self.answer(ticket, Err(refused(number)));
+        if let Some(error_code) = self.verify_error(os, C::VerifyS) {
+            return self.reply(ticket, Err(refused(error_code)));
         }
         let runs = os.conn == C::VerifyS;
-        if !runs && (self.link.asked.is_some() || self.is_demoting(volume)) {
-            return self.answer(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        if !runs && (self.link.pending_change.is_some() || self.is_demoting(volume)) {
+            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if let Some(device) = self.devices.get_mut(&volume) {
-            let from = start.unwrap_or(device.verify_from);
-            device.verify_from = from / BLOCK_SECTORS * BLOCK_SECTORS;
+            let from = start.unwrap_or(device.verify_start);
+            device.verify_start = from / BLOCK_SECTORS * BLOCK_SECTORS;
             device.verify_stop = stop.unwrap_or(u64::MAX);
         }
         if runs {
-            return self.answer(ticket, Ok(Vec::new()));
+            return self.reply(ticket, Ok(Vec::new()));
         }
-        self.link.asked = Some(Asked::Resync { ticket, volume, side: C::VerifyS });
+        self.link.pending_change = Some(PendingStateChange::Resync { ticket, volume, side: C::VerifyS });
         let mask = StateWord(31 << 4);
         let val = StateWord(u32::from(C::VerifyS.0) << 4);
         self.link.send(&mut self.turn, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     /// Handles the peer's reply to a verify request.
-    pub(crate) fn verify_answered(&mut self, ticket: Ticket, volume: u16, reply: i32) {
+    pub(crate) fn verify_reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
-        let refusal = if reply < code::SUCCESS { Some(reply) } else { self.verify_fault(os, C::VerifyS) };
-        if let Some(number) = refusal {
+        let refusal = if reply < code::SUCCESS { Some(reply) } else { self.verify_error(os, C::VerifyS) };
+        if let Some(error_code) = refusal {
             let Self { devices, turn, link, .. } = self;
             // A peer that agreed is already in `VerifyT`, and must learn that the verify did not start.
             if let Some(device) = devices.get(&volume).filter(|_| reply >= code::SUCCESS) {
                 device.send_state(turn, link);
             }
-            return self.answer(ticket, Err(refused(number)));
+            return self.reply(ticket, Err(refused(error_code)));
         }
         self.transition(volume, State { conn: C::VerifyS, ..os });
-        self.answer(ticket, Ok(Vec::new()));
+        self.reply(ticket, Ok(Vec::new()));
     }
 }

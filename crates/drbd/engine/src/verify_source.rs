@@ -6,11 +6,11 @@ use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::{BlockRequest, Packet};
 use units::SectorRange;
 
-use crate::device::{BLOCK_SECTORS, Device, Owner, Purpose};
-use crate::event::{Action, Finding, IoFault, Payload, Question, Slice, Tag};
+use crate::device::{BLOCK_SECTORS, Device, DiskOpKind, LockOwner};
+use crate::event::{Action, Inspection, InspectionResult, IoFault, Payload, Slice, Tag};
 use crate::peer_io::ID_SYNCER;
 use crate::resource::Resource;
-use crate::verify::{Compared, Ending, ID_IN_SYNC, ID_OUT_OF_SYNC, can_stop};
+use crate::verify::{Ending, ID_IN_SYNC, ID_OUT_OF_SYNC, VerifyRequest, supports_stop_sector};
 
 /// The maximum amount of data under comparison at a time, 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
@@ -19,23 +19,23 @@ impl Resource {
     /// Requests the next digests, as many as the rate and the in-flight limit allow.
     pub(crate) fn request_digests(&mut self, volume: u16) {
         let now = self.turn.now;
-        let stops = can_stop(&self.link);
+        let stops = supports_stop_sector(&self.link);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.state.conn != C::VerifyS
             || device.verify.as_ref().is_none_or(|v| v.ending != Ending::NotYet)
         {
             return;
         }
-        let is_due = device.verify.as_ref().is_some_and(|v| v.pace.is_due(now));
-        let held = is_due && device.resync_should_wait(now);
+        let is_due = device.verify.as_ref().is_some_and(|v| v.controller.is_due(now));
+        let throttled = is_due && device.should_throttle_resync(now);
         let buffers = self.link.options().max_buffers;
         let end = device.verify_end(stops);
         let Device { verify, disk, gate, .. } = device;
         let (Some(verify), Some(disk)) = (verify, disk) else { return };
         if is_due {
-            verify.pace.decide(now, &disk.options, buffers, held);
+            verify.controller.step(now, &disk.options, buffers, throttled);
         }
-        let mut allowed = verify.pace.allowance(now, &disk.options);
+        let mut allowed = verify.controller.allowance(now, &disk.options);
         let size = device.size_sectors;
         let mut begun = Vec::new();
         while allowed >= BLOCK_SECTORS
@@ -47,7 +47,7 @@ impl Resource {
             let range = SectorRange::new(start, BLOCK_SECTORS.min(size - start));
             verify.is_fresh = false;
             verify.position += BLOCK_SECTORS;
-            verify.pace.asked(range.count);
+            verify.controller.record_request(range.count);
             allowed -= BLOCK_SECTORS;
             let tag = self.turn.tag();
             if gate.lock(range, tag).is_some() {
@@ -57,19 +57,19 @@ impl Resource {
             }
         }
         for range in begun {
-            self.ask_for_digest(volume, range);
+            self.send_verify_request(volume, range);
         }
     }
 
     /// Sends `P_OV_REQUEST` for a block whose gate is held. The request is registered only now, so that an
     /// unsolicited reply cannot release a gate that is not held.
-    pub(crate) fn ask_for_digest(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn send_verify_request(&mut self, volume: u16, range: SectorRange) {
         let verify = self.devices.get_mut(&volume).and_then(|device| device.verify.as_mut());
         let Some(verify) = verify else { return };
-        verify.asked.insert(range.start, Compared { range, digest: None, step: None });
+        verify.asked.insert(range.start, VerifyRequest { range, digest: None, step: None });
         let blksize = range.bytes() as u32;
-        let ask = BlockRequest { sector: range.start, block_id: ID_SYNCER, blksize };
-        self.link.send(&mut self.turn, volume, Packet::OvRequest(ask), None);
+        let packet = BlockRequest { sector: range.start, block_id: ID_SYNCER, blksize };
+        self.link.send(&mut self.turn, volume, Packet::OvRequest(packet), None);
     }
 
     /// Handles `P_OV_REPLY`, which carries the target's digest of a block.
@@ -79,18 +79,20 @@ impl Resource {
         reply: BlockRequest,
         payload: Option<(Payload, u32)>,
     ) {
-        let Some((digest, _)) = payload else { return self.misbehaved("OVReply without a digest") };
+        let Some((digest, _)) = payload else { return self.protocol_error("OVReply without a digest") };
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let asked = device.verify.as_mut().and_then(|v| v.asked.get_mut(&reply.sector));
-        match asked {
-            Some(asked) if asked.digest.is_none() && asked.range.bytes() == u64::from(reply.blksize) => {
-                asked.digest = Some(digest);
-                let range = asked.range;
+        let request = device.verify.as_mut().and_then(|v| v.asked.get_mut(&reply.sector));
+        match request {
+            Some(request)
+                if request.digest.is_none() && request.range.bytes() == u64::from(reply.blksize) =>
+            {
+                request.digest = Some(digest);
+                let range = request.range;
                 if let Some(verify) = &mut device.verify {
-                    verify.pace.came(range.count);
+                    verify.controller.record_reply(range.count);
                 }
-                if device.locks.lock(range, Owner::Verify(range.start)).is_some() {
+                if device.locks.lock(range, LockOwner::Verify(range.start)).is_some() {
                     self.read_to_compare(volume, range.start);
                 }
             }
@@ -107,16 +109,16 @@ impl Resource {
     pub(crate) fn read_to_compare(&mut self, volume: u16, sector: u64) {
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let Some(asked) = device.verify.as_mut().and_then(|v| v.asked.get_mut(&sector)) else { return };
-        let (tag, range) = (turn.tag(), asked.range);
-        asked.step = Some(tag);
-        device.operations.insert(tag, Purpose::VerifyRead { range });
+        let Some(request) = device.verify.as_mut().and_then(|v| v.asked.get_mut(&sector)) else { return };
+        let (tag, range) = (turn.tag(), request.range);
+        request.step = Some(tag);
+        device.operations.insert(tag, DiskOpKind::VerifyRead { range });
         device.counters.disk_read_kib += range.bytes() / 1024;
         turn.out.push(Action::Read { tag, volume, range });
     }
 
     /// Compares the local copy of a block with the target's digest, once it has been read.
-    pub(crate) fn read_for_verify(
+    pub(crate) fn verify_read_done(
         &mut self,
         volume: u16,
         tag: Tag,
@@ -128,18 +130,18 @@ impl Resource {
         let alg = self.verify_alg();
         let Self { devices, turn, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let asked = device.verify.as_mut().and_then(|v| v.asked.get_mut(&range.start));
+        let request = device.verify.as_mut().and_then(|v| v.asked.get_mut(&range.start));
         let next = turn.tag();
-        let digest = asked.filter(|asked| asked.step == Some(tag)).and_then(|asked| {
-            asked.step = Some(next);
-            asked.digest.take()
+        let digest = request.filter(|request| request.step == Some(tag)).and_then(|request| {
+            request.step = Some(next);
+            request.digest.take()
         });
         match (digest, alg, outcome) {
             (Some(digest), Some(alg), Ok(())) => {
-                device.operations.insert(next, Purpose::VerifyCompare { range, block: payload, digest });
+                device.operations.insert(next, DiskOpKind::VerifyCompare { range, block: payload, digest });
                 let data = Some(Slice { payload, offset: 0, len: range.bytes() as u32 });
-                let question = Question::HasDigest(alg, digest);
-                turn.out.push(Action::Inspect { tag: next, data, question });
+                let inspection = Inspection::HasDigest(alg, digest);
+                turn.out.push(Action::Inspect { tag: next, data, inspection });
             }
             (digest, _, outcome) => {
                 turn.out.extend(digest.map(|payload| Action::Release { payload }));
@@ -148,7 +150,7 @@ impl Resource {
                 }
                 if digest.is_some() {
                     // A block that cannot be read counts as different.
-                    self.compared(volume, range, false);
+                    self.send_verify_result(volume, range, false);
                 }
                 if outcome.is_err() {
                     self.disk_failed(volume);
@@ -158,25 +160,25 @@ impl Resource {
     }
 
     /// Handles the result of comparing a block with the target's digest.
-    pub(crate) fn block_inspected(
+    pub(crate) fn verify_block_inspected(
         &mut self,
         volume: u16,
         tag: Tag,
         range: SectorRange,
         payloads: [Payload; 2],
-        finding: Finding,
+        result: InspectionResult,
     ) {
         self.turn.out.extend(payloads.map(|payload| Action::Release { payload }));
         let verify = self.devices.get(&volume).and_then(|d| d.verify.as_ref());
         if verify.and_then(|v| v.asked.get(&range.start)).is_some_and(|a| a.step == Some(tag)) {
-            self.compared(volume, range, finding == Finding::Is(true));
+            self.send_verify_result(volume, range, result == InspectionResult::Is(true));
         }
     }
 
-    fn compared(&mut self, volume: u16, range: SectorRange, is_equal: bool) {
+    fn send_verify_result(&mut self, volume: u16, range: SectorRange, is_equal: bool) {
         let Self { devices, turn, link, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        device.note_compared(turn, range, is_equal);
+        device.record_comparison(turn, range, is_equal);
         let id = if is_equal { ID_IN_SYNC } else { ID_OUT_OF_SYNC };
         let ack = link.ack(range.start, range.bytes() as u32, id);
         link.send_meta(turn, volume, Packet::OvResult(ack));
@@ -184,7 +186,7 @@ impl Resource {
         if let Some(verify) = &mut device.verify {
             verify.asked.remove(&range.start);
         }
-        self.leave_gate(volume, range);
+        self.release_gate(volume, range);
     }
 
     /// Skips a block that the target could not read. Returns false if `sector` is not a pending verify
@@ -192,19 +194,19 @@ impl Resource {
     pub(crate) fn digest_refused(&mut self, volume: u16, sector: u64) -> bool {
         let Some(device) = self.devices.get_mut(&volume) else { return false };
         let Some(verify) = &mut device.verify else { return false };
-        if verify.asked.get(&sector).is_none_or(|asked| asked.digest.is_some()) {
+        if verify.asked.get(&sector).is_none_or(|request| request.digest.is_some()) {
             return false;
         }
-        let Some(asked) = verify.asked.remove(&sector) else { return false };
-        verify.pace.came(asked.range.count);
+        let Some(request) = verify.asked.remove(&sector) else { return false };
+        verify.controller.record_reply(request.range.count);
         device.count_compared(self.turn.now);
-        self.leave_gate(volume, asked.range);
+        self.release_gate(volume, request.range);
         true
     }
 
     /// Finishes the verify once all blocks are compared and the target has received all results.
     pub(crate) fn finish_verify_if_done(&mut self, volume: u16) {
-        let stops = can_stop(&self.link);
+        let stops = supports_stop_sector(&self.link);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.state.conn != C::VerifyS {
             return;

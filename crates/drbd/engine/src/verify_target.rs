@@ -8,18 +8,18 @@ use units::SectorRange;
 
 use crate::device::{BLOCK_SECTORS, ReadKind};
 use crate::resource::Resource;
-use crate::verify::{BEGINS_ANYWHERE, ID_OUT_OF_SYNC, Verify};
+use crate::verify::{ID_OUT_OF_SYNC, PROTOCOL_VERIFY_START, Verify};
 
 impl Resource {
     /// Handles `P_OV_REQUEST`. The first request also sets the verify's start sector.
-    pub(crate) fn digest_asked(&mut self, volume: u16, ask: BlockRequest) {
+    pub(crate) fn verify_request_received(&mut self, volume: u16, request: BlockRequest) {
         if self.verify_alg().is_none() {
-            return self.misbehaved("OVRequest, and no verify-alg is configured");
+            return self.protocol_error("OVRequest, and no verify-alg is configured");
         }
-        let anywhere = self.link.agreed.protocol >= BEGINS_ANYWHERE;
+        let anywhere = self.link.agreed.protocol >= PROTOCOL_VERIFY_START;
         let now = self.turn.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let (minor, blocks, start) = (device.minor, device.blocks(), ask.sector);
+        let (minor, blocks, start) = (device.minor, device.blocks(), request.sector);
         if let Some(verify) = device.verify.as_mut().filter(|v| v.is_fresh && v.answered.is_empty())
             && anywhere
             && start / BLOCK_SECTORS < blocks
@@ -29,7 +29,7 @@ impl Resource {
             verify.is_fresh = false;
             self.turn.info(format_args!("drbd{minor}: Online Verify start sector: {start}"));
         }
-        self.peer_reads(volume, ask, ReadKind::Verify);
+        self.peer_read_received(volume, request, ReadKind::Verify);
     }
 
     /// Records a digest as sent. The block's gate stays held until the result arrives.
@@ -39,24 +39,24 @@ impl Resource {
             Some(verify) => {
                 verify.answered.insert(range.start, range);
             }
-            None => self.leave_gate(volume, range),
+            None => self.release_gate(volume, range),
         }
     }
 
     /// Handles `P_OV_RESULT`, the outcome of comparing one block.
-    pub(crate) fn result_received(&mut self, volume: u16, ack: BlockAck) {
+    pub(crate) fn verify_result_received(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
         if !inside || range.count == 0 {
-            return self.misbehaved("OVResult beyond the device");
+            return self.protocol_error("OVResult beyond the device");
         }
         let awaited = device.verify.as_mut().and_then(|v| v.answered.remove(&ack.sector));
-        device.note_compared(&mut self.turn, range, ack.block_id != ID_OUT_OF_SYNC);
+        device.record_comparison(&mut self.turn, range, ack.block_id != ID_OUT_OF_SYNC);
         let Some(answered) = awaited else { return };
         device.count_compared(self.turn.now);
         let is_over = device.state.conn == C::VerifyT && device.verify.as_ref().is_some_and(|v| v.left == 0);
-        self.leave_gate(volume, answered);
+        self.release_gate(volume, answered);
         if is_over {
             self.verify_finished(volume);
         }

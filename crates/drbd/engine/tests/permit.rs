@@ -4,8 +4,10 @@ mod fresh_disk;
 
 use std::net::SocketAddr;
 
-use drbd_engine::admin::{DiskOptions, Meeting, NetOptions};
-use drbd_engine::event::{Action, Event, FrontFault, FrontId, FrontOp, Order, SocketId, Ticket};
+use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions};
+use drbd_engine::event::{
+    Action, AdminCommand, CommandId, Event, IoRequest, IoRequestId, RequestError, SocketId,
+};
 use drbd_engine::{Instant, Resource};
 use units::SectorRange;
 
@@ -17,8 +19,8 @@ const DISK_BYTES: u64 = 16 << 20;
 struct Node {
     engine: Resource,
     now: Instant,
-    completed: Vec<(FrontId, Result<(), FrontFault>)>,
-    answered: Vec<Ticket>,
+    completed: Vec<(IoRequestId, Result<(), RequestError>)>,
+    replied: Vec<CommandId>,
     dialled: usize,
     closed: Vec<SocketId>,
 }
@@ -39,28 +41,28 @@ impl Node {
             engine,
             now: Instant(0),
             completed: Vec::new(),
-            answered: Vec::new(),
+            replied: Vec::new(),
             dialled: 0,
             closed: Vec::new(),
         };
         let options = DiskOptions::default();
-        node.order(1, Order::Attach { volume: 0, disk: fresh_disk(DISK_BYTES), options });
-        node.order(2, Order::Primary { volume: 0, force: true });
-        assert_eq!(node.answered, [Ticket(1), Ticket(2)]);
+        node.command(1, AdminCommand::Attach { volume: 0, disk: fresh_disk(DISK_BYTES), options });
+        node.command(2, AdminCommand::Primary { volume: 0, force: true });
+        assert_eq!(node.replied, [CommandId(1), CommandId(2)]);
         node
     }
 
-    fn order(&mut self, ticket: u64, order: Order) {
-        self.happens(Event::Admin { ticket: Ticket(ticket), order });
+    fn command(&mut self, ticket: u64, command: AdminCommand) {
+        self.handle(Event::Admin { ticket: CommandId(ticket), command });
     }
 
     fn write(&mut self, request: u64) {
         // Zeroing modifies data and needs no payload.
-        let op = FrontOp::WriteZeroes { range: SectorRange::new(8 * request, 8), may_unmap: false };
-        self.happens(Event::Submit { volume: 0, request: FrontId(request), op, payload: None });
+        let op = IoRequest::WriteZeroes { range: SectorRange::new(8 * request, 8), may_unmap: false };
+        self.handle(Event::Submit { volume: 0, request: IoRequestId(request), op, payload: None });
     }
 
-    fn happens(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let mut events = vec![event];
         while let Some(event) = events.pop() {
             let mut actions = Vec::new();
@@ -75,9 +77,9 @@ impl Node {
                     Action::Complete { request, outcome, .. } => {
                         self.completed.push((request, outcome.map(drop)));
                     }
-                    Action::Answer { ticket, outcome } => {
+                    Action::Reply { ticket, outcome } => {
                         outcome.expect("nothing is refused here");
-                        self.answered.push(ticket);
+                        self.replied.push(ticket);
                     }
                     Action::Dial { .. } => self.dialled += 1,
                     Action::Close { socket, .. } => self.closed.push(socket),
@@ -89,47 +91,47 @@ impl Node {
 }
 
 #[test]
-fn no_write_completes_after_the_permit() {
+fn no_write_completes_after_the_lease_expires() {
     let mut node = Node::primary();
-    node.happens(Event::Permit { until: Some(Instant(1_000)) });
+    node.handle(Event::WriteLease { until: Some(Instant(1_000)) });
     node.write(1);
-    assert_eq!(node.completed, [(FrontId(1), Ok(()))]);
+    assert_eq!(node.completed, [(IoRequestId(1), Ok(()))]);
     node.now = Instant(1_001);
     node.write(2);
     assert_eq!(node.completed.len(), 1, "the lease has expired");
-    node.happens(Event::Permit { until: Some(Instant(5_000)) });
-    assert_eq!(node.completed[1..], [(FrontId(2), Ok(()))]);
+    node.handle(Event::WriteLease { until: Some(Instant(5_000)) });
+    assert_eq!(node.completed[1..], [(IoRequestId(2), Ok(()))]);
     node.now = Instant(9_000);
     node.write(3);
-    node.happens(Event::Timeout);
+    node.handle(Event::Timeout);
     assert_eq!(node.completed.len(), 2);
-    node.happens(Event::Permit { until: None });
-    assert_eq!(node.completed[2..], [(FrontId(3), Ok(()))]);
+    node.handle(Event::WriteLease { until: None });
+    assert_eq!(node.completed[2..], [(IoRequestId(3), Ok(()))]);
 }
 
 /// A node that must stop its services gets no more leases, so blocked writes must fail for the services to
 /// exit.
 #[test]
-fn who_gives_up_does_not_wait_for_a_permit() {
+fn failing_suspended_io_does_not_wait_for_the_lease() {
     let mut node = Node::primary();
-    node.happens(Event::Permit { until: Some(Instant(1_000)) });
+    node.handle(Event::WriteLease { until: Some(Instant(1_000)) });
     node.now = Instant(2_000);
     node.write(1);
     assert_eq!(node.completed, []);
-    node.happens(Event::Admin { ticket: Ticket(9), order: Order::GiveUp });
+    node.handle(Event::Admin { ticket: CommandId(9), command: AdminCommand::FailSuspendedIo });
     node.write(2);
-    let failed = |request| (FrontId(request), Err(FrontFault::Io));
+    let failed = |request| (IoRequestId(request), Err(RequestError::Io));
     assert_eq!(node.completed, [failed(1), failed(2)]);
 }
 
 #[test]
-fn a_write_under_way_when_the_permit_ends_is_withheld() {
+fn a_write_in_flight_when_the_lease_expires_is_withheld() {
     let mut node = Node::primary();
-    node.happens(Event::Permit { until: Some(Instant(1_000)) });
+    node.handle(Event::WriteLease { until: Some(Instant(1_000)) });
     // The disk completes the write after the lease has expired.
-    let op = FrontOp::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
+    let op = IoRequest::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
     let mut actions = Vec::new();
-    let submit = Event::Submit { volume: 0, request: FrontId(1), op, payload: None };
+    let submit = Event::Submit { volume: 0, request: IoRequestId(1), op, payload: None };
     node.engine.handle(node.now, submit, &mut actions);
     let mut written = false;
     while let Some(action) = actions.pop() {
@@ -148,22 +150,22 @@ fn a_write_under_way_when_the_permit_ends_is_withheld() {
 fn a_fenced_peer_is_refused_until_the_next_connect() {
     let mut node = Node::primary();
     let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-    let connect = || Order::Connect {
+    let connect = || AdminCommand::Connect {
         local: address(1),
         peer: address(2),
         options: NetOptions::default(),
-        meeting: Meeting::default(),
+        connect_params: ConnectParams::default(),
     };
-    node.order(3, connect());
+    node.command(3, connect());
     assert_eq!(node.dialled, 1);
-    node.happens(Event::DialFailed);
-    node.happens(Event::PeerFenced);
-    node.happens(Event::Opened { socket: SocketId(7), outgoing: false });
+    node.handle(Event::DialFailed);
+    node.handle(Event::PeerFenced);
+    node.handle(Event::Opened { socket: SocketId(7), outgoing: false });
     assert_eq!(node.closed, [SocketId(7)], "a fenced peer may not reconnect");
     node.now = Instant(60_000_000_000);
-    node.happens(Event::Timeout);
+    node.handle(Event::Timeout);
     assert_eq!(node.dialled, 1, "no connection to a fenced peer is attempted");
-    node.order(4, Order::Disconnect { force: false });
-    node.order(5, connect());
+    node.command(4, AdminCommand::Disconnect { force: false });
+    node.command(5, connect());
     assert_eq!(node.dialled, 2);
 }

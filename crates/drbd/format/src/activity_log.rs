@@ -31,6 +31,6 @@ pub const CONTEXT_MAX: usize = 919;
 /// Successive transactions go to successive stripes (`al_tr_number_to_on_disk_sector`).
 pub fn ring_block(number: u32, al_stripes: u32, al_stripe_size_4k: u32) -> u64 {
     let (stripes, stripe_blocks) = (u64::from(al_stripes.max(1)), u64::from(al_stripe_size_4k.max(1)));
-    let place = u64::from(number) % (stripes * stripe_blocks);
-    place % stripes * stripe_blocks + place / stripes
+    let position = u64::from(number) % (stripes * stripe_blocks);
+    position % stripes * stripe_blocks + position / stripes
 }

@@ -3,11 +3,11 @@
 //! Upstream: `struct meta_data_on_disk` and `check_offsets_and_sizes` (drbd_main.c),
 //! `drbd_md_set_sector_offsets` (drbd_nl.c), and drbdmeta(8) for the content of fresh metadata.
 
-mod former;
+mod convert;
 mod layout;
 mod super_block;
 
-pub use former::Former;
+pub use convert::ConvertedSuperBlock;
 pub use layout::{AlSize, DiskSizes, Layout, Placement, TooSmall};
 pub use super_block::{Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock};
 

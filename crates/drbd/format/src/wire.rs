@@ -57,8 +57,8 @@ impl Agreed {
     /// Negotiates from both nodes' offers. Returns `None` if they have no version in common.
     pub fn from_features(ours: &Features, theirs: &Features) -> Option<Self> {
         let protocol = ours.protocol_max.min(theirs.protocol_max);
-        let spoken = protocol >= ours.protocol_min && protocol >= theirs.protocol_min;
-        spoken.then_some(Self { protocol, features: ours.feature_flags & theirs.feature_flags })
+        let is_supported = protocol >= ours.protocol_min && protocol >= theirs.protocol_min;
+        is_supported.then_some(Self { protocol, features: ours.feature_flags & theirs.feature_flags })
     }
 
     /// Whether both nodes support `feature`, one of the `Features::*` flags.

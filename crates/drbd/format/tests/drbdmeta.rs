@@ -24,9 +24,9 @@ fn is_installed(test: &str) -> bool {
 }
 
 /// Runs drbdmeta and returns its output. `timeout` ends it if it waits at an interactive prompt.
-fn drbdmeta(disk: &Path, index: &str, words: &[&str]) -> String {
+fn drbdmeta(disk: &Path, index: &str, args: &[&str]) -> String {
     let mut command = Command::new("timeout");
-    command.args(["20", DRBDMETA, "--force", "0", "v08"]).arg(disk).arg(index).args(words);
+    command.args(["20", DRBDMETA, "--force", "0", "v08"]).arg(disk).arg(index).args(args);
     let output = command.output().expect("timeout(1) starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}");
@@ -50,7 +50,7 @@ fn create_md_writes_what_we_write() {
     if !is_installed("create_md_writes_what_we_write") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     for (name, index, bytes) in [
         ("smallest", "internal", 68 << 10),
         ("odd", "internal", (64 << 20) + 513),
@@ -64,7 +64,7 @@ fn create_md_writes_what_we_write() {
             _ => Layout::indexed(1, bytes, 1 << 30),
         };
         let layout = layout.expect("large enough");
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         let theirs = blank(&path, bytes);
         drbdmeta(&path, index, &["create-md"]);
         let block = SuperBlock::fresh(&layout, 0).encode();
@@ -79,8 +79,8 @@ fn dump_md_and_apply_al_read_what_we_wrote() {
     if !is_installed("dump_md_and_apply_al_read_what_we_wrote") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("disk");
+    let directory = tempfile::tempdir().expect("a folder");
+    let path = directory.path().join("disk");
     let disk = blank(&path, 64 << 20);
     let layout = Layout::internal(64 << 20).expect("large enough");
     let mut block = SuperBlock {

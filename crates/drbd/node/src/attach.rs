@@ -21,29 +21,20 @@ pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
 pub enum AttachError {
     /// Reading the meta-data failed.
     #[error("cannot read the meta-data at byte {offset}: {source}")]
-    Read {
-        offset: u64,
-        source: io::Error,
-    },
+    Read { offset: u64, source: io::Error },
     /// The disk is too small to hold meta-data.
     #[error("the disk is too small: {found_bytes} bytes, at least {needed_bytes} are needed")]
-    TooSmall {
-        found_bytes: u64,
-        needed_bytes: u64,
-    },
+    TooSmall { found_bytes: u64, needed_bytes: u64 },
     /// The superblock is malformed or does not fit the disk.
     #[error("no valid meta-data found (at byte {offset}): {source}; `drbdadm create-md` writes new ones")]
-    Invalid {
-        offset: u64,
-        source: Malformed,
-    },
+    Invalid { offset: u64, source: Malformed },
 }
 
 /// Reads the superblock and derives the positions of the bitmap and the activity log from it.
 ///
 /// # Errors
 /// If the disk is too small, unreadable or has no valid superblock.
-pub fn superblock(
+pub fn read_superblock(
     read: ReadAt<'_>,
     placement: Placement,
     meta_disk_bytes: u64,
@@ -68,7 +59,7 @@ pub fn superblock(
 ///
 /// # Errors
 /// If the bitmap or the activity log cannot be read.
-pub fn found_disk(
+pub fn read_disk_state(
     read: ReadAt<'_>,
     superblock: SuperBlock,
     placement: Placement,
@@ -114,10 +105,10 @@ pub fn found_disk(
 mod tests {
     use drbd_format::meta::{AlSize, DiskSizes, Layout, Placement, SuperBlock};
 
-    use super::{LOG_BYTES_MAX, found_disk};
+    use super::{LOG_BYTES_MAX, read_disk_state};
 
     #[test]
-    fn a_log_of_any_length_holds_little_memory() {
+    fn huge_activity_log_is_not_read_into_memory() {
         let sizes = DiskSizes::of_one(64 << 30);
         let al = AlSize { stripes: 1 << 10, stripe_size_4k: 1 << 12 };
         let layout = Layout::of(Placement::Internal, sizes, al).unwrap();
@@ -127,7 +118,8 @@ mod tests {
             Ok(())
         };
         let block = SuperBlock::fresh(&layout, 1);
-        let found = found_disk(&mut read, block, Placement::Internal, sizes, &layout, 512, 4096).unwrap();
+        let found =
+            read_disk_state(&mut read, block, Placement::Internal, sizes, &layout, 512, 4096).unwrap();
         assert_eq!(found.hot_extents.len() as u64, layout.usable_sectors.div_ceil(8192), "all are hot");
     }
 }

@@ -12,7 +12,7 @@ use drbd_engine::event::FoundDisk;
 use drbd_format::meta::DiskSizes;
 
 use crate::attach::{self, AttachError};
-use crate::worker::OpenDisk;
+use crate::resource_thread::OpenDisk;
 use crate::zeroing::Granules;
 
 /// The values of DRBD's `enum drbd_ret_code` that an attach can fail with (`ERR_OPEN_DISK` and others).
@@ -96,14 +96,21 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
         refused(code, format_args!("{}: {error}", meta_disk.display()))
     };
     let (superblock, layout) =
-        attach::superblock(&mut read, index.into(), meta_bytes, data.bytes).map_err(failed)?;
+        attach::read_superblock(&mut read, index.into(), meta_bytes, data.bytes).map_err(failed)?;
     let sizes = DiskSizes { data_bytes: data.bytes, meta_bytes };
     let block_bytes: u32 = data.block_bytes;
-    let discarded: u32 =
+    let discard_granularity_bytes: u32 =
         Granules::of(&data.file).map_or(0, |granules| granules.bytes().try_into().unwrap_or(u32::MAX));
-    let found =
-        attach::found_disk(&mut read, superblock, index.into(), sizes, &layout, block_bytes, discarded)
-            .map_err(failed)?;
+    let found = attach::read_disk_state(
+        &mut read,
+        superblock,
+        index.into(),
+        sizes,
+        &layout,
+        block_bytes,
+        discard_granularity_bytes,
+    )
+    .map_err(failed)?;
     let open = OpenDisk { data: data.file.into(), meta: meta.map(|m| m.file.into()), layout };
     Ok((open, found))
 }

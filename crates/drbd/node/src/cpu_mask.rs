@@ -12,13 +12,13 @@ const GROUP_DIGITS: usize = 8;
 
 /// Parses a CPU mask in the kernel's format (hexadecimal, in comma-separated groups of 32 bits) into CPU
 /// numbers.
-fn processors(mask: &str) -> Option<Vec<usize>> {
+fn parse_mask(mask: &str) -> Option<Vec<usize>> {
     let mut found = Vec::new();
     for (index, group) in mask.trim().rsplit(',').enumerate() {
-        let is_sound = group.len() <= GROUP_DIGITS && group.bytes().all(|b| b.is_ascii_hexdigit());
+        let is_valid = group.len() <= GROUP_DIGITS && group.bytes().all(|b| b.is_ascii_hexdigit());
         let bits = if group.is_empty() { 0 } else { u32::from_str_radix(group, 16).ok()? };
         found.extend((0..32).filter(|bit| bits >> bit & 1 != 0).map(|bit| index * 32 + bit));
-        is_sound.then_some(())?;
+        is_valid.then_some(())?;
     }
     Some(found)
 }
@@ -29,7 +29,7 @@ fn processors(mask: &str) -> Option<Vec<usize>> {
 /// # Errors
 /// If `mask` is malformed.
 pub fn pin(mask: &str) -> Result<(), Refusal> {
-    let Some(wanted) = processors(mask) else {
+    let Some(wanted) = parse_mask(mask) else {
         let detail = format!("cpu-mask `{mask}` is not a hexadecimal CPU mask");
         return Err(Refusal { code: INVALID_REQUEST, detail });
     };
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masks_are_the_kernels() {
+    fn masks_use_the_kernel_format() {
         for (mask, expected) in [
             ("", Some(vec![])),
             ("3", Some(vec![0, 1])),
@@ -61,12 +61,12 @@ mod tests {
             ("0x1", None),
             ("+1", None),
         ] {
-            assert_eq!(processors(mask), expected, "{mask}");
+            assert_eq!(parse_mask(mask), expected, "{mask}");
         }
     }
 
     #[test]
-    fn a_thread_stays_where_it_is_put() {
+    fn pin_sets_and_resets_the_affinity() {
         let count = || sched_getaffinity(None).unwrap().count();
         let before = count();
         let first = (0..CpuSet::MAX_CPU).find(|&n| sched_getaffinity(None).unwrap().is_set(n)).unwrap();

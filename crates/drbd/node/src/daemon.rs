@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
 use drbd_engine::admin::{Command, Response, SOCKET};
-use front::holder::{Holder, Stuck, make_way, supervise};
+use front::holder::{StuckPolicy, Supervisor, exit_for_upgrade, supervise};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::access;
 use crate::handlers;
-use crate::kept::Keeper;
+use crate::handover::HandoverStore;
 use crate::registry::Registry;
-use crate::roles;
 
 /// Run, upgrade or stop the DRBD daemon
 #[derive(Parser)]
@@ -53,13 +53,13 @@ const PROC_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a stop request waits for devices that are in use. Shorter than the systemd unit's
 /// `TimeoutStopSec`.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the supervisor waits for a dead worker that is stuck in the kernel before it starts the next one.
 ///
 /// The stuck thread may be waiting for a hung disk or for the DRBD device itself. It keeps its exclusive
 /// claim on the disks, so the new worker runs diskless and uses the peer's data.
-const STUCK_PATIENCE: Duration = Duration::from_secs(9);
+const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Interval between attempts to take down resources that are in use.
 const RELEASE_POLL: Duration = Duration::from_millis(250);
@@ -67,10 +67,10 @@ const RELEASE_POLL: Duration = Duration::from_millis(250);
 /// Runs `lockstep drbd` with the given command line.
 pub fn daemon(args: Vec<OsString>) -> ExitCode {
     match cli::parse(args, 2) {
-        CommandLine::Daemon => hold(),
-        CommandLine::Worker => work(),
-        CommandLine::Upgrade => ask(&Command::Upgrade),
-        CommandLine::Stop => ask(&Command::Shutdown),
+        CommandLine::Daemon => run_supervisor(),
+        CommandLine::Worker => run_worker(),
+        CommandLine::Upgrade => send_command(&Command::Upgrade),
+        CommandLine::Stop => send_command(&Command::Shutdown),
         CommandLine::Helper { words } => handlers::helper(&words),
     }
 }
@@ -79,10 +79,10 @@ fn socket_path() -> PathBuf {
     run_directory().join(SOCKET)
 }
 
-fn ask(command: &Command) -> ExitCode {
-    let answer = control::Client::connect(&socket_path(), Duration::from_secs(5))
+fn send_command(command: &Command) -> ExitCode {
+    let response = control::Client::connect(&socket_path(), Duration::from_secs(5))
         .and_then(|mut client| client.call::<_, Response>(command));
-    match answer {
+    match response {
         Ok(Response::Refused(refusal)) => {
             eprintln!("lockstep drbd: {}", refusal.detail);
             ExitCode::FAILURE
@@ -96,7 +96,7 @@ fn ask(command: &Command) -> ExitCode {
 }
 
 /// Runs the supervisor process, which keeps descriptors open and restarts the worker.
-fn hold() -> ExitCode {
+fn run_supervisor() -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Drbd);
     if control::Client::connect(&socket_path(), Duration::from_secs(5)).is_ok() {
         eprintln!("lockstep drbd: the daemon is already running ({})", socket_path().display());
@@ -107,10 +107,12 @@ fn hold() -> ExitCode {
         return ExitCode::FAILURE;
     };
     start_log();
-    leave_limits(&run_directory());
-    match supervise(&program, &["drbd".into(), "worker".into()], &|_| Stuck::GoOnAfter(STUCK_PATIENCE)) {
-        Ok(front::holder::Ended::Exited(0) | front::holder::Ended::Stopped) => ExitCode::SUCCESS,
-        Ok(front::holder::Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
+    leave_cgroup_limits(&run_directory());
+    match supervise(&program, &["drbd".into(), "worker".into()], &|_| {
+        StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT)
+    }) {
+        Ok(front::holder::WorkerExit::Exited(0) | front::holder::WorkerExit::Stopped) => ExitCode::SUCCESS,
+        Ok(front::holder::WorkerExit::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {
             tracing::error!(error = %lost, "the supervisor cannot keep a worker running; exiting");
             eprintln!("lockstep drbd: {lost}");
@@ -130,7 +132,7 @@ fn start_log() {
 ///
 /// Lab servers provide these files; cgroup v1 needs one for memory and one for CPU time. Under a memory
 /// limit, reclaim could wait for dirty pages that only this daemon can write back.
-fn leave_limits(run: &Path) {
+fn leave_cgroup_limits(run: &Path) {
     for path in ["cgroup.procs", "cgroup.cpu.procs"].map(|name| run.join(name)) {
         if path.exists()
             && let Err(error) = std::fs::write(&path, "0")
@@ -167,7 +169,7 @@ pub(crate) fn leave_reclaim_protection() {
 }
 
 /// Runs the worker process, which serves all resources and the control socket.
-fn work() -> ExitCode {
+fn run_worker() -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Drbd);
     start_log();
     let outcome = serve();
@@ -183,9 +185,9 @@ fn serve() -> io::Result<()> {
     let own = run.join("drbd");
     control::create_socket_directory(&own)?;
     std::fs::create_dir_all(run.join("proc"))?;
-    let holder = Holder::from_env()?;
+    let holder = Supervisor::from_env()?;
     protect_from_reclaim();
-    let keeper = Keeper::new(holder);
+    let keeper = HandoverStore::new(holder);
     let mut inheritance = keeper.inherit();
     let server = match inheritance.control.take() {
         Some(socket) => Server::inherit(socket),
@@ -205,23 +207,23 @@ fn serve() -> io::Result<()> {
     })?;
     spawn_named("proc", {
         let (registry, path) = (Arc::clone(&registry), run.join("proc/drbd"));
-        move || keep_proc(&registry, &path)
+        move || update_proc_file(&registry, &path)
     })?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "serving");
-    readiness::tell("READY=1");
-    server.serve_with_roles(roles::access, |peer, command: Command| {
+    readiness::notify("READY=1");
+    server.serve_with_roles(access::required_access, |peer, command: Command| {
         let upgrade = matches!(command, Command::Upgrade);
         let stop = matches!(command, Command::Shutdown);
-        let response = registry.command(command);
+        let response = registry.handle_command(command);
         let done = matches!(response, Response::Done { .. });
         if stop && done {
             stopper.stop();
         }
         if upgrade && done {
             // The upgrade command has drained all requests.
-            make_way();
+            exit_for_upgrade();
         }
-        roles::redacted(response, peer.role)
+        access::redacted(response, peer.role)
     })?;
     let _ = std::fs::remove_file(socket_path());
     let _ = std::fs::remove_file(run.join("proc/drbd"));
@@ -236,15 +238,15 @@ fn spawn_named(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()
 /// in use, the daemon keeps running until the next signal.
 fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::Stopper) {
     for _ in signals.forever() {
-        readiness::tell("STOPPING=1");
-        let deadline = Instant::now() + RELEASE_PATIENCE;
-        let mut said = String::new();
+        readiness::notify("STOPPING=1");
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let mut reported = String::new();
         loop {
             let Err(stay) = registry.down_all() else { return stopper.stop() };
-            if stay != said {
+            if stay != reported {
                 tracing::error!(resources = stay, "cannot stop while devices are in use; unmount them");
-                readiness::tell(&format!("STATUS=in use: {stay}"));
-                said = stay;
+                readiness::notify(&format!("STATUS=in use: {stay}"));
+                reported = stay;
             }
             if Instant::now() >= deadline {
                 break;
@@ -255,15 +257,15 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
 }
 
 /// Keeps a file up to date with the text that the kernel would show in /proc/drbd. Never returns.
-fn keep_proc(registry: &Registry, path: &Path) {
+fn update_proc_file(registry: &Registry, path: &Path) {
     let era2013 = std::env::var("LOCKSTEP_ERA").is_ok_and(|era| era == "2013");
-    let mut shown = String::new();
+    let mut written = String::new();
     loop {
         let text = drbd_engine::proc_drbd::render(&registry.status(), era2013);
-        if text != shown {
+        if text != written {
             let staged = path.with_extension("new");
             if std::fs::write(&staged, &text).and_then(|()| std::fs::rename(&staged, path)).is_ok() {
-                shown = text;
+                written = text;
             }
         }
         std::thread::sleep(PROC_INTERVAL);

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use drbd_engine::handlers::{HandlerCall, Subject};
 
-use crate::worker::{self, Handle};
+use crate::resource_thread::{self, ThreadHandle};
 
 /// Path of the running executable. It stays valid after an upgrade has replaced the file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -22,7 +22,7 @@ const ENVIRONMENT: [(&str, &str); 3] =
     [("HOME", "/"), ("TERM", "linux"), ("PATH", "/sbin:/usr/sbin:/bin:/usr/bin")];
 
 /// Lockstep's variables that handlers inherit: the runtime directory and the DRBD release to imitate.
-const OWN_VARIABLES: [&str; 2] = ["LOCKSTEP_RUN", "LOCKSTEP_ERA"];
+const INHERITED_VARIABLES: [&str; 2] = ["LOCKSTEP_RUN", "LOCKSTEP_ERA"];
 
 /// Queues of the two threads that run a resource's handlers. Each thread starts on first use and exits with
 /// the resource.
@@ -34,36 +34,38 @@ pub struct Handlers {
 
 impl Handlers {
     /// Queues a handler. Its exit status is sent to the resource's thread through `handle`.
-    pub fn run(&mut self, call: HandlerCall, handle: &Handle) {
-        let lane = match call.subject {
+    pub fn run(&mut self, call: HandlerCall, handle: &ThreadHandle) {
+        let queue = match call.subject {
             Subject::Minor(_) => &mut self.devices,
             Subject::Resource(_) => &mut self.connection,
         };
-        if lane.is_none() {
+        if queue.is_none() {
             let (sender, calls) = channel();
-            let told = handle.clone();
-            match std::thread::Builder::new().name("drbd-handlers".into()).spawn(move || serve(&calls, &told))
+            let thread_handle = handle.clone();
+            match std::thread::Builder::new()
+                .name("drbd-handlers".into())
+                .spawn(move || serve(&calls, &thread_handle))
             {
-                Ok(_) => *lane = Some(sender),
+                Ok(_) => *queue = Some(sender),
                 Err(error) => {
                     tracing::error!(%error, "cannot start a thread for handlers; skipping the handler");
-                    handle.send(worker::Command::HandlerEnded { run: call.run, status: 0 });
+                    handle.send(resource_thread::ThreadCommand::HandlerExited { run: call.run, status: 0 });
                     return;
                 }
             }
         }
-        if let Some(sender) = lane {
+        if let Some(sender) = queue {
             // The thread runs for as long as this sender exists.
             let _ = sender.send(call);
         }
     }
 }
 
-fn serve(calls: &Receiver<HandlerCall>, handle: &Handle) {
+fn serve(calls: &Receiver<HandlerCall>, handle: &ThreadHandle) {
     while let Ok(call) = calls.recv() {
         let run = call.run;
-        let status = status_of(&call);
-        if !handle.send(worker::Command::HandlerEnded { run, status }) {
+        let status = run_handler(&call);
+        if !handle.send(resource_thread::ThreadCommand::HandlerExited { run, status }) {
             return;
         }
     }
@@ -71,9 +73,9 @@ fn serve(calls: &Receiver<HandlerCall>, handle: &Handle) {
 
 /// Runs a handler and returns its exit code. As in the kernel, a handler that cannot be started counts as
 /// successful.
-fn status_of(call: &HandlerCall) -> u8 {
-    let ended = command(call).status();
-    match ended {
+fn run_handler(call: &HandlerCall) -> u8 {
+    let result = command(call).status();
+    match result {
         Ok(status) => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0),
         Err(error) => {
             tracing::warn!(handler = call.handler.name(), %error, "cannot run the handler; treating it as successful");
@@ -86,9 +88,9 @@ fn command(call: &HandlerCall) -> Command {
     let mut command = Command::new(OWN_PROGRAM);
     command.arg0("lockstep").args(["drbd", "helper", call.handler.name(), &call.subject.to_string()]);
     command.env_clear().envs(ENVIRONMENT);
-    command.envs(OWN_VARIABLES.iter().filter_map(|&name| Some((name, std::env::var_os(name)?))));
+    command.envs(INHERITED_VARIABLES.iter().filter_map(|&name| Some((name, std::env::var_os(name)?))));
     if let Some(peer) = call.peer {
-        let (family, address) = peer_words(peer);
+        let (family, address) = peer_variables(peer);
         command.env("DRBD_PEER_AF", family).env("DRBD_PEER_ADDRESS", address);
     }
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).current_dir("/");
@@ -97,7 +99,7 @@ fn command(call: &HandlerCall) -> Command {
 
 /// Formats `DRBD_PEER_AF` and `DRBD_PEER_ADDRESS` like the kernel's `%pI4` and `%pI6`, which does not
 /// compress zeroes.
-fn peer_words(peer: IpAddr) -> (&'static str, String) {
+fn peer_variables(peer: IpAddr) -> (&'static str, String) {
     match peer {
         IpAddr::V4(v4) => ("ipv4", v4.to_string()),
         IpAddr::V6(v6) => {
@@ -110,8 +112,8 @@ fn peer_words(peer: IpAddr) -> (&'static str, String) {
 /// `lockstep drbd helper`: executes drbdadm with `words`, after dropping the daemon's protection from reclaim
 /// and arranging to be killed when the daemon exits.
 pub fn helper(words: &[String]) -> ExitCode {
-    let died = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
-    if died.is_err() {
+    let death_signal = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    if death_signal.is_err() {
         tracing::debug!("PR_SET_PDEATHSIG is not granted");
     }
     crate::daemon::leave_reclaim_protection();
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_is_the_kernels() {
+    fn environment_matches_the_kernel_helper() {
         for (peer, family, address) in [
             ("172.16.16.3", "ipv4", "172.16.16.3"),
             ("fd00::3", "ipv6", "fd00:0000:0000:0000:0000:0000:0000:0003"),

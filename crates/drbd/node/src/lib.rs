@@ -7,25 +7,25 @@
 //! All of this runs in a worker process. Its parent, the supervisor, keeps the descriptors of open devices
 //! and each resource's configuration, so the worker can crash or be upgraded while the devices stay mounted.
 
+mod access;
 pub mod attach;
 mod backing;
 mod cpu_mask;
 mod daemon;
-mod fronts;
+mod device_names;
+pub mod driver;
+mod event_log;
+mod frontends;
 mod handlers;
-mod incoming;
-mod journal;
-mod kept;
-mod names;
+mod handover;
+mod packet_decoder;
 mod peer_socket;
+mod reactor;
 mod registry;
 mod report;
+pub mod resource_thread;
 pub mod resync_groups;
-mod ring;
-mod roles;
-pub mod shell;
-pub mod worker;
 mod zeroing;
 
 pub use daemon::{command_line, daemon};
-pub use incoming::{Incoming, Received};
+pub use packet_decoder::{PacketDecoder, ReceivedPacket};

@@ -8,22 +8,22 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use drbd_engine::event::SocketOptions;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
-use crate::ring::Interest;
-use crate::shell::Chunk;
+use crate::driver::Chunk;
+use crate::reactor::Interest;
 
 /// Maximum number of buffers in one writev(2).
-const PIECES_MAX: usize = 64;
+const SEGMENTS_MAX: usize = 64;
 
 #[derive(Debug)]
-enum Piece {
-    Head(Vec<u8>),
+enum Segment {
+    Header(Vec<u8>),
     Data(Chunk),
 }
 
-impl Piece {
+impl Segment {
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Head(bytes) => bytes,
+            Self::Header(bytes) => bytes,
             Self::Data(chunk) => chunk.bytes(),
         }
     }
@@ -33,7 +33,7 @@ impl Piece {
 #[derive(Debug)]
 pub struct PeerSocket {
     fd: OwnedFd,
-    queue: VecDeque<Piece>,
+    queue: VecDeque<Segment>,
     /// Bytes of the first queued buffer that have already been sent.
     sent: usize,
     /// The socket is closed as soon as its queue is empty.
@@ -43,9 +43,9 @@ pub struct PeerSocket {
     /// The events currently registered with epoll.
     pub watched: Interest,
     /// The engine was last notified that sending is blocked.
-    told_to_wait: bool,
+    reported_blocked: bool,
     /// The kernel has accepted bytes since the engine was last notified.
-    has_moved: bool,
+    made_progress: bool,
 }
 
 impl PeerSocket {
@@ -58,8 +58,8 @@ impl PeerSocket {
             draining: false,
             full: false,
             watched: Interest::READ,
-            told_to_wait: false,
-            has_moved: false,
+            reported_blocked: false,
+            made_progress: false,
         }
     }
 
@@ -69,8 +69,8 @@ impl PeerSocket {
 
     /// Queues an encoded packet and its payload, if any.
     pub fn push(&mut self, head: Vec<u8>, data: Option<Chunk>) {
-        self.queue.push_back(Piece::Head(head));
-        self.queue.extend(data.map(Piece::Data));
+        self.queue.push_back(Segment::Header(head));
+        self.queue.extend(data.map(Segment::Data));
     }
 
     /// Whether the send queue is empty.
@@ -80,12 +80,12 @@ impl PeerSocket {
 
     /// Returns a change that the engine must be notified of: `Some(true)` if sending has blocked, or is still
     /// blocked after some progress; `Some(false)` if it is no longer blocked.
-    pub fn news(&mut self) -> Option<bool> {
-        let waits = self.full && !self.queue.is_empty();
-        let is_news = waits != self.told_to_wait || (waits && self.has_moved);
-        self.told_to_wait = waits;
-        self.has_moved = false;
-        is_news.then_some(waits)
+    pub fn take_blocked_change(&mut self) -> Option<bool> {
+        let is_blocked = self.full && !self.queue.is_empty();
+        let is_change = is_blocked != self.reported_blocked || (is_blocked && self.made_progress);
+        self.reported_blocked = is_blocked;
+        self.made_progress = false;
+        is_change.then_some(is_blocked)
     }
 
     /// Sends as much as the kernel accepts. Returns false if the send buffer is full and the caller must wait
@@ -95,7 +95,7 @@ impl PeerSocket {
     /// # Errors
     /// If the connection is broken.
     pub fn flush(&mut self, corks: bool) -> io::Result<bool> {
-        let cork = corks && self.queue.len() > PIECES_MAX;
+        let cork = corks && self.queue.len() > SEGMENTS_MAX;
         if cork {
             rustix::net::sockopt::set_tcp_cork(&self.fd, true)?;
         }
@@ -111,11 +111,11 @@ impl PeerSocket {
     fn flush_queue(&mut self) -> io::Result<bool> {
         while !self.queue.is_empty() {
             let mut skip = self.sent;
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
+            let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
             for (slot, piece) in slices.iter_mut().zip(&self.queue) {
                 *slot = IoSlice::new(&piece.bytes()[std::mem::take(&mut skip)..]);
             }
-            let count = self.queue.len().min(PIECES_MAX);
+            let count = self.queue.len().min(SEGMENTS_MAX);
             match rustix::io::writev(&self.fd, &slices[..count]) {
                 Ok(written) => self.advance(written),
                 Err(rustix::io::Errno::AGAIN) => return Ok(false),
@@ -127,7 +127,7 @@ impl PeerSocket {
     }
 
     fn advance(&mut self, mut written: usize) {
-        self.has_moved |= written > 0;
+        self.made_progress |= written > 0;
         while let Some(first) = self.queue.front() {
             let left = first.bytes().len() - self.sent;
             if written < left {
@@ -185,7 +185,7 @@ fn set_buffers(socket: &Socket, options: SocketOptions) -> io::Result<()> {
 ///
 /// # Errors
 /// If the attempt fails immediately.
-pub fn dial(local: SocketAddr, peer: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
+pub fn connect(local: SocketAddr, peer: SocketAddr, options: SocketOptions) -> io::Result<Socket> {
     let socket = new_socket(peer)?;
     set_buffers(&socket, options)?;
     let mut from = local;
@@ -217,12 +217,15 @@ mod tests {
 
     #[test]
     fn buffers_have_the_sizes_of_the_options() {
-        let options =
-            SocketOptions { send_buffer_bytes: 128 << 10, receive_buffer_bytes: 64 << 10, dial_s: 1 };
+        let options = SocketOptions {
+            send_buffer_bytes: 128 << 10,
+            receive_buffer_bytes: 64 << 10,
+            connect_timeout_s: 1,
+        };
         let listener = listen(SocketAddr::from(([127, 0, 0, 1], 0)), options).unwrap();
         let address = listener.local_addr().unwrap().as_socket().unwrap();
-        let dialled = dial(SocketAddr::from(([127, 0, 0, 1], 0)), address, options).unwrap();
-        for socket in [listener, dialled] {
+        let connected = connect(SocketAddr::from(([127, 0, 0, 1], 0)), address, options).unwrap();
+        for socket in [listener, connected] {
             assert_eq!(socket.send_buffer_size().unwrap(), 128 << 10);
             assert_eq!(socket.recv_buffer_size().unwrap(), 64 << 10);
         }

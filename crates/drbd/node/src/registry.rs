@@ -4,7 +4,7 @@ mod creation;
 mod recovery;
 mod removal;
 mod roles;
-mod take_over;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,19 +13,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drbd_engine::admin::{
-    Command, Configuration, DiskOptions, Meeting, NetOptions, Refusal, ResourceOptions, Response, SizeWish,
+    Command, Configuration, ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions,
+    Response,
 };
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{DiskState, Role};
 
 use crate::backing;
-use crate::fronts::Fronts;
-use crate::journal::Journal;
-use crate::kept::{Keeper, KeptResource};
+use crate::event_log::EventLog;
+use crate::frontends::Frontends;
+use crate::handover::{HandoverStore, ResourceRecord};
+use crate::resource_thread::{self, OpenDisk, Outcome, ThreadHandle};
 use crate::resync_groups::ResyncGroups;
-use crate::worker::{self, Handle, OpenDisk, Outcome};
 use recovery::Recovery;
 
 /// The values of DRBD's `enum drbd_ret_code` that the daemon returns itself, without involving the engine.
@@ -51,24 +52,29 @@ fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
 }
 
 /// The part of a resource's state that commands change. Its lock serializes the commands on that resource.
-struct Configured {
-    kept: KeptResource,
-    fronts: BTreeMap<u32, Fronts>,
+struct ResourceConfig {
+    record: ResourceRecord,
+    frontends: BTreeMap<u32, Frontends>,
     /// Minors whose meta-data showed at attach time that this node had been Primary without a peer.
     degraded: BTreeSet<u32>,
     /// Minors whose most recent backing device does not support discards.
     without_discard: BTreeSet<u32>,
 }
 
-impl Configured {
-    fn new(kept: KeptResource) -> Self {
-        Self { kept, fronts: BTreeMap::new(), degraded: BTreeSet::new(), without_discard: BTreeSet::new() }
+impl ResourceConfig {
+    fn new(record: ResourceRecord) -> Self {
+        Self {
+            record,
+            frontends: BTreeMap::new(),
+            degraded: BTreeSet::new(),
+            without_discard: BTreeSet::new(),
+        }
     }
 
     /// Whether the minor offers discards. Following drbd.conf(5), it does not if they would have to be
     /// written as zeroes locally.
     fn offers_discard(&self, minor: u32) -> bool {
-        match self.kept.minors.get(&minor) {
+        match self.record.minors.get(&minor) {
             Some((_, Some(Command::Attach { options, .. }))) => {
                 options.discard_zeroes_if_aligned && !self.without_discard.contains(&minor)
             }
@@ -79,12 +85,12 @@ impl Configured {
 
 /// A shared reference to one resource: its thread, configuration and takeover progress.
 #[derive(Clone)]
-struct Entry {
-    worker: Handle,
-    configured: Arc<Mutex<Configured>>,
+struct ResourceEntry {
+    thread: ThreadHandle,
+    config: Arc<Mutex<ResourceConfig>>,
     recovery: Arc<Recovery>,
     /// The resource may write only while it holds the cluster's write lease.
-    has_permit: Arc<AtomicBool>,
+    requires_lease: Arc<AtomicBool>,
 }
 
 /// All resources of this node, shared by the control threads.
@@ -94,13 +100,13 @@ struct Entry {
 /// Every configuration change is also stored with the supervisor.
 pub struct Registry {
     run: PathBuf,
-    keeper: Keeper,
-    resources: Mutex<BTreeMap<String, Entry>>,
+    handover: HandoverStore,
+    resources: Mutex<BTreeMap<String, ResourceEntry>>,
     /// The resource and volume of each minor. Has its own lock, so a lookup never waits for another
     /// resource's command.
     minors: Mutex<BTreeMap<u32, (String, u16)>>,
     resync_groups: Arc<ResyncGroups>,
-    journal: Arc<Journal>,
+    event_log: Arc<EventLog>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -109,19 +115,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Registry {
     /// Creates an empty registry. Frontends and sockets will be created under `run`.
-    pub fn new(run: PathBuf, keeper: Keeper) -> Self {
+    pub fn new(run: PathBuf, handover: HandoverStore) -> Self {
         Self {
             run,
-            keeper,
+            handover,
             resources: Mutex::default(),
             minors: Mutex::default(),
             resync_groups: Arc::default(),
-            journal: Arc::default(),
+            event_log: Arc::default(),
         }
     }
 
     /// Executes a command from the control socket and waits for its result.
-    pub fn command(&self, command: Command) -> Response {
+    pub fn handle_command(&self, command: Command) -> Response {
         let outcome = match command {
             Command::Status { resource: None } => return Response::Status(self.status()),
             Command::Status { resource: Some(name) } => {
@@ -134,8 +140,8 @@ impl Registry {
             }
             Command::Follow { seen } => {
                 let (count, changes) = match seen {
-                    Some(seen) => self.journal.after(seen),
-                    None => (self.journal.count(), Some(Vec::new())),
+                    Some(seen) => self.event_log.wait_for_changes(seen),
+                    None => (self.event_log.count(), Some(Vec::new())),
                 };
                 return Response::Changes { count, changes };
             }
@@ -156,28 +162,31 @@ impl Registry {
             Command::Primary { minor, force } => self.primary(minor, force),
             Command::Secondary { minor } => self.secondary(minor),
             Command::PauseSync { minor } => {
-                self.order_of_minor(minor, |volume| Order::PauseSync { volume, paused: true })
+                self.execute_on_minor(minor, |volume| AdminCommand::PauseSync { volume, paused: true })
             }
             Command::ResumeSync { minor } => {
-                self.order_of_minor(minor, |volume| Order::PauseSync { volume, paused: false })
+                self.execute_on_minor(minor, |volume| AdminCommand::PauseSync { volume, paused: false })
             }
-            Command::SuspendIo { minor } => self.order_of_minor(minor, |_| Order::SuspendIo),
+            Command::SuspendIo { minor } => self.execute_on_minor(minor, |_| AdminCommand::SuspendIo),
             Command::GiveUp { minor } => self.give_up(minor),
-            Command::Permit { until_ns } => self.permit(until_ns),
-            Command::ResumeIo { minor } => self.order_of_minor(minor, |volume| Order::ResumeIo { volume }),
-            Command::Outdate { minor } => self.order_of_minor(minor, |volume| Order::Outdate { volume }),
+            Command::Permit { until_ns } => self.set_write_lease(until_ns),
+            Command::ResumeIo { minor } => {
+                self.execute_on_minor(minor, |volume| AdminCommand::ResumeIo { volume })
+            }
+            Command::Outdate { minor } => {
+                self.execute_on_minor(minor, |volume| AdminCommand::Outdate { volume })
+            }
             Command::Invalidate { minor } => {
-                self.order_of_minor(minor, |volume| Order::Invalidate { volume })
+                self.execute_on_minor(minor, |volume| AdminCommand::Invalidate { volume })
             }
             Command::InvalidateRemote { minor } => {
-                self.order_of_minor(minor, |volume| Order::InvalidateRemote { volume })
+                self.execute_on_minor(minor, |volume| AdminCommand::InvalidateRemote { volume })
             }
-            Command::Verify { minor, start_sector, stop_sector } => {
-                self.order_of_minor(minor, |volume| Order::Verify { volume, start_sector, stop_sector })
-            }
-            Command::Resize { minor, wish } => self.resize(minor, wish),
+            Command::Verify { minor, start_sector, stop_sector } => self
+                .execute_on_minor(minor, |volume| AdminCommand::Verify { volume, start_sector, stop_sector }),
+            Command::Resize { minor, params } => self.resize(minor, params),
             Command::NewCurrentUuid { minor, clear_bitmap } => {
-                self.order_of_minor(minor, |volume| Order::NewCurrentUuid { volume, clear_bitmap })
+                self.execute_on_minor(minor, |volume| AdminCommand::NewCurrentUuid { volume, clear_bitmap })
             }
             Command::DelMinor { minor } => self.del_minor(minor),
             Command::DelResource { resource } => self.del_resource(&resource),
@@ -193,9 +202,10 @@ impl Registry {
 
     /// Describes every volume for `lockstep status`.
     pub fn report(&self) -> Vec<observe::Subject> {
-        let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
-        let subjects = |entry: &Entry| {
-            let mut subjects = entry.worker.ask(worker::Command::Report).unwrap_or_default();
+        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
+        let subjects = |entry: &ResourceEntry| {
+            let mut subjects =
+                entry.thread.request(resource_thread::ThreadCommand::Report).unwrap_or_default();
             subjects.iter_mut().for_each(|subject| entry.recovery.describe(subject));
             subjects
         };
@@ -204,36 +214,36 @@ impl Registry {
 
     /// Passes the cluster's write lease to every resource. Takes no configuration lock, because a command
     /// that is waiting for a disk may hold one.
-    fn permit(&self, until_ns: Option<u64>) -> Outcome {
+    fn set_write_lease(&self, until_ns: Option<u64>) -> Outcome {
         for (name, entry) in lock(&self.resources).iter() {
-            if entry.has_permit.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {
-                self.keeper.store_permit(name, until_ns.is_some());
+            if entry.requires_lease.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {
+                self.handover.store_lease_required(name, until_ns.is_some());
             }
-            entry.worker.send(worker::Command::Permit(until_ns));
+            entry.thread.send(resource_thread::ThreadCommand::WriteLease(until_ns));
         }
         Ok(Vec::new())
     }
 
     /// The status of every resource, sorted by name.
     pub fn status(&self) -> Vec<ResourceStatus> {
-        let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
+        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
         entries
             .into_iter()
             .filter_map(|entry| {
                 // Read this before the roles, so that a recovering minor never briefly appears as an ordinary
                 // Secondary.
                 let recovering: BTreeSet<u32> = entry.recovery.waiting();
-                let mut status = entry.worker.ask(worker::Command::Status)?;
+                let mut status = entry.thread.request(resource_thread::ThreadCommand::Status)?;
                 status
                     .devices
                     .iter_mut()
                     .for_each(|device| device.is_recovering = recovering.contains(&device.minor));
                 // If a running command holds the configuration lock, leave out the backing device paths.
-                if let Ok(configured) = entry.configured.try_lock() {
+                if let Ok(config) = entry.config.try_lock() {
                     for device in &mut status.devices {
-                        device.was_degraded = configured.degraded.contains(&device.minor);
+                        device.was_degraded = config.degraded.contains(&device.minor);
                         if let Some((_, Some(Command::Attach { disk, .. }))) =
-                            configured.kept.minors.get(&device.minor)
+                            config.record.minors.get(&device.minor)
                         {
                             device.backing = disk.display().to_string();
                         }
@@ -249,9 +259,11 @@ impl Registry {
     fn configurations(&self, resource: Option<&str>) -> Vec<Configuration> {
         let entries = lock(&self.resources).clone();
         let named = entries.into_iter().filter(|(name, _)| resource.is_none_or(|wanted| wanted == name));
-        let present = |entry: Entry| {
-            let mut configuration = lock(&entry.configured).kept.configuration();
-            let Some(status) = entry.worker.ask(worker::Command::Status) else { return configuration };
+        let present = |entry: ResourceEntry| {
+            let mut configuration = lock(&entry.config).record.configuration();
+            let Some(status) = entry.thread.request(resource_thread::ThreadCommand::Status) else {
+                return configuration;
+            };
             configuration.connection.take_if(|_| status.protocol.is_none());
             for minor in &mut configuration.minors {
                 let device = status.devices.iter().find(|device| device.minor == minor.minor);
@@ -263,40 +275,40 @@ impl Registry {
     }
 
     fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
-        let mut configured = lock(&entry.configured);
-        let change = Order::DiskOptions { volume, options: options.clone() };
-        let Some((_, Some(Command::Attach { options: kept, .. }))) = configured.kept.minors.get_mut(&minor)
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
+        let change = AdminCommand::DiskOptions { volume, options: options.clone() };
+        let Some((_, Some(Command::Attach { options: kept, .. }))) = config.record.minors.get_mut(&minor)
         else {
-            return order(&entry.worker, change, None);
+            return execute(&entry.thread, change, None);
         };
-        self.resync_groups.depend(minor, options.resync_after)?;
-        let outcome = order(&entry.worker, change, None)
-            .inspect_err(|_| drop(self.resync_groups.depend(minor, kept.resync_after)))?;
+        self.resync_groups.set_dependency(minor, options.resync_after)?;
+        let outcome = execute(&entry.thread, change, None)
+            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, kept.resync_after)))?;
         *kept = options;
-        self.keeper.store_resource(&configured.kept);
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
-    fn resize(&self, minor: u32, wish: SizeWish) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
-        let mut configured = lock(&entry.configured);
-        let outcome = order(&entry.worker, Order::Resize { volume, wish }, None)?;
-        if let Some((_, Some(Command::Attach { options, .. }))) = configured.kept.minors.get_mut(&minor) {
-            options.size_sectors = wish.size_sectors;
+    fn resize(&self, minor: u32, params: ResizeParams) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::Resize { volume, resize_params: params }, None)?;
+        if let Some((_, Some(Command::Attach { options, .. }))) = config.record.minors.get_mut(&minor) {
+            options.size_sectors = params.size_sectors;
         }
-        self.keeper.store_resource(&configured.kept);
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
     fn net_options(&self, resource: &str, options: NetOptions) -> Outcome {
-        let entry = self.of(resource)?;
-        let mut configured = lock(&entry.configured);
-        let outcome = order(&entry.worker, Order::NetOptions(options.clone()), None)?;
-        if let Some(Command::Connect { options: kept, .. }) = &mut configured.kept.connect {
+        let entry = self.find_resource(resource)?;
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::NetOptions(options.clone()), None)?;
+        if let Some(Command::Connect { options: kept, .. }) = &mut config.record.connect {
             *kept = options;
         }
-        self.keeper.store_resource(&configured.kept);
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
@@ -305,125 +317,125 @@ impl Registry {
         lock(&self.resources).is_empty()
     }
 
-    fn of(&self, resource: &str) -> Result<Entry, Refusal> {
+    fn find_resource(&self, resource: &str) -> Result<ResourceEntry, Refusal> {
         lock(&self.resources)
             .get(resource)
             .cloned()
             .ok_or_else(|| refused(code::RESOURCE_NOT_KNOWN, "unknown resource"))
     }
 
-    fn of_minor(&self, minor: u32) -> Result<(Entry, u16), Refusal> {
+    fn find_minor(&self, minor: u32) -> Result<(ResourceEntry, u16), Refusal> {
         let (resource, volume) = lock(&self.minors)
             .get(&minor)
             .cloned()
             .ok_or_else(|| refused(code::MINOR_INVALID, "unknown minor"))?;
-        Ok((self.of(&resource)?, volume))
+        Ok((self.find_resource(&resource)?, volume))
     }
 
-    fn order_of_minor(&self, minor: u32, what: impl FnOnce(u16) -> Order) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
-        order(&entry.worker, what(volume), None)
+    fn execute_on_minor(&self, minor: u32, what: impl FnOnce(u16) -> AdminCommand) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        execute(&entry.thread, what(volume), None)
     }
 
     fn resource_options(&self, resource: &str, options: ResourceOptions) -> Outcome {
-        let entry = self.of(resource)?;
-        let mut configured = lock(&entry.configured);
-        let outcome = order(&entry.worker, Order::ResourceOptions(options.clone()), None)?;
-        configured.kept.options = options;
-        self.keeper.store_resource(&configured.kept);
+        let entry = self.find_resource(resource)?;
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::ResourceOptions(options.clone()), None)?;
+        config.record.options = options;
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
     fn attach(&self, minor: u32, command: Command) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
-        let mut configured = lock(&entry.configured);
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
         let Command::Attach { disk, meta_disk, meta_index, options, .. } = &command else {
             return Ok(Vec::new());
         };
-        if configured.kept.minors.get(&minor).is_some_and(|(_, attached)| attached.is_some())
-            && has_disk(&entry.worker, volume)
+        if config.record.minors.get(&minor).is_some_and(|(_, attached)| attached.is_some())
+            && has_disk(&entry.thread, volume)
         {
             return Err(refused(code::DISK_CONFIGURED, ""));
         }
         let (open, found) = backing::open_disk(disk, meta_disk, *meta_index)?;
         let (flags, discards) = (found.superblock.flags, found.discard_granularity_bytes != 0);
-        let attach = Order::Attach { volume, disk: Box::new(found), options: options.clone() };
-        self.resync_groups.depend(minor, options.resync_after)?;
-        let mut warnings = order(&entry.worker, attach, Some((volume, open)))
-            .inspect_err(|_| drop(self.resync_groups.depend(minor, None)))?;
+        let attach = AdminCommand::Attach { volume, disk: Box::new(found), options: options.clone() };
+        self.resync_groups.set_dependency(minor, options.resync_after)?;
+        let mut warnings = execute(&entry.thread, attach, Some((volume, open)))
+            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, None)))?;
         if flags.has(MetaFlags::PRIMARY_IND) && !flags.has(MetaFlags::CONNECTED_IND) {
-            configured.degraded.insert(minor);
+            config.degraded.insert(minor);
         } else {
-            configured.degraded.remove(&minor);
+            config.degraded.remove(&minor);
         }
         if discards {
-            configured.without_discard.remove(&minor);
+            config.without_discard.remove(&minor);
         } else {
-            configured.without_discard.insert(minor);
+            config.without_discard.insert(minor);
         }
-        let former_names = configured.kept.names(minor);
-        configured.kept.last_disks.insert(minor, disk.clone());
-        configured.kept.minors.insert(minor, (volume, Some(command)));
-        self.keeper.store_resource(&configured.kept);
-        let names = configured.kept.names(minor);
+        let former_names = config.record.names(minor);
+        config.record.last_disks.insert(minor, disk.clone());
+        config.record.minors.insert(minor, (volume, Some(command)));
+        self.handover.store_resource(&config.record);
+        let names = config.record.names(minor);
         former_names.unlink(&names);
         warnings.extend(names.link());
         Ok(warnings)
     }
 
     fn detach(&self, minor: u32, force: bool) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
+        let (entry, volume) = self.find_minor(minor)?;
         if force {
             // Force the detach before taking the lock: the command that holds it may be waiting for this
             // disk.
-            order(&entry.worker, Order::ForceDetach { volume }, None)?;
+            execute(&entry.thread, AdminCommand::ForceDetach { volume }, None)?;
         }
-        let mut configured = lock(&entry.configured);
-        let outcome = order(&entry.worker, Order::Detach { volume }, None)?;
-        configured.kept.minors.insert(minor, (volume, None));
-        self.keeper.store_resource(&configured.kept);
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
+        config.record.minors.insert(minor, (volume, None));
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
     fn connect(&self, resource: &str, command: Command) -> Outcome {
-        let entry = self.of(resource)?;
-        let Command::Connect { local, peer, ref options, meeting, .. } = command else {
+        let entry = self.find_resource(resource)?;
+        let Command::Connect { local, peer, ref options, params: connect_params, .. } = command else {
             return Ok(Vec::new());
         };
-        for taken in self.configurations(None).into_iter().filter_map(|other| other.connection) {
+        for existing in self.configurations(None).into_iter().filter_map(|other| other.connection) {
             // As in the kernel, two connections may share neither a local nor a peer address.
-            if taken.local == local || taken.peer == peer {
-                let code = if taken.local == local { code::LOCAL_ADDRESS } else { code::PEER_ADDRESS };
+            if existing.local == local || existing.peer == peer {
+                let code = if existing.local == local { code::LOCAL_ADDRESS } else { code::PEER_ADDRESS };
                 return Err(refused(code, ""));
             }
         }
-        let mut configured = lock(&entry.configured);
-        let connect = Order::Connect { local, peer, options: options.clone(), meeting };
-        let outcome = order(&entry.worker, connect, None)?;
-        let again = Command::Connect {
+        let mut config = lock(&entry.config);
+        let connect = AdminCommand::Connect { local, peer, options: options.clone(), connect_params };
+        let outcome = execute(&entry.thread, connect, None)?;
+        let reconnect = Command::Connect {
             resource: resource.to_owned(),
             local,
             peer,
             options: options.clone(),
-            meeting: Meeting::default(),
+            params: ConnectParams::default(),
         };
-        configured.kept.connect = Some(again);
-        self.keeper.store_resource(&configured.kept);
+        config.record.connect = Some(reconnect);
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
     fn disconnect(&self, resource: &str, force: bool) -> Outcome {
-        let entry = self.of(resource)?;
-        let mut configured = lock(&entry.configured);
-        let outcome = order(&entry.worker, Order::Disconnect { force }, None)?;
-        configured.kept.connect = None;
-        self.keeper.store_resource(&configured.kept);
+        let entry = self.find_resource(resource)?;
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::Disconnect { force }, None)?;
+        config.record.connect = None;
+        self.handover.store_resource(&config.record);
         Ok(outcome)
     }
 
     fn shutdown(&self) -> Outcome {
         if self.is_empty() {
-            self.journal.close();
+            self.event_log.close();
             Ok(Vec::new())
         } else {
             Err(refused(code::RESOURCE_IN_USE, "resources are configured: run `drbdadm down all` first"))
@@ -436,42 +448,46 @@ impl Registry {
     /// The names of the resources that stay up, each with its reason.
     pub fn down_all(&self) -> Result<(), String> {
         let names: Vec<String> = lock(&self.resources).keys().cloned().collect();
-        let stay: Vec<String> = names
+        let still_up: Vec<String> = names
             .into_iter()
             .filter_map(|name| self.down(&name).err().map(|r| format!("{name} ({})", r.detail)))
             .collect();
-        if !stay.is_empty() {
-            self.keeper.stay();
-            return Err(stay.join(", "));
+        if !still_up.is_empty() {
+            self.handover.cancel_stop();
+            return Err(still_up.join(", "));
         }
-        self.journal.close();
+        self.event_log.close();
         Ok(())
     }
 
     /// Stops accepting application I/O and waits for requests in flight, so that a new worker can take over
     /// the frontends.
     fn upgrade(&self) -> Outcome {
-        let entries: Vec<Entry> = lock(&self.resources).values().cloned().collect();
+        let entries: Vec<ResourceEntry> = lock(&self.resources).values().cloned().collect();
         for entry in &entries {
-            entry.worker.drain();
+            entry.thread.drain();
         }
         Ok(Vec::new())
     }
 }
 
-fn device_status(worker: &Handle, minor: u32) -> Option<DeviceStatus> {
-    worker.ask(worker::Command::Status)?.devices.into_iter().find(|device| device.minor == minor)
+fn device_status(worker: &ThreadHandle, minor: u32) -> Option<DeviceStatus> {
+    worker
+        .request(resource_thread::ThreadCommand::Status)?
+        .devices
+        .into_iter()
+        .find(|device| device.minor == minor)
 }
 
-fn has_disk(worker: &Handle, volume: u16) -> bool {
-    worker.ask(worker::Command::Status).is_some_and(|status| {
+fn has_disk(worker: &ThreadHandle, volume: u16) -> bool {
+    worker.request(resource_thread::ThreadCommand::Status).is_some_and(|status| {
         status.role != Role::Unknown
             && status.devices.iter().any(|d| d.volume == volume && d.disk != DiskState::Diskless)
     })
 }
 
-fn order(worker: &Handle, order: Order, disk: Option<(u16, OpenDisk)>) -> Outcome {
+fn execute(worker: &ThreadHandle, command: AdminCommand, disk: Option<(u16, OpenDisk)>) -> Outcome {
     worker
-        .ask(|reply| worker::Command::Order { order, disk, reply })
+        .request(|reply| resource_thread::ThreadCommand::Admin { command, disk, reply })
         .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has exited")))
 }

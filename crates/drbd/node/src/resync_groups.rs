@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drbd_engine::admin::Refusal;
-use drbd_engine::resync_order::{Notice, ResyncOrder, Standing};
+use drbd_engine::resync_after::{PauseChange, ResyncActivity, ResyncDependencies};
 
-use crate::worker::{Command, Handle};
+use crate::resource_thread::{ThreadCommand, ThreadHandle};
 
 #[derive(Debug, Default)]
 struct Inner {
-    order: ResyncOrder,
+    order: ResyncDependencies,
     /// The resource thread and volume number of each minor.
-    owners: BTreeMap<u32, (Handle, u16)>,
+    owners: BTreeMap<u32, (ThreadHandle, u16)>,
 }
 
 impl Inner {
     /// Sends the pause and resume notices. Runs under the lock, so that a resource never receives an older
     /// notice after a newer one.
-    fn tell(&self, notices: Vec<Notice>) {
-        for Notice { minor, waits } in notices {
+    fn notify(&self, notices: Vec<PauseChange>) {
+        for PauseChange { minor, waits } in notices {
             if let Some((worker, volume)) = self.owners.get(&minor) {
-                worker.send(Command::ResyncWaits { volume: *volume, waits });
+                worker.send(ThreadCommand::ResyncWaits { volume: *volume, waits });
             }
         }
     }
@@ -37,33 +37,33 @@ impl ResyncGroups {
     }
 
     /// Registers a new minor and the thread that serves it.
-    pub fn join(&self, minor: u32, worker: &Handle, volume: u16) {
+    pub fn register(&self, minor: u32, worker: &ThreadHandle, volume: u16) {
         self.lock().owners.insert(minor, (worker.clone(), volume));
     }
 
     /// Unregisters a minor and resumes the resyncs that were waiting for it.
-    pub fn leave(&self, minor: u32) {
+    pub fn unregister(&self, minor: u32) {
         let mut inner = self.lock();
         inner.owners.remove(&minor);
-        let notices = inner.order.forget(minor);
-        inner.tell(notices);
+        let notices = inner.order.remove(minor);
+        inner.notify(notices);
     }
 
     /// Sets or clears the minor whose resync must finish before that of `minor`.
     ///
     /// # Errors
     /// If the engine rejects the dependency, for example because it would form a cycle.
-    pub fn depend(&self, minor: u32, after: Option<u32>) -> Result<(), Refusal> {
+    pub fn set_dependency(&self, minor: u32, after: Option<u32>) -> Result<(), Refusal> {
         let mut inner = self.lock();
         let notices = inner.order.depend(minor, after)?;
-        inner.tell(notices);
+        inner.notify(notices);
         Ok(())
     }
 
     /// Records a minor's new resync state and pauses or resumes the minors that depend on it.
-    pub fn stands(&self, minor: u32, standing: Standing) {
+    pub fn update_state(&self, minor: u32, standing: ResyncActivity) {
         let mut inner = self.lock();
-        let notices = inner.order.stands(minor, standing);
-        inner.tell(notices);
+        let notices = inner.order.set_activity(minor, standing);
+        inner.notify(notices);
     }
 }

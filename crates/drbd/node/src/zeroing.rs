@@ -16,7 +16,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Setter};
 
-use crate::shell::is_zero;
+use crate::driver::is_zero;
 
 /// Size of each read or write when zeroes have to be written explicitly.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -80,7 +80,7 @@ impl Granules {
 }
 
 /// The blocking disk operations that zeroing uses. Tests implement it in memory.
-pub trait Medium {
+pub trait ZeroableDisk {
     /// The granularity of `discard`, or `None` if discards are not supported.
     fn granules(&self) -> Option<Granules>;
     /// Discards a range of whole granules.
@@ -95,7 +95,7 @@ pub trait Medium {
     fn flush(&self) -> io::Result<()>;
 }
 
-impl Medium for File {
+impl ZeroableDisk for File {
     fn granules(&self) -> Option<Granules> {
         // A regular file needs no discard, because punching a hole deallocates the space.
         Granules::of(self).filter(|_| self.metadata().is_ok_and(|found| found.file_type().is_block_device()))
@@ -139,7 +139,7 @@ impl Zeroing {
     ///
     /// # Errors
     /// If the disk reports an I/O error.
-    pub fn zero(&self, disk: &impl Medium, range: Range<u64>, may_unmap: bool) -> io::Result<()> {
+    pub fn zero(&self, disk: &impl ZeroableDisk, range: Range<u64>, may_unmap: bool) -> io::Result<()> {
         let granules: Option<Granules> = *self.granules.get_or_init(|| disk.granules());
         let Some(whole) = granules.filter(|_| may_unmap).and_then(|granules| granules.within(&range)) else {
             return zero_without_discard(disk, &range, may_unmap);
@@ -155,11 +155,11 @@ impl Zeroing {
     }
 
     /// Discards whole granules. Returns whether they are now known to read as zeroes.
-    fn discard(&self, disk: &impl Medium, range: &Range<u64>) -> io::Result<bool> {
+    fn discard(&self, disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<bool> {
         let is_long: bool = range.end - range.start >= TRUSTED_BYTES;
         let known: Option<bool> = self.discards_leave_zeroes.get().copied();
         // A full thin pool rejects the probe's write, but must still get the discard.
-        let is_probe: bool = is_long && known.is_none() && put_data(disk, range.start).is_ok();
+        let is_probe: bool = is_long && known.is_none() && prepare_probe_block(disk, range.start).is_ok();
         disk.discard(range)?;
         if is_probe {
             let mut block = Buffer::new(PROBE_BYTES);
@@ -175,7 +175,7 @@ impl Zeroing {
 }
 
 /// Ensures that the block at `offset`, which is about to be discarded, holds non-zero data.
-fn put_data(disk: &impl Medium, offset: u64) -> io::Result<()> {
+fn prepare_probe_block(disk: &impl ZeroableDisk, offset: u64) -> io::Result<()> {
     let mut block = Buffer::new(PROBE_BYTES);
     disk.read(&mut block, offset)?;
     if is_zero(&block) {
@@ -190,7 +190,7 @@ fn is_unsupported(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::OPNOTSUPP)
 }
 
-fn zero_without_discard(disk: &impl Medium, range: &Range<u64>, may_unmap: bool) -> io::Result<()> {
+fn zero_without_discard(disk: &impl ZeroableDisk, range: &Range<u64>, may_unmap: bool) -> io::Result<()> {
     if range.is_empty() {
         return Ok(());
     }
@@ -205,7 +205,7 @@ fn zero_without_discard(disk: &impl Medium, range: &Range<u64>, may_unmap: bool)
 }
 
 /// Writes zeroes only over blocks that hold data, so that thin-provisioned storage does not fill up.
-fn overwrite_data(disk: &impl Medium, range: &Range<u64>) -> io::Result<()> {
+fn overwrite_data(disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<()> {
     let mut buffer = Buffer::new(PIECE_BYTES as usize);
     for (offset, len) in pieces(range) {
         let piece: &mut [u8] = &mut buffer[..len];
@@ -243,7 +243,7 @@ mod tests {
     const GRANULES: Granules = Granules { bytes: 64 << 10, offset: 4096 };
 
     /// An in-memory disk without a write-zeroes command, like dm-thin and most SATA SSDs.
-    struct Memory {
+    struct MemoryDisk {
         bytes: RefCell<Vec<u8>>,
         granules: Option<Granules>,
         discards_leave_zeroes: bool,
@@ -252,7 +252,7 @@ mod tests {
         written_bytes: Cell<u64>,
     }
 
-    impl Memory {
+    impl MemoryDisk {
         fn new(fill: u8, granules: Option<Granules>, discards_leave_zeroes: bool) -> Self {
             let bytes = RefCell::new(vec![fill; 12 * MIB as usize]);
             let [discarded_bytes, read_bytes, written_bytes] = Default::default();
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    impl Medium for Memory {
+    impl ZeroableDisk for MemoryDisk {
         fn granules(&self) -> Option<Granules> {
             self.granules
         }
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn whole_granules_are_discarded_and_the_edges_zeroed() {
-        let (disk, range) = (Memory::new(7, Some(GRANULES), true), 512..5 * MIB);
+        let (disk, range) = (MemoryDisk::new(7, Some(GRANULES), true), 512..5 * MIB);
         Zeroing::default().zero(&disk, range.clone(), true).unwrap();
         disk.assert_zeroes_exactly(range.clone());
         let whole: u64 = 5 * MIB - GRANULES.bytes;
@@ -313,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_ignores_discards_reads_as_zeroes_all_the_same() {
-        let (disk, zeroing) = (Memory::new(7, Some(GRANULES), false), Zeroing::default());
+    fn disk_that_ignores_discards_still_reads_as_zeroes() {
+        let (disk, zeroing) = (MemoryDisk::new(7, Some(GRANULES), false), Zeroing::default());
         // The second range begins with zeroes, which must not fool the probe.
         for range in [0..2 * MIB, MIB..6 * MIB, 6 * MIB..11 * MIB] {
             zeroing.zero(&disk, range.clone(), true).unwrap();
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn without_discards_only_data_is_overwritten() {
-        let disk = Memory::new(0, None, false);
+        let disk = MemoryDisk::new(0, None, false);
         disk.bytes.borrow_mut()[3 * MIB as usize + 5000] = 7;
         Zeroing::default().zero(&disk, 0..12 * MIB, true).unwrap();
         assert!(is_zero(&disk.bytes.borrow()));
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn zeroes_that_must_stay_allocated_are_not_discarded() {
-        let disk = Memory::new(7, Some(GRANULES), true);
+        let disk = MemoryDisk::new(7, Some(GRANULES), true);
         Zeroing::default().zero(&disk, 512..5 * MIB, false).unwrap();
         disk.assert_zeroes_exactly(512..5 * MIB);
         assert_eq!((disk.discarded_bytes.get(), disk.written_bytes.get()), (0, 5 * MIB - 512));

@@ -13,7 +13,7 @@ use drbd_conf::option_help;
 use drbd_conf::options::{Kind, OptionDef};
 
 use crate::drbdadm::setup_option::{self, SetupOption};
-use crate::drbdsetup::verbs::{Extra, Form, Verb};
+use crate::drbdsetup::verbs::{ExtraOption, ValueForm, Verb};
 
 /// The value that clap stores for a yes/no option given without a value.
 const BARE: &str = "";
@@ -48,7 +48,7 @@ fn argument(option: &'static OptionDef) -> Arg {
             .value_parser(PossibleValuesParser::new(choices.iter().map(|(word, _)| *word))),
         Kind::Protocol => arg.value_name("WORD").ignore_case(true).value_parser(["A", "B", "C"]),
         Kind::Number { .. } | Kind::Device => arg.value_name("NUMBER").allow_hyphen_values(true),
-        Kind::Text { .. } | Kind::Forgotten => arg.value_name("WORD").allow_hyphen_values(true),
+        Kind::Text { .. } | Kind::Obsolete => arg.value_name("WORD").allow_hyphen_values(true),
     }
 }
 
@@ -56,14 +56,14 @@ fn argument(option: &'static OptionDef) -> Arg {
 const FORCE_83: [&str; 2] = ["overwrite-data-of-peer", "do-what-I-say"];
 
 /// The argument for an option that exists only on the command line, not in drbd.conf.
-pub fn extra_argument(extra: &Extra) -> Arg {
+pub fn extra_argument(extra: &ExtraOption) -> Arg {
     let former = FORCE_83.into_iter().filter(|_| extra.name == "force");
     let arg = Arg::new(extra.name).long(extra.name).aliases(former).help(extra.help);
     match extra.form {
-        Form::YesNo => yes_no(arg),
-        Form::Bare => arg.action(ArgAction::SetTrue),
-        Form::Sector => arg.value_name("SECTOR"),
-        Form::When => yes_no(arg).value_name("auto|always|never"),
+        ValueForm::YesNo => yes_no(arg),
+        ValueForm::Bare => arg.action(ArgAction::SetTrue),
+        ValueForm::Sector => arg.value_name("SECTOR"),
+        ValueForm::When => yes_no(arg).value_name("auto|always|never"),
     }
 }
 
@@ -146,7 +146,7 @@ pub fn is_given(matches: &ArgMatches, name: &str) -> bool {
 }
 
 /// Formats a clap error like getopt_long(3), adding a suggestion if there is one.
-pub fn mistake(error: &clap::Error) -> String {
+pub fn usage_error_text(error: &clap::Error) -> String {
     let context = |kind| error.get(kind).map(ToString::to_string);
     let option = context(ContextKind::InvalidArg).unwrap_or_default();
     // Keep only the name of `--name <VALUE>`.

@@ -96,11 +96,11 @@ fn run(cli: &Cli) -> Result<u8, u8> {
         name_minors(&mut config, &node)?;
     }
     if cli.verb.ignores_names() {
-        return about_all(cli, &config, &node);
+        return run_global_command(cli, &config, &node);
     }
     let selected = select(cli, &config, &node)?;
     if cli.verb.uses_secrets() && !cli.dry_run {
-        check_privacy(&config, cli.require_private_config)?;
+        check_secret_permissions(&config, cli.require_private_config)?;
     }
     if cli.verb.verifies_addresses() && !cli.dry_run && !config.global.disable_ip_verification {
         verify_addresses(&config, &selected, &node)?;
@@ -120,7 +120,7 @@ fn run(cli: &Cli) -> Result<u8, u8> {
         _ => {}
     }
     let plan = plan::Plan::new(cli, &config, &node);
-    if selected.iter().all(|&one| print_about(cli, &plan, one)) {
+    if selected.iter().all(|&one| print_script_output(cli, &plan, one)) {
         return Ok(0);
     }
     if cli.verb.is_handler() {
@@ -136,7 +136,7 @@ fn run(cli: &Cli) -> Result<u8, u8> {
 /// Resolves the resource names in `resync-after` to minors. A missing resource is fatal only on a terminal,
 /// so that scripts survive a deleted resource (upstream: `no_tty`).
 fn name_minors(config: &mut Config, node: &str) -> Result<(), u8> {
-    let missing = effective::name_minors(config, node);
+    let missing = effective::resolve_resync_after(config, node);
     for finding in &missing {
         eprint!("{}", finding.render(&config.sources, has_colour()));
     }
@@ -156,18 +156,18 @@ fn refuse_proxy(cli: &Cli, selected: &[Selected<'_>], node: &str) -> u8 {
 }
 
 /// Prints the output of an `sh-*` command for one resource. Returns false for any other command.
-fn print_about(cli: &Cli, plan: &plan::Plan<'_>, selected: Selected<'_>) -> bool {
-    let text = shell::about_one(cli.verb, plan, selected);
+fn print_script_output(cli: &Cli, plan: &plan::Plan<'_>, selected: Selected<'_>) -> bool {
+    let text = shell::resource_output(cli.verb, plan, selected);
     print!("{}", text.as_deref().unwrap_or_default());
     text.is_some()
 }
 
 /// Runs a command that applies to the whole configuration and ignores resource names.
-fn about_all(cli: &Cli, config: &Config, node: &str) -> Result<u8, u8> {
+fn run_global_command(cli: &Cli, config: &Config, node: &str) -> Result<u8, u8> {
     if !cli.resources.is_empty() {
         eprintln!("This command will ignore resource names!");
     }
-    if let Some(text) = shell::about_all(cli, config, node) {
+    if let Some(text) = shell::global_output(cli, config, node) {
         print!("{text}");
         return Ok(0);
     }
@@ -209,29 +209,29 @@ fn check_consistency(config: &Config, node: &str) -> Result<(), u8> {
 
 /// Warns about world-readable configuration files that contain a shared secret, or fails if `is_required` is
 /// set.
-fn check_privacy(config: &Config, is_required: bool) -> Result<(), u8> {
+fn check_secret_permissions(config: &Config, is_required: bool) -> Result<(), u8> {
     let nets = config.resources.iter().map(|r| &r.sections.net).chain(config.common.iter().map(|c| &c.net));
-    let mut said = Vec::new();
+    let mut reported = Vec::new();
     for setting in nets.flatten().filter(|setting| setting.option.is_secret()) {
         let path = config.sources.path(setting.span.file);
         let mode = std::fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode());
-        if mode & 0o004 == 0 || said.contains(&path) {
+        if mode & 0o004 == 0 || reported.contains(&path) {
             continue;
         }
-        said.push(path);
+        reported.push(path);
         let level = if is_required { "error" } else { "warning" };
         eprintln!("{level}: {} holds a shared-secret, and is world-readable", path.display());
         eprintln!("  = help: chmod o-rwx {}", path.display());
     }
-    if is_required && !said.is_empty() { Err(EXIT_CONFIGURATION) } else { Ok(()) }
+    if is_required && !reported.is_empty() { Err(EXIT_CONFIGURATION) } else { Ok(()) }
 }
 
 fn config_path(cli: &Cli) -> PathBuf {
-    let noted = || match cli.names() {
+    let registered = || match cli.names() {
         [name] if cli.verb.is_handler() => handler::registered_config(name),
         _ => None,
     };
-    cli.config_file.clone().or_else(noted).unwrap_or_else(|| CONFIG_DEFAULT.into())
+    cli.config_file.clone().or_else(registered).unwrap_or_else(|| CONFIG_DEFAULT.into())
 }
 
 fn has_colour() -> bool {
@@ -302,7 +302,7 @@ mod tests {
         let golden = without_secrets(&golden);
         let mut config = load(&directory.join(format!("{name}.conf"))).unwrap();
         effective::expand(&mut config);
-        assert!(effective::name_minors(&mut config, node).is_empty());
+        assert!(effective::resolve_resync_after(&mut config, node).is_empty());
         let mut checked = 0;
         for section in golden.split("## ").skip(1) {
             let (verb, expected) = section.split_once('\n').unwrap();
@@ -323,7 +323,7 @@ mod tests {
 
     /// Compares dry runs of randomly generated configurations with drbd-utils, if it is installed.
     #[test]
-    fn generated_configurations_mean_the_originals_calls() {
+    fn generated_configurations_match_drbd_utils() {
         const ORIGINAL: &str = "/lib/drbd/drbdadm-84";
         if !Path::new(ORIGINAL).exists() {
             eprintln!(
@@ -366,7 +366,7 @@ mod tests {
 
     /// Compares the output of each `sh-*` command with the recorded output of drbd-utils.
     #[test]
-    fn scripts_are_told_what_the_original_tells_them() {
+    fn sh_commands_match_drbd_utils() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf");
         for name in ["tutorial", "tutorial-dual", "debian/drbd", "spelling-83", "spelling-84"] {
             let golden = std::fs::read_to_string(directory.join(format!("{name}.shell"))).unwrap();
@@ -378,9 +378,12 @@ mod tests {
                     panic!("{verb}")
                 };
                 let plan = Plan::new(&cli, &config, "drbd0");
-                let text = shell::about_all(&cli, &config, "drbd0").unwrap_or_else(|| {
+                let text = shell::global_output(&cli, &config, "drbd0").unwrap_or_else(|| {
                     let selected = select(&cli, &config, "drbd0").unwrap();
-                    selected.iter().map(|&one| shell::about_one(cli.verb, &plan, one).unwrap()).collect()
+                    selected
+                        .iter()
+                        .map(|&one| shell::resource_output(cli.verb, &plan, one).unwrap())
+                        .collect()
                 });
                 assert_eq!(text, expected, "{name}: {verb}");
             }
@@ -415,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn dry_runs_print_the_originals_calls() {
+    fn dry_runs_match_drbd_utils() {
         for name in ["tutorial", "tutorial-dual", "debian/drbd", "spelling-83", "spelling-84", "stacked"] {
             check_dry_runs(name, name, None, "drbd0");
         }

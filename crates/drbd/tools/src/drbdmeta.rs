@@ -48,18 +48,20 @@ const EXIT_USAGE: u8 = 20;
 
 /// Runs drbdmeta. `args` excludes the program name.
 pub fn drbdmeta(args: Vec<OsString>) -> ExitCode {
-    let misused = |wrong: &str| {
+    let usage_error = |wrong: &str| {
         eprintln!("drbdmeta: {wrong}\ntry 'drbdmeta --help'");
         ExitCode::from(EXIT_USAGE)
     };
     let CommandLine { minor, format, device, index, command, arguments, options } =
         match CommandLine::try_parse_from(args) {
             Ok(line) => line,
-            Err(error) if error.use_stderr() => return misused(&crate::command_line::mistake(&error)),
+            Err(error) if error.use_stderr() => {
+                return usage_error(&crate::command_line::usage_error_text(&error));
+            }
             Err(help) => help.exit(),
         };
     if options.peer_max_bio_bytes > 1 << 20 {
-        return misused("peer-max-bio-size out of range (0...1M)");
+        return usage_error("peer-max-bio-size out of range (0...1M)");
     }
     let operands = [minor, format, device, index, command];
     let words: Vec<&str> = operands.iter().flatten().chain(&arguments).map(String::as_str).collect();
@@ -93,8 +95,8 @@ impl Options {
     fn al(self) -> Option<AlSize> {
         let stripe_size_4k = self.al_stripe_size_kib.map_or(AlSize::DEFAULT.stripe_size_4k, |kib| kib / 4);
         let stripes = self.al_stripes.unwrap_or(AlSize::DEFAULT.stripes);
-        let is_said = self.al_stripes.is_some() || self.al_stripe_size_kib.is_some();
-        is_said.then_some(AlSize { stripes, stripe_size_4k })
+        let is_given = self.al_stripes.is_some() || self.al_stripe_size_kib.is_some();
+        is_given.then_some(AlSize { stripes, stripe_size_4k })
     }
 }
 
@@ -157,7 +159,7 @@ fn run(words: &[&str], options: &Options) -> Result<(), Failed> {
         return Err(refuse(&format!("'{device}' is not a block device!")));
     }
     refuse_if_attached(minor)?;
-    let disk = MetaDisk::open(path, placement, None)?.of_minor(crate::minor_of(minor));
+    let disk = MetaDisk::open(path, placement, None)?.with_minor(crate::minor_of(minor));
     (row.action)(&disk, &Call { line: format!("drbdmeta {}", words.join(" ")), arguments, options })
 }
 

@@ -14,10 +14,10 @@ use std::process::ExitCode;
 use clap::Arg;
 use drbd_conf::model::Setting;
 
-use crate::command_line::{self, is_given, is_yes, mistake};
+use crate::command_line::{self, is_given, is_yes, usage_error_text};
 use crate::drbdadm::cli::sector;
 use crate::status_text::Color;
-use verbs::{Form, VERBS, Verb};
+use verbs::{VERBS, ValueForm, Verb};
 
 /// Exit status for an invalid command line or an unreachable daemon.
 const EXIT_OTHER: u8 = 20;
@@ -47,16 +47,16 @@ impl Call {
 
 /// An invalid command line.
 #[derive(Debug, Eq, PartialEq)]
-enum Mistake {
+enum UsageError {
     /// A required argument is missing. The command's usage is printed after the message.
     Missing(String),
     /// An option or argument is invalid.
-    Wrong(String),
+    Invalid(String),
 }
 
-impl From<String> for Mistake {
+impl From<String> for UsageError {
     fn from(what: String) -> Self {
-        Self::Wrong(what)
+        Self::Invalid(what)
     }
 }
 
@@ -86,11 +86,11 @@ pub fn drbdsetup(args: Vec<OsString>) -> ExitCode {
     let Some(verb) = verbs::find(first) else { return unknown(first) };
     let call = match parse(verb, &words[1..]) {
         Ok(call) => call,
-        Err(Mistake::Missing(what)) => {
+        Err(UsageError::Missing(what)) => {
             eprint!("{what}\n{}", verb.usage());
             return ExitCode::from(EXIT_OTHER);
         }
-        Err(Mistake::Wrong(what)) => {
+        Err(UsageError::Invalid(what)) => {
             eprintln!("{what}\ntry 'drbdsetup help {first}'");
             return ExitCode::from(EXIT_OTHER);
         }
@@ -108,7 +108,7 @@ pub fn drbdsetup(args: Vec<OsString>) -> ExitCode {
 pub(crate) fn call(verb: &str, words: &[String]) -> Result<u8, crate::session::SessionError> {
     match parse(verbs::find(verb).expect("drbdadm names a command of drbdsetup"), words) {
         Ok(call) => run::run(&call),
-        Err(Mistake::Missing(what) | Mistake::Wrong(what)) => {
+        Err(UsageError::Missing(what) | UsageError::Invalid(what)) => {
             eprintln!("{what}");
             Ok(EXIT_OTHER)
         }
@@ -142,12 +142,13 @@ fn help_text(verb: &'static Verb) -> String {
     format!("{}\n{}\n{heading}{}", verb.usage(), verb.help, command_line::options_text(&options))
 }
 
-fn parse(verb: &'static Verb, words: &[String]) -> Result<Call, Mistake> {
+fn parse(verb: &'static Verb, words: &[String]) -> Result<Call, UsageError> {
     let command = command_line::command(verb.name)
         .args(command_line::arguments(verb))
         .arg(Arg::new(WORDS).num_args(0..).allow_negative_numbers(true));
-    let matches =
-        command.try_get_matches_from(words).map_err(|error| format!("{}: {}", verb.name, mistake(&error)))?;
+    let matches = command
+        .try_get_matches_from(words)
+        .map_err(|error| format!("{}: {}", verb.name, usage_error_text(&error)))?;
     let mut call = Call {
         verb,
         arguments: matches.get_many(WORDS).into_iter().flatten().cloned().collect(),
@@ -160,14 +161,14 @@ fn parse(verb: &'static Verb, words: &[String]) -> Result<Call, Mistake> {
     for extra in verb.extras {
         let text = || matches.get_one::<String>(extra.name).map(String::as_str);
         match extra.form {
-            Form::YesNo => call.flags.extend(is_yes(&matches, extra.name)?.then_some(extra.name)),
-            Form::Bare => call.flags.extend(is_given(&matches, extra.name).then_some(extra.name)),
-            Form::Sector => {
+            ValueForm::YesNo => call.flags.extend(is_yes(&matches, extra.name)?.then_some(extra.name)),
+            ValueForm::Bare => call.flags.extend(is_given(&matches, extra.name).then_some(extra.name)),
+            ValueForm::Sector => {
                 if let Some(text) = text() {
                     call.sectors.push((extra.name, sector(text)?));
                 }
             }
-            Form::When => match text() {
+            ValueForm::When => match text() {
                 None => {}
                 Some("") => call.color = Color::Always,
                 Some(when) => call.color = Color::from_word(when)?,
@@ -182,11 +183,11 @@ fn parse(verb: &'static Verb, words: &[String]) -> Result<Call, Mistake> {
         let is_first = call.arguments.is_empty();
         let what =
             if is_first { "Missing first argument".into() } else { format!("Missing argument '{name}'") };
-        return Err(Mistake::Missing(what));
+        return Err(UsageError::Missing(what));
     }
     if call.arguments.len() > verb.arguments.len() {
         let excess = call.arguments[verb.arguments.len()..].join(" ");
-        return Err(Mistake::Wrong(format!("Excess arguments: {excess}")));
+        return Err(UsageError::Invalid(format!("Excess arguments: {excess}")));
     }
     Ok(call)
 }
@@ -238,15 +239,15 @@ pub fn command_line() -> clap::Command {
 
 #[cfg(test)]
 mod tests {
-    use super::{Mistake, command_line, help_text, parse, verbs};
+    use super::{UsageError, command_line, help_text, parse, verbs};
 
-    fn parsed(line: &str) -> Result<super::Call, Mistake> {
+    fn parsed(line: &str) -> Result<super::Call, UsageError> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         parse(verbs::find(&words[0]).unwrap(), &words[1..])
     }
 
     #[test]
-    fn the_lines_that_drbdadm_makes_are_understood() {
+    fn parses_the_calls_that_drbdadm_prints() {
         let call =
             parsed("attach 0 /dev/xvdb1 /dev/xvdb1 internal --al-extents=3389 --disk-barrier=no").unwrap();
         assert_eq!((call.arguments.len(), call.settings.len()), (4, 2));
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn options_may_be_cut_short_where_it_is_clear_which_is_meant() {
+    fn unambiguous_abbreviations_are_accepted() {
         assert!(parsed("primary --for 0").unwrap().has("force"));
         let call = parsed("net-options --ping-t 9 ipv4:10.0.0.1:1 ipv4:10.0.0.2:1").unwrap();
         assert_eq!((call.settings[0].option.name, call.arguments.len()), ("ping-timeout", 2));
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn usage_errors_name_the_problem() {
         for (line, expected) in [
             ("primary 0 1", "Excess arguments: 1"),
             ("primary 0 --bogus", "primary: unrecognized option '--bogus'"),
@@ -286,12 +287,12 @@ mod tests {
             ),
             ("detach 0 --force=perhaps", "Option --force: invalid argument 'perhaps'; it is yes or no"),
         ] {
-            assert_eq!(parsed(line).err(), Some(Mistake::Wrong(expected.to_owned())), "{line}");
+            assert_eq!(parsed(line).err(), Some(UsageError::Invalid(expected.to_owned())), "{line}");
         }
         for (line, expected) in
             [("primary", "Missing first argument"), ("new-minor r0 0", "Missing argument 'volume'")]
         {
-            assert_eq!(parsed(line).err(), Some(Mistake::Missing(expected.to_owned())), "{line}");
+            assert_eq!(parsed(line).err(), Some(UsageError::Missing(expected.to_owned())), "{line}");
         }
     }
 

@@ -79,17 +79,17 @@ impl MetaDisk {
     }
 
     /// Associates the disk with a minor, so that the position of its meta-data is recorded in [`LastKnown`].
-    pub fn of_minor(self, minor: Option<u32>) -> Self {
+    pub fn with_minor(self, minor: Option<u32>) -> Self {
         Self { minor, ..self }
     }
 
     /// The superblock and layout, or `None` if the disk has no valid meta-data.
     fn existing(&self) -> Option<(SuperBlock, Layout)> {
-        self.recorded(DiskSizes { data_bytes: self.data_bytes, meta_bytes: self.bytes }).ok()
+        self.read_at_sizes(DiskSizes { data_bytes: self.data_bytes, meta_bytes: self.bytes }).ok()
     }
 
     /// Reads the superblock and layout from the position that they would have on disks of the given sizes.
-    fn recorded(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), String> {
+    fn read_at_sizes(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), String> {
         let offset =
             self.placement.super_block_offset_bytes(sizes.meta_bytes).map_err(|small| small.to_string())?;
         let mut bytes = [0; SUPER_BLOCK_BYTES];
@@ -101,9 +101,9 @@ impl MetaDisk {
     }
 
     /// The superblock and layout. If there is no valid meta-data, prints the reason and fails.
-    fn valid(&self) -> Result<(SuperBlock, Layout), Failed> {
+    fn require_valid(&self) -> Result<(SuperBlock, Layout), Failed> {
         let sizes = DiskSizes { data_bytes: self.data_bytes, meta_bytes: self.bytes };
-        self.recorded(sizes).map_err(|why| {
+        self.read_at_sizes(sizes).map_err(|why| {
             eprintln!("No valid meta data found");
             eprintln!("{}: {why}", self.path.display());
             Failed { status: 1 }
@@ -114,15 +114,15 @@ impl MetaDisk {
     fn write_super_block(&self, block: &SuperBlock, layout: &Layout) -> Result<(), Failed> {
         self.write_at(&block.encode(), layout.md_offset_bytes)?;
         self.sync()?;
-        self.note_last_known(block);
+        self.record_last_known(block);
         Ok(())
     }
 
     /// Records the position of internal meta-data in the minor's last-known file, if it has changed.
-    fn note_last_known(&self, block: &SuperBlock) {
+    fn record_last_known(&self, block: &SuperBlock) {
         let Some(minor) = self.minor else { return };
         if self.placement != Placement::Internal {
-            return LastKnown::forget(minor);
+            return LastKnown::remove(minor);
         }
         let (bytes, device_uuid) = (self.bytes, block.device_uuid);
         let now = LastKnown { bytes, path: Some(self.path.clone()), device_uuid };

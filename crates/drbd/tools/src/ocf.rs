@@ -17,7 +17,7 @@ const NOT_RUNNING: u8 = 7;
 const RUNNING_PROMOTED: u8 = 8;
 
 /// How long `start` waits for the peer, because a disconnected node gets a lower promotion score.
-const PEER_PATIENCE: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between status checks while waiting.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// Promotion scores for UpToDate data with an unknown and a known peer state, as in ocf:linbit:drbd's
 /// `adjust_master_score`.
 const SCORE_ALONE: i32 = 1000;
-const SCORE_FOR_SURE: i32 = 10_000;
+const SCORE_CERTAIN: i32 = 10_000;
 
 /// The XML that the agent prints for the `meta-data` action.
 pub const META_DATA: &str = include_str!("ocf.xml");
@@ -50,14 +50,14 @@ pub fn ocf(action: &str) -> ExitCode {
         "demote" => demote(&resource),
         "monitor" => monitor(&resource),
         "notify" => notify(&resource),
-        "validate-all" => adm(&["sh-resource", &resource]).map_or(ARGS, |()| SUCCESS),
+        "validate-all" => run_drbdadm(&["sh-resource", &resource]).map_or(ARGS, |()| SUCCESS),
         _ => UNIMPLEMENTED,
     };
     ExitCode::from(status)
 }
 
 /// Runs drbdadm, passing its stderr through. Fails with `OCF_ERR_GENERIC`.
-fn adm(words: &[&str]) -> Result<(), u8> {
+fn run_drbdadm(words: &[&str]) -> Result<(), u8> {
     let mut command = process::Command::new("/proc/self/exe");
     command.arg("drbdadm").args(words).stdin(Stdio::null()).stdout(Stdio::null());
     match command.status() {
@@ -87,7 +87,7 @@ fn status(resource: &str) -> Option<ResourceStatus> {
 
 fn monitor(resource: &str) -> u8 {
     let status = status(resource);
-    tell_score(status.as_ref().and_then(score));
+    set_score(status.as_ref().and_then(score));
     match status {
         None => NOT_RUNNING,
         Some(status) if status.role == Role::Primary || is_recovering(&status) => RUNNING_PROMOTED,
@@ -104,17 +104,17 @@ fn is_recovering(status: &ResourceStatus) -> bool {
 /// The resource's promotion score: the lowest of its volumes. `None` if any volume lacks UpToDate data.
 fn score(status: &ResourceStatus) -> Option<i32> {
     let of = |device: &DeviceStatus| match (device.disk, device.role, device.peer_disk) {
-        _ if device.is_recovering => Some(SCORE_FOR_SURE),
-        (DiskState::UpToDate, Role::Primary, _) => Some(SCORE_FOR_SURE),
+        _ if device.is_recovering => Some(SCORE_CERTAIN),
+        (DiskState::UpToDate, Role::Primary, _) => Some(SCORE_CERTAIN),
         (DiskState::UpToDate, _, DiskState::DUnknown) => Some(SCORE_ALONE),
-        (DiskState::UpToDate, ..) => Some(SCORE_FOR_SURE),
+        (DiskState::UpToDate, ..) => Some(SCORE_CERTAIN),
         _ => None,
     };
     status.devices.iter().map(of).min().flatten()
 }
 
 /// Sets or deletes the promotion score with `crm_master`, which Lockstep and Pacemaker both provide.
-fn tell_score(score: Option<i32>) {
+fn set_score(score: Option<i32>) {
     let mut command = process::Command::new("crm_master");
     command.args(["-Q", "-l", "reboot"]);
     match score {
@@ -127,7 +127,7 @@ fn tell_score(score: Option<i32>) {
 
 fn start(resource: &str) -> u8 {
     if status(resource).is_none()
-        && let Err(status) = adm(&["up", resource])
+        && let Err(status) = run_drbdadm(&["up", resource])
     {
         return status;
     }
@@ -136,25 +136,25 @@ fn start(resource: &str) -> u8 {
         status.connection < ConnectionState::Connected && status.connection != ConnectionState::StandAlone
     };
     while !is_alone(resource)
-        && began.elapsed() < PEER_PATIENCE
+        && began.elapsed() < PEER_TIMEOUT
         && status(resource).as_ref().is_some_and(waits)
     {
         std::thread::sleep(INTERVAL);
     }
-    ended(monitor(resource), |status| status != NOT_RUNNING)
+    success_if(monitor(resource), |status| status != NOT_RUNNING)
 }
 
-fn ended(status: u8, is_right: impl Fn(u8) -> bool) -> u8 {
+fn success_if(status: u8, is_right: impl Fn(u8) -> bool) -> u8 {
     if is_right(status) { SUCCESS } else { GENERIC }
 }
 
 fn stop(resource: &str) -> u8 {
     if status(resource).is_some()
-        && let Err(status) = adm(&["down", resource])
+        && let Err(status) = run_drbdadm(&["down", resource])
     {
         return status;
     }
-    tell_score(None);
+    set_score(None);
     SUCCESS
 }
 
@@ -180,30 +180,31 @@ fn is_alone(resource: &str) -> bool {
 
 fn promote(resource: &str) -> u8 {
     let connected = |status: ResourceStatus| status.connection >= ConnectionState::Connected;
-    let is_left = is_alone(resource) && status(resource).is_some_and(connected);
+    let has_stale_connection = is_alone(resource) && status(resource).is_some_and(connected);
     // Otherwise DRBD would wait for its ping timeout to notice that the peer is gone.
-    if is_left {
-        let _ = adm(&["disconnect", "--force", resource]);
+    if has_stale_connection {
+        let _ = run_drbdadm(&["disconnect", "--force", resource]);
     }
-    let promoted = adm(&["primary", resource]);
-    if is_left {
-        let _ = adm(&["connect", resource]);
+    let promoted = run_drbdadm(&["primary", resource]);
+    if has_stale_connection {
+        let _ = run_drbdadm(&["connect", resource]);
     }
-    promoted.err().unwrap_or_else(|| ended(monitor(resource), |status| status == RUNNING_PROMOTED))
+    promoted.err().unwrap_or_else(|| success_if(monitor(resource), |status| status == RUNNING_PROMOTED))
 }
 
 fn notify(resource: &str) -> u8 {
-    let told = |what: &str| std::env::var(format!("OCF_RESKEY_CRM_meta_notify_{what}")).unwrap_or_default();
+    let notify_variable =
+        |what: &str| std::env::var(format!("OCF_RESKEY_CRM_meta_notify_{what}")).unwrap_or_default();
     let is_about = |operation: &str, node: &str| {
-        told(&format!("{operation}_uname")).split_whitespace().any(|other| other == node)
+        notify_variable(&format!("{operation}_uname")).split_whitespace().any(|other| other == node)
     };
     let is_about_peer = |operation: &str| peers(resource).iter().any(|peer| is_about(operation, peer));
-    let what = (told("type"), told("operation"));
+    let what = (notify_variable("type"), notify_variable("operation"));
     // Two primaries that connected have gone StandAlone. The restarted peer is now Secondary, so reconnect.
-    let has_parted =
+    let is_standalone =
         || status(resource).is_some_and(|status| status.connection == ConnectionState::StandAlone);
-    if what == ("post".into(), "start".into()) && is_about_peer("start") && has_parted() {
-        let _ = adm(&["connect", resource]);
+    if what == ("post".into(), "start".into()) && is_about_peer("start") && is_standalone() {
+        let _ = run_drbdadm(&["connect", resource]);
     }
     // A Primary whose peer has stopped would wait for its ping timeout.
     let is_waiting = || {
@@ -212,8 +213,8 @@ fn notify(resource: &str) -> u8 {
         })
     };
     if what == ("post".into(), "stop".into()) && is_about_peer("stop") && is_waiting() {
-        let _ = adm(&["disconnect", "--force", resource]);
-        let _ = adm(&["connect", resource]);
+        let _ = run_drbdadm(&["disconnect", "--force", resource]);
+        let _ = run_drbdadm(&["connect", resource]);
     }
     // The device's users must be able to stop, even if its I/O is waiting for the peer.
     if what == ("pre".into(), "demote".into()) && is_about("demote", &own_name()) {
@@ -231,7 +232,7 @@ fn demote(resource: &str) -> u8 {
     if status(resource).is_none() {
         return NOT_RUNNING;
     }
-    adm(&["secondary", resource])
+    run_drbdadm(&["secondary", resource])
         .err()
-        .unwrap_or_else(|| ended(monitor(resource), |status| status == SUCCESS))
+        .unwrap_or_else(|| success_if(monitor(resource), |status| status == SUCCESS))
 }

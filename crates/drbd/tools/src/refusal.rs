@@ -183,7 +183,7 @@ mod tests {
     use super::explain;
 
     #[test]
-    fn texts_and_statuses_are_drbdsetups() {
+    fn texts_and_statuses_match_drbdsetup() {
         let explained = |object: &str, code| explain(object, &Refusal { code, detail: String::new() });
         for (object, code, text, status) in [
             ("0", -2, "0: State change failed: (-2) Need access to UpToDate data\n", 17),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_daemons_word_is_passed_on() {
+    fn the_daemons_detail_is_appended() {
         let refusal = Refusal { code: 158, detail: "unknown resource".into() };
         let (text, _) = explain("r0", &refusal);
         assert_eq!(

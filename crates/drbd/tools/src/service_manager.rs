@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 pub const UNIT: &str = "lockstep-drbd.service";
 
 /// Exit status of `systemctl start` for a unit that does not exist (systemctl(1)).
-const UNIT_NOT_THERE: i32 = 5;
+const UNIT_NOT_FOUND: i32 = 5;
 
 /// Starts the daemon's unit and waits until it is ready. Returns false if systemd is not running, lacks the
 /// unit, or `LOCKSTEP_RUN` selects another runtime directory.
@@ -24,7 +24,7 @@ pub fn start() -> Result<bool, String> {
     let Ok(output) = started else { return Ok(false) };
     match output.status.code() {
         Some(0) => Ok(true),
-        Some(UNIT_NOT_THERE) => Ok(false),
+        Some(UNIT_NOT_FOUND) => Ok(false),
         _ => Err(format!(
             "`systemctl start {UNIT}` failed with {}: {}",
             output.status,

@@ -24,7 +24,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(20);
 
 /// How long the daemon may take for one command. Upstream's drbdsetup uses the same limit.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(121);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(121);
 
 /// Why a command got no reply from the daemon.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum SessionError {
     Start(String),
     /// The daemon's reply is of the wrong kind for the command.
     #[error("unexpected reply from the daemon: {0}")]
-    Confused(&'static str),
+    UnexpectedReply(&'static str),
 }
 
 /// The path of the daemon's control socket.
@@ -60,7 +60,7 @@ impl Session {
         match Client::connect(&socket_path(), CONNECT_TIMEOUT) {
             Ok(mut client) => {
                 client
-                    .set_answer_timeout(Some(ANSWER_TIMEOUT))
+                    .set_answer_timeout(Some(REPLY_TIMEOUT))
                     .map_err(|error| SessionError::Start(error.to_string()))?;
                 Ok(Some(Self { client }))
             }
@@ -95,7 +95,10 @@ impl Session {
                 && let None = Self::open()?
             {
                 let words = std::fs::read_to_string(&error_path).unwrap_or_default();
-                return Err(SessionError::Start(format!("the process ended with {status}\n{}", words.trim_end())));
+                return Err(SessionError::Start(format!(
+                    "the process ended with {status}\n{}",
+                    words.trim_end()
+                )));
             }
             if Instant::now() > deadline {
                 let socket = socket_path();
@@ -113,7 +116,7 @@ impl Session {
         match self.client.call(command)? {
             Response::Done { warnings } => Ok(Ok(warnings)),
             Response::Refused(refusal) => Ok(Err(refusal)),
-            other => Err(SessionError::Confused(kind(&other))),
+            other => Err(SessionError::UnexpectedReply(kind(&other))),
         }
     }
 
@@ -126,7 +129,7 @@ impl Session {
             Response::Status(resources) => Ok(resources),
             // The daemon refuses a request for an unknown resource.
             Response::Refused(_) => Ok(Vec::new()),
-            other => Err(SessionError::Confused(kind(&other))),
+            other => Err(SessionError::UnexpectedReply(kind(&other))),
         }
     }
 
@@ -149,7 +152,7 @@ impl Session {
     pub fn follow(&mut self, seen: Option<u64>) -> Result<(u64, Option<Vec<StateChange>>), SessionError> {
         match self.client.call(&Command::Follow { seen })? {
             Response::Changes { count, changes } => Ok((count, changes)),
-            other => Err(SessionError::Confused(kind(&other))),
+            other => Err(SessionError::UnexpectedReply(kind(&other))),
         }
     }
 
@@ -160,7 +163,7 @@ impl Session {
     pub fn configurations(&mut self, resource: Option<&str>) -> Result<Vec<Configuration>, SessionError> {
         match self.client.call(&Command::Show { resource: resource.map(str::to_owned) })? {
             Response::Configuration(found) => Ok(found),
-            other => Err(SessionError::Confused(kind(&other))),
+            other => Err(SessionError::UnexpectedReply(kind(&other))),
         }
     }
 }
@@ -177,7 +180,7 @@ fn kind(response: &Response) -> &'static str {
 }
 
 /// The daemon command for a drbdsetup command that takes only a minor.
-pub fn sync_command(verb: &str, minor: u32) -> Command {
+pub fn minor_command(verb: &str, minor: u32) -> Command {
     match verb {
         "pause-sync" => Command::PauseSync { minor },
         "resume-sync" => Command::ResumeSync { minor },

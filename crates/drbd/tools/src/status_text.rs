@@ -323,8 +323,8 @@ enum Shade {
 }
 
 impl Style {
-    fn colored(self, (shade, is_ours): (Shade, bool), state: impl std::fmt::Display) -> String {
-        let code = match (shade, is_ours) {
+    fn colored(self, (shade, is_local): (Shade, bool), state: impl std::fmt::Display) -> String {
+        let code = match (shade, is_local) {
             (Shade::Transitional, true) => "1",
             (Shade::Primary, true) => "1;36",
             (Shade::Good, true) => "1;32",
@@ -342,22 +342,22 @@ impl Style {
     }
 }
 
-fn role_color(role: Role, is_ours: bool) -> (Shade, bool) {
+fn role_color(role: Role, is_local: bool) -> (Shade, bool) {
     let shade = match role {
         Role::Primary => Shade::Primary,
         Role::Secondary => Shade::Normal,
         _ => Shade::Transitional,
     };
-    (shade, is_ours)
+    (shade, is_local)
 }
 
-fn disk_color(disk: DiskState, is_ours: bool) -> (Shade, bool) {
+fn disk_color(disk: DiskState, is_local: bool) -> (Shade, bool) {
     let shade = match disk {
         DiskState::Diskless | DiskState::Inconsistent | DiskState::Outdated => Shade::Bad,
         DiskState::UpToDate => Shade::Good,
         _ => Shade::Transitional,
     };
-    (shade, is_ours)
+    (shade, is_local)
 }
 
 fn connection_color(state: ConnectionState) -> (Shade, bool) {

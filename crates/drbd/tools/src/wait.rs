@@ -14,17 +14,17 @@ use drbd_format::names::{ConnectionState, DiskState};
 use crate::session::{Session, SessionError};
 
 /// Exit status if the wait times out.
-pub const EXIT_TIME_IS_UP: u8 = 5;
+pub const EXIT_TIMEOUT: u8 = 5;
 
 /// Exit status if the minor does not exist.
-const EXIT_NOT_THERE: u8 = 20;
+const EXIT_NO_MINOR: u8 = 20;
 
 /// Interval between status checks.
 pub const POLL: Duration = Duration::from_millis(200);
 
 /// The condition to wait for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Awaited {
+pub enum WaitCondition {
     /// The handshake with the peer has completed.
     Connected,
     /// The device is connected and no resync is running.
@@ -70,11 +70,11 @@ impl WaitOptions {
     /// `degr-wfc-timeout` is capped at `wfc-timeout`, and `outdated-wfc-timeout` at `degr-wfc-timeout`. The
     /// returned text has a warning for each cap applied.
     pub fn timeout(mut self, peer_disk: DiskState, was_degraded: bool) -> (Option<Duration>, String) {
-        let mut said = String::new();
+        let mut warnings = String::new();
         let is_longer = |shorter: u32, longer: u32| longer > 0 && (longer < shorter || shorter == 0);
         if is_longer(self.degr_wfc_timeout_s, self.wfc_timeout_s) {
             self.degr_wfc_timeout_s = self.wfc_timeout_s;
-            said += &format!(
+            warnings += &format!(
                 "degr-wfc-timeout has to be shorter than wfc-timeout\n\
                  degr-wfc-timeout implicitly set to wfc-timeout ({}s)\n",
                 self.degr_wfc_timeout_s
@@ -82,7 +82,7 @@ impl WaitOptions {
         }
         if is_longer(self.outdated_wfc_timeout_s, self.degr_wfc_timeout_s) {
             self.outdated_wfc_timeout_s = self.degr_wfc_timeout_s;
-            said += &format!(
+            warnings += &format!(
                 "outdated-wfc-timeout has to be shorter than degr-wfc-timeout\n\
                  outdated-wfc-timeout implicitly set to degr-wfc-timeout ({}s)\n",
                 self.degr_wfc_timeout_s
@@ -95,14 +95,14 @@ impl WaitOptions {
         } else {
             self.wfc_timeout_s
         };
-        ((seconds > 0).then(|| Duration::from_secs(seconds.into())), said)
+        ((seconds > 0).then(|| Duration::from_secs(seconds.into())), warnings)
     }
 
     /// Whether to stop waiting for a device in this connection state.
-    pub fn is_over(&self, awaited: Awaited, connection: ConnectionState) -> bool {
-        let is_reached = match awaited {
-            Awaited::Connected => connection.is_connected(),
-            Awaited::Synced => connection == ConnectionState::Connected,
+    pub fn is_finished(&self, condition: WaitCondition, connection: ConnectionState) -> bool {
+        let is_reached = match condition {
+            WaitCondition::Connected => connection.is_connected(),
+            WaitCondition::Synced => connection == ConnectionState::Connected,
         };
         is_reached || (!self.after_split_brain && connection < ConnectionState::Unconnected)
     }
@@ -111,7 +111,7 @@ impl WaitOptions {
 /// Reports that the minor to wait for does not exist, and returns the exit status.
 pub fn no_minor() -> u8 {
     eprintln!("error determining which timeout to use: minor not available");
-    EXIT_NOT_THERE
+    EXIT_NO_MINOR
 }
 
 /// Waits for one minor and returns the exit status.
@@ -121,23 +121,23 @@ pub fn no_minor() -> u8 {
 pub fn wait(
     session: &mut Session,
     minor: u32,
-    awaited: Awaited,
+    condition: WaitCondition,
     options: WaitOptions,
 ) -> Result<u8, SessionError> {
     let Some((_, device)) = session.minor(minor)? else {
         return Ok(no_minor());
     };
-    let (timeout, said) = options.timeout(device.peer_disk, device.was_degraded);
-    eprint!("{said}");
+    let (timeout, warnings) = options.timeout(device.peer_disk, device.was_degraded);
+    eprint!("{warnings}");
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     loop {
         // Stop waiting for a device that has been removed.
         let found = session.minor(minor)?;
-        if found.is_none_or(|(_, device)| options.is_over(awaited, device.connection)) {
+        if found.is_none_or(|(_, device)| options.is_finished(condition, device.connection)) {
             return Ok(0);
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            return Ok(EXIT_TIME_IS_UP);
+            return Ok(EXIT_TIMEOUT);
         }
         thread::sleep(POLL);
     }
@@ -149,10 +149,10 @@ mod tests {
 
     use drbd_format::names::{ConnectionState, DiskState};
 
-    use super::{Awaited, WaitOptions};
+    use super::{WaitCondition, WaitOptions};
 
     #[test]
-    fn which_timeout_counts() {
+    fn timeout_depends_on_the_initial_state() {
         let options = |wfc, degr, outdated| WaitOptions {
             wfc_timeout_s: wfc,
             degr_wfc_timeout_s: degr,
@@ -169,14 +169,18 @@ mod tests {
             (options(0, 0, 0), DiskState::DUnknown, true, 0, 0),
             (options(0, 5, 3), DiskState::DUnknown, false, 0, 0),
         ] {
-            let (timeout, said) = options.timeout(pdsk, degraded);
+            let (timeout, warnings) = options.timeout(pdsk, degraded);
             let expected = (seconds > 0).then(|| Duration::from_secs(seconds));
-            assert_eq!((timeout, said.lines().count()), (expected, lines), "{options:?} {pdsk} {degraded}");
+            assert_eq!(
+                (timeout, warnings.lines().count()),
+                (expected, lines),
+                "{options:?} {pdsk} {degraded}"
+            );
         }
     }
 
     #[test]
-    fn when_the_waiting_is_over() {
+    fn states_that_end_the_wait() {
         for (state, after_split_brain, is_connected, is_synced) in [
             (ConnectionState::WFConnection, false, false, false),
             (ConnectionState::WFReportParams, false, false, false),
@@ -186,7 +190,8 @@ mod tests {
             (ConnectionState::StandAlone, true, false, false),
         ] {
             let options = WaitOptions { after_split_brain, ..WaitOptions::default() };
-            let over = [Awaited::Connected, Awaited::Synced].map(|awaited| options.is_over(awaited, state));
+            let over = [WaitCondition::Connected, WaitCondition::Synced]
+                .map(|condition| options.is_finished(condition, state));
             assert_eq!(over, [is_connected, is_synced], "{state}");
         }
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use drbd_conf::load;
 
 #[test]
-fn every_mistake_has_its_text() {
+fn diagnostics_match_the_golden_files() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conf/errors");
     let mut checked = 0;
     for entry in std::fs::read_dir(&directory).unwrap() {
@@ -27,7 +27,7 @@ fn every_mistake_has_its_text() {
 }
 
 #[test]
-fn a_configuration_that_is_not_there() {
+fn missing_configuration_is_reported() {
     let invalid = load(Path::new("/nonexistent/drbd.conf")).unwrap_err();
     assert!(invalid.render(false).contains("cannot read /nonexistent/drbd.conf"));
 }

@@ -32,7 +32,7 @@ const ORIGINAL: &str = "/lib/drbd/drbdadm-84";
 
 /// Compares `dump` with the live output of drbd-utils, if it is installed.
 #[test]
-fn the_original_prints_the_same() {
+fn dumps_match_installed_drbd_utils() {
     if !Path::new(ORIGINAL).exists() {
         eprintln!("skip dumps_match_installed_drbd_utils: {ORIGINAL} is not installed (package drbd-utils)");
         return;
@@ -99,22 +99,22 @@ fn debians_drbd_conf_with_its_includes() {
 }
 
 #[test]
-fn the_spelling_of_83() {
+fn syntax_of_drbd_83() {
     check("spelling-83");
 }
 
 #[test]
-fn the_spelling_of_84() {
+fn syntax_of_drbd_84() {
     check("spelling-84");
 }
 
 #[test]
-fn resources_on_top_of_others() {
+fn stacked_resources() {
     check("stacked");
 }
 
 #[test]
-fn whoever_has_the_address() {
+fn floating_addresses() {
     check("floating");
 }
 

@@ -42,7 +42,7 @@ fn body(text: &str) -> String {
 }
 
 #[test]
-fn dumps_are_drbdmetas() {
+fn dumps_match_drbdmeta() {
     let directory = tempfile::tempdir().unwrap();
     for (name, bytes) in [
         ("md-01-drbd0", 64 << 20),
@@ -71,7 +71,7 @@ fn unclean_meta_data_are_not_dumped_until_the_log_is_applied() {
 }
 
 #[test]
-fn a_log_of_who_was_not_primary_is_only_emptied() {
+fn activity_log_of_a_secondary_is_only_cleared() {
     let directory = tempfile::tempdir().unwrap();
     let path = captured(directory.path(), "md-01-drbd0", 64 << 20);
     let bitmap = |path: &Path| std::fs::read(path).unwrap()[(64 << 20) - 40960..][..4096].to_vec();
@@ -82,7 +82,7 @@ fn a_log_of_who_was_not_primary_is_only_emptied() {
 }
 
 #[test]
-fn nothing_valid_is_said_so() {
+fn missing_meta_data_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let path = sparse(directory.path(), "empty", 1 << 20);
     assert_eq!(dumped(&path, true).unwrap_err().status, 1);
@@ -109,7 +109,7 @@ fn a_file_system_or_former_meta_data_are_not_overwritten_unasked() {
 }
 
 #[test]
-fn the_bytes_are_those_of_drbdmeta() {
+fn created_meta_data_matches_drbdmeta() {
     let directory = tempfile::tempdir().unwrap();
     for (name, bytes) in [("small", 64 << 20), ("odd", (100 << 20) + 512 * 3), ("big", 1 << 30)] {
         let ours = sparse(directory.path(), &format!("{name}.ours"), bytes);

@@ -48,10 +48,10 @@ fn drbdmeta(image: &Path, minor: &str, words: &[&str]) -> Option<Output> {
         return None;
     }
     let device = String::from_utf8(attached.stdout).ok()?.trim().to_owned();
-    let said =
+    let output =
         Command::new("drbdmeta").args(["--force", minor, "v08", &device, "internal"]).args(words).output();
     let _ = Command::new("losetup").args(["-d", &device]).status();
-    said.ok()
+    output.ok()
 }
 
 fn first_difference(a: &Path, b: &Path) -> Option<usize> {
@@ -80,15 +80,15 @@ fn a_dump_comes_back_as_the_same_bytes() {
     restore_md(&open(&ours), &mut text.as_bytes(), None, true).unwrap();
     let file = directory.path().join("dump");
     std::fs::write(&file, &text).unwrap();
-    let Some(said) = drbdmeta(&theirs, "-", &["restore-md", file.to_str().unwrap()]) else {
+    let Some(output) = drbdmeta(&theirs, "-", &["restore-md", file.to_str().unwrap()]) else {
         return println!("skip a_dump_comes_back_as_the_same_bytes: needs root, loop devices and drbdmeta");
     };
-    assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(first_difference(&ours, &theirs), None);
 }
 
 #[test]
-fn a_dump_that_is_none_changes_nothing() {
+fn invalid_dump_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = captured(directory.path(), "disk", "md-03d-drbd0-applied");
     let text = dumped(&path);
@@ -132,8 +132,8 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     }
     let directory = tempfile::tempdir().unwrap();
     let path = captured(directory.path(), "ours", "md-03d-drbd0-applied");
-    let disk = || open(&path).of_minor(Some(OURS));
-    LastKnown::forget(OURS);
+    let disk = || open(&path).with_minor(Some(OURS));
+    LastKnown::remove(OURS);
     // Finding the meta-data at its expected position records the disk's size.
     check_resize(&disk(), false).unwrap();
     let known = LastKnown::load(OURS).unwrap();
@@ -147,16 +147,16 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     assert!(String::from_utf8(text).unwrap().contains("### Device seems to have been resized!\n"));
     check_resize(&disk(), false).unwrap();
     assert_eq!(LastKnown::load(OURS).unwrap().bytes, GROWN_BYTES);
-    let said = drbdmeta(&theirs, &THEIRS.to_string(), &["check-resize"]);
+    let output = drbdmeta(&theirs, &THEIRS.to_string(), &["check-resize"]);
     for minor in [OURS, THEIRS] {
-        LastKnown::forget(minor);
+        LastKnown::remove(minor);
     }
-    let Some(said) = said.filter(|said| said.status.success()) else {
+    let Some(output) = output.filter(|output| output.status.success()) else {
         return println!(
             "skip meta_data_follow_the_end_of_a_disk_that_has_grown: needs loop devices and drbdmeta"
         );
     };
-    assert!(String::from_utf8_lossy(&said.stdout).contains("successfully moved"));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("successfully moved"));
     assert_eq!(first_difference(&path, &theirs), None);
     // Without the last-known file, the meta-data cannot be found.
     File::options().write(true).open(&path).unwrap().set_len(GROWN_BYTES + (1 << 20)).unwrap();
@@ -165,7 +165,7 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     // `up` starts with `apply-al`, which must move the meta-data too.
     LastKnown { bytes: GROWN_BYTES, path: None, device_uuid: 0 }.save(OURS);
     let moved = apply_al(&disk());
-    LastKnown::forget(OURS);
+    LastKnown::remove(OURS);
     moved.unwrap();
     dumped(&path);
 }

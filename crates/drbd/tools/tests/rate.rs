@@ -21,13 +21,13 @@ fn rate_and_plan(sections: &str) -> (u32, u32) {
 }
 
 #[test]
-fn the_rate_of_the_syncer_section_is_the_rate() {
+fn syncer_rate_is_a_fixed_rate() {
     assert_eq!(rate_and_plan("syncer { rate 30M; }"), (30 << 10, 0));
     assert_eq!(rate_and_plan("syncer { c-plan-ahead 15; rate 30M; }"), (30 << 10, 15));
 }
 
 #[test]
-fn that_of_the_disk_section_is_where_the_controller_begins() {
+fn disk_resync_rate_is_the_controllers_initial_rate() {
     assert_eq!(rate_and_plan("disk { resync-rate 30M; }"), (30 << 10, 20));
     assert_eq!(rate_and_plan(""), (250, 20));
 }

@@ -101,7 +101,7 @@ impl Flags {
     pub const INHERIT_JDATA: Self = Self(0x8000_0000);
 
     /// Returns whether every flag in `other` is set.
-    pub const fn has(self, other: Self) -> bool {
+    pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
@@ -152,7 +152,7 @@ pub enum FileType {
 
 impl FileType {
     /// Extracts the file type from an `st_mode` value. Returns `None` if the type bits are invalid.
-    pub const fn of_mode(mode: u32) -> Option<Self> {
+    pub const fn from_mode(mode: u32) -> Option<Self> {
         Some(match mode & MODE_TYPE {
             0o010_000 => Self::Fifo,
             0o020_000 => Self::CharacterDevice,
@@ -179,7 +179,7 @@ impl Dinode {
     pub fn check<'a>(block: &'a [u8], addr: u64, geometry: &Geometry) -> Result<&'a Self, Malformed> {
         const PLACE: &str = "dinode";
         BlockKind::Dinode.check(block)?;
-        let dinode = Self::of(block)?;
+        let dinode = Self::from_block(block)?;
         ensure(dinode.num.addr == addr, PLACE, "di_num.no_addr", dinode.num.addr, addr)?;
         let (height, depth, size) = (dinode.height.get(), dinode.depth.get(), dinode.size.get());
         let height_max = geometry.height_bytes.len() - 1;
@@ -191,9 +191,9 @@ impl Dinode {
             format_args!("at most {height_max}"),
         )?;
         let mode = dinode.mode.get();
-        let kind = FileType::of_mode(mode)
+        let kind = FileType::from_mode(mode)
             .ok_or_else(|| Malformed::new(PLACE, "di_mode", format_args!("{mode:o}"), "a type of file"))?;
-        if kind == FileType::Directory && dinode.flags().has(Flags::EXHASH) {
+        if kind == FileType::Directory && dinode.flags().contains(Flags::EXHASH) {
             ensure(depth <= DEPTH_MAX, PLACE, "di_depth", depth, format_args!("at most {DEPTH_MAX}"))?;
             ensure(
                 size == 8 << depth,
@@ -215,7 +215,7 @@ impl Dinode {
     ///
     /// # Errors
     /// `Malformed` if the block is too short.
-    pub fn of(block: &[u8]) -> Result<&Self, Malformed> {
+    pub fn from_block(block: &[u8]) -> Result<&Self, Malformed> {
         let short = || Malformed::new("dinode", "length", block.len(), DINODE_BYTES);
         Self::ref_from_prefix(block).map(|(dinode, _)| dinode).map_err(|_| short())
     }
@@ -226,7 +226,7 @@ impl Dinode {
 
     /// The file type, or `None` if the mode is invalid, which `check` rejects.
     pub fn file_type(&self) -> Option<FileType> {
-        FileType::of_mode(self.mode.get())
+        FileType::from_mode(self.mode.get())
     }
 
     pub fn is_directory(&self) -> bool {

@@ -44,10 +44,10 @@ pub struct Dirent {
 const DIRENT_BYTES: usize = size_of::<Dirent>();
 
 /// Size of a directory entry with a one-byte name.
-pub const DIRENT_BYTES_MIN: usize = bytes_for(1);
+pub const DIRENT_BYTES_MIN: usize = dirent_size(1);
 
 /// The size, including padding, of a directory entry whose name has `name_bytes` bytes (`GFS2_DIRENT_SIZE`).
-pub const fn bytes_for(name_bytes: usize) -> usize {
+pub const fn dirent_size(name_bytes: usize) -> usize {
     (DIRENT_BYTES + name_bytes).next_multiple_of(8)
 }
 
@@ -113,7 +113,7 @@ impl Leaf {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// Byte offset of the entry in the entry area.
-    pub at: usize,
+    pub offset: usize,
     pub dirent: &'a Dirent,
     /// The file name, which is empty if the entry is unused.
     pub name: &'a [u8],
@@ -126,27 +126,27 @@ impl Entry<'_> {
 
     /// The number of bytes that the entry occupies, excluding free space at its end.
     fn used(&self) -> usize {
-        if self.is_empty() { 0 } else { bytes_for(self.name.len()) }
+        if self.is_empty() { 0 } else { dirent_size(self.name.len()) }
     }
 }
 
 /// An iterator over all entries, including an unused first one. Stops after the first malformed entry.
 #[derive(Clone, Debug)]
 struct Entries<'a> {
-    names: &'a [u8],
+    area: &'a [u8],
     at: usize,
 }
 
 impl<'a> Entries<'a> {
     fn read(&self) -> Result<Entry<'a>, Malformed> {
         const PLACE: &str = "gfs2_dirent";
-        let rest = &self.names[self.at..];
+        let rest = &self.area[self.at..];
         let (dirent, after) = Dirent::ref_from_prefix(rest)
             .map_err(|_| Malformed::new(PLACE, "room", rest.len(), DIRENT_BYTES))?;
         let (record, name) = (dirent.record_bytes.get() as usize, dirent.name_bytes.get() as usize);
-        let whole = record >= DIRENT_BYTES && record.is_multiple_of(8) && record <= rest.len();
+        let is_valid = record >= DIRENT_BYTES && record.is_multiple_of(8) && record <= rest.len();
         ensure(
-            whole,
+            is_valid,
             PLACE,
             "de_rec_len",
             record,
@@ -154,11 +154,11 @@ impl<'a> Entries<'a> {
         )?;
         if dirent.inum.addr == 0 || dirent.inum.formal_ino == 0 {
             ensure(self.at == 0, PLACE, "de_inum", 0, "an inode in all but the first entry")?;
-            return Ok(Entry { at: self.at, dirent, name: &[] });
+            return Ok(Entry { offset: self.at, dirent, name: &[] });
         }
         let fits = (1..=NAME_BYTES_MAX.min(record - DIRENT_BYTES)).contains(&name);
         ensure(fits, PLACE, "de_name_len", name, format_args!("1 to {}", record - DIRENT_BYTES))?;
-        Ok(Entry { at: self.at, dirent, name: &after[..name] })
+        Ok(Entry { offset: self.at, dirent, name: &after[..name] })
     }
 }
 
@@ -166,13 +166,13 @@ impl<'a> Iterator for Entries<'a> {
     type Item = Result<Entry<'a>, Malformed>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.at >= self.names.len() {
+        if self.at >= self.area.len() {
             return None;
         }
         let entry = self.read();
         self.at = match &entry {
             Ok(entry) => self.at + entry.dirent.record_bytes.get() as usize,
-            Err(_) => self.names.len(),
+            Err(_) => self.area.len(),
         };
         Some(entry)
     }
@@ -182,8 +182,8 @@ impl<'a> Iterator for Entries<'a> {
 ///
 /// # Errors
 /// Yields `Malformed` for an invalid entry, and then stops.
-pub fn entries(names: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, Malformed>> {
-    Entries { names, at: 0 }.filter(|entry| !entry.as_ref().is_ok_and(Entry::is_empty))
+pub fn entries(area: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, Malformed>> {
+    Entries { area, at: 0 }.filter(|entry| !entry.as_ref().is_ok_and(Entry::is_empty))
 }
 
 /// Looks up `name` and returns its entry and the offset of the preceding entry, which `remove` needs.
@@ -191,17 +191,17 @@ pub fn entries(names: &[u8]) -> impl Iterator<Item = Result<Entry<'_>, Malformed
 /// # Errors
 /// `Malformed` if an entry is invalid.
 pub fn find<'a>(
-    names: &'a [u8],
+    area: &'a [u8],
     name: &[u8],
     hash: u32,
 ) -> Result<Option<(Entry<'a>, Option<usize>)>, Malformed> {
     let mut previous = None;
-    for entry in (Entries { names, at: 0 }) {
+    for entry in (Entries { area, at: 0 }) {
         let entry = entry?;
         if entry.dirent.hash == hash && entry.name == name {
             return Ok(Some((entry, previous)));
         }
-        previous = Some(entry.at);
+        previous = Some(entry.offset);
     }
     Ok(None)
 }
@@ -210,11 +210,11 @@ pub fn find<'a>(
 ///
 /// # Errors
 /// `Malformed` if an entry is invalid.
-pub fn find_room(names: &[u8], name_bytes: usize) -> Result<Option<usize>, Malformed> {
-    for entry in (Entries { names, at: 0 }) {
+pub fn find_space(area: &[u8], name_bytes: usize) -> Result<Option<usize>, Malformed> {
+    for entry in (Entries { area, at: 0 }) {
         let entry = entry?;
-        if entry.dirent.record_bytes.get() as usize - entry.used() >= bytes_for(name_bytes) {
-            return Ok(Some(entry.at));
+        if entry.dirent.record_bytes.get() as usize - entry.used() >= dirent_size(name_bytes) {
+            return Ok(Some(entry.offset));
         }
     }
     Ok(None)
@@ -241,34 +241,34 @@ impl<'a> NewEntry<'a> {
     }
 }
 
-fn dirent_mut(names: &mut [u8], at: usize) -> &mut Dirent {
-    Dirent::mut_from_prefix(&mut names[at..]).expect("the offset is that of an entry").0
+fn dirent_mut(area: &mut [u8], at: usize) -> &mut Dirent {
+    Dirent::mut_from_prefix(&mut area[at..]).expect("the offset is that of an entry").0
 }
 
 /// Initializes an entry area as a single unused entry.
 ///
 /// # Panics
 /// If the area is shorter than an entry header.
-pub fn clear(names: &mut [u8]) {
-    names.fill(0);
-    let length = names.len() as u16;
-    dirent_mut(names, 0).record_bytes = U16::new(length);
+pub fn clear(area: &mut [u8]) {
+    area.fill(0);
+    let length = area.len() as u16;
+    dirent_mut(area, 0).record_bytes = U16::new(length);
 }
 
 /// Inserts `new` into the free space of the entry at offset `at`, as returned by `find_space`.
 ///
 /// # Panics
 /// If that entry has too little free space.
-pub fn insert(names: &mut [u8], at: usize, new: &NewEntry<'_>) {
-    let before = dirent_mut(names, at);
+pub fn insert(area: &mut [u8], at: usize, new: &NewEntry<'_>) {
+    let before = dirent_mut(area, at);
     let record = before.record_bytes.get() as usize;
     let is_empty = before.inum.addr == 0 || before.inum.formal_ino == 0;
-    let used = if is_empty { 0 } else { bytes_for(before.name_bytes.get() as usize) };
-    assert!(record >= used + bytes_for(new.name.len()), "no room for a name of {} bytes", new.name.len());
+    let used = if is_empty { 0 } else { dirent_size(before.name_bytes.get() as usize) };
+    assert!(record >= used + dirent_size(new.name.len()), "no room for a name of {} bytes", new.name.len());
     if used > 0 {
         before.record_bytes = U16::new(used as u16);
     }
-    *dirent_mut(names, at + used) = Dirent {
+    *dirent_mut(area, at + used) = Dirent {
         inum: new.inum,
         hash: U32::new(new.hash),
         record_bytes: U16::new((record - used) as u16),
@@ -277,24 +277,20 @@ pub fn insert(names: &mut [u8], at: usize, new: &NewEntry<'_>) {
         read_ahead: U16::new(new.read_ahead),
         pad: [0; 12],
     };
-    names[at + used + DIRENT_BYTES..][..new.name.len()].copy_from_slice(new.name);
+    area[at + used + DIRENT_BYTES..][..new.name.len()].copy_from_slice(new.name);
 }
 
 /// Removes the entry at offset `at` and merges its space into the preceding entry.
 ///
 /// # Panics
 /// If `at` and `previous` are not the offsets of adjacent entries, as `find` reports them.
-pub fn remove(names: &mut [u8], at: usize, previous: Option<usize>) {
-    let record = dirent_mut(names, at).record_bytes.get();
+pub fn remove(area: &mut [u8], at: usize, previous: Option<usize>) {
+    let record = dirent_mut(area, at).record_bytes.get();
     match previous {
-        None => dirent_mut(names, at).inum = Inum::default(),
+        None => dirent_mut(area, at).inum = Inum::default(),
         Some(previous) => {
-            let before = dirent_mut(names, previous);
-            assert_eq!(
-                previous + before.record_bytes.get() as usize,
-                at,
-                "the entries are not adjacent"
-            );
+            let before = dirent_mut(area, previous);
+            assert_eq!(previous + before.record_bytes.get() as usize, at, "the entries are not adjacent");
             before.record_bytes = U16::new(before.record_bytes.get() + record);
         }
     }
@@ -304,8 +300,8 @@ pub fn remove(names: &mut [u8], at: usize, previous: Option<usize>) {
 ///
 /// # Panics
 /// If `at` leaves no space for an entry header.
-pub fn replace(names: &mut [u8], at: usize, inum: Inum, kind: u16) {
-    let dirent = dirent_mut(names, at);
+pub fn replace(area: &mut [u8], at: usize, inum: Inum, kind: u16) {
+    let dirent = dirent_mut(area, at);
     dirent.inum = inum;
     dirent.kind = U16::new(kind);
 }
@@ -318,7 +314,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::{NewEntry, bytes_for, clear, entries, find, find_room, insert, remove};
+    use super::{NewEntry, clear, dirent_size, entries, find, find_space, insert, remove};
     use crate::header::Inum;
 
     proptest! {
@@ -330,18 +326,18 @@ mod tests {
             let mut expected = BTreeMap::new();
             for (name, ino) in &steps {
                 let new = NewEntry::new(name.as_bytes(), Inum::new(*ino, *ino), 8);
-                let found = find(&names, new.name, new.hash).unwrap().map(|(entry, previous)| (entry.at, previous));
+                let found = find(&names, new.name, new.hash).unwrap().map(|(entry, previous)| (entry.offset, previous));
                 match found {
                     Some((at, previous)) => {
                         remove(&mut names, at, previous);
                         prop_assert!(expected.remove(name.as_bytes()).is_some());
                     }
-                    None => match find_room(&names, name.len()).unwrap() {
+                    None => match find_space(&names, name.len()).unwrap() {
                         Some(at) => {
                             insert(&mut names, at, &new);
                             expected.insert(name.as_bytes().to_vec(), *ino);
                         }
-                        None => prop_assert!(expected.keys().map(|name| bytes_for(name.len())).sum::<usize>() > 1000),
+                        None => prop_assert!(expected.keys().map(|name| dirent_size(name.len())).sum::<usize>() > 1000),
                     },
                 }
                 let seen: BTreeMap<Vec<u8>, u64> = entries(&names)
@@ -355,7 +351,7 @@ mod tests {
         #[test]
         fn parsing_arbitrary_bytes_does_not_panic(names in proptest::collection::vec(any::<u8>(), 0..400)) {
             let _ = entries(&names).count();
-            let _ = find_room(&names, 3);
+            let _ = find_space(&names, 3);
         }
     }
 }

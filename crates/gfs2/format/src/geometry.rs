@@ -121,7 +121,7 @@ mod tests {
     use super::{BlockSize, Geometry};
 
     #[test]
-    fn of_4_kib() {
+    fn capacities_of_4_kib_blocks() {
         let geometry = Geometry::new(BlockSize::DEFAULT);
         assert_eq!((geometry.dinode_pointers, geometry.indirect_pointers), (483, 509));
         assert_eq!((geometry.stuffed_bytes_max, geometry.payload_bytes), (3864, 4072));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn invalid_block_sizes_are_rejected() {
         for bytes in [0, 1, 256, 511, 1000, 8192, u32::MAX] {
             assert!(BlockSize::new(bytes).is_err(), "{bytes}");
         }

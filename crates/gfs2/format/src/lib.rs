@@ -6,17 +6,17 @@
 //! `include/uapi/linux/gfs2_ondisk.h` of Linux 6.1; the meaning of the fields follows `fs/gfs2` and
 //! gfs2-utils 3.5.
 
-pub mod attribute;
 pub mod dinode;
 pub mod directory;
 mod geometry;
-pub mod group_plan;
 mod header;
 pub mod log;
 mod malformed;
 pub mod quota;
 pub mod resource_group;
+pub mod rgrp_plan;
 mod superblock;
+pub mod xattr;
 
 pub use geometry::{BlockSize, Geometry};
 pub use header::{BlockKind, HEADER_BYTES, Inum, MAGIC, MetaHeader};

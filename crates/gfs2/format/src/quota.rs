@@ -64,7 +64,7 @@ impl QuotaChange {
     }
 
     /// The user or group whose usage this record changes.
-    pub fn whom(&self) -> QuotaId {
+    pub fn quota_id(&self) -> QuotaId {
         if self.flags.get() & 1 == 1 { QuotaId::User(self.id.get()) } else { QuotaId::Group(self.id.get()) }
     }
 }

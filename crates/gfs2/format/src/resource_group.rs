@@ -41,7 +41,7 @@ impl BlockState {
 /// An entry of the `rindex` file, which locates one resource group (`struct gfs2_rindex`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-pub struct IndexEntry {
+pub struct RindexEntry {
     /// Address of the resource group's header block.
     pub addr: U64,
     /// Number of header and bitmap blocks.
@@ -59,7 +59,7 @@ pub struct IndexEntry {
 /// The header in the first block of a resource group (`struct gfs2_rgrp`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-pub struct GroupHeader {
+pub struct RgrpHeader {
     pub header: MetaHeader,
     /// `GFS2_RGF_*` flags, such as [`NO_ALLOCATION`] and [`TRIMMED`].
     pub flags: U32,
@@ -88,9 +88,9 @@ pub const NO_ALLOCATION: u32 = 0x0000_0008;
 /// `GFS2_RGF_TRIMMED`: the resource group's free blocks have been discarded.
 pub const TRIMMED: u32 = 0x0000_0010;
 
-const GROUP_BYTES: usize = size_of::<GroupHeader>();
+const GROUP_BYTES: usize = size_of::<RgrpHeader>();
 
-impl IndexEntry {
+impl RindexEntry {
     /// Checks that the entry is consistent and lies within a device of `device_blocks` blocks.
     ///
     /// # Errors
@@ -153,7 +153,7 @@ impl IndexEntry {
 
     /// Describes bitmap block number `index`: the first block address that it covers, and the byte range of
     /// the bitmap within it.
-    pub fn part(&self, index: u32, geometry: &Geometry) -> (u64, Range<usize>) {
+    pub fn bitmap_part(&self, index: u32, geometry: &Geometry) -> (u64, Range<usize>) {
         let first = geometry.block.bytes() - GROUP_BYTES;
         let total = self.bitmap_bytes.get() as usize;
         if index == 0 {
@@ -165,13 +165,13 @@ impl IndexEntry {
     }
 }
 
-impl GroupHeader {
+impl RgrpHeader {
     /// Validates `block` and returns its resource group header.
     ///
     /// # Errors
     /// `Malformed` if the block is of another kind, its counts exceed the size in `index`, or its checksum is
     /// wrong.
-    pub fn check<'a>(block: &'a [u8], index: &IndexEntry) -> Result<&'a Self, Malformed> {
+    pub fn check<'a>(block: &'a [u8], index: &RindexEntry) -> Result<&'a Self, Malformed> {
         const PLACE: &str = "rgrp";
         BlockKind::ResourceGroup.check(block)?;
         let (group, _) = Self::ref_from_prefix(block)
@@ -189,7 +189,7 @@ impl GroupHeader {
     }
 
     /// Builds the header, including its checksum, for the resource group that `index` describes.
-    pub fn new(index: &IndexEntry, skip: u32, free: u32, dinodes: u32) -> Self {
+    pub fn new(index: &RindexEntry, skip: u32, free: u32, dinodes: u32) -> Self {
         let mut group = Self {
             header: BlockKind::ResourceGroup.header(0),
             flags: U32::ZERO,
@@ -267,7 +267,7 @@ pub fn count(bitmap: &[u8], wanted: BlockState) -> u32 {
         .sum()
 }
 
-const _: () = assert!(GROUP_BYTES == 128 && size_of::<IndexEntry>() == 96);
+const _: () = assert!(GROUP_BYTES == 128 && size_of::<RindexEntry>() == 96);
 
 #[cfg(test)]
 mod tests {

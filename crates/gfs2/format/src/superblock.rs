@@ -115,7 +115,7 @@ impl Superblock {
     ///
     /// # Panics
     /// If `block_bytes` is invalid, which `read` and `new` rule out.
-    pub fn block(&self) -> BlockSize {
+    pub fn block_size(&self) -> BlockSize {
         BlockSize::new(self.block_bytes.get()).expect("checked by `read`")
     }
 

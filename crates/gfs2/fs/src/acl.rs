@@ -4,7 +4,7 @@ use rustix::io::Errno;
 use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::stop::{Attempt, Stop};
+use crate::error::{Abort, Attempt};
 
 /// The xattr name of an inode's access ACL, without the `system.` prefix.
 pub(crate) const ACCESS: &[u8] = b"posix_acl_access";
@@ -33,32 +33,32 @@ struct Entry {
 
 /// A validated POSIX ACL, with its entries in the order of the xattr.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct AccessList(Vec<Entry>);
+pub(crate) struct Acl(Vec<Entry>);
 
 /// The mode and ACLs that a new inode inherits from its parent directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Inherited {
+pub(crate) struct InheritedAcls {
     pub mode: u32,
-    pub access: Option<AccessList>,
+    pub access: Option<Acl>,
     pub default: Option<Vec<u8>>,
 }
 
-impl Inherited {
+impl InheritedAcls {
     pub fn none(mode: u32) -> Self {
         Self { mode, access: None, default: None }
     }
 }
 
-impl AccessList {
+impl Acl {
     /// Parses an ACL from its xattr value.
     ///
     /// # Errors
     /// EINVAL if the ACL is malformed; EOPNOTSUPP if its version is unknown.
     pub fn read(bytes: &[u8]) -> Attempt<Self> {
-        let invalid = || Stop::Refused(Errno::INVAL);
+        let invalid = || Abort::Refused(Errno::INVAL);
         let (version, rest) = U32::ref_from_prefix(bytes).map_err(|_| invalid())?;
         if *version != VERSION {
-            return Err(Stop::Refused(Errno::OPNOTSUPP));
+            return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
         let entries = <[Entry]>::ref_from_bytes(rest).map_err(|_| invalid())?.to_vec();
         let count = |tag: u16| entries.iter().filter(|entry| entry.tag == tag).count();
@@ -79,7 +79,7 @@ impl AccessList {
     }
 
     /// Returns whether the mode bits express the whole ACL, so that it need not be stored.
-    pub fn is_only_mode(&self) -> bool {
+    pub fn is_equivalent_to_mode(&self) -> bool {
         self.0.len() == 3
     }
 
@@ -109,7 +109,7 @@ impl AccessList {
 
     /// Derives a new inode's access ACL and mode from this default ACL and the requested `mode`
     /// (`posix_acl_create_masq`).
-    pub fn handed_down(mut self, mode: u32) -> (Self, u32) {
+    pub fn inherit(mut self, mode: u32) -> (Self, u32) {
         let permissions = self.mode() & mode;
         self.set_mode(permissions);
         (self, mode & !0o777 | permissions)
@@ -118,7 +118,7 @@ impl AccessList {
 
 #[cfg(test)]
 mod tests {
-    use super::{AccessList, GROUP_OBJ, MASK, OTHER, USER, USER_OBJ};
+    use super::{Acl, GROUP_OBJ, MASK, OTHER, USER, USER_OBJ};
 
     fn list(entries: &[(u16, u16, u32)]) -> Vec<u8> {
         let mut bytes = 2_u32.to_le_bytes().to_vec();
@@ -133,7 +133,7 @@ mod tests {
     const NONE: u32 = u32::MAX;
 
     #[test]
-    fn a_mask_stands_for_the_group() {
+    fn the_mask_entry_supplies_the_group_bits() {
         let bytes = list(&[
             (USER_OBJ, 7, NONE),
             (USER, 7, 1234),
@@ -141,17 +141,17 @@ mod tests {
             (MASK, 7, NONE),
             (OTHER, 5, NONE),
         ]);
-        let mut access = AccessList::read(&bytes).unwrap();
-        assert_eq!((access.mode(), access.is_only_mode()), (0o775, false));
+        let mut access = Acl::read(&bytes).unwrap();
+        assert_eq!((access.mode(), access.is_equivalent_to_mode()), (0o775, false));
         assert_eq!(access.to_bytes(), bytes);
-        let (mut new, mode) = access.clone().handed_down(0o100_644);
+        let (mut new, mode) = access.clone().inherit(0o100_644);
         assert_eq!((mode, new.mode()), (0o100_644, 0o644));
         access.set_mode(0o700);
         assert_eq!(access.mode(), 0o700);
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_acls_are_rejected() {
         for bad in [
             vec![],
             vec![2, 0, 0],
@@ -159,7 +159,7 @@ mod tests {
             list(&[(USER_OBJ, 7, NONE), (GROUP_OBJ, 5, NONE)]),
             list(&[(USER_OBJ, 7, NONE), (USER, 7, 1), (GROUP_OBJ, 5, NONE), (OTHER, 5, NONE)]),
         ] {
-            assert!(AccessList::read(&bad).is_err(), "{bad:?}");
+            assert!(Acl::read(&bad).is_err(), "{bad:?}");
         }
     }
 }

@@ -3,13 +3,13 @@
 
 use std::path::PathBuf;
 
-use gfs2_format::group_plan::Stripe;
 use gfs2_format::quota::QuotaId;
+use gfs2_format::rgrp_plan::Stripe;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::quota::{QuotaMode, QuotaUse};
-use crate::stop::Error;
+use crate::quota::{QuotaMode, QuotaUsage};
 
 /// The user or group to which a quota applies, by numeric ID.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -72,7 +72,8 @@ pub enum Request {
         /// Size of one disk's chunk in blocks, or 0.
         stripe_unit: u32,
         /// Only report the result, without changing anything.
-        is_dry: bool,
+        #[serde(rename = "is_dry")]
+        is_dry_run: bool,
     },
     /// Adds a journal and its per-node system files.
     AddJournal {
@@ -119,43 +120,45 @@ pub enum Reply {
 
 /// The directory that holds the control sockets of all GFS2 mounts: `gfs2` in `$LOCKSTEP_RUN` or
 /// /run/lockstep.
-pub fn directory() -> PathBuf {
+pub fn socket_directory() -> PathBuf {
     let run = std::env::var_os("LOCKSTEP_RUN").map_or_else(|| PathBuf::from("/run/lockstep"), PathBuf::from);
     run.join("gfs2")
 }
 
 /// The path of a mount's control socket. `device` is the `st_dev` of the mount's files, as `MAJOR:MINOR`.
-pub fn socket(device: &str) -> PathBuf {
-    directory().join(format!("{device}.sock"))
+pub fn socket_path(device: &str) -> PathBuf {
+    socket_directory().join(format!("{device}.sock"))
 }
 
 impl FileSystem {
     /// Executes an administrative request. Failures are returned as `Reply::Refused`.
     pub fn administer(&self, request: Request) -> Reply {
-        self.try_to(request).unwrap_or_else(|why| Reply::Refused(why.to_string()))
+        self.execute(request).unwrap_or_else(|why| Reply::Refused(why.to_string()))
     }
 
-    fn try_to(&self, request: Request) -> Result<Reply, Error> {
+    fn execute(&self, request: Request) -> Result<Reply, Error> {
         let is_change = !matches!(
             request,
             Request::Quotas
                 | Request::Freeze
                 | Request::Thaw
                 | Request::Upgrade
-                | Request::Grow { is_dry: true, .. }
+                | Request::Grow { is_dry_run: true, .. }
         );
         if is_change && self.core()?.is_frozen {
             return Ok(Reply::Refused("the file system is frozen; thaw it first".to_owned()));
         }
         if self.is_shared() && matches!(request, Request::Upgrade) {
-            return Ok(Reply::Refused("a lock_dlm mount cannot be upgraded in place; unmount it and mount it again".to_owned()));
+            return Ok(Reply::Refused(
+                "a lock_dlm mount cannot be upgraded in place; unmount it and mount it again".to_owned(),
+            ));
         }
         let block_bytes = self.geometry.block.bytes() as u64;
         let blocks = |bytes: u64| bytes.div_ceil(block_bytes);
         match request {
             Request::Quotas => {
                 let mode = self.core()?.quotas.mode;
-                let quota = |(id, QuotaUse { used, limit, warn }): (QuotaId, QuotaUse)| {
+                let quota = |(id, QuotaUsage { used, limit, warn }): (QuotaId, QuotaUsage)| {
                     let [used_bytes, limit_bytes, warn_bytes] =
                         [used, limit, warn].map(|blocks| blocks.saturating_mul(block_bytes));
                     Quota { account: id.into(), used_bytes, limit_bytes, warn_bytes }
@@ -174,7 +177,7 @@ impl FileSystem {
                 let limit = self.quota(account.into())?.limit;
                 self.set_quota_limits(account.into(), limit, blocks(bytes))?;
             }
-            Request::Used(account, bytes) => self.set_quota_use(account.into(), blocks(bytes))?,
+            Request::Used(account, bytes) => self.set_quota_usage(account.into(), blocks(bytes))?,
             Request::Freeze => match self.freeze() {
                 Err(Error::Refused(rustix::io::Errno::BUSY)) => {
                     return Ok(Reply::Refused("the file system is frozen already".to_owned()));
@@ -193,9 +196,9 @@ impl FileSystem {
                 }
                 done => done?,
             },
-            Request::Grow { stripe_width, stripe_unit, is_dry } => {
+            Request::Grow { stripe_width, stripe_unit, is_dry_run } => {
                 let stripe = Stripe { width: stripe_width, unit: stripe_unit };
-                let growth = if is_dry { self.growth(stripe) } else { self.grow(stripe) }?;
+                let growth = if is_dry_run { self.plan_growth(stripe) } else { self.grow(stripe) }?;
                 let (begin, device, groups) = (growth.begin, growth.device, growth.groups());
                 return Ok(Reply::Growth { begin, device, groups });
             }

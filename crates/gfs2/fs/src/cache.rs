@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::cluster::LockName;
+use crate::glock::LockName;
 
 /// The contents of a block. It is copied on write, so a reference is an immutable snapshot.
 pub(crate) type Block = Arc<[u8]>;
 
 /// The role of a cached block in the running transaction.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum State {
+pub(crate) enum BufferState {
     /// The running transaction has not modified the block.
     Clean,
     /// The block is modified and will be logged as metadata.
@@ -23,22 +23,22 @@ pub(crate) enum State {
 
 /// One cached block and its transaction and lock state.
 #[derive(Clone, Debug)]
-pub(crate) struct Slot {
+pub(crate) struct Buffer {
     pub data: Block,
-    pub state: State,
+    pub state: BufferState,
     /// For a modified bitmap block, its last committed contents. Blocks freed since then must not be
     /// reallocated, because after a crash they would still belong to their previous inode.
-    pub stable: Option<Block>,
+    pub committed: Option<Block>,
     /// ID of the last attempt that saved this buffer in its undo log.
     pub saved_by: u64,
     /// The glock that protects the block, or `None` until a transaction first uses the block.
-    pub owner: Option<LockName>,
+    pub glock: Option<LockName>,
     recently_used: bool,
 }
 
-impl Slot {
-    pub fn new(data: Block, state: State, saved_by: u64) -> Self {
-        Self { data, state, stable: None, saved_by, owner: None, recently_used: true }
+impl Buffer {
+    pub fn new(data: Block, state: BufferState, saved_by: u64) -> Self {
+        Self { data, state, committed: None, saved_by, glock: None, recently_used: true }
     }
 }
 
@@ -47,11 +47,11 @@ impl Slot {
 /// Invariants: modified, pinned and uncommitted bitmap blocks are never evicted, and a disk read never
 /// overwrites a block that changed while the read was in flight.
 #[derive(Debug)]
-pub(crate) struct Cache {
-    slots: FxHashMap<u64, Slot>,
+pub(crate) struct BufferCache {
+    buffers: FxHashMap<u64, Buffer>,
     /// The addresses of all buffers, next eviction candidate first. May also contain addresses that are no
     /// longer cached.
-    order: VecDeque<u64>,
+    eviction_order: VecDeque<u64>,
     blocks_max: usize,
     /// The ID of the latest read in flight for each block address.
     reads: FxHashMap<u64, u64>,
@@ -60,19 +60,19 @@ pub(crate) struct Cache {
     pinned: Vec<u64>,
     /// On a shared mount, the cached blocks of each glock. The key `None` holds blocks whose glock is not
     /// known yet.
-    covered: Option<FxHashMap<Option<LockName>, FxHashSet<u64>>>,
+    by_glock: Option<FxHashMap<Option<LockName>, FxHashSet<u64>>>,
 }
 
-impl Cache {
+impl BufferCache {
     pub fn new(blocks_max: usize) -> Self {
         Self {
-            slots: FxHashMap::default(),
-            order: VecDeque::new(),
+            buffers: FxHashMap::default(),
+            eviction_order: VecDeque::new(),
             blocks_max,
             reads: FxHashMap::default(),
             reads_begun: 0,
             pinned: Vec::new(),
-            covered: None,
+            by_glock: None,
         }
     }
 
@@ -86,49 +86,54 @@ impl Cache {
         self.pinned.push(addr);
     }
 
-    pub fn get(&mut self, addr: u64) -> Option<&mut Slot> {
-        let slot = self.slots.get_mut(&addr)?;
-        slot.recently_used = true;
-        Some(slot)
+    pub fn get(&mut self, addr: u64) -> Option<&mut Buffer> {
+        let buffer = self.buffers.get_mut(&addr)?;
+        buffer.recently_used = true;
+        Some(buffer)
     }
 
     /// Returns a buffer without marking it as recently used.
-    pub fn peek(&mut self, addr: u64) -> Option<&mut Slot> {
-        self.slots.get_mut(&addr)
+    pub fn peek(&mut self, addr: u64) -> Option<&mut Buffer> {
+        self.buffers.get_mut(&addr)
     }
 
     pub fn contains(&self, addr: u64) -> bool {
-        self.slots.contains_key(&addr)
+        self.buffers.contains_key(&addr)
     }
 
     /// Inserts a buffer and returns the one that it replaces.
-    pub fn put(&mut self, addr: u64, slot: Slot) -> Option<Slot> {
+    pub fn put(&mut self, addr: u64, buffer: Buffer) -> Option<Buffer> {
         // A read in flight would now return stale data.
         self.reads.remove(&addr);
-        let owner = slot.owner;
-        let before = self.slots.insert(addr, slot);
-        self.note(addr, before.as_ref().map(|slot| slot.owner), Some(owner));
+        let owner = buffer.glock;
+        let before = self.buffers.insert(addr, buffer);
+        self.update_glock_index(addr, before.as_ref().map(|buffer| buffer.glock), Some(owner));
         if before.is_none() {
-            self.order.push_back(addr);
+            self.eviction_order.push_back(addr);
             // Drop the stale addresses that removed blocks have left in the queue.
-            if self.order.len() > 2 * self.slots.len() + 1024 {
-                self.order = self.slots.keys().copied().collect();
+            if self.eviction_order.len() > 2 * self.buffers.len() + 1024 {
+                self.eviction_order = self.buffers.keys().copied().collect();
             }
         }
         before
     }
 
-    pub fn remove(&mut self, addr: u64) -> Option<Slot> {
+    pub fn remove(&mut self, addr: u64) -> Option<Buffer> {
         self.reads.remove(&addr);
-        let before = self.slots.remove(&addr)?;
-        self.note(addr, Some(before.owner), None);
+        let before = self.buffers.remove(&addr)?;
+        self.update_glock_index(addr, Some(before.glock), None);
         Some(before)
     }
 
     /// Moves `addr` from glock `before` to glock `after` in the index. An outer `None` means that the block
     /// is not cached.
-    fn note(&mut self, addr: u64, before: Option<Option<LockName>>, after: Option<Option<LockName>>) {
-        let Some(covered) = self.covered.as_mut().filter(|_| before != after) else { return };
+    fn update_glock_index(
+        &mut self,
+        addr: u64,
+        before: Option<Option<LockName>>,
+        after: Option<Option<LockName>>,
+    ) {
+        let Some(covered) = self.by_glock.as_mut().filter(|_| before != after) else { return };
         if let Some(before) = before
             && let Some(blocks) = covered.get_mut(&before)
         {
@@ -143,10 +148,10 @@ impl Cache {
     }
 
     /// Records that `lock` protects the cached block at `addr`, unless its glock is known already.
-    pub fn cover(&mut self, addr: u64, lock: LockName) {
-        if let Some(slot) = self.slots.get_mut(&addr).filter(|slot| slot.owner.is_none()) {
-            slot.owner = Some(lock);
-            self.note(addr, Some(None), Some(Some(lock)));
+    pub fn assign_glock(&mut self, addr: u64, lock: LockName) {
+        if let Some(buffer) = self.buffers.get_mut(&addr).filter(|buffer| buffer.glock.is_none()) {
+            buffer.glock = Some(lock);
+            self.update_glock_index(addr, Some(None), Some(Some(lock)));
         }
     }
 
@@ -155,23 +160,23 @@ impl Cache {
     ///
     /// # Panics
     /// If one of those blocks is modified.
-    pub fn forget_owned(&mut self, lock: LockName) {
+    pub fn invalidate_glock(&mut self, lock: LockName) {
         self.reads.clear();
-        let Some(covered) = &mut self.covered else { return };
+        let Some(covered) = &mut self.by_glock else { return };
         for addr in [Some(lock), None].iter().filter_map(|owner| covered.remove(owner)).flatten() {
-            let slot = self.slots.remove(&addr);
+            let buffer = self.buffers.remove(&addr);
             assert!(
-                slot.is_none_or(|slot| slot.state == State::Clean),
+                buffer.is_none_or(|slot| slot.state == BufferState::Clean),
                 "block {addr} is dirty while its glock is being released"
             );
         }
     }
 
     /// Empties the cache, which must be clean, and starts tracking the glock of each block.
-    pub fn forget_all(&mut self) {
+    pub fn enable_glock_tracking(&mut self) {
         self.reads.clear();
-        self.slots.clear();
-        self.covered = Some(FxHashMap::default());
+        self.buffers.clear();
+        self.by_glock = Some(FxHashMap::default());
     }
 
     /// Registers a disk read of `addr` and returns the ID to pass to `end_read`.
@@ -185,8 +190,8 @@ impl Cache {
     pub fn end_read(&mut self, addr: u64, number: u64, data: Block) {
         if self.reads.get(&addr) == Some(&number) {
             self.reads.remove(&addr);
-            if !self.slots.contains_key(&addr) {
-                self.put(addr, Slot::new(data, State::Clean, 0));
+            if !self.buffers.contains_key(&addr) {
+                self.put(addr, Buffer::new(data, BufferState::Clean, 0));
             }
         }
     }
@@ -195,19 +200,21 @@ impl Cache {
     /// which `is_needed` is true.
     pub fn shrink(&mut self, is_needed: impl Fn(u64) -> bool) {
         // Each buffer is visited at most twice; the first visit clears `recently_used`.
-        let mut looks = self.order.len() * 2;
-        while self.slots.len() > self.blocks_max && looks > 0 {
-            looks -= 1;
-            let Some(addr) = self.order.pop_front() else { break };
-            let Some(slot) = self.slots.get_mut(&addr) else { continue };
-            let is_busy = slot.state != State::Clean || slot.stable.is_some() || self.pinned.contains(&addr);
-            if slot.recently_used || is_busy || is_needed(addr) {
-                slot.recently_used = false;
-                self.order.push_back(addr);
+        let mut scans_left = self.eviction_order.len() * 2;
+        while self.buffers.len() > self.blocks_max && scans_left > 0 {
+            scans_left -= 1;
+            let Some(addr) = self.eviction_order.pop_front() else { break };
+            let Some(buffer) = self.buffers.get_mut(&addr) else { continue };
+            let is_busy = buffer.state != BufferState::Clean
+                || buffer.committed.is_some()
+                || self.pinned.contains(&addr);
+            if buffer.recently_used || is_busy || is_needed(addr) {
+                buffer.recently_used = false;
+                self.eviction_order.push_back(addr);
             } else {
-                let owner = slot.owner;
-                self.slots.remove(&addr);
-                self.note(addr, Some(owner), None);
+                let owner = buffer.glock;
+                self.buffers.remove(&addr);
+                self.update_glock_index(addr, Some(owner), None);
             }
         }
     }

@@ -10,9 +10,9 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::stop::{At, Attempt, Stop};
+use crate::bmap::pointers_mut;
+use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
-use crate::tree::pointers_mut;
 
 /// One entry of a directory listing.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -27,7 +27,7 @@ pub struct DirectoryEntry {
 
 /// The result of a directory lookup: the entry's inode and type, and its position for removal or replacement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found {
+pub(crate) struct DirentLocation {
     pub inum: Inum,
     pub kind: u16,
     /// Address of the dinode or leaf block that contains the entry.
@@ -51,7 +51,7 @@ fn hash_of_cookie(cookie: u64) -> u32 {
 }
 
 /// The byte offset of the directory entries in a dinode or leaf block.
-fn names_at(kind: BlockKind) -> usize {
+fn entries_offset(kind: BlockKind) -> usize {
     if kind == BlockKind::Dinode { DINODE_BYTES } else { LEAF_BYTES }
 }
 
@@ -59,13 +59,13 @@ impl Transaction<'_> {
     /// Returns a copy of the dinode of `dir`, or fails with ENOTDIR.
     pub fn directory(&mut self, dir: u64) -> Attempt<Dinode> {
         let block = self.dinode(dir)?;
-        let dinode = *Dinode::of(&block).at(dir)?;
-        if dinode.is_directory() { Ok(dinode) } else { Err(Stop::Refused(Errno::NOTDIR)) }
+        let dinode = *Dinode::from_block(&block).at(dir)?;
+        if dinode.is_directory() { Ok(dinode) } else { Err(Abort::Refused(Errno::NOTDIR)) }
     }
 
     /// The address and kind of the first block that can contain entries with this hash.
-    fn names_place(&mut self, dir: u64, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
-        if !dinode.flags().has(Flags::EXHASH) {
+    fn first_block_for_hash(&mut self, dir: u64, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
+        if !dinode.flags().contains(Flags::EXHASH) {
             return Ok((dir, BlockKind::Dinode));
         }
         let index = hash_index(hash, dinode.depth.get());
@@ -74,19 +74,24 @@ impl Transaction<'_> {
 
     /// Locates hash table entry `index`. Returns the address and kind of its block, and its byte offset in
     /// that block.
-    fn table_place(&mut self, dir: u64, dinode: &Dinode, index: u64) -> Attempt<(u64, BlockKind, usize)> {
+    fn locate_table_entry(
+        &mut self,
+        dir: u64,
+        dinode: &Dinode,
+        index: u64,
+    ) -> Attempt<(u64, BlockKind, usize)> {
         if dinode.is_stuffed() {
             return Ok((dir, BlockKind::Dinode, DINODE_BYTES + index as usize * 8));
         }
         let each = self.core.geometry.payload_bytes as u64 / 8;
         let extent = self.map(dir, index / each, 1)?;
         let missing = || Malformed::new("directory", "hash table", "a hole", "pointers to leaves");
-        let block = extent.physical.ok_or_else(|| Stop::damaged(dir, missing()))?;
+        let block = extent.physical.ok_or_else(|| Abort::corrupt(dir, missing()))?;
         Ok((block, BlockKind::JournaledData, HEADER_BYTES + (index % each) as usize * 8))
     }
 
     fn table_entry(&mut self, dir: u64, dinode: &Dinode, index: u64) -> Attempt<u64> {
-        let (addr, kind, at) = self.table_place(dir, dinode, index)?;
+        let (addr, kind, at) = self.locate_table_entry(dir, dinode, index)?;
         let block = self.block(addr, kind)?;
         let (pointer, _) = U64::ref_from_prefix(&block[at..]).expect("within the block");
         Ok(pointer.get())
@@ -96,8 +101,8 @@ impl Transaction<'_> {
         let dinode = self.directory(dir)?;
         let mut index = range.start;
         while index < range.end {
-            let (addr, kind, at) = self.table_place(dir, &dinode, index)?;
-            let pointers = pointers_mut(&mut self.change(addr, kind)?[at..]);
+            let (addr, kind, at) = self.locate_table_entry(dir, &dinode, index)?;
+            let pointers = pointers_mut(&mut self.modify(addr, kind)?[at..]);
             let here = pointers.len().min((range.end - index) as usize);
             pointers[..here].fill(U64::new(leaf));
             index += here as u64;
@@ -106,15 +111,17 @@ impl Transaction<'_> {
     }
 
     /// Looks up `name` in the directory `dir`.
-    pub fn find_name(&mut self, dir: u64, name: &[u8]) -> Attempt<Option<Found>> {
+    pub fn find_entry(&mut self, dir: u64, name: &[u8]) -> Attempt<Option<DirentLocation>> {
         let dinode = self.directory(dir)?;
         let hash = disk_hash(name);
-        let (mut addr, kind) = self.names_place(dir, &dinode, hash)?;
+        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, hash)?;
         for _ in 0..CHAIN_MAX {
             let block = self.block(addr, kind)?;
-            if let Some((entry, previous)) = directory::find(&block[names_at(kind)..], name, hash).at(addr)? {
+            if let Some((entry, previous)) =
+                directory::find(&block[entries_offset(kind)..], name, hash).at(addr)?
+            {
                 let (inum, kind) = (entry.dirent.inum, entry.dirent.kind.get());
-                return Ok(Some(Found { inum, kind, addr, at: entry.at, previous }));
+                return Ok(Some(DirentLocation { inum, kind, addr, at: entry.offset, previous }));
             }
             if kind == BlockKind::Dinode {
                 return Ok(None);
@@ -124,17 +131,19 @@ impl Transaction<'_> {
                 return Ok(None);
             }
         }
-        Err(circle(dir))
+        Err(leaf_cycle(dir))
     }
 
     /// Finds space for `new` without growing the directory. Returns the block's address and kind, and the
     /// offset to insert at.
-    fn find_room(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
+    fn find_space(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
         let dinode = self.directory(dir)?;
-        let (mut addr, kind) = self.names_place(dir, &dinode, new.hash)?;
+        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, new.hash)?;
         for _ in 0..CHAIN_MAX {
             let block = self.block(addr, kind)?;
-            if let Some(at) = directory::find_room(&block[names_at(kind)..], new.name.len()).at(addr)? {
+            if let Some(at) =
+                directory::find_space(&block[entries_offset(kind)..], new.name.len()).at(addr)?
+            {
                 return Ok(Some((addr, kind, at)));
             }
             if kind == BlockKind::Dinode {
@@ -145,28 +154,28 @@ impl Transaction<'_> {
                 return Ok(None);
             }
         }
-        Err(circle(dir))
+        Err(leaf_cycle(dir))
     }
 
     /// Adds an entry, growing the directory as needed. The name must not exist yet.
     ///
     /// # Errors
     /// ENOSPC.
-    pub fn add_name(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<()> {
+    pub fn add_entry(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<()> {
         let now = self.now;
         loop {
-            if let Some((addr, kind, at)) = self.find_room(dir, new)? {
-                directory::insert(&mut self.change(addr, kind)?[names_at(kind)..], at, new);
-                self.count_names(addr, kind, 1)?;
-                let (dinode, _) = self.change_dinode(dir)?;
+            if let Some((addr, kind, at)) = self.find_space(dir, new)? {
+                directory::insert(&mut self.modify(addr, kind)?[entries_offset(kind)..], at, new);
+                self.adjust_leaf_count(addr, kind, 1)?;
+                let (dinode, _) = self.modify_dinode(dir)?;
                 dinode.entries = U32::new(dinode.entries.get() + 1);
                 dinode.set_mtime(now);
                 dinode.set_ctime(now);
                 return Ok(());
             }
             let dinode = self.directory(dir)?;
-            if !dinode.flags().has(Flags::EXHASH) {
-                self.make_hashed(dir)?;
+            if !dinode.flags().contains(Flags::EXHASH) {
+                self.convert_to_exhash(dir)?;
             } else if self.split_leaf(dir, new.hash)? {
             } else if dinode.depth.get() < DEPTH_MAX {
                 self.double_table(dir)?;
@@ -177,7 +186,7 @@ impl Transaction<'_> {
     }
 
     /// Updates a leaf's entry count and timestamp. Does nothing for a stuffed directory.
-    fn count_names(&mut self, addr: u64, kind: BlockKind, change: i16) -> Attempt<()> {
+    fn adjust_leaf_count(&mut self, addr: u64, kind: BlockKind, change: i16) -> Attempt<()> {
         if kind == BlockKind::Leaf {
             let now = self.now;
             let leaf = self.leaf_mut(addr)?;
@@ -188,17 +197,21 @@ impl Transaction<'_> {
     }
 
     fn leaf_mut(&mut self, addr: u64) -> Attempt<&mut Leaf> {
-        let block = self.change(addr, BlockKind::Leaf)?;
+        let block = self.modify(addr, BlockKind::Leaf)?;
         Ok(Leaf::mut_from_prefix(block).expect("a block can hold a leaf header").0)
     }
 
     /// Removes an entry returned by `find_entry`, and updates the directory's count and times.
-    pub fn remove_name(&mut self, dir: u64, found: &Found) -> Attempt<()> {
+    pub fn remove_entry(&mut self, dir: u64, found: &DirentLocation) -> Attempt<()> {
         let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
-        directory::remove(&mut self.change(found.addr, kind)?[names_at(kind)..], found.at, found.previous);
-        self.count_names(found.addr, kind, -1)?;
+        directory::remove(
+            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            found.at,
+            found.previous,
+        );
+        self.adjust_leaf_count(found.addr, kind, -1)?;
         let now = self.now;
-        let (dinode, _) = self.change_dinode(dir)?;
+        let (dinode, _) = self.modify_dinode(dir)?;
         dinode.entries = U32::new(dinode.entries.get().saturating_sub(1));
         dinode.set_mtime(now);
         dinode.set_ctime(now);
@@ -206,11 +219,22 @@ impl Transaction<'_> {
     }
 
     /// Points an entry returned by `find_entry` at another inode.
-    pub fn replace_name(&mut self, dir: u64, found: &Found, inum: Inum, file_kind: u16) -> Attempt<()> {
+    pub fn replace_entry(
+        &mut self,
+        dir: u64,
+        found: &DirentLocation,
+        inum: Inum,
+        file_kind: u16,
+    ) -> Attempt<()> {
         let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
-        directory::replace(&mut self.change(found.addr, kind)?[names_at(kind)..], found.at, inum, file_kind);
+        directory::replace(
+            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            found.at,
+            inum,
+            file_kind,
+        );
         let now = self.now;
-        let (dinode, _) = self.change_dinode(dir)?;
+        let (dinode, _) = self.modify_dinode(dir)?;
         dinode.set_mtime(now);
         dinode.set_ctime(now);
         Ok(())
@@ -218,7 +242,7 @@ impl Transaction<'_> {
 
     fn new_leaf(&mut self, dir: u64, depth: u16, distance: u32) -> Attempt<u64> {
         let addr = self.allocate_metadata(dir, BlockKind::Leaf)?;
-        let block = self.change(addr, BlockKind::Leaf)?;
+        let block = self.modify(addr, BlockKind::Leaf)?;
         let jid = Leaf::ref_from_prefix(block).expect("a block can hold a leaf header").0.header.jid;
         let mut leaf = Leaf::new(dir, depth, distance);
         leaf.header.jid = jid;
@@ -228,31 +252,32 @@ impl Transaction<'_> {
     }
 
     /// Copies the entries in `names` whose hash passes `filter` into the leaf at address `to`.
-    fn copy_names(&mut self, names: &[u8], to: u64, which: impl Fn(u32) -> bool) -> Attempt<()> {
+    fn copy_entries(&mut self, names: &[u8], to: u64, filter: impl Fn(u32) -> bool) -> Attempt<()> {
         for entry in directory::entries(names) {
             let entry = entry.at(to)?;
             let dirent = entry.dirent;
-            if !which(dirent.hash.get()) {
+            if !filter(dirent.hash.get()) {
                 continue;
             }
             let (inum, kind, read_ahead) = (dirent.inum, dirent.kind.get(), dirent.read_ahead.get());
             let new = NewEntry { name: entry.name, hash: dirent.hash.get(), inum, kind, read_ahead };
-            let into = &mut self.change(to, BlockKind::Leaf)?[LEAF_BYTES..];
-            let at = directory::find_room(into, new.name.len()).at(to)?.ok_or(Stop::Refused(Errno::NOSPC))?;
+            let into = &mut self.modify(to, BlockKind::Leaf)?[LEAF_BYTES..];
+            let at =
+                directory::find_space(into, new.name.len()).at(to)?.ok_or(Abort::Refused(Errno::NOSPC))?;
             directory::insert(into, at, &new);
-            self.count_names(to, BlockKind::Leaf, 1)?;
+            self.adjust_leaf_count(to, BlockKind::Leaf, 1)?;
         }
         Ok(())
     }
 
     /// Converts a stuffed directory to a hashed one: moves its entries to a leaf and puts a hash table in
     /// their place.
-    fn make_hashed(&mut self, dir: u64) -> Attempt<()> {
+    fn convert_to_exhash(&mut self, dir: u64) -> Attempt<()> {
         let block = self.dinode(dir)?;
         let leaf = self.new_leaf(dir, 0, 1)?;
-        self.copy_names(&block[DINODE_BYTES..], leaf, |_| true)?;
+        self.copy_entries(&block[DINODE_BYTES..], leaf, |_| true)?;
         let entries = self.core.geometry.hash_pointers;
-        let (dinode, content) = self.change_dinode(dir)?;
+        let (dinode, content) = self.modify_dinode(dir)?;
         content.fill(0);
         pointers_mut(content)[..entries].fill(U64::new(leaf));
         dinode.size = U64::new(entries as u64 * 8);
@@ -280,11 +305,11 @@ impl Transaction<'_> {
         // Hashes below the divider move to the new leaf.
         let divider = (middle << (32 - depth)) as u32;
         let new = self.new_leaf(dir, leaf.depth.get() + 1, 1)?;
-        self.copy_names(&block[LEAF_BYTES..], new, |hash| hash < divider)?;
-        directory::clear(&mut self.change(old, BlockKind::Leaf)?[LEAF_BYTES..]);
+        self.copy_entries(&block[LEAF_BYTES..], new, |hash| hash < divider)?;
+        directory::clear(&mut self.modify(old, BlockKind::Leaf)?[LEAF_BYTES..]);
         let kept = self.leaf_mut(old)?;
         (kept.depth, kept.entries) = (U16::new(leaf.depth.get() + 1), U16::ZERO);
-        self.copy_names(&block[LEAF_BYTES..], old, |hash| hash >= divider)?;
+        self.copy_entries(&block[LEAF_BYTES..], old, |hash| hash >= divider)?;
         self.set_table(dir, start..middle, new)?;
         Ok(true)
     }
@@ -308,7 +333,7 @@ impl Transaction<'_> {
                 }
             }
         }
-        let (changed, _) = self.change_dinode(dir)?;
+        let (changed, _) = self.modify_dinode(dir)?;
         changed.size = U64::new(size);
         changed.depth = U16::new(dinode.depth.get() + 1);
         // Write each run of equal pointers in one call.
@@ -335,7 +360,7 @@ impl Transaction<'_> {
             }
             last = leaf.next.get();
         }
-        Err(Stop::Refused(Errno::NOSPC))
+        Err(Abort::Refused(Errno::NOSPC))
     }
 
     /// Lists entries in cookie order, starting at cookie `from`. Stops at the first leaf boundary after `max`
@@ -343,7 +368,7 @@ impl Transaction<'_> {
     pub fn list(&mut self, dir: u64, from: u64, max: usize) -> Attempt<Vec<DirectoryEntry>> {
         let dinode = self.directory(dir)?;
         let mut all = Vec::new();
-        if !dinode.flags().has(Flags::EXHASH) {
+        if !dinode.flags().contains(Flags::EXHASH) {
             let block = self.dinode(dir)?;
             collect(&block[DINODE_BYTES..], from, &mut all).at(dir)?;
             sort(&mut all);
@@ -353,10 +378,10 @@ impl Transaction<'_> {
         let mut index = hash_index(hash_of_cookie(from), depth);
         while index < 1 << depth && all.len() < max {
             let first = self.table_entry(dir, &dinode, index)?;
-            let mut some = Vec::new();
-            let leaf_depth = self.collect_chain(first, from, &mut some)?;
-            sort(&mut some);
-            all.extend(some);
+            let mut chain = Vec::new();
+            let leaf_depth = self.collect_chain(first, from, &mut chain)?;
+            sort(&mut chain);
+            all.extend(chain);
             let entries = 1_u64 << depth.saturating_sub(leaf_depth);
             index = (index & !(entries - 1)) + entries;
         }
@@ -375,14 +400,14 @@ impl Transaction<'_> {
                 return Ok(depth);
             }
         }
-        Err(circle(first))
+        Err(leaf_cycle(first))
     }
 
     /// Frees up to `steps` leaf chains of a deleted directory, from the end of the hash table. Returns true
     /// when none are left.
     pub fn free_leaves(&mut self, dir: u64, steps: u32) -> Attempt<bool> {
         let dinode = self.directory(dir)?;
-        if !dinode.flags().has(Flags::EXHASH) {
+        if !dinode.flags().contains(Flags::EXHASH) {
             return Ok(true);
         }
         let entries = 1_u64 << dinode.depth.get();
@@ -439,6 +464,6 @@ fn sort(entries: &mut [DirectoryEntry]) {
 }
 
 #[cold]
-fn circle(dir: u64) -> Stop {
-    Stop::damaged(dir, Malformed::new("directory leaf", "lf_next", "a cycle", "a chain that ends"))
+fn leaf_cycle(dir: u64) -> Abort {
+    Abort::corrupt(dir, Malformed::new("directory leaf", "lf_next", "a cycle", "a chain that ends"))
 }

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use gfs2_format::resource_group::{BLOCKS_PER_BYTE, BlockState, state};
 use rustix::io::Errno;
 
+use crate::error::{Abort, Error};
 use crate::file_system::FileSystem;
 use crate::log::Batch;
-use crate::stop::{Error, Stop};
 use crate::transaction::Core;
 
 /// The size of one discard request of `trim`, which blocks all other operations while it runs.
@@ -19,8 +19,10 @@ impl Core {
     fn freed_by(&mut self, batch: &Batch) -> Vec<Range<u64>> {
         let mut freed = Vec::new();
         for (addr, after) in batch.metadata() {
-            let Some(before) = self.cache.peek(*addr).and_then(|slot| slot.stable.as_ref()) else { continue };
-            let Some((first, bytes)) = self.groups.bitmap(*addr, &self.geometry) else { continue };
+            let Some(before) = self.cache.peek(*addr).and_then(|slot| slot.committed.as_ref()) else {
+                continue;
+            };
+            let Some((first, bytes)) = self.rgrps.bitmap(*addr, &self.geometry) else { continue };
             push_freed(&before[bytes.clone()], &after[bytes], first, &mut freed);
         }
         freed
@@ -78,7 +80,7 @@ impl FileSystem {
         }
         let shift = self.geometry.block.shift();
         let blocks_max = u32::try_from(min_bytes.max(TRIM_BYTES_MAX) >> shift).unwrap_or(u32::MAX);
-        let (mut trimmed, groups) = (0, self.core()?.groups.len());
+        let (mut trimmed, groups) = (0, self.core()?.rgrps.len());
         for group in 0..groups {
             let mut from = range.start.div_ceil(1 << shift);
             loop {
@@ -92,7 +94,7 @@ impl FileSystem {
                     }
                     // Discard inside the transaction, so that the blocks cannot be allocated meanwhile.
                     let done = self.device.discard(start, len);
-                    done.map_err(|why| Stop::Refused(Errno::from_io_error(&why).unwrap_or(Errno::IO)))?;
+                    done.map_err(|why| Abort::Refused(Errno::from_io_error(&why).unwrap_or(Errno::IO)))?;
                     Ok(Some((free.end, len)))
                 })?;
                 let Some((end, len)) = discarded else { break };

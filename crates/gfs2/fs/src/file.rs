@@ -6,12 +6,12 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use rustix::io::Errno;
 use zerocopy::big_endian::{U16, U32, U64};
 
-use crate::stop::{At, Attempt, Stop};
-use crate::transaction::{DataWrite, Source, Transaction};
+use crate::error::{Abort, AtBlock, Attempt};
+use crate::transaction::{DataWrite, Transaction, WriteSource};
 
 /// The source of one contiguous part of a read.
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum ReadSegment {
     /// Data copied from the cache: stuffed or journaled data.
     Bytes(Vec<u8>),
     /// Data to read from the device at this byte offset.
@@ -33,16 +33,16 @@ pub enum Seek {
 const SIZE_MAX: u64 = i64::MAX as u64;
 
 /// Maximum number of blocks that one attempt preallocates (64 MiB with 4 KiB blocks).
-const PREPARED_MAX: u64 = 16384;
+const PREALLOCATE_BLOCKS_MAX: u64 = 16384;
 
 impl Transaction<'_> {
-    fn regular(&mut self, ino: u64) -> Attempt<Dinode> {
+    fn regular_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
         let block = self.dinode(ino)?;
-        let dinode = *Dinode::of(&block).at(ino)?;
+        let dinode = *Dinode::from_block(&block).at(ino)?;
         match dinode.file_type() {
             Some(FileType::Regular) => Ok(dinode),
-            Some(FileType::Directory) => Err(Stop::Refused(Errno::ISDIR)),
-            _ => Err(Stop::Refused(Errno::INVAL)),
+            Some(FileType::Directory) => Err(Abort::Refused(Errno::ISDIR)),
+            _ => Err(Abort::Refused(Errno::INVAL)),
         }
     }
 
@@ -51,35 +51,37 @@ impl Transaction<'_> {
     }
 
     /// Maps up to `len` bytes at `offset` to segments, stopping at the end of the file. Does no data I/O.
-    pub fn plan_read(&mut self, ino: u64, offset: u64, len: usize) -> Attempt<Vec<Piece>> {
-        let dinode = self.regular(ino)?;
+    pub fn plan_read(&mut self, ino: u64, offset: u64, len: usize) -> Attempt<Vec<ReadSegment>> {
+        let dinode = self.regular_dinode(ino)?;
         let end = dinode.size.get().min(offset.saturating_add(len as u64));
         if offset >= end {
             return Ok(Vec::new());
         }
         if dinode.is_stuffed() {
             let block = self.dinode(ino)?;
-            return Ok(vec![Piece::Bytes(block[DINODE_BYTES..][offset as usize..end as usize].to_vec())]);
+            return Ok(vec![ReadSegment::Bytes(
+                block[DINODE_BYTES..][offset as usize..end as usize].to_vec(),
+            )]);
         }
-        let (size, mut at, mut pieces) = (self.block_bytes(), offset, Vec::new());
+        let (size, mut at, mut segments) = (self.block_bytes(), offset, Vec::new());
         while at < end {
             let within = at % size;
             let extent = self.map(ino, at / size, (end - at + within).div_ceil(size))?;
             let len = (extent.blocks * size - within).min(end - at) as usize;
-            pieces.push(match extent.physical {
-                None => Piece::Zeroes(len),
-                Some(block) if dinode.flags().has(Flags::JDATA) => {
+            segments.push(match extent.physical {
+                None => ReadSegment::Zeroes(len),
+                Some(block) if dinode.flags().contains(Flags::JDATA) => {
                     let len = len.min((size - within) as usize);
-                    Piece::Bytes(self.data_block(block)?[within as usize..][..len].to_vec())
+                    ReadSegment::Bytes(self.data_block(block)?[within as usize..][..len].to_vec())
                 }
-                Some(block) => Piece::Disk { offset: block * size + within, len },
+                Some(block) => ReadSegment::Disk { offset: block * size + within, len },
             });
-            at += match pieces.last() {
-                Some(Piece::Bytes(bytes)) => bytes.len() as u64,
+            at += match segments.last() {
+                Some(ReadSegment::Bytes(bytes)) => bytes.len() as u64,
                 _ => len as u64,
             };
         }
-        Ok(pieces)
+        Ok(segments)
     }
 
     /// Allocates blocks for `payload` at `offset` and queues the data writes. The immutable and append-only
@@ -88,18 +90,18 @@ impl Transaction<'_> {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG.
     pub fn plan_write(&mut self, ino: u64, offset: u64, payload: &[u8]) -> Attempt<()> {
-        let dinode = self.regular(ino)?;
+        let dinode = self.regular_dinode(ino)?;
         let end = offset.checked_add(payload.len() as u64).filter(|end| *end <= SIZE_MAX);
-        let end = end.ok_or(Stop::Refused(Errno::FBIG))?;
+        let end = end.ok_or(Abort::Refused(Errno::FBIG))?;
         let now = self.now;
         if dinode.is_stuffed() && end <= self.core.geometry.stuffed_bytes_max as u64 {
-            let (_, content) = self.change_dinode(ino)?;
+            let (_, content) = self.modify_dinode(ino)?;
             content[offset as usize..end as usize].copy_from_slice(payload);
         } else {
             self.unstuff(ino)?;
-            self.place_bytes(ino, offset..end, Some(payload), dinode.flags().has(Flags::JDATA))?;
+            self.allocate_range(ino, offset..end, Some(payload), dinode.flags().contains(Flags::JDATA))?;
         }
-        let (dinode, _) = self.change_dinode(ino)?;
+        let (dinode, _) = self.modify_dinode(ino)?;
         dinode.size = U64::new(dinode.size.get().max(end));
         dinode.set_mtime(now);
         dinode.set_ctime(now);
@@ -108,7 +110,7 @@ impl Transaction<'_> {
 
     /// Allocates the holes in a byte range and queues writes of `payload`. Without a payload, new blocks are
     /// zeroed and existing ones are left unchanged.
-    fn place_bytes(
+    fn allocate_range(
         &mut self,
         ino: u64,
         range: Range<u64>,
@@ -125,12 +127,12 @@ impl Transaction<'_> {
             if is_new {
                 extent = self.fill_hole(ino, at / size, extent.blocks.min(blocks))?;
             }
-            let physical = extent.physical.ok_or(Stop::Refused(Errno::IO))?;
+            let physical = extent.physical.ok_or(Abort::Refused(Errno::IO))?;
             let len = (extent.blocks * size - within).min(range.end - at);
             let from = (at - range.start) as usize;
             if is_journaled {
                 let part = payload.map(|payload| &payload[from..from + len as usize]);
-                self.place_journaled(physical, within as usize, len, part, is_new)?;
+                self.write_journaled(physical, within as usize, len, part, is_new)?;
             } else {
                 let whole = physical * size..(physical + extent.blocks) * size;
                 let part = whole.start + within..whole.start + within + len;
@@ -139,7 +141,7 @@ impl Transaction<'_> {
                         if is_new {
                             self.write_zeroes(whole.start..part.start);
                         }
-                        let source = Source::Payload(from..from + len as usize);
+                        let source = WriteSource::Payload(from..from + len as usize);
                         self.writes.push(DataWrite { offset: part.start, source });
                         if is_new {
                             self.write_zeroes(part.end..whole.end);
@@ -156,14 +158,16 @@ impl Transaction<'_> {
 
     fn write_zeroes(&mut self, range: Range<u64>) {
         if !range.is_empty() {
-            self.writes
-                .push(DataWrite { offset: range.start, source: Source::Zeroes(range.end - range.start) });
+            self.writes.push(DataWrite {
+                offset: range.start,
+                source: WriteSource::Zeroes(range.end - range.start),
+            });
         }
     }
 
     /// Writes `payload` into cached blocks of a file with journaled data. Without a payload, only creates new
     /// blocks as zeroes.
-    fn place_journaled(
+    fn write_journaled(
         &mut self,
         first: u64,
         within: usize,
@@ -175,7 +179,7 @@ impl Transaction<'_> {
         let (mut block, mut at, mut done) = (first, within, 0);
         while done < len as usize {
             let here = (size - at).min(len as usize - done);
-            let content = if is_new { self.create_data(block)? } else { self.change_data(block)? };
+            let content = if is_new { self.create_data(block)? } else { self.modify_data(block)? };
             if let Some(payload) = payload {
                 content[at..at + here].copy_from_slice(&payload[done..done + here]);
             }
@@ -188,22 +192,22 @@ impl Transaction<'_> {
     /// Sets a file's size. Shrinking only sets the `TRUNCATING` flag; the caller must then run `free_range`
     /// and `end_truncate`.
     pub fn resize(&mut self, ino: u64, new: u64) -> Attempt<()> {
-        let dinode = self.regular(ino)?;
+        let dinode = self.regular_dinode(ino)?;
         let (old, now) = (dinode.size.get(), self.now);
-        if dinode.flags().has(Flags::IMMUTABLE) || dinode.flags().has(Flags::APPEND_ONLY) {
-            return Err(Stop::Refused(Errno::PERM));
+        if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
         }
         if new > SIZE_MAX {
-            return Err(Stop::Refused(Errno::FBIG));
+            return Err(Abort::Refused(Errno::FBIG));
         }
         if new > self.core.geometry.stuffed_bytes_max as u64 {
             self.unstuff(ino)?;
         }
-        let is_stuffed = self.regular(ino)?.is_stuffed();
+        let is_stuffed = self.regular_dinode(ino)?.is_stuffed();
         if !is_stuffed && new < old {
-            self.clear_bytes(ino, new..new.next_multiple_of(self.block_bytes()))?;
+            self.zero_partial_block(ino, new..new.next_multiple_of(self.block_bytes()))?;
         }
-        let (dinode, content) = self.change_dinode(ino)?;
+        let (dinode, content) = self.modify_dinode(ino)?;
         dinode.size = U64::new(new);
         dinode.set_mtime(now);
         dinode.set_ctime(now);
@@ -217,8 +221,8 @@ impl Transaction<'_> {
 
     /// Clears the `TRUNCATING` flag once all blocks beyond the new size are freed. An empty file becomes
     /// stuffed again.
-    pub fn end_cut(&mut self, ino: u64) -> Attempt<()> {
-        let (dinode, content) = self.change_dinode(ino)?;
+    pub fn end_truncate(&mut self, ino: u64) -> Attempt<()> {
+        let (dinode, content) = self.modify_dinode(ino)?;
         dinode.flags = U32::new(dinode.flags().without(Flags::TRUNCATING).0);
         if dinode.size == 0 {
             dinode.height = U16::ZERO;
@@ -228,16 +232,16 @@ impl Transaction<'_> {
     }
 
     /// Zeroes a byte range that lies within one block, unless that block is a hole.
-    fn clear_bytes(&mut self, ino: u64, range: Range<u64>) -> Attempt<()> {
+    fn zero_partial_block(&mut self, ino: u64, range: Range<u64>) -> Attempt<()> {
         if range.is_empty() {
             return Ok(());
         }
         let size = self.block_bytes();
-        let is_journaled = self.regular(ino)?.flags().has(Flags::JDATA);
+        let is_journaled = self.regular_dinode(ino)?.flags().contains(Flags::JDATA);
         let Some(block) = self.map(ino, range.start / size, 1)?.physical else { return Ok(()) };
         let (from, len) = (range.start % size, range.end - range.start);
         if is_journaled {
-            self.change_data(block)?[from as usize..(from + len) as usize].fill(0);
+            self.modify_data(block)?[from as usize..(from + len) as usize].fill(0);
         } else {
             self.write_zeroes(block * size + from..block * size + from + len);
         }
@@ -250,20 +254,20 @@ impl Transaction<'_> {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG, EPERM.
     pub fn preallocate(&mut self, ino: u64, range: Range<u64>, keeps_size: bool) -> Attempt<u64> {
-        let dinode = self.regular(ino)?;
-        if dinode.flags().has(Flags::IMMUTABLE) {
-            return Err(Stop::Refused(Errno::PERM));
+        let dinode = self.regular_dinode(ino)?;
+        if dinode.flags().contains(Flags::IMMUTABLE) {
+            return Err(Abort::Refused(Errno::PERM));
         }
         if range.end > SIZE_MAX {
-            return Err(Stop::Refused(Errno::FBIG));
+            return Err(Abort::Refused(Errno::FBIG));
         }
-        let end = range.end.min(range.start.saturating_add(PREPARED_MAX * self.block_bytes()));
+        let end = range.end.min(range.start.saturating_add(PREALLOCATE_BLOCKS_MAX * self.block_bytes()));
         if !dinode.is_stuffed() || range.end > self.core.geometry.stuffed_bytes_max as u64 {
             self.unstuff(ino)?;
-            self.place_bytes(ino, range.start..end, None, dinode.flags().has(Flags::JDATA))?;
+            self.allocate_range(ino, range.start..end, None, dinode.flags().contains(Flags::JDATA))?;
         }
         let now = self.now;
-        let (dinode, _) = self.change_dinode(ino)?;
+        let (dinode, _) = self.modify_dinode(ino)?;
         if !keeps_size {
             dinode.size = U64::new(dinode.size.get().max(end));
         }
@@ -273,13 +277,13 @@ impl Transaction<'_> {
 
     /// Zeroes the partial blocks at both ends of `range`. Returns the logical blocks between them, which the
     /// caller must free.
-    pub fn begin_hole(&mut self, ino: u64, range: Range<u64>) -> Attempt<Range<u64>> {
-        let (dinode, now, size) = (self.regular(ino)?, self.now, self.block_bytes());
-        if dinode.flags().has(Flags::IMMUTABLE) || dinode.flags().has(Flags::APPEND_ONLY) {
-            return Err(Stop::Refused(Errno::PERM));
+    pub fn begin_punch_hole(&mut self, ino: u64, range: Range<u64>) -> Attempt<Range<u64>> {
+        let (dinode, now, size) = (self.regular_dinode(ino)?, self.now, self.block_bytes());
+        if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
         }
         let end = range.end.min(dinode.size.get().next_multiple_of(size));
-        let (changed, content) = self.change_dinode(ino)?;
+        let (changed, content) = self.modify_dinode(ino)?;
         changed.set_mtime(now);
         changed.set_ctime(now);
         if range.start >= end {
@@ -292,11 +296,11 @@ impl Transaction<'_> {
         }
         let (first, last) = (range.start.div_ceil(size), end / size);
         if first > last {
-            self.clear_bytes(ino, range.start..end)?;
+            self.zero_partial_block(ino, range.start..end)?;
             return Ok(0..0);
         }
-        self.clear_bytes(ino, range.start..first * size)?;
-        self.clear_bytes(ino, last * size..end)?;
+        self.zero_partial_block(ino, range.start..first * size)?;
+        self.zero_partial_block(ino, last * size..end)?;
         Ok(first..last)
     }
 
@@ -305,10 +309,10 @@ impl Transaction<'_> {
     /// # Errors
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&mut self, ino: u64, offset: u64, wanted: Seek) -> Attempt<u64> {
-        let dinode = self.regular(ino)?;
+        let dinode = self.regular_dinode(ino)?;
         let (end, size) = (dinode.size.get(), self.block_bytes());
         if offset >= end {
-            return Err(Stop::Refused(Errno::NXIO));
+            return Err(Abort::Refused(Errno::NXIO));
         }
         if dinode.is_stuffed() {
             return Ok(if wanted == Seek::Data { offset } else { end });
@@ -321,6 +325,6 @@ impl Transaction<'_> {
             }
             at = (at / size + extent.blocks).saturating_mul(size);
         }
-        if wanted == Seek::Hole { Ok(end) } else { Err(Stop::Refused(Errno::NXIO)) }
+        if wanted == Seek::Hole { Ok(end) } else { Err(Abort::Refused(Errno::NXIO)) }
     }
 }

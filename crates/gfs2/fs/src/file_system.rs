@@ -12,13 +12,13 @@ use gfs2_format::log::{FLUSH_FREEZE, FLUSH_SHUTDOWN};
 use gfs2_format::quota::StatfsChange;
 use rustix::io::Errno;
 
-use crate::cluster::{Listener, Locks, Needs};
-use crate::commit::{DataOnTheWay, now};
-use crate::glock::{Glocks, Mode};
+use crate::commit::{OrderedWrites, now};
+use crate::error::{Abort, Attempt, Error};
+use crate::glock::{CacheInvalidator, LockModule, RequiredGlocks};
+use crate::io_lock::{InodeIoLocks, IoMode};
 use crate::journal::Journal;
 use crate::log::Log;
-use crate::stop::{Attempt, Error, Stop};
-use crate::transaction::{Core, DataWrite, Done, Source, Transaction};
+use crate::transaction::{Completed, Core, DataWrite, Transaction, WriteSource};
 
 /// A mounted GFS2 file system, shared by all threads of the mount daemon.
 ///
@@ -33,25 +33,25 @@ pub struct FileSystem {
     pub(crate) geometry: Geometry,
     pub(crate) core: Mutex<Core>,
     pub(crate) journal: Option<Arc<Journal>>,
-    pub(crate) turn: Mutex<u64>,
-    pub(crate) data: DataOnTheWay,
-    pub(crate) glocks: Glocks,
+    pub(crate) flush_lock: Mutex<u64>,
+    pub(crate) ordered_writes: OrderedWrites,
+    pub(crate) io_locks: InodeIoLocks,
     pub(crate) withdrawn: OnceLock<String>,
     /// The cluster lock manager, or `None` on a single-node mount.
-    pub(crate) locks: Option<Arc<dyn Locks>>,
+    pub(crate) lock_module: Option<Arc<dyn LockModule>>,
     /// Signalled when the state of a glock changes. Used with the `core` mutex.
-    pub(crate) locks_changed: Condvar,
+    pub(crate) glocks_changed: Condvar,
     /// Invalidates the kernel's caches before a glock is released.
-    pub(crate) listener: OnceLock<Box<dyn Listener>>,
+    pub(crate) invalidator: OnceLock<Box<dyn CacheInvalidator>>,
     /// Serializes journal recovery. Cluster locks cannot do that, because they belong to the node and not to
     /// a thread.
     pub(crate) recovery: Mutex<()>,
     /// Signalled when a freeze ends. Used with the `core` mutex.
     pub(crate) thawed: Condvar,
     /// Wakes the log writer when a flush is due or the file system closes. Used with the `core` mutex.
-    pub(crate) due: Condvar,
+    pub(crate) flush_due: Condvar,
     /// A thread runs `run_log_writer`. Otherwise operations flush the journal themselves.
-    pub(crate) has_writer: AtomicBool,
+    pub(crate) has_log_writer: AtomicBool,
     /// Number of device flushes started so far.
     pub(crate) flushes: AtomicU64,
     /// Freed blocks are discarded on the device.
@@ -60,21 +60,23 @@ pub struct FileSystem {
 
 /// How often an operation may overflow an empty transaction before it is rejected as too large for the
 /// journal.
-const FULL_MAX: u32 = 3;
+const LOG_FULL_RETRIES: u32 = 3;
 
 /// Blocks at most this far apart are fetched in one read, which is faster than two requests.
-const NEAR_BLOCKS: u64 = 8;
+const READ_GAP_BLOCKS_MAX: u64 = 8;
 
 /// How often `quiesce` tries to bring the local statfs changes to zero while other threads keep writing. A
 /// remainder is harmless.
-const TOTALS_TRIES: u32 = 8;
+const STATFS_SYNC_TRIES: u32 = 8;
 
 static ZEROES: [u8; 1 << 16] = [0; 1 << 16];
 
 impl FileSystem {
     pub(crate) fn core(&self) -> Result<MutexGuard<'_, Core>, Error> {
-        self.check_alive()?;
-        self.core.lock().map_err(|_| self.withdraw("a thread panicked in the middle of an operation".to_owned()))
+        self.check_not_withdrawn()?;
+        self.core
+            .lock()
+            .map_err(|_| self.withdraw("a thread panicked in the middle of an operation".to_owned()))
     }
 
     pub(crate) fn journal(&self) -> io::Result<Arc<Journal>> {
@@ -91,7 +93,7 @@ impl FileSystem {
         self.withdrawn.get().map(String::as_str)
     }
 
-    pub(crate) fn check_alive(&self) -> Result<(), Error> {
+    pub(crate) fn check_not_withdrawn(&self) -> Result<(), Error> {
         self.withdrawn.get().map_or(Ok(()), |why| Err(Error::Withdrawn(why.clone())))
     }
 
@@ -120,105 +122,105 @@ impl FileSystem {
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
         let (mut times_full, mut has_freed) = (0, false);
-        let (mut needs, mut pins) = (Needs::new(), None);
+        let (mut required, mut holders) = (RequiredGlocks::new(), None);
         loop {
             let mut core = self.core()?;
-            let is_first = core.log.as_ref().is_some_and(|log| !log.is_changed());
+            let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
             match core.attempt(now(), &mut operation) {
-                Ok(Done { value, writes, record }) => {
-                    self.cover(&mut core);
+                Ok(Completed { value, writes, record }) => {
+                    self.hold_reply_glocks(&mut core);
                     let generation = core.log.as_ref().map_or(0, |log| log.generation);
                     let is_due = core.is_due();
-                    let spent = core.quotas.take_spent();
+                    let quotas_to_sync = core.quotas.take_needs_sync();
                     if !writes.is_empty() {
                         // Register the writes under the mutex, before another thread can commit the
                         // transaction.
-                        self.data.begin(generation);
+                        self.ordered_writes.begin(generation);
                         drop(core);
                         let written = self.write_data(payload, &writes).and_then(|()| match record {
-                            Some((record, written)) => Ok(written.note(record)?),
+                            Some((record, written)) => Ok(written.mark_written(record)?),
                             None => Ok(()),
                         });
-                        self.data.end(generation);
+                        self.ordered_writes.end(generation);
                         written?;
                     } else {
                         drop(core);
                     }
-                    if is_due && self.has_writer.load(Relaxed) {
-                        self.due.notify_one();
+                    if is_due && self.has_log_writer.load(Relaxed) {
+                        self.flush_due.notify_one();
                     } else if is_due {
-                        self.tidy(false)?;
+                        self.flush_if_due(false)?;
                     }
-                    if !spent.is_empty() {
-                        drop(pins);
-                        self.sync_quotas_of(&spent)?;
+                    if !quotas_to_sync.is_empty() {
+                        drop(holders);
+                        self.sync_quotas_of(&quotas_to_sync)?;
                     }
                     return Ok(value);
                 }
-                Err(Stop::Missing(blocks)) => self.load(core, blocks)?,
-                Err(Stop::NoIndex) => {
-                    let index = core.files.rindex;
+                Err(Abort::MissingBlocks(blocks)) => self.read_blocks(core, blocks)?,
+                Err(Abort::NeedsRindex) => {
+                    let index = core.system_inodes.rindex;
                     drop(core);
-                    drop(pins.take());
+                    drop(holders.take());
                     // Every operation needs the rindex glock, so it is never held while waiting for other
                     // glocks.
-                    drop(self.pin_inode(index, Mode::Shared)?);
+                    drop(self.acquire_inode_glock(index, IoMode::Shared)?);
                 }
-                Err(Stop::NoQuota(id)) => {
+                Err(Abort::NeedsQuota(id)) => {
                     drop(core);
-                    drop(pins.take());
-                    self.learn_quota(id)?;
+                    drop(holders.take());
+                    self.load_quota(id)?;
                 }
-                Err(Stop::Unlocked(missing)) => {
+                Err(Abort::NeedsGlocks(missing)) => {
                     drop(core);
                     // Release all holders and reacquire in lock order, to avoid deadlocks.
-                    drop(pins.take());
+                    drop(holders.take());
                     for (name, mode) in missing {
-                        let wanted = needs.entry(name).or_insert(mode);
+                        let wanted = required.entry(name).or_insert(mode);
                         *wanted = mode.max(*wanted);
                     }
-                    pins = Some(self.pin(&needs)?);
+                    holders = Some(self.acquire_glocks(&required)?);
                 }
-                Err(Stop::LogFull) => {
+                Err(Abort::LogFull) => {
                     drop(core);
                     // Count only attempts on an empty transaction: otherwise other operations may have used
                     // up the space.
                     times_full += u32::from(is_first);
-                    if times_full > FULL_MAX {
+                    if times_full > LOG_FULL_RETRIES {
                         return Err(Error::Refused(Errno::NOBUFS));
                     }
-                    self.empty_journal()?;
+                    self.flush_and_checkpoint()?;
                 }
-                Err(Stop::Frozen) => {
+                Err(Abort::Frozen) => {
                     // Release the glocks, so that other nodes can read during the freeze.
-                    if pins.is_some() {
+                    if holders.is_some() {
                         drop(core);
-                        drop(pins.take());
+                        drop(holders.take());
                         core = self.core()?;
                     }
                     let frozen = self.thawed.wait_while(core, |core| core.is_frozen);
                     drop(frozen.unwrap_or_else(PoisonError::into_inner));
                 }
-                Err(Stop::Refused(Errno::NOSPC))
-                    if !has_freed && core.log.as_ref().is_some_and(Log::is_changed) =>
+                Err(Abort::Refused(Errno::NOSPC))
+                    if !has_freed && core.log.as_ref().is_some_and(Log::is_dirty) =>
                 {
                     // A commit makes the blocks freed by the running transaction available.
                     has_freed = true;
                     drop(core);
                     self.commit()?;
                 }
-                Err(Stop::Refused(errno)) => {
+                Err(Abort::Refused(errno)) => {
                     // The kernel may cache a negative result too.
-                    self.cover(&mut core);
+                    self.hold_reply_glocks(&mut core);
                     return Err(Error::Refused(errno));
                 }
-                Err(Stop::Damaged(damage)) => return Err(self.withdraw(damage.to_string())),
+                Err(Abort::Corrupt(damage)) => return Err(self.withdraw(damage.to_string())),
             }
         }
     }
 
     /// Reads blocks into the cache, releasing the mutex during the I/O.
-    fn load(&self, mut core: MutexGuard<'_, Core>, mut blocks: Vec<u64>) -> Result<(), Error> {
+    fn read_blocks(&self, mut core: MutexGuard<'_, Core>, mut blocks: Vec<u64>) -> Result<(), Error> {
         blocks.sort_unstable();
         blocks.dedup();
         let numbers: Vec<u64> = blocks.iter().map(|addr| core.cache.begin_read(*addr)).collect();
@@ -233,17 +235,19 @@ impl FileSystem {
                 self.withdraw(format!("a pointer leads to block {addr}, beyond the end of the device"))
             );
         }
-        let runs: Vec<_> = blocks.chunk_by(|one, next| next - one <= NEAR_BLOCKS).collect();
-        let place = |run: &[u64]| {
+        let runs: Vec<_> = blocks.chunk_by(|one, next| next - one <= READ_GAP_BLOCKS_MAX).collect();
+        let byte_range = |run: &[u64]| {
             let (first, blocks) = (run[0], run[run.len() - 1] - run[0] + 1);
             (first << size.shift(), blocks << size.shift())
         };
         if runs.len() > 1 {
-            runs.iter().map(|run| place(run)).for_each(|(offset, len)| self.device.will_read(offset, len));
+            runs.iter()
+                .map(|run| byte_range(run))
+                .for_each(|(offset, len)| self.device.will_read(offset, len));
         }
         let mut read = Vec::with_capacity(blocks.len());
         for run in runs {
-            let (offset, len) = place(run);
+            let (offset, len) = byte_range(run);
             let mut bytes = vec![0; len as usize];
             self.device.read_at(&mut bytes, offset)?;
             let block = |addr: &u64| &bytes[((addr - run[0]) << size.shift()) as usize..][..size.bytes()];
@@ -264,7 +268,7 @@ impl FileSystem {
             |one: &DataWrite, next: &DataWrite| one.end() == next.offset && is_within_a_block(next.offset);
         for run in writes.chunk_by(parts) {
             let written = match run {
-                [DataWrite { offset, source: Source::Zeroes(len) }] => {
+                [DataWrite { offset, source: WriteSource::Zeroes(len) }] => {
                     self.write_zeroes(*offset..offset + len)
                 }
                 [one] => self.device.write_at(&one.source.bytes(payload), one.offset),
@@ -296,7 +300,7 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn tick(&self, is_due: bool) -> Result<(), Error> {
-        self.tidy(is_due)
+        self.flush_if_due(is_due)
     }
 
     /// Makes all completed operations durable.
@@ -313,7 +317,7 @@ impl FileSystem {
     /// EBUSY if it is frozen already; EROFS if it is read-only; or if it has withdrawn.
     pub fn freeze(&self) -> Result<(), Error> {
         self.freeze_others()?;
-        if let Err(why) = self.stop_changes(FLUSH_FREEZE, |core| &mut core.is_frozen) {
+        if let Err(why) = self.quiesce(FLUSH_FREEZE, |core| &mut core.is_frozen) {
             self.thaw_others()?;
             return Err(why);
         }
@@ -322,8 +326,8 @@ impl FileSystem {
 
     /// Syncs quotas and statfs, sets the flag that `mark` selects to block further changes, and marks the
     /// journal clean.
-    pub(crate) fn stop_changes(&self, why: u32, mark: impl Fn(&mut Core) -> &mut bool) -> Result<(), Error> {
-        for tries_left in (0..TOTALS_TRIES).rev() {
+    pub(crate) fn quiesce(&self, why: u32, mark: impl Fn(&mut Core) -> &mut bool) -> Result<(), Error> {
+        for tries_left in (0..STATFS_SYNC_TRIES).rev() {
             let mut core = self.core()?;
             if core.log.is_none() || core.is_read_only {
                 return Err(Error::Refused(Errno::ROFS));
@@ -354,7 +358,7 @@ impl FileSystem {
         }
         if is_read_only {
             drop(core);
-            return self.stop_changes(FLUSH_SHUTDOWN, |core| &mut core.is_read_only);
+            return self.quiesce(FLUSH_SHUTDOWN, |core| &mut core.is_read_only);
         }
         if core.log.is_none() {
             return Err(Error::Refused(Errno::ROFS));
@@ -396,8 +400,8 @@ impl FileSystem {
             self.close_journal(FLUSH_SHUTDOWN)?;
         }
         self.core()?.log = None;
-        self.due.notify_all();
-        self.leave()
+        self.flush_due.notify_all();
+        self.release_all_glocks()
     }
 }
 

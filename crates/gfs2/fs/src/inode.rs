@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{U32, U64};
 
 use crate::acl;
-use crate::stop::{At, Attempt, Stop};
+use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
 
 /// The attributes of an inode, as reported by stat(2).
@@ -60,7 +60,7 @@ impl Attributes {
 
     /// The file type, or `None` if the type bits of `mode` are invalid.
     pub fn file_type(&self) -> Option<FileType> {
-        FileType::of_mode(self.mode)
+        FileType::from_mode(self.mode)
     }
 }
 
@@ -84,7 +84,7 @@ pub struct NewInode<'a> {
 /// The attributes that a `SETATTR` request changes, except for the size. `None` leaves an attribute
 /// unchanged.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Changes {
+pub struct AttributeChanges {
     /// The new permission bits. The file type bits are ignored.
     pub mode: Option<u32>,
     pub uid: Option<u32>,
@@ -94,12 +94,12 @@ pub struct Changes {
     /// The new status change time; `None` means the current time.
     pub ctime: Option<Timestamp>,
     /// The flags (immutable, append-only) that do not prevent this change.
-    pub despite: Flags,
+    pub ignored_flags: Flags,
 }
 
 /// The behavior of `rename` when the destination name exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Renaming {
+pub enum RenameMode {
     /// Replace the destination.
     Replace,
     /// Fail with EEXIST (`RENAME_NOREPLACE`).
@@ -108,15 +108,15 @@ pub enum Renaming {
     Exchange,
 }
 
-const SET_GROUP: u32 = 0o2000;
+const SETGID: u32 = 0o2000;
 
 /// With `relatime`, an access time at least this old is updated, as in the kernel.
-const RELATIVE_S: i64 = 86_400;
+const RELATIME_SECONDS: i64 = 86_400;
 
 fn check_name(name: &[u8]) -> Attempt<()> {
     match name {
-        b"" | b"." | b".." => Err(Stop::Refused(Errno::INVAL)),
-        name if name.len() > NAME_BYTES_MAX => Err(Stop::Refused(Errno::NAMETOOLONG)),
+        b"" | b"." | b".." => Err(Abort::Refused(Errno::INVAL)),
+        name if name.len() > NAME_BYTES_MAX => Err(Abort::Refused(Errno::NAMETOOLONG)),
         _ => Ok(()),
     }
 }
@@ -124,8 +124,8 @@ fn check_name(name: &[u8]) -> Attempt<()> {
 /// Fails with EPERM if the inode is immutable or append-only.
 fn check_mutable(dinode: &Dinode) -> Attempt<()> {
     let flags = dinode.flags();
-    if flags.has(Flags::IMMUTABLE) || flags.has(Flags::APPEND_ONLY) {
-        Err(Stop::Refused(Errno::PERM))
+    if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
+        Err(Abort::Refused(Errno::PERM))
     } else {
         Ok(())
     }
@@ -134,7 +134,7 @@ fn check_mutable(dinode: &Dinode) -> Attempt<()> {
 impl Transaction<'_> {
     fn copy_of_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
         let block = self.dinode(ino)?;
-        Dinode::of(&block).at(ino).copied()
+        Dinode::from_block(&block).at(ino).copied()
     }
 
     /// Returns the attributes of `ino`, which must be an allocated inode.
@@ -143,33 +143,34 @@ impl Transaction<'_> {
     }
 
     /// Returns the attributes of the inode that an NFS file handle identifies, or fails with ESTALE.
-    pub fn attributes_of(&mut self, ino: u64, generation: u64) -> Attempt<Attributes> {
-        let is_dinode = self.core.groups.of(ino).is_some() && self.block_state(ino)? == BlockState::Dinode;
+    pub fn attributes_by_handle(&mut self, ino: u64, generation: u64) -> Attempt<Attributes> {
+        let is_dinode =
+            self.core.rgrps.containing(ino).is_some() && self.block_state(ino)? == BlockState::Dinode;
         let attributes =
-            if is_dinode { self.attributes(ino)? } else { return Err(Stop::Refused(Errno::STALE)) };
-        let is_same = generation == attributes.generation && !attributes.flags.has(Flags::SYSTEM);
-        if is_same { Ok(attributes) } else { Err(Stop::Refused(Errno::STALE)) }
+            if is_dinode { self.attributes(ino)? } else { return Err(Abort::Refused(Errno::STALE)) };
+        let is_same = generation == attributes.generation && !attributes.flags.contains(Flags::SYSTEM);
+        if is_same { Ok(attributes) } else { Err(Abort::Refused(Errno::STALE)) }
     }
 
     /// Resolves `name` in `dir`, requiring the iopen glock of the inode found.
     pub fn lookup(&mut self, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         if name.len() > NAME_BYTES_MAX {
-            return Err(Stop::Refused(Errno::NAMETOOLONG));
+            return Err(Abort::Refused(Errno::NAMETOOLONG));
         }
-        let found = self.find_name(dir, name)?.ok_or(Stop::Refused(Errno::NOENT))?;
-        self.introduce(found.inum.addr.get())?;
+        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        self.require_iopen(found.inum.addr.get())?;
         self.attributes(found.inum.addr.get())
     }
 
     /// Returns the dinode of `dir` if it allows a change of entries: an addition if `adds` is set, otherwise
     /// a removal.
-    fn open_directory(&mut self, dir: u64, adds: bool) -> Attempt<Dinode> {
+    fn mutable_directory(&mut self, dir: u64, adds: bool) -> Attempt<Dinode> {
         let dinode = self.directory(dir)?;
         let flags = dinode.flags();
-        if flags.has(Flags::IMMUTABLE) || !adds && flags.has(Flags::APPEND_ONLY) {
-            return Err(Stop::Refused(Errno::PERM));
+        if flags.contains(Flags::IMMUTABLE) || !adds && flags.contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
         }
-        if dinode.nlink == 0 { Err(Stop::Refused(Errno::NOENT)) } else { Ok(dinode) }
+        if dinode.nlink == 0 { Err(Abort::Refused(Errno::NOENT)) } else { Ok(dinode) }
     }
 
     /// Allocates an inode and links it into `dir` as `name`.
@@ -178,39 +179,39 @@ impl Transaction<'_> {
     /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG.
     pub fn create_inode(&mut self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Attempt<Attributes> {
         check_name(name)?;
-        let kind = FileType::of_mode(new.mode).ok_or(Stop::Refused(Errno::INVAL))?;
-        let parent = self.open_directory(dir, true)?;
-        if self.find_name(dir, name)?.is_some() {
-            return Err(Stop::Refused(Errno::EXIST));
+        let kind = FileType::from_mode(new.mode).ok_or(Abort::Refused(Errno::INVAL))?;
+        let parent = self.mutable_directory(dir, true)?;
+        if self.find_entry(dir, name)?.is_some() {
+            return Err(Abort::Refused(Errno::EXIST));
         }
         if new.target.len() >= self.core.geometry.stuffed_bytes_max {
-            return Err(Stop::Refused(Errno::NAMETOOLONG));
+            return Err(Abort::Refused(Errno::NAMETOOLONG));
         }
-        let inherits_group = parent.mode.get() & SET_GROUP != 0;
+        let inherits_group = parent.mode.get() & SETGID != 0;
         let gid = if inherits_group { parent.gid.get() } else { new.gid };
-        let lists = if kind == FileType::Symlink {
-            acl::Inherited::none(new.mode)
+        let acls = if kind == FileType::Symlink {
+            acl::InheritedAcls::none(new.mode)
         } else {
-            self.inherited(dir, new)?
+            self.inherited_acls(dir, new)?
         };
-        let mode = lists.mode | if inherits_group && kind == FileType::Directory { SET_GROUP } else { 0 };
+        let mode = acls.mode | if inherits_group && kind == FileType::Directory { SETGID } else { 0 };
 
         let is_spread =
-            kind == FileType::Directory && (parent.flags().has(Flags::TOP_DIR) || dir == self.core.root);
-        let near = if is_spread { self.core.groups.spread() } else { parent.goal_meta.get() + 1 };
+            kind == FileType::Directory && (parent.flags().contains(Flags::TOP_DIR) || dir == self.core.root);
+        let near = if is_spread { self.core.rgrps.next_spread_goal() } else { parent.goal_meta.get() + 1 };
         let (ino, generation) = self.allocate_dinode(near)?;
-        self.introduce_new(ino)?;
-        if !parent.flags().has(Flags::SYSTEM) {
+        self.require_new_inode_glocks(ino)?;
+        if !parent.flags().contains(Flags::SYSTEM) {
             self.charge(new.uid, gid, 1)?;
         }
         let inum = Inum::new(generation, ino);
         self.write_dinode(inum, kind, &parent, &NewInode { mode, gid, ..*new })?;
         if kind == FileType::Directory {
-            self.write_first_names(inum, parent.num)?;
+            self.write_dot_entries(inum, parent.num)?;
             self.add_links(dir, 1)?;
         }
-        self.set_inherited(ino, &lists)?;
-        self.add_name(dir, &NewEntry::new(name, inum, kind.dirent_kind()))?;
+        self.set_inherited_acls(ino, &acls)?;
+        self.add_entry(dir, &NewEntry::new(name, inum, kind.dirent_kind()))?;
         self.attributes(ino)
     }
 
@@ -226,12 +227,13 @@ impl Transaction<'_> {
         let inherited =
             parent.flags().0 & (Flags::SYSTEM.0 | if is_directory { Flags::INHERIT_JDATA.0 } else { 0 });
         let is_journaled =
-            is_directory || kind == FileType::Regular && parent.flags().has(Flags::INHERIT_JDATA);
+            is_directory || kind == FileType::Regular && parent.flags().contains(Flags::INHERIT_JDATA);
         let addr = inum.addr.get();
         self.create(addr, BlockKind::Dinode)?;
-        let block = self.change(addr, BlockKind::Dinode)?;
+        let block = self.modify(addr, BlockKind::Dinode)?;
         block[DINODE_BYTES..][..new.target.len()].copy_from_slice(new.target);
-        let (dinode, _) = <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
+        let (dinode, _) =
+            <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
         dinode.num = inum;
         dinode.mode = U32::new(new.mode);
         (dinode.uid, dinode.gid) = (U32::new(new.uid), U32::new(new.gid));
@@ -249,8 +251,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn write_first_names(&mut self, own: Inum, parent: Inum) -> Attempt<()> {
-        let (dinode, names) = self.change_dinode(own.addr.get())?;
+    fn write_dot_entries(&mut self, own: Inum, parent: Inum) -> Attempt<()> {
+        let (dinode, names) = self.modify_dinode(own.addr.get())?;
         directory::clear(names);
         let kind = FileType::Directory.dirent_kind();
         for (at, name, inum) in [(0, &b"."[..], own), (0, b"..", parent)] {
@@ -263,8 +265,8 @@ impl Transaction<'_> {
     /// Adjusts an inode's link count, updates its ctime, and returns the new count.
     fn add_links(&mut self, ino: u64, change: i32) -> Attempt<u32> {
         let now = self.now;
-        let (dinode, _) = self.change_dinode(ino)?;
-        let links = dinode.nlink.get().checked_add_signed(change).ok_or(Stop::Refused(Errno::MLINK))?;
+        let (dinode, _) = self.modify_dinode(ino)?;
+        let links = dinode.nlink.get().checked_add_signed(change).ok_or(Abort::Refused(Errno::MLINK))?;
         dinode.nlink = U32::new(links);
         dinode.set_ctime(now);
         Ok(links)
@@ -273,22 +275,22 @@ impl Transaction<'_> {
     /// Creates the hard link `name` in `dir` to the inode `ino`.
     pub fn link(&mut self, ino: u64, dir: u64, name: &[u8]) -> Attempt<Attributes> {
         check_name(name)?;
-        self.open_directory(dir, true)?;
+        self.mutable_directory(dir, true)?;
         let dinode = self.copy_of_dinode(ino)?;
         check_mutable(&dinode)?;
-        let kind = dinode.file_type().ok_or(Stop::Refused(Errno::INVAL))?;
+        let kind = dinode.file_type().ok_or(Abort::Refused(Errno::INVAL))?;
         if kind == FileType::Directory {
-            return Err(Stop::Refused(Errno::PERM));
+            return Err(Abort::Refused(Errno::PERM));
         }
         if dinode.nlink == 0 {
-            return Err(Stop::Refused(Errno::NOENT));
+            return Err(Abort::Refused(Errno::NOENT));
         }
-        if self.find_name(dir, name)?.is_some() {
-            return Err(Stop::Refused(Errno::EXIST));
+        if self.find_entry(dir, name)?.is_some() {
+            return Err(Abort::Refused(Errno::EXIST));
         }
-        self.introduce(ino)?;
+        self.require_iopen(ino)?;
         self.add_links(ino, 1)?;
-        self.add_name(dir, &NewEntry::new(name, dinode.num, kind.dirent_kind()))?;
+        self.add_entry(dir, &NewEntry::new(name, dinode.num, kind.dirent_kind()))?;
         self.attributes(ino)
     }
 
@@ -296,17 +298,17 @@ impl Transaction<'_> {
     /// inode number and whether that was its last link.
     pub fn unlink(&mut self, dir: u64, name: &[u8], is_directory: bool) -> Attempt<(u64, bool)> {
         check_name(name)?;
-        self.open_directory(dir, false)?;
-        let found = self.find_name(dir, name)?.ok_or(Stop::Refused(Errno::NOENT))?;
+        self.mutable_directory(dir, false)?;
+        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
         let ino = found.inum.addr.get();
         let dinode = self.copy_of_dinode(ino)?;
         match (dinode.is_directory(), is_directory) {
-            (true, false) => return Err(Stop::Refused(Errno::ISDIR)),
-            (false, true) => return Err(Stop::Refused(Errno::NOTDIR)),
+            (true, false) => return Err(Abort::Refused(Errno::ISDIR)),
+            (false, true) => return Err(Abort::Refused(Errno::NOTDIR)),
             _ => {}
         }
         check_mutable(&dinode)?;
-        self.remove_name(dir, &found)?;
+        self.remove_entry(dir, &found)?;
         Ok((ino, self.drop_link(dir, &dinode)?))
     }
 
@@ -316,7 +318,7 @@ impl Transaction<'_> {
         let ino = dinode.num.addr.get();
         if dinode.is_directory() {
             if dinode.entries.get() > 2 {
-                return Err(Stop::Refused(Errno::NOTEMPTY));
+                return Err(Abort::Refused(Errno::NOTEMPTY));
             }
             self.add_links(dir, -1)?;
             self.add_links(ino, -(dinode.nlink.get().min(i32::MAX as u32) as i32))?;
@@ -328,71 +330,71 @@ impl Transaction<'_> {
     }
 
     /// Returns whether `dir` is the directory `above` or lies in its subtree.
-    fn is_below(&mut self, dir: u64, above: u64) -> Attempt<bool> {
+    fn is_descendant(&mut self, dir: u64, above: u64) -> Attempt<bool> {
         let mut at = dir;
         // Bound the walk, in case corruption has created a cycle.
         for _ in 0..1 << 20 {
             if at == above {
                 return Ok(true);
             }
-            let parent = self.find_name(at, b"..")?.map_or(at, |found| found.inum.addr.get());
+            let parent = self.find_entry(at, b"..")?.map_or(at, |found| found.inum.addr.get());
             if parent == at {
                 return Ok(false);
             }
             at = parent;
         }
-        Err(Stop::Refused(Errno::LOOP))
+        Err(Abort::Refused(Errno::LOOP))
     }
 
     /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
     /// its last link.
-    pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8]), how: Renaming) -> Attempt<Option<u64>> {
+    pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8]), how: RenameMode) -> Attempt<Option<u64>> {
         check_name(from.1)?;
         check_name(to.1)?;
-        self.open_directory(from.0, false)?;
-        let target = self.open_directory(to.0, false)?;
-        let old = self.find_name(from.0, from.1)?.ok_or(Stop::Refused(Errno::NOENT))?;
+        self.mutable_directory(from.0, false)?;
+        let target = self.mutable_directory(to.0, false)?;
+        let old = self.find_entry(from.0, from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
         let moved = self.copy_of_dinode(old.inum.addr.get())?;
         check_mutable(&moved)?;
         let ino = moved.num.addr.get();
-        if from.0 != to.0 && moved.is_directory() && self.is_below(to.0, ino)? {
-            return Err(Stop::Refused(Errno::INVAL));
+        if from.0 != to.0 && moved.is_directory() && self.is_descendant(to.0, ino)? {
+            return Err(Abort::Refused(Errno::INVAL));
         }
-        let there = self.find_name(to.0, to.1)?;
-        match (there, how) {
-            (Some(_), Renaming::NoReplace) => Err(Stop::Refused(Errno::EXIST)),
-            (None, Renaming::Exchange) => Err(Stop::Refused(Errno::NOENT)),
+        let existing = self.find_entry(to.0, to.1)?;
+        match (existing, how) {
+            (Some(_), RenameMode::NoReplace) => Err(Abort::Refused(Errno::EXIST)),
+            (None, RenameMode::Exchange) => Err(Abort::Refused(Errno::NOENT)),
             (Some(other), _) if other.inum.addr == old.inum.addr => Ok(None),
-            (Some(other), Renaming::Exchange) => {
+            (Some(other), RenameMode::Exchange) => {
                 let back = self.copy_of_dinode(other.inum.addr.get())?;
                 check_mutable(&back)?;
-                if from.0 != to.0 && back.is_directory() && self.is_below(from.0, back.num.addr.get())? {
-                    return Err(Stop::Refused(Errno::INVAL));
+                if from.0 != to.0 && back.is_directory() && self.is_descendant(from.0, back.num.addr.get())? {
+                    return Err(Abort::Refused(Errno::INVAL));
                 }
-                self.replace_name(to.0, &other, moved.num, old.kind)?;
-                self.replace_name(from.0, &old, back.num, other.kind)?;
-                self.moved(&moved, from.0, to.0)?;
-                self.moved(&back, to.0, from.0)?;
+                self.replace_entry(to.0, &other, moved.num, old.kind)?;
+                self.replace_entry(from.0, &old, back.num, other.kind)?;
+                self.update_after_move(&moved, from.0, to.0)?;
+                self.update_after_move(&back, to.0, from.0)?;
                 Ok(None)
             }
             (Some(other), _) => {
                 let replaced = self.copy_of_dinode(other.inum.addr.get())?;
                 check_mutable(&replaced)?;
                 match (moved.is_directory(), replaced.is_directory()) {
-                    (true, false) => return Err(Stop::Refused(Errno::NOTDIR)),
-                    (false, true) => return Err(Stop::Refused(Errno::ISDIR)),
+                    (true, false) => return Err(Abort::Refused(Errno::NOTDIR)),
+                    (false, true) => return Err(Abort::Refused(Errno::ISDIR)),
                     _ => {}
                 }
-                self.replace_name(to.0, &other, moved.num, old.kind)?;
-                let is_gone = self.drop_link(to.0, &replaced)?;
-                self.remove_name(from.0, &old)?;
-                self.moved(&moved, from.0, to.0)?;
-                Ok(is_gone.then_some(replaced.num.addr.get()))
+                self.replace_entry(to.0, &other, moved.num, old.kind)?;
+                let is_unlinked = self.drop_link(to.0, &replaced)?;
+                self.remove_entry(from.0, &old)?;
+                self.update_after_move(&moved, from.0, to.0)?;
+                Ok(is_unlinked.then_some(replaced.num.addr.get()))
             }
             (None, _) => {
-                self.remove_name(from.0, &old)?;
-                self.add_name(to.0, &NewEntry::new(to.1, moved.num, old.kind))?;
-                self.moved(&moved, from.0, target.num.addr.get())?;
+                self.remove_entry(from.0, &old)?;
+                self.add_entry(to.0, &NewEntry::new(to.1, moved.num, old.kind))?;
+                self.update_after_move(&moved, from.0, target.num.addr.get())?;
                 Ok(None)
             }
         }
@@ -400,12 +402,12 @@ impl Transaction<'_> {
 
     /// Updates a renamed inode's ctime. For a directory with a new parent, also updates `..` and both
     /// parents' link counts.
-    fn moved(&mut self, dinode: &Dinode, from: u64, to: u64) -> Attempt<()> {
+    fn update_after_move(&mut self, dinode: &Dinode, from: u64, to: u64) -> Attempt<()> {
         let ino = dinode.num.addr.get();
         if dinode.is_directory() && from != to {
             let parent = self.directory(to)?.num;
-            let found = self.find_name(ino, b"..")?.ok_or(Stop::Refused(Errno::IO))?;
-            self.replace_name(ino, &found, parent, FileType::Directory.dirent_kind())?;
+            let found = self.find_entry(ino, b"..")?.ok_or(Abort::Refused(Errno::IO))?;
+            self.replace_entry(ino, &found, parent, FileType::Directory.dirent_kind())?;
             self.add_links(from, -1)?;
             self.add_links(to, 1)?;
         }
@@ -415,20 +417,20 @@ impl Transaction<'_> {
     /// Returns the target of a symbolic link, or fails with EINVAL for another file type.
     pub fn read_link(&mut self, ino: u64) -> Attempt<Vec<u8>> {
         let block = self.dinode(ino)?;
-        let dinode = Dinode::of(&block).at(ino)?;
+        let dinode = Dinode::from_block(&block).at(ino)?;
         if dinode.file_type() != Some(FileType::Symlink) {
-            return Err(Stop::Refused(Errno::INVAL));
+            return Err(Abort::Refused(Errno::INVAL));
         }
         Ok(block[DINODE_BYTES..][..dinode.size.get() as usize].to_vec())
     }
 
     /// Applies `changes`, transferring quota usage on a change of owner and updating the ACL on a change of
     /// mode.
-    pub fn set_attributes(&mut self, ino: u64, changes: &Changes) -> Attempt<Attributes> {
+    pub fn set_attributes(&mut self, ino: u64, changes: &AttributeChanges) -> Attempt<Attributes> {
         let before = self.copy_of_dinode(ino)?;
-        let flags = before.flags().without(changes.despite);
-        if flags.has(Flags::IMMUTABLE) || flags.has(Flags::APPEND_ONLY) {
-            return Err(Stop::Refused(Errno::PERM));
+        let flags = before.flags().without(changes.ignored_flags);
+        if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
         }
         let (uid, gid) = (changes.uid.unwrap_or(before.uid.get()), changes.gid.unwrap_or(before.gid.get()));
         if (uid, gid) != (before.uid.get(), before.gid.get()) {
@@ -437,7 +439,7 @@ impl Transaction<'_> {
             self.charge(uid, gid, blocks)?;
         }
         let now = self.now;
-        let (dinode, _) = self.change_dinode(ino)?;
+        let (dinode, _) = self.modify_dinode(ino)?;
         if let Some(mode) = changes.mode {
             dinode.mode = U32::new(dinode.mode.get() & !0o7777 | mode & 0o7777);
         }
@@ -450,22 +452,24 @@ impl Transaction<'_> {
         }
         dinode.set_ctime(changes.ctime.unwrap_or(now));
         if let Some(mode) = changes.mode {
-            self.set_access_list_mode(ino, mode)?;
+            self.chmod_acl(ino, mode)?;
         }
         self.attributes(ino)
     }
 
     /// Updates the access time by the `relatime` rules, or always if `is_strict` is set. Returns whether it
     /// was updated.
-    pub fn note_access(&mut self, ino: u64, is_each: bool) -> Attempt<bool> {
+    pub fn update_atime(&mut self, ino: u64, is_strict: bool) -> Attempt<bool> {
         let before = self.copy_of_dinode(ino)?;
         let (last, now) = (before.atime(), self.now);
-        let is_due =
-            is_each || last <= before.mtime() || last <= before.ctime() || now.s - last.s >= RELATIVE_S;
-        if !is_due || before.flags().has(Flags::NO_ATIME) || !self.core.is_writable() {
+        let is_due = is_strict
+            || last <= before.mtime()
+            || last <= before.ctime()
+            || now.s - last.s >= RELATIME_SECONDS;
+        if !is_due || before.flags().contains(Flags::NO_ATIME) || !self.core.is_writable() {
             return Ok(false);
         }
-        self.change_dinode(ino)?.0.set_atime(now);
+        self.modify_dinode(ino)?.0.set_atime(now);
         Ok(true)
     }
 
@@ -478,10 +482,10 @@ impl Transaction<'_> {
         }
         let changes_journaling = (flags.0 ^ before.flags().0) & Flags::JDATA.0 != 0;
         if changes_journaling && before.file_type() != Some(FileType::Regular) {
-            return Err(Stop::Refused(Errno::OPNOTSUPP));
+            return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
         let now = self.now;
-        let (dinode, _) = self.change_dinode(ino)?;
+        let (dinode, _) = self.modify_dinode(ino)?;
         dinode.flags = U32::new(flags.0);
         dinode.set_ctime(now);
         Ok(())
@@ -503,11 +507,11 @@ impl Transaction<'_> {
         if !self.free_xattrs(ino, steps)? || self.free_range(ino, 0..u64::MAX, steps)? > 0 {
             return Ok(false);
         }
-        if !dinode.flags().has(Flags::SYSTEM) {
+        if !dinode.flags().contains(Flags::SYSTEM) {
             self.charge(dinode.uid.get(), dinode.gid.get(), -1)?;
         }
-        self.release_dinode(ino)?;
-        self.core.groups.reservations.drop_of(ino);
+        self.free_dinode(ino)?;
+        self.core.rgrps.reservations.remove(ino);
         Ok(true)
     }
 }

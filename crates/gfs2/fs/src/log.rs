@@ -21,7 +21,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U32, U64};
 
-use crate::cache::{Block, State};
+use crate::cache::{Block, BufferState};
 use crate::journal::Journal;
 
 /// Journal blocks kept free for headers that only move the tail, and for the node's `statfs_change` block.
@@ -34,10 +34,10 @@ pub(crate) struct Log {
     pub journal: Journal,
     head: u64,
     tail: u64,
-    in_place: u64,
+    checkpointed: u64,
     sequence: u64,
     /// The blocks modified by the running transaction, and whether each is metadata or data.
-    running: FxHashMap<u64, State>,
+    running: FxHashMap<u64, BufferState>,
     running_data: usize,
     revokes: FxHashSet<u64>,
     /// Committed blocks that have not been written to their home locations yet.
@@ -45,7 +45,7 @@ pub(crate) struct Log {
     /// The newest header marks the journal as clean.
     pub is_closed: bool,
     /// For each logged block, the journal position of the transaction with its newest copy.
-    copies: FxHashMap<u64, u64>,
+    logged_at: FxHashMap<u64, u64>,
     /// The number of the running transaction, starting at 1 on mount.
     pub generation: u64,
 }
@@ -71,31 +71,31 @@ impl Log {
             journal,
             head,
             tail: head,
-            in_place: head,
+            checkpointed: head,
             sequence,
             running: FxHashMap::default(),
             running_data: 0,
             revokes: FxHashSet::default(),
             pending: FxHashMap::default(),
             is_closed: false,
-            copies: FxHashMap::default(),
+            logged_at: FxHashMap::default(),
             generation: 1,
         }
     }
 
     /// Adds a block to the running transaction, or removes it if `state` is `Clean`.
-    pub fn note(&mut self, addr: u64, state: State) {
+    pub fn set_state(&mut self, addr: u64, state: BufferState) {
         let before = match state {
-            State::Clean => self.running.remove(&addr),
+            BufferState::Clean => self.running.remove(&addr),
             changed => self.running.insert(addr, changed),
         };
-        self.running_data -= usize::from(before == Some(State::Data));
-        self.running_data += usize::from(state == State::Data);
+        self.running_data -= usize::from(before == Some(BufferState::Data));
+        self.running_data += usize::from(state == BufferState::Data);
     }
 
     /// Returns whether the active part of the journal has a copy of the block, which a replay would write.
     pub fn has_copy(&self, addr: u64) -> bool {
-        self.copies.get(&addr).is_some_and(|place| *place >= self.tail)
+        self.logged_at.get(&addr).is_some_and(|position| *position >= self.tail)
     }
 
     /// Adds a revoke, which makes replay skip earlier copies of the block. Returns false if the running
@@ -124,7 +124,7 @@ impl Log {
     }
 
     /// Returns whether the running transaction has any blocks or revokes.
-    pub fn is_changed(&self) -> bool {
+    pub fn is_dirty(&self) -> bool {
         !self.running.is_empty() || !self.revokes.is_empty()
     }
 
@@ -132,13 +132,13 @@ impl Log {
         u64::from(self.journal.blocks)
     }
 
-    fn free(&self) -> u64 {
+    fn free_blocks(&self) -> u64 {
         self.blocks() - (self.head - self.tail)
     }
 
     /// The number of journal blocks that committing the running transaction takes, including descriptors and
     /// header.
-    fn needed(&self, geometry: &Geometry) -> u64 {
+    fn blocks_needed(&self, geometry: &Geometry) -> u64 {
         let metadata = self.running.len() - self.running_data;
         let pointers = geometry.descriptor_pointers;
         let described = |blocks: usize, limit: usize| (blocks + blocks.div_ceil(limit)) as u64;
@@ -149,39 +149,39 @@ impl Log {
     }
 
     /// Returns whether the running transaction and the spare blocks fit into the journal's free space.
-    pub fn has_room(&self, geometry: &Geometry) -> bool {
-        self.needed(geometry) + SPARE_BLOCKS <= self.free()
+    pub fn has_space(&self, geometry: &Geometry) -> bool {
+        self.blocks_needed(geometry) + SPARE_BLOCKS <= self.free_blocks()
     }
 
     /// Returns whether the running transaction exceeds a quarter of the journal and should be committed.
     pub fn wants_commit(&self, geometry: &Geometry) -> bool {
-        self.needed(geometry) > self.blocks() / 4
+        self.blocks_needed(geometry) > self.blocks() / 4
     }
 
     /// Returns whether more than half of the journal awaits a checkpoint.
     pub fn wants_checkpoint(&self) -> bool {
-        self.head - self.in_place > self.blocks() / 2
+        self.head - self.checkpointed > self.blocks() / 2
     }
 
     /// Closes the running transaction and reserves its journal space. `block` returns the contents of a
     /// modified block.
     pub fn begin_commit(&mut self, geometry: &Geometry, mut block: impl FnMut(u64) -> Block) -> Batch {
-        let needed = self.needed(geometry);
+        let needed = self.blocks_needed(geometry);
         assert!(
-            needed <= self.free(),
+            needed <= self.free_blocks(),
             "a transaction of {needed} blocks was admitted with only {} free",
-            self.free()
+            self.free_blocks()
         );
-        let of = |wanted: State, running: &FxHashMap<u64, State>| {
+        let of = |wanted: BufferState, running: &FxHashMap<u64, BufferState>| {
             let mut all: Vec<u64> =
                 running.iter().filter(|(_, state)| **state == wanted).map(|(addr, _)| *addr).collect();
             all.sort_unstable();
             all
         };
         let metadata: Vec<_> =
-            of(State::Metadata, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
+            of(BufferState::Metadata, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
         let data: Vec<_> =
-            of(State::Data, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
+            of(BufferState::Data, &self.running).into_iter().map(|addr| (addr, block(addr))).collect();
         let mut revokes: Vec<u64> = self.revokes.drain().collect();
         revokes.sort_unstable();
         for addr in &revokes {
@@ -190,7 +190,7 @@ impl Log {
         }
         // The flush lock keeps a checkpoint from starting before this commit is durable.
         for (addr, block) in metadata.iter().chain(&data) {
-            self.copies.insert(*addr, self.head);
+            self.logged_at.insert(*addr, self.head);
             self.pending.insert(*addr, Arc::clone(block));
         }
         let batch = Batch {
@@ -200,7 +200,7 @@ impl Log {
             revokes,
             first: self.head,
             sequence: self.sequence + 1,
-            tail: self.in_place,
+            tail: self.checkpointed,
         };
         self.running.clear();
         self.running_data = 0;
@@ -214,7 +214,7 @@ impl Log {
     pub fn end_commit(&mut self, batch: &Batch) {
         if self.tail != batch.tail {
             self.tail = batch.tail;
-            self.copies.retain(|_, place| *place >= batch.tail);
+            self.logged_at.retain(|_, position| *position >= batch.tail);
         }
     }
 
@@ -229,9 +229,9 @@ impl Log {
 
     /// Records that the blocks from `begin_checkpoint` were written. No commit may happen between the two
     /// calls.
-    pub fn end_checkpoint(&mut self, reaches: u64) {
+    pub fn end_checkpoint(&mut self, end: u64) {
         self.pending.clear();
-        self.in_place = reaches;
+        self.checkpointed = end;
     }
 }
 
@@ -256,12 +256,12 @@ impl Batch {
         let size = geometry.block.bytes();
         for chunk in self.metadata.chunks(geometry.descriptor_pointers) {
             let addresses = chunk.iter().map(|(addr, _)| [*addr]);
-            describe(&mut out, size, DescriptorKind::Metadata, chunk.len(), addresses.flatten());
+            push_descriptor(&mut out, size, DescriptorKind::Metadata, chunk.len(), addresses.flatten());
             chunk.iter().for_each(|(_, block)| out.extend_from_slice(block));
         }
         for chunk in self.data.chunks(geometry.descriptor_pointers / 2) {
             let words = chunk.iter().map(|(addr, block)| [*addr, u64::from(is_escaped(block))]);
-            describe(&mut out, size, DescriptorKind::JournaledData, chunk.len(), words.flatten());
+            push_descriptor(&mut out, size, DescriptorKind::JournaledData, chunk.len(), words.flatten());
             for (_, block) in chunk {
                 let at = out.len();
                 out.extend_from_slice(block);
@@ -298,9 +298,9 @@ impl Batch {
     /// Serializes the log header that commits the transaction after its `blocks` blocks, and returns it with
     /// its journal position.
     pub fn header(&self, log: &HeaderFields<'_>, geometry: &Geometry, blocks: u64) -> (Vec<u8>, u64) {
-        let place = self.first + blocks;
-        let in_ring = |place: u64| (place % u64::from(log.journal.blocks)) as u32;
-        let at = in_ring(place);
+        let position = self.first + blocks;
+        let in_ring = |position: u64| (position % u64::from(log.journal.blocks)) as u32;
+        let at = in_ring(position);
         let mut header = LogHeader::new(
             log.journal.jid,
             self.sequence,
@@ -315,7 +315,7 @@ impl Batch {
         header.statfs_addr = U64::new(log.statfs_addr);
         header.quota_addr = U64::new(log.quota_addr);
         header.statfs = log.statfs;
-        (header.into_block(geometry.block.bytes()), place)
+        (header.into_block(geometry.block.bytes()), position)
     }
 }
 
@@ -335,7 +335,7 @@ fn is_escaped(block: &[u8]) -> bool {
     block.starts_with(&MAGIC.to_be_bytes())
 }
 
-fn describe(
+fn push_descriptor(
     out: &mut Vec<u8>,
     block_bytes: usize,
     kind: DescriptorKind,

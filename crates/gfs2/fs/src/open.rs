@@ -17,17 +17,17 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{I64, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::cluster::{Held, LockMode, LockName, Locks};
-use crate::commit::DataOnTheWay;
+use crate::bmap::Extent;
+use crate::commit::OrderedWrites;
+use crate::error::{Abort, AtBlock, Attempt, Error};
 use crate::file_system::FileSystem;
-use crate::glock::Glocks;
-use crate::journal::{Journal, Unusable};
+use crate::glock::{GlockTable, LockMode, LockModule, LockName};
+use crate::io_lock::InodeIoLocks;
+use crate::journal::{Journal, JournalError};
 use crate::log::Log;
 use crate::quota::QuotaMode;
-use crate::redo::Redo;
-use crate::stop::{At, Attempt, Error, Stop};
-use crate::transaction::{Core, Files, Transaction};
-use crate::tree::Extent;
+use crate::redo::RedoLog;
+use crate::transaction::{Core, SystemInodes, Transaction};
 
 /// The mount options that affect the file system core.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -38,7 +38,7 @@ pub struct Options {
     pub spectator: bool,
     /// Mounts a cluster file system without locking (`lockproto=lock_nolock`). No other node may have it
     /// mounted.
-    pub is_alone: bool,
+    pub is_nolock: bool,
     /// The journal to use on a single-node mount. A shared mount gets its journal ID from the lock manager.
     pub jid: u32,
     /// Whether quotas are accounted and enforced (`quota=`).
@@ -54,7 +54,7 @@ impl Default for Options {
         Self {
             read_only: false,
             spectator: false,
-            is_alone: false,
+            is_nolock: false,
             jid: 0,
             quota: QuotaMode::Off,
             discard: false,
@@ -82,10 +82,10 @@ pub enum OpenError {
     #[error(
         "the file system was made for a cluster ({0}); if no other node has it mounted, use `-o lockproto=lock_nolock`"
     )]
-    Cluster(String),
+    NeedsCluster(String),
     /// The named mount option is not supported on a shared mount.
     #[error("the option `{0}` is not supported with lock_dlm; omit it")]
-    Alone(&'static str),
+    SingleNodeOnly(&'static str),
     /// Writing one block would rewrite its neighbors in the sector, which other nodes may have locked.
     #[error(
         "the block size ({block_bytes}) is smaller than the device's logical sector size ({sector_bytes}), which is unsupported \
@@ -99,10 +99,10 @@ pub enum OpenError {
     },
     /// Another node holds the live lock exclusively, because it mounted with `lock_nolock`.
     #[error("another node has the file system mounted with lock_nolock; unmount it there first")]
-    Exclusive,
+    MountedNolock,
     /// A request to the cluster's lock manager failed.
     #[error("the cluster's lock manager failed: {0}")]
-    Locks(Errno),
+    LockModule(Errno),
     /// The journal assigned to this node does not exist.
     #[error("there is no journal {jid}, only 0 to {last}; add journals with gfs2_jadd(8)")]
     NoJournal {
@@ -127,33 +127,33 @@ pub enum OpenError {
     Disk(PathBuf, std::io::Error),
 }
 
-impl From<Unusable> for OpenError {
-    fn from(why: Unusable) -> Self {
+impl From<JournalError> for OpenError {
+    fn from(why: JournalError) -> Self {
         Self::Journal(why.to_string())
     }
 }
 
 /// How often to read the journal index, which another node may be changing, before giving up.
-const LOOKS_MAX: u32 = 100;
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const JINDEX_READ_TRIES: u32 = 100;
+const JINDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The system files that belong to one journal ID.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
+pub(crate) struct NodeFiles {
     journal: Journal,
     statfs_change: u64,
     quota_change: u64,
 }
 
 impl Transaction<'_> {
-    pub fn own_file(&mut self, dir: u64, name: &str) -> Attempt<u64> {
-        let missing = || Stop::damaged(dir, Malformed::new("system directory", "name", "missing", name));
-        Ok(self.find_name(dir, name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
+    pub fn system_file(&mut self, dir: u64, name: &str) -> Attempt<u64> {
+        let missing = || Abort::corrupt(dir, Malformed::new("system directory", "name", "missing", name));
+        Ok(self.find_entry(dir, name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
     }
 
     pub fn extents(&mut self, ino: u64) -> Attempt<(u64, Vec<Extent>)> {
         let block = self.dinode(ino)?;
-        let size = Dinode::of(&block).at(ino)?.size.get();
+        let size = Dinode::from_block(&block).at(ino)?.size.get();
         let (blocks, mut at, mut extents) = (size >> self.core.geometry.block.shift(), 0, Vec::new());
         while at < blocks {
             let extent = self.map(ino, at, blocks - at)?;
@@ -163,7 +163,7 @@ impl Transaction<'_> {
         Ok((size, extents))
     }
 
-    fn stuffed<T: FromBytes>(&mut self, ino: u64) -> Attempt<T> {
+    fn read_stuffed<T: FromBytes>(&mut self, ino: u64) -> Attempt<T> {
         let block = self.dinode(ino)?;
         let short = |_| Malformed::new("system file", "length", block.len(), DINODE_BYTES + size_of::<T>());
         T::read_from_prefix(&block[DINODE_BYTES..]).map(|(value, _)| value).map_err(short).at(ino)
@@ -186,7 +186,7 @@ pub fn lock_table(device: &dyn Device) -> Result<Option<String>, OpenError> {
 /// # Errors
 /// If the block size is too small, or the device has no valid GFS2 superblock.
 pub fn check_sector_size(device: &dyn Device, sector_bytes: u64) -> Result<(), OpenError> {
-    let block_bytes = read_superblock(device)?.block().bytes() as u64;
+    let block_bytes = read_superblock(device)?.block_size().bytes() as u64;
     if block_bytes < sector_bytes { Err(OpenError::BlockSize { block_bytes, sector_bytes }) } else { Ok(()) }
 }
 
@@ -205,17 +205,17 @@ impl FileSystem {
             core: Mutex::new(Core::new(geometry.clone(), blocks_max)),
             geometry,
             journal: None,
-            turn: Mutex::new(0),
-            data: DataOnTheWay::default(),
-            glocks: Glocks::default(),
+            flush_lock: Mutex::new(0),
+            ordered_writes: OrderedWrites::default(),
+            io_locks: InodeIoLocks::default(),
             withdrawn: OnceLock::new(),
-            locks: None,
-            locks_changed: Condvar::new(),
-            listener: OnceLock::new(),
+            lock_module: None,
+            glocks_changed: Condvar::new(),
+            invalidator: OnceLock::new(),
             recovery: Mutex::default(),
             thawed: Condvar::new(),
-            due: Condvar::new(),
-            has_writer: AtomicBool::new(false),
+            flush_due: Condvar::new(),
+            has_log_writer: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
             discards: AtomicBool::new(false),
         }
@@ -238,7 +238,7 @@ impl FileSystem {
     pub fn open_with_redo(
         device: Box<dyn Device>,
         options: &Options,
-        redo: Option<Redo>,
+        redo: Option<RedoLog>,
     ) -> Result<(Self, FxHashSet<u64>), OpenError> {
         Self::open_as(device, options, redo, None)
     }
@@ -251,7 +251,7 @@ impl FileSystem {
     pub fn open_shared(
         device: Box<dyn Device>,
         options: &Options,
-        locks: Arc<dyn Locks>,
+        locks: Arc<dyn LockModule>,
     ) -> Result<Self, OpenError> {
         Self::open_as(device, options, None, Some(locks)).map(|(file_system, _)| file_system)
     }
@@ -259,40 +259,47 @@ impl FileSystem {
     fn open_as(
         device: Box<dyn Device>,
         options: &Options,
-        mut redo: Option<Redo>,
-        locks: Option<Arc<dyn Locks>>,
+        mut redo: Option<RedoLog>,
+        locks: Option<Arc<dyn LockModule>>,
     ) -> Result<(Self, FxHashSet<u64>), OpenError> {
         let superblock = read_superblock(&*device)?;
-        if superblock.lock_proto() != "lock_nolock" && !options.is_alone && locks.is_none() {
-            return Err(OpenError::Cluster(superblock.lock_table()));
+        if superblock.lock_proto() != "lock_nolock" && !options.is_nolock && locks.is_none() {
+            return Err(OpenError::NeedsCluster(superblock.lock_table()));
         }
-        let geometry = Geometry::new(superblock.block());
+        let geometry = Geometry::new(superblock.block_size());
         let mut file_system = Self::new(device.into(), geometry.clone(), options.memory_bytes);
         let master = superblock.master_dir.addr.get();
         if let Some(locks) = &locks {
-            if !locks.set(LockName::LIVE, Some(LockMode::Shared), false).map_err(OpenError::Locks)? {
-                return Err(OpenError::Exclusive);
+            if !locks
+                .set_mode(LockName::LIVE, Some(LockMode::Shared), false)
+                .map_err(OpenError::LockModule)?
+            {
+                return Err(OpenError::MountedNolock);
             }
             // This blocks while the file system is frozen.
-            locks.set(LockName::FREEZE, Some(LockMode::Shared), true).map_err(OpenError::Locks)?;
+            locks.set_mode(LockName::FREEZE, Some(LockMode::Shared), true).map_err(OpenError::LockModule)?;
             // The mount lock excludes other nodes' mounts and journal recovery.
-            locks.set(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(OpenError::Locks)?;
+            locks
+                .set_mode(LockName::MOUNT, Some(LockMode::Exclusive), true)
+                .map_err(OpenError::LockModule)?;
         }
-        let nodes = file_system.nodes_of_now(master, locks.is_some())?;
-        let jid = locks.as_ref().map_or(options.jid, |locks| locks.journal());
+        let nodes = file_system.read_node_files_unlocked(master, locks.is_some())?;
+        let jid = locks.as_ref().map_or(options.jid, |locks| locks.journal_id());
         let own = nodes
             .get(jid as usize)
             .ok_or(OpenError::NoJournal { jid, last: nodes.len().saturating_sub(1) as u32 })?;
         if let Some(locks) = &locks {
-            locks.set(LockName::journal(jid), Some(LockMode::Exclusive), true).map_err(OpenError::Locks)?;
+            locks
+                .set_mode(LockName::journal(jid), Some(LockMode::Exclusive), true)
+                .map_err(OpenError::LockModule)?;
         }
-        let statfs = file_system.run(|tx| tx.own_file(master, "statfs"))?;
+        let statfs = file_system.run(|tx| tx.system_file(master, "statfs"))?;
         if let Some(locks) = &locks {
             // Lock `statfs` before examining the journals, as `recover_journals` does.
-            let totals = LockName::inode(statfs);
-            locks.set(totals, Some(LockMode::Exclusive), true).map_err(OpenError::Locks)?;
+            let statfs_lock = LockName::inode(statfs);
+            locks.set_mode(statfs_lock, Some(LockMode::Exclusive), true).map_err(OpenError::LockModule)?;
         }
-        let mut own_header = own.journal.last_header(&*file_system.device)?;
+        let mut own_header = own.journal.find_head(&*file_system.device)?;
         let records = redo.as_ref().map_or(Ok(Vec::new()), |redo| redo.records(own_header.sequence.get()));
         let records = records.map_err(Error::from)?;
         let done = redo.as_mut().map_or(Ok(FxHashSet::default()), |redo| redo.take_over(&records));
@@ -302,8 +309,8 @@ impl FileSystem {
             let (is_own, name) = (node.journal.jid == jid, LockName::journal(node.journal.jid));
             let others = locks.as_ref().filter(|_| !is_own);
             let is_unused =
-                others.map_or(Ok(true), |locks| locks.set(name, Some(LockMode::Exclusive), false));
-            if !is_unused.map_err(OpenError::Locks)? {
+                others.map_or(Ok(true), |locks| locks.set_mode(name, Some(LockMode::Exclusive), false));
+            if !is_unused.map_err(OpenError::LockModule)? {
                 continue;
             }
             let last = file_system.replay(node, options.spectator)?;
@@ -312,19 +319,21 @@ impl FileSystem {
             if last.flags.get() & UNMOUNT == 0 && (!is_own || records.is_empty()) {
                 dirty.push((node, node.journal.mark_replayed(&*file_system.device, &last)?));
             } else if let Some(locks) = others {
-                locks.set(name, None, true).map_err(OpenError::Locks)?;
+                locks.set_mode(name, None, true).map_err(OpenError::LockModule)?;
             }
         }
-        for (node, last) in file_system.in_their_order(dirty, statfs)? {
-            let clean = file_system.put_in_order(node, statfs, &last)?;
+        for (node, last) in file_system.sort_for_recovery(dirty, statfs)? {
+            let clean = file_system.finish_recovery(node, statfs, &last)?;
             if node.journal.jid == jid {
                 own_header = clean;
             } else if let Some(locks) = &locks {
-                locks.set(LockName::journal(node.journal.jid), None, true).map_err(OpenError::Locks)?;
+                locks
+                    .set_mode(LockName::journal(node.journal.jid), None, true)
+                    .map_err(OpenError::LockModule)?;
             }
         }
         if let Some(locks) = &locks {
-            locks.set(LockName::inode(statfs), None, true).map_err(OpenError::Locks)?;
+            locks.set_mode(LockName::inode(statfs), None, true).map_err(OpenError::LockModule)?;
         }
         // Replay has made the cached blocks stale.
         let memory = file_system.core()?.cache.limit();
@@ -341,16 +350,16 @@ impl FileSystem {
                 // dies too.
                 file_system.commit()?;
             }
-            file_system.run(|tx| tx.repeat(&record.steps))?;
+            file_system.run(|tx| tx.apply_redo(&record.steps))?;
         }
-        file_system.read_totals(master, own)?;
+        file_system.load_statfs(master, own)?;
         if let Some(locks) = locks {
-            file_system.join(locks, own, master)?;
+            file_system.enable_glocks(locks, own, master)?;
         }
         let mut core = file_system.core()?;
         core.quotas.journals = nodes.len() as i64;
-        if file_system.locks.is_some() {
-            core.groups.share(jid, nodes.len());
+        if file_system.lock_module.is_some() {
+            core.rgrps.set_node_share(jid, nodes.len());
         }
         if let Some(last) = records.last() {
             core.statfs.local = last.statfs;
@@ -369,12 +378,12 @@ impl FileSystem {
             core.redo = Some(redo);
         }
         file_system.core()?.is_read_only = options.read_only;
-        if let Some(locks) = &file_system.locks {
-            locks.set(LockName::MOUNT, None, true).map_err(OpenError::Locks)?;
+        if let Some(locks) = &file_system.lock_module {
+            locks.set_mode(LockName::MOUNT, None, true).map_err(OpenError::LockModule)?;
         }
         // Only after releasing the mount lock: a node that holds the rindex glock may be waiting for one that
         // needs the mount lock.
-        file_system.learn_groups(master)?;
+        file_system.load_rindex(master)?;
         if file_system.core()?.is_writable() {
             file_system.sync_statfs()?;
         }
@@ -382,10 +391,10 @@ impl FileSystem {
     }
 
     /// Reads the resource group index and checks that the file system fits on the device.
-    fn learn_groups(&self, master: u64) -> Result<(), OpenError> {
-        let file = self.run(|tx| tx.own_file(master, "rindex"))?;
-        self.core()?.files.rindex = file;
-        let needs = self.run(|tx| Ok(tx.core.groups.end()))?;
+    fn load_rindex(&self, master: u64) -> Result<(), OpenError> {
+        let file = self.run(|tx| tx.system_file(master, "rindex"))?;
+        self.core()?.system_inodes.rindex = file;
+        let needs = self.run(|tx| Ok(tx.core.rgrps.end()))?;
         let has = self.device.size_bytes() >> self.geometry.block.shift();
         if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(()) }
     }
@@ -393,21 +402,21 @@ impl FileSystem {
     /// Reads all journals' locations directly from disk. Takes no glocks, because their holders may be
     /// waiting for this recovery. Retries on a shared mount, where another node may be adding a journal;
     /// journals in use are always on disk.
-    fn nodes_of_now(&self, master: u64, is_shared: bool) -> Result<Vec<Node>, OpenError> {
-        let mut looks_left = if is_shared { LOOKS_MAX } else { 1 };
+    fn read_node_files_unlocked(&self, master: u64, is_shared: bool) -> Result<Vec<NodeFiles>, OpenError> {
+        let mut tries_left = if is_shared { JINDEX_READ_TRIES } else { 1 };
         loop {
-            looks_left -= 1;
-            let nodes = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0).nodes(master);
-            if nodes.is_ok() || looks_left == 0 {
+            tries_left -= 1;
+            let nodes = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0).read_node_files(master);
+            if nodes.is_ok() || tries_left == 0 {
                 return nodes;
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(JINDEX_RETRY_DELAY);
         }
     }
 
-    fn nodes(&self, master: u64) -> Result<Vec<Node>, OpenError> {
+    fn read_node_files(&self, master: u64) -> Result<Vec<NodeFiles>, OpenError> {
         let (index, per_node) =
-            self.run(|tx| Ok((tx.own_file(master, "jindex")?, tx.own_file(master, "per_node")?)))?;
+            self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
         let names = self.list(index, 0, usize::MAX)?;
         let mut nodes = Vec::new();
         for jid in 0_u32.. {
@@ -416,30 +425,35 @@ impl FileSystem {
             let (bytes, extents) = self.run(|tx| tx.extents(entry.ino))?;
             let journal = Journal::new(jid, entry.ino, bytes, self.geometry.block, &extents)?;
             let files = self.run(|tx| {
-                let mut find = |name: &str| tx.find_name(per_node, format!("{name}{jid}").as_bytes());
+                let mut find = |name: &str| tx.find_entry(per_node, format!("{name}{jid}").as_bytes());
                 Ok(find("statfs_change")?.zip(find("quota_change")?))
             })?;
             // `gfs2_jadd` was interrupted, so this journal has never been used.
             let Some(files) = files else { break };
             let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
-            nodes.push(Node { journal, statfs_change, quota_change });
+            nodes.push(NodeFiles { journal, statfs_change, quota_change });
         }
         Ok(nodes)
     }
 
     /// Switches to cluster locking: from here on, a block is cached only under its glock.
-    fn join(&mut self, locks: Arc<dyn Locks>, own: &Node, master: u64) -> Result<(), OpenError> {
-        let mut held = Held::default();
+    fn enable_glocks(
+        &mut self,
+        locks: Arc<dyn LockModule>,
+        own: &NodeFiles,
+        master: u64,
+    ) -> Result<(), OpenError> {
+        let mut glocks = GlockTable::default();
         for file in [own.statfs_change, own.quota_change] {
-            held.own(LockName::inode(file));
+            glocks.insert_private(LockName::inode(file));
         }
-        held.share(LockName::FREEZE);
+        glocks.insert_shared(LockName::FREEZE);
         let mut core = self.core()?;
-        core.cache.forget_all();
-        core.held = Some(held);
+        core.cache.enable_glock_tracking();
+        core.glocks = Some(glocks);
         drop(core);
-        self.locks = Some(locks);
-        self.read_totals(master, own)
+        self.lock_module = Some(locks);
+        self.load_statfs(master, own)
     }
 
     /// Replays the journals of failed nodes. Call it after a node fails, before granting any lock that the
@@ -448,55 +462,57 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn recover_others(&self) -> Result<(), Error> {
-        let Some(locks) = &self.locks else { return Ok(()) };
-        let gone = |errno| self.without_locks(errno);
-        let _turn = self.recovery.lock().unwrap_or_else(PoisonError::into_inner);
-        locks.set(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(gone)?;
+    pub fn recover_journals(&self) -> Result<(), Error> {
+        let Some(locks) = &self.lock_module else { return Ok(()) };
+        let lock_failed = |errno| self.lock_module_failed(errno);
+        let _guard = self.recovery.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.set_mode(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(lock_failed)?;
         let own = self.journal.as_ref().map(|journal| journal.jid);
-        let files = self.core()?.files;
+        let files = self.core()?.system_inodes;
         // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
         // replayed below, and no later failure can affect the file. The holder also keeps local threads from
         // reading the stale block.
-        let totals = self.seize(LockName::inode(files.statfs))?;
+        let statfs_lock = self.acquire_for_recovery(LockName::inode(files.statfs))?;
         // The failed node may have used a journal that was added after this node mounted.
-        let nodes = self.nodes_of_now(files.master, true).map_err(|why| self.withdraw(why.to_string()))?;
+        let nodes = self
+            .read_node_files_unlocked(files.master, true)
+            .map_err(|why| self.withdraw(why.to_string()))?;
         let mut dirty = Vec::new();
         for node in nodes.iter().filter(|node| Some(node.journal.jid) != own) {
             let name = LockName::journal(node.journal.jid);
-            if locks.set(name, Some(LockMode::Exclusive), false).map_err(gone)? {
+            if locks.set_mode(name, Some(LockMode::Exclusive), false).map_err(lock_failed)? {
                 let last = self.replay(node, false).map_err(|why| self.withdraw(why.to_string()))?;
                 if last.flags.get() & UNMOUNT == 0 {
                     let last = node.journal.mark_replayed(&*self.device, &last);
                     dirty.push((node, last.map_err(|why| self.withdraw(why.to_string()))?));
                 } else {
-                    locks.set(name, None, true).map_err(gone)?;
+                    locks.set_mode(name, None, true).map_err(lock_failed)?;
                 }
             }
         }
         let has_replayed = !dirty.is_empty();
         if has_replayed {
-            self.empty_journal()?;
+            self.flush_and_checkpoint()?;
         }
-        for (node, last) in self.in_their_order(dirty, files.statfs)? {
-            let done = self.put_in_order(node, files.statfs, &last);
+        for (node, last) in self.sort_for_recovery(dirty, files.statfs)? {
+            let done = self.finish_recovery(node, files.statfs, &last);
             done.map_err(|why| self.withdraw(why.to_string()))?;
-            locks.set(LockName::journal(node.journal.jid), None, true).map_err(gone)?;
+            locks.set_mode(LockName::journal(node.journal.jid), None, true).map_err(lock_failed)?;
         }
         let mut core = self.core()?;
         // Without a replay, the cached block may hold unwritten changes of this node and must stay.
         if has_replayed {
             core.cache.remove(files.statfs);
         }
-        core.groups.sweep_again();
+        core.rgrps.restart_unlinked_scan();
         drop(core);
-        drop(totals);
-        locks.set(LockName::MOUNT, None, true).map(drop).map_err(gone)
+        drop(statfs_lock);
+        locks.set_mode(LockName::MOUNT, None, true).map(drop).map_err(lock_failed)
     }
 
     /// Replays a journal unless it is clean, and returns its newest log header.
-    fn replay(&self, node: &Node, is_spectator: bool) -> Result<LogHeader, OpenError> {
-        let last = node.journal.last_header(&*self.device)?;
+    fn replay(&self, node: &NodeFiles, is_spectator: bool) -> Result<LogHeader, OpenError> {
+        let last = node.journal.find_head(&*self.device)?;
         if last.flags.get() & UNMOUNT != 0 {
             return Ok(last);
         }
@@ -518,15 +534,20 @@ impl FileSystem {
     /// Merges a journal's statfs changes into the `statfs` file, marks the journal clean, and returns its new
     /// header. The caller must hold the `statfs` glock exclusively and have replayed all journals, since any
     /// of them may contain that file.
-    fn put_in_order(&self, node: &Node, statfs: u64, last: &LogHeader) -> Result<LogHeader, OpenError> {
-        self.recover_totals(node, statfs, last).map_err(Error::from)?;
+    fn finish_recovery(
+        &self,
+        node: &NodeFiles,
+        statfs: u64,
+        last: &LogHeader,
+    ) -> Result<LogHeader, OpenError> {
+        self.recover_statfs(node, statfs, last).map_err(Error::from)?;
         Ok(node.journal.mark_clean(&*self.device, last)?)
     }
 
-    fn recover_totals(&self, node: &Node, statfs: u64, last: &LogHeader) -> io::Result<()> {
-        let (before, this) = (self.recorded(statfs)?, Added::by(node, last));
-        if before.last != this {
-            let after = Recorded { totals: sum(&before.totals, &last.statfs), last: this };
+    fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
+        let (before, this) = (self.read_master_statfs(statfs)?, MergeMarker::new(node, last));
+        if before.last_merged != this {
+            let after = MasterStatfs { counters: sum(&before.counters, &last.statfs), last_merged: this };
             self.device.write_at(after.as_bytes(), self.content_offset(statfs))?;
         }
         self.device.write_at(StatfsChange::default().as_bytes(), self.content_offset(node.statfs_change))?;
@@ -536,18 +557,18 @@ impl FileSystem {
 
     /// Moves the journal named by the merge marker to the front, so that it is marked clean before the marker
     /// is overwritten.
-    fn in_their_order<'n>(
+    fn sort_for_recovery<'n>(
         &self,
-        mut dirty: Vec<(&'n Node, LogHeader)>,
+        mut dirty: Vec<(&'n NodeFiles, LogHeader)>,
         statfs: u64,
-    ) -> Result<Vec<(&'n Node, LogHeader)>, Error> {
-        let latest = self.recorded(statfs)?.last;
-        dirty.sort_by_key(|(node, last)| Added::by(node, last) != latest);
+    ) -> Result<Vec<(&'n NodeFiles, LogHeader)>, Error> {
+        let latest = self.read_master_statfs(statfs)?.last_merged;
+        dirty.sort_by_key(|(node, last)| MergeMarker::new(node, last) != latest);
         Ok(dirty)
     }
 
-    fn recorded(&self, statfs: u64) -> io::Result<Recorded> {
-        let mut recorded = Recorded::default();
+    fn read_master_statfs(&self, statfs: u64) -> io::Result<MasterStatfs> {
+        let mut recorded = MasterStatfs::default();
         self.device.read_at(recorded.as_mut_bytes(), self.content_offset(statfs))?;
         Ok(recorded)
     }
@@ -557,25 +578,25 @@ impl FileSystem {
         (ino << self.geometry.block.shift()) + DINODE_BYTES as u64
     }
 
-    fn read_totals(&self, master: u64, own: &Node) -> Result<(), OpenError> {
-        let (files, master_totals, local) = self.run(|tx| {
-            let files = Files {
+    fn load_statfs(&self, master: u64, own: &NodeFiles) -> Result<(), OpenError> {
+        let (files, master_statfs, local) = self.run(|tx| {
+            let files = SystemInodes {
                 master,
                 rindex: 0,
-                statfs: tx.own_file(master, "statfs")?,
-                quota: tx.own_file(master, "quota")?,
+                statfs: tx.system_file(master, "statfs")?,
+                quota: tx.system_file(master, "quota")?,
                 statfs_change: own.statfs_change,
                 quota_change: own.quota_change,
             };
             Ok((
                 files,
-                tx.stuffed::<StatfsChange>(files.statfs)?,
-                tx.stuffed::<StatfsChange>(own.statfs_change)?,
+                tx.read_stuffed::<StatfsChange>(files.statfs)?,
+                tx.read_stuffed::<StatfsChange>(own.statfs_change)?,
             ))
         })?;
         let mut core = self.core()?;
-        core.files = files;
-        (core.statfs.master, core.statfs.local, core.statfs.recorded) = (master_totals, local, local);
+        core.system_inodes = files;
+        (core.statfs.master, core.statfs.local, core.statfs.recorded) = (master_statfs, local, local);
         core.cache.pin(own.statfs_change);
         Ok(())
     }
@@ -584,13 +605,13 @@ impl FileSystem {
     /// (`gfs2_statfs_sync`).
     pub(crate) fn sync_statfs(&self) -> Result<(), Error> {
         self.run(|tx| {
-            let master = tx.core.files.statfs;
+            let master = tx.core.system_inodes.statfs;
             // Reread the file, because another node may have changed it.
-            let before = tx.stuffed::<StatfsChange>(master)?;
+            let before = tx.read_stuffed::<StatfsChange>(master)?;
             let mut total = sum(&before, &tx.core.statfs.local);
             // Like `adjust_fs_space`. The node that added resource groups may have failed before counting
             // them.
-            let new = tx.core.groups.blocks() - total.total.get();
+            let new = tx.core.rgrps.blocks() - total.total.get();
             if new > 0 {
                 total =
                     sum(&total, &StatfsChange { total: new.into(), free: new.into(), dinodes: I64::ZERO });
@@ -599,7 +620,7 @@ impl FileSystem {
                 (tx.core.statfs.master, tx.core.statfs.local) = (total, StatfsChange::default());
                 return Ok(());
             }
-            let (_, content) = tx.change_dinode(master)?;
+            let (_, content) = tx.modify_dinode(master)?;
             content[..size_of::<StatfsChange>()].copy_from_slice(total.as_bytes());
             (tx.core.statfs.master, tx.core.statfs.local) = (total, StatfsChange::default());
             Ok(())
@@ -610,23 +631,23 @@ impl FileSystem {
 /// The content of the shared `statfs` file, followed by Lockstep's private marker beyond the end of the file.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Recorded {
-    totals: StatfsChange,
-    last: Added,
+struct MasterStatfs {
+    counters: StatfsChange,
+    last_merged: MergeMarker,
 }
 
 /// Identifies the journal whose statfs changes were merged last, so that an interrupted recovery does not
 /// merge them twice.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Added {
+struct MergeMarker {
     jid: U64,
     /// The sequence number of that journal's newest header at the time of the merge.
     sequence: U64,
 }
 
-impl Added {
-    fn by(node: &Node, last: &LogHeader) -> Self {
+impl MergeMarker {
+    fn new(node: &NodeFiles, last: &LogHeader) -> Self {
         Self { jid: U64::new(node.journal.jid.into()), sequence: last.sequence }
     }
 }

@@ -2,25 +2,25 @@
 
 use std::ops::Range;
 
-use gfs2_format::attribute::Namespace;
 use gfs2_format::dinode::Flags;
+use gfs2_format::xattr::Namespace;
 use rustix::io::Errno;
 
 use crate::directory::DirectoryEntry;
-use crate::file::{Piece, Seek};
+use crate::error::Error;
+use crate::file::{ReadSegment, Seek};
 use crate::file_system::FileSystem;
-use crate::glock::Mode;
-use crate::inode::{Attributes, Changes, NewInode, Renaming};
-use crate::stop::Error;
-use crate::xattr::Setting;
+use crate::inode::{AttributeChanges, Attributes, NewInode, RenameMode};
+use crate::io_lock::IoMode;
+use crate::xattr::SetXattrMode;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
-const STEPS: u32 = 64;
+const FREE_STEPS_MAX: u32 = 64;
 
 /// The size and usage of the file system, as reported by statfs(2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Totals {
+pub struct Statistics {
     pub block_bytes: u32,
     /// Total number of allocatable blocks.
     pub blocks: u64,
@@ -51,8 +51,8 @@ impl FileSystem {
     ///
     /// # Errors
     /// ESTALE if that inode no longer exists.
-    pub fn attributes_of(&self, ino: u64, generation: u64) -> Result<Attributes, Error> {
-        self.run(|tx| tx.attributes_of(ino, generation))
+    pub fn attributes_by_handle(&self, ino: u64, generation: u64) -> Result<Attributes, Error> {
+        self.run(|tx| tx.attributes_by_handle(ino, generation))
     }
 
     /// Resolves `name` in the directory `dir` and returns the inode's attributes.
@@ -78,7 +78,7 @@ impl FileSystem {
     ///
     /// # Errors
     /// ENOTDIR.
-    pub fn list_inodes(
+    pub fn list_with_attributes(
         &self,
         dir: u64,
         from: u64,
@@ -89,7 +89,7 @@ impl FileSystem {
             let entries = tx.list(dir, from, max)?;
             let inodes: Vec<u64> =
                 entries.iter().filter(|entry| has_attributes(entry)).map(|entry| entry.ino).collect();
-            tx.introduce_all(&inodes)?;
+            tx.prefetch_inodes(&inodes)?;
             let with_attributes = entries.into_iter().map(|entry| {
                 let inode = has_attributes(&entry).then(|| tx.attributes(entry.ino)).transpose()?;
                 Ok((entry, inode))
@@ -128,7 +128,12 @@ impl FileSystem {
     ///
     /// # Errors
     /// ENOENT, EEXIST, ENOTEMPTY, EISDIR, ENOTDIR, ENOSPC; EINVAL for moving a directory into itself.
-    pub fn rename(&self, from: (u64, &[u8]), to: (u64, &[u8]), how: Renaming) -> Result<Option<u64>, Error> {
+    pub fn rename(
+        &self,
+        from: (u64, &[u8]),
+        to: (u64, &[u8]),
+        how: RenameMode,
+    ) -> Result<Option<u64>, Error> {
         self.run(|tx| tx.rename(from, to, how))
     }
 
@@ -145,7 +150,7 @@ impl FileSystem {
     ///
     /// # Errors
     /// EPERM, EDQUOT.
-    pub fn set_attributes(&self, ino: u64, changes: &Changes) -> Result<Attributes, Error> {
+    pub fn set_attributes(&self, ino: u64, changes: &AttributeChanges) -> Result<Attributes, Error> {
         self.run(|tx| tx.set_attributes(ino, changes))
     }
 
@@ -154,8 +159,8 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn note_access(&self, ino: u64, is_each: bool) -> Result<bool, Error> {
-        self.run(|tx| tx.note_access(ino, is_each))
+    pub fn update_atime(&self, ino: u64, is_strict: bool) -> Result<bool, Error> {
+        self.run(|tx| tx.update_atime(ino, is_strict))
     }
 
     /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
@@ -163,17 +168,17 @@ impl FileSystem {
     /// # Errors
     /// EOPNOTSUPP for changing `JDATA` on anything but a regular file.
     pub fn set_flags(&self, ino: u64, wanted: Flags, mask: Flags) -> Result<(), Error> {
-        let _held = self.hold_to_change(ino)?;
-        let leaves_journal = mask.has(Flags::JDATA)
-            && !wanted.has(Flags::JDATA)
-            && self.attributes(ino)?.flags.has(Flags::JDATA);
+        let _guard = self.lock_inode_for_write(ino)?;
+        let leaves_journal = mask.contains(Flags::JDATA)
+            && !wanted.contains(Flags::JDATA)
+            && self.attributes(ino)?.flags.contains(Flags::JDATA);
         if leaves_journal {
             // Data now bypasses the journal, so no older copy may remain there for a replay to restore.
-            self.empty_journal()?;
+            self.flush_and_checkpoint()?;
         }
         self.run(|tx| {
             if leaves_journal {
-                tx.drop_data(ino)?;
+                tx.evict_journaled_data(ino)?;
             }
             tx.set_flags(ino, wanted, mask)
         })
@@ -184,23 +189,23 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        let _held = self.hold(ino, Mode::Shared)?;
-        self.read_held(ino, offset, into)
+        let _guard = self.lock_inode(ino, IoMode::Shared)?;
+        self.read_locked(ino, offset, into)
     }
 
-    pub(crate) fn read_held(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
+    pub(crate) fn read_locked(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
         let mut rest = into;
         let mut done = 0;
-        for piece in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
-            let len = match &piece {
-                Piece::Bytes(bytes) => bytes.len(),
-                Piece::Disk { len, .. } | Piece::Zeroes(len) => *len,
+        for segment in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
+            let len = match &segment {
+                ReadSegment::Bytes(bytes) => bytes.len(),
+                ReadSegment::Disk { len, .. } | ReadSegment::Zeroes(len) => *len,
             };
             let (here, more) = std::mem::take(&mut rest).split_at_mut(len);
-            match piece {
-                Piece::Bytes(bytes) => here.copy_from_slice(&bytes),
-                Piece::Disk { offset, .. } => self.device.read_at(here, offset)?,
-                Piece::Zeroes(_) => here.fill(0),
+            match segment {
+                ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
+                ReadSegment::Disk { offset, .. } => self.device.read_at(here, offset)?,
+                ReadSegment::Zeroes(_) => here.fill(0),
             }
             (rest, done) = (more, done + len);
         }
@@ -215,12 +220,12 @@ impl FileSystem {
         if payload.is_empty() {
             return Ok(());
         }
-        let _held = self.hold_to_change(ino)?;
-        self.write_held(ino, offset, payload)
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.write_locked(ino, offset, payload)
     }
 
-    fn write_held(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        self.finish_cut(ino)?;
+    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+        self.finish_truncate(ino)?;
         self.run_with(payload, |tx| tx.plan_write(ino, offset, payload))
     }
 
@@ -229,15 +234,15 @@ impl FileSystem {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
     pub fn append(&self, ino: u64, payload: &[u8]) -> Result<u64, Error> {
-        let _held = self.hold_to_change(ino)?;
+        let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
-        self.write_held(ino, end, payload).map(|()| end)
+        self.write_locked(ino, end, payload).map(|()| end)
     }
 
     /// Drops the inode's block reservation. Call it when the file is closed.
-    pub fn closed(&self, ino: u64) {
+    pub fn release_reservation(&self, ino: u64) {
         if let Ok(mut core) = self.core() {
-            core.groups.reservations.drop_of(ino);
+            core.rgrps.reservations.remove(ino);
         }
     }
 
@@ -246,22 +251,22 @@ impl FileSystem {
     /// # Errors
     /// EFBIG, EPERM, ENOSPC.
     pub fn resize(&self, ino: u64, size: u64) -> Result<Attributes, Error> {
-        let _held = self.hold_to_change(ino)?;
-        self.finish_cut(ino)?;
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.finish_truncate(ino)?;
         self.run(|tx| tx.resize(ino, size))?;
-        self.finish_cut(ino)?;
+        self.finish_truncate(ino)?;
         self.attributes(ino)
     }
 
     /// Frees the blocks beyond the end of a file with the `TRUNCATING` flag. Also completes a truncation that
     /// a crash interrupted.
-    fn finish_cut(&self, ino: u64) -> Result<(), Error> {
+    fn finish_truncate(&self, ino: u64) -> Result<(), Error> {
         let attributes = self.attributes(ino)?;
-        if !attributes.flags.has(Flags::TRUNCATING) {
+        if !attributes.flags.contains(Flags::TRUNCATING) {
             return Ok(());
         }
         self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
-        self.run(|tx| tx.end_cut(ino))
+        self.run(|tx| tx.end_truncate(ino))
     }
 
     fn free_range(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
@@ -274,7 +279,7 @@ impl FileSystem {
 
     /// Runs `operation` with the largest step count that fits into the journal.
     fn in_steps<T>(&self, mut operation: impl FnMut(u32) -> Result<T, Error>) -> Result<T, Error> {
-        let mut steps = STEPS;
+        let mut steps = FREE_STEPS_MAX;
         loop {
             match operation(steps) {
                 Err(Error::Refused(Errno::NOBUFS)) if steps > 1 => steps /= 2,
@@ -289,8 +294,8 @@ impl FileSystem {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG, EPERM.
     pub fn allocate(&self, ino: u64, range: Range<u64>, keeps_size: bool) -> Result<(), Error> {
-        let _held = self.hold_to_change(ino)?;
-        self.finish_cut(ino)?;
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.finish_truncate(ino)?;
         let mut start = range.start;
         while start < range.end {
             start = self.run(|tx| tx.preallocate(ino, start..range.end, keeps_size))?;
@@ -303,8 +308,8 @@ impl FileSystem {
     /// # Errors
     /// EPERM.
     pub fn punch_hole(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
-        let _held = self.hold_to_change(ino)?;
-        let blocks = self.run(|tx| tx.begin_hole(ino, range.clone()))?;
+        let _guard = self.lock_inode_for_write(ino)?;
+        let blocks = self.run(|tx| tx.begin_punch_hole(ino, range.clone()))?;
         self.free_range(ino, blocks)
     }
 
@@ -313,7 +318,7 @@ impl FileSystem {
     /// # Errors
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
-        let _held = self.hold(ino, Mode::Shared)?;
+        let _guard = self.lock_inode(ino, IoMode::Shared)?;
         self.run(|tx| tx.seek(ino, offset, wanted))
     }
 
@@ -343,7 +348,7 @@ impl FileSystem {
         space: Namespace,
         name: &[u8],
         value: &[u8],
-        how: Setting,
+        how: SetXattrMode,
     ) -> Result<(), Error> {
         self.run(|tx| tx.set_xattr(ino, space, name, value, how))
     }
@@ -361,13 +366,13 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn free(&self, ino: u64) -> Result<bool, Error> {
-        let Some(taken) = self.take_nameless(ino)? else { return Ok(false) };
-        let held = self.hold_to_change(ino)?;
+    pub fn delete_unlinked(&self, ino: u64) -> Result<bool, Error> {
+        let Some(iopen) = self.try_lock_iopen_exclusive(ino)? else { return Ok(false) };
+        let guard = self.lock_inode_for_write(ino)?;
         while !self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps)))? {}
-        drop(held);
-        drop(taken);
-        self.leave_nameless(ino)?;
+        drop(guard);
+        drop(iopen);
+        self.release_iopen(ino)?;
         Ok(true)
     }
 
@@ -376,9 +381,9 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn next_nameless(&self) -> Result<Option<Vec<u64>>, Error> {
-        let Some(group) = self.core()?.groups.next_unswept() else { return Ok(None) };
-        self.run(|tx| tx.unlinked(group)).map(Some)
+    pub fn scan_next_rgrp_for_unlinked(&self) -> Result<Option<Vec<u64>>, Error> {
+        let Some(group) = self.core()?.rgrps.next_unscanned() else { return Ok(None) };
+        self.run(|tx| tx.unlinked_inodes(group)).map(Some)
     }
 
     /// Returns the usage counters, including this node's changes. Other nodes' changes appear only after a
@@ -386,13 +391,13 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn totals(&self) -> Result<Totals, Error> {
+    pub fn statfs(&self) -> Result<Statistics, Error> {
         let statfs = self.core()?.statfs;
         let sum = |one: zerocopy::big_endian::I64, other: zerocopy::big_endian::I64| {
             (one.get() + other.get()).max(0) as u64
         };
         let blocks = sum(statfs.master.total, statfs.local.total);
-        Ok(Totals {
+        Ok(Statistics {
             block_bytes: self.geometry.block.bytes() as u32,
             blocks,
             free: sum(statfs.master.free, statfs.local.free).min(blocks),

@@ -15,10 +15,10 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{I64, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::cluster::{LockMode, LockName};
-use crate::file::{Piece, Seek};
+use crate::error::{Abort, Attempt, Error};
+use crate::file::{ReadSegment, Seek};
 use crate::file_system::FileSystem;
-use crate::stop::{Attempt, Error, Stop};
+use crate::glock::{LockMode, LockName};
 use crate::transaction::Transaction;
 
 /// The value of the `quota=` mount option.
@@ -44,7 +44,7 @@ impl QuotaMode {
 
 /// The usage and limits of a user or group, in file system blocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct QuotaUse {
+pub struct QuotaUsage {
     pub used: u64,
     /// The hard limit, beyond which allocations fail; 0 means no limit.
     pub limit: u64,
@@ -66,18 +66,18 @@ pub(crate) struct Quotas {
     new_records: Vec<QuotaId>,
     /// Cached records of the `quota` file. On a shared mount, each is valid while this node holds its quota
     /// glock.
-    shared: FxHashMap<QuotaId, Quota>,
+    cached: FxHashMap<QuotaId, Quota>,
     /// The number of journals, which bounds the number of nodes that can be allocating.
     pub journals: i64,
     /// The IDs that have used up this node's share of their remaining quota, and must be synced now.
-    spent: Vec<QuotaId>,
+    needs_sync: Vec<QuotaId>,
 }
 
 /// Number of `quota_change` blocks read in one batch. A larger batch might not fit into the cache.
-const BLOCKS_AT_ONCE: usize = 64;
+const READ_BATCH_BLOCKS: usize = 64;
 
 /// Maximum number of users and groups synced to the `quota` file in one transaction.
-const SYNCED_MAX: usize = 64;
+const SYNC_BATCH_IDS: usize = 64;
 
 thread_local! {
     static IS_LIMITED: Cell<bool> = const { Cell::new(true) };
@@ -85,7 +85,7 @@ thread_local! {
 
 /// Runs `operations` without enforcing quota limits on this thread (`CAP_SYS_RESOURCE`). Usage is still
 /// accounted.
-pub fn beyond_limits<T>(operations: impl FnOnce() -> T) -> T {
+pub fn ignoring_quota_limits<T>(operations: impl FnOnce() -> T) -> T {
     let before = IS_LIMITED.replace(false);
     let done = operations();
     IS_LIMITED.set(before);
@@ -96,19 +96,19 @@ impl Quotas {
     /// Resets the per-attempt state at the start of an attempt.
     pub fn begin(&mut self) {
         self.new_records.clear();
-        self.spent.clear();
+        self.needs_sync.clear();
     }
 
     /// Returns the IDs whose usage must be synced to the `quota` file immediately after this attempt.
-    pub fn take_spent(&mut self) -> Vec<QuotaId> {
-        std::mem::take(&mut self.spent)
+    pub fn take_needs_sync(&mut self) -> Vec<QuotaId> {
+        std::mem::take(&mut self.needs_sync)
     }
 
     /// Drops the cached record at `index` of the `quota` file. Returns its ID if it has a limit and this node
     /// tracks changes for it.
-    pub fn forget(&mut self, index: u64) -> Option<QuotaId> {
-        let id = self.shared.keys().copied().find(|id| id.index() == index)?;
-        let quota = self.shared.remove(&id)?;
+    pub fn invalidate(&mut self, index: u64) -> Option<QuotaId> {
+        let id = self.cached.keys().copied().find(|id| id.index() == index)?;
+        let quota = self.cached.remove(&id)?;
         Some(id).filter(|id| quota.limit != 0 && self.records.contains_key(id))
     }
 
@@ -132,15 +132,15 @@ impl Transaction<'_> {
         for id in [QuotaId::User(uid), QuotaId::Group(gid)] {
             let change = self.change_quota(id, blocks)?;
             if blocks > 0 && self.core.quotas.mode.is_enforced() {
-                let shared = self.known_quota(id)?;
+                let shared = self.cached_quota(id)?;
                 let used = shared.value.get().saturating_add(change).max(0) as u64;
-                self.note_spent(id, &shared, change);
-                let is_beyond = |most: u64, used: u64| most > 0 && used > most;
-                if is_beyond(shared.limit.get(), used) && IS_LIMITED.get() {
-                    return Err(Stop::Refused(Errno::DQUOT));
+                self.check_need_sync(id, &shared, change);
+                let exceeds = |limit: u64, used: u64| limit > 0 && used > limit;
+                if exceeds(shared.limit.get(), used) && IS_LIMITED.get() {
+                    return Err(Abort::Refused(Errno::DQUOT));
                 }
                 let warn = shared.warn.get();
-                let is_new = is_beyond(warn, used) && !is_beyond(warn, used.saturating_sub(blocks as u64));
+                let is_new = exceeds(warn, used) && !exceeds(warn, used.saturating_sub(blocks as u64));
                 if is_new && self.core.quotas.mode != QuotaMode::Quiet {
                     tracing::warn!(whose = ?id, blocks = used, warn, "quota warning limit exceeded");
                 }
@@ -151,11 +151,11 @@ impl Transaction<'_> {
 
     /// Schedules an immediate sync if the limit would be reached had every node allocated as much as this one
     /// (`need_sync`).
-    fn note_spent(&mut self, id: QuotaId, shared: &Quota, change: i64) {
+    fn check_need_sync(&mut self, id: QuotaId, shared: &Quota, change: i64) {
         let (limit, value) = (i64::try_from(shared.limit.get()).unwrap_or(i64::MAX), shared.value.get());
         let by_all = change.saturating_mul(self.core.quotas.journals).saturating_add(value);
-        if self.core.held.is_some() && limit > 0 && change > 0 && value < limit && by_all >= limit {
-            self.core.quotas.spent.push(id);
+        if self.core.glocks.is_some() && limit > 0 && change > 0 && value < limit && by_all >= limit {
+            self.core.quotas.needs_sync.push(id);
         }
     }
 
@@ -171,13 +171,13 @@ impl Transaction<'_> {
             quotas.new_records.push(id);
         }
         let record = record as usize;
-        let addr = *quotas.blocks.get(record / each).ok_or(Stop::Refused(Errno::NOSPC))?;
-        self.aside(self.core.files.quota_change, |tx| {
-            let bytes = &mut tx.change(addr, BlockKind::QuotaChange)?[HEADER_BYTES..]
+        let addr = *quotas.blocks.get(record / each).ok_or(Abort::Refused(Errno::NOSPC))?;
+        self.with_inode(self.core.system_inodes.quota_change, |tx| {
+            let bytes = &mut tx.modify(addr, BlockKind::QuotaChange)?[HEADER_BYTES..]
                 [record % each * size_of::<QuotaChange>()..];
-            let (there, _) = QuotaChange::mut_from_prefix(bytes).expect("within the block");
-            let change = there.change.get().saturating_add(blocks);
-            *there = QuotaChange::new(id, change);
+            let (record_on_disk, _) = QuotaChange::mut_from_prefix(bytes).expect("within the block");
+            let change = record_on_disk.change.get().saturating_add(blocks);
+            *record_on_disk = QuotaChange::new(id, change);
             Ok(change)
         })
     }
@@ -189,29 +189,30 @@ impl Transaction<'_> {
         };
         let each = self.core.geometry.quota_changes_per_block;
         let Some(addr) = self.core.quotas.blocks.get(record / each).copied() else { return Ok(0) };
-        let block = self.aside(self.core.files.quota_change, |tx| tx.block(addr, BlockKind::QuotaChange))?;
+        let block = self
+            .with_inode(self.core.system_inodes.quota_change, |tx| tx.block(addr, BlockKind::QuotaChange))?;
         let bytes = &block[HEADER_BYTES..][record % each * size_of::<QuotaChange>()..];
-        Ok(QuotaChange::ref_from_prefix(bytes).map_or(0, |(there, _)| there.change.get()))
+        Ok(QuotaChange::ref_from_prefix(bytes).map_or(0, |(record_on_disk, _)| record_on_disk.change.get()))
     }
 
     /// Returns the cached shared record, or aborts so that it is loaded. An allocation must not wait for the
     /// `quota` file while it holds other glocks.
-    fn known_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
-        self.need_locks(&[(LockName::quota(id), LockMode::Shared)])?;
-        self.core.quotas.shared.get(&id).copied().ok_or(Stop::NoQuota(id))
+    fn cached_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
+        self.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
+        self.core.quotas.cached.get(&id).copied().ok_or(Abort::NeedsQuota(id))
     }
 
     /// Reads the record for `id` from the shared `quota` file. A hole reads as a zeroed record.
-    fn shared_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
+    fn read_shared_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
         let mut bytes = [0; size_of::<Quota>()];
         let mut done = 0;
-        for piece in self.plan_read(self.core.files.quota, id.offset(), bytes.len())? {
-            done += match piece {
-                Piece::Bytes(part) => {
+        for segment in self.plan_read(self.core.system_inodes.quota, id.offset(), bytes.len())? {
+            done += match segment {
+                ReadSegment::Bytes(part) => {
                     bytes[done..done + part.len()].copy_from_slice(&part);
                     part.len()
                 }
-                Piece::Zeroes(len) | Piece::Disk { len, .. } => len,
+                ReadSegment::Zeroes(len) | ReadSegment::Disk { len, .. } => len,
             };
         }
         Ok(Quota::read_from_bytes(&bytes).expect("the slice has the size of a record"))
@@ -219,10 +220,10 @@ impl Transaction<'_> {
 
     fn write_shared_quota(&mut self, id: QuotaId, quota: &Quota) -> Attempt<()> {
         // The exclusive glock invalidates other nodes' cached copies.
-        self.need_locks(&[(LockName::quota(id), LockMode::Exclusive)])?;
+        self.require_glocks(&[(LockName::quota(id), LockMode::Exclusive)])?;
         // Drop the cached record instead of updating it, because this attempt may still be rolled back.
-        self.core.quotas.shared.remove(&id);
-        self.plan_write(self.core.files.quota, id.offset(), quota.as_bytes())
+        self.core.quotas.cached.remove(&id);
+        self.plan_write(self.core.system_inodes.quota, id.offset(), quota.as_bytes())
     }
 }
 
@@ -233,7 +234,7 @@ impl FileSystem {
     /// If the file system has withdrawn.
     pub fn set_quota_mode(&self, mode: QuotaMode) -> Result<(), Error> {
         let core = self.core()?;
-        let (were_counted, file) = (core.quotas.mode != QuotaMode::Off, core.files.quota_change);
+        let (were_counted, file) = (core.quotas.mode != QuotaMode::Off, core.system_inodes.quota_change);
         drop(core);
         if mode != QuotaMode::Off && !were_counted {
             self.read_quota_changes(file)?;
@@ -251,18 +252,18 @@ impl FileSystem {
         let blocks: Vec<u64> = places.flatten().collect();
         let mut records = FxHashMap::default();
         let mut number = 0;
-        for some in blocks.chunks(BLOCKS_AT_ONCE) {
+        for batch in blocks.chunks(READ_BATCH_BLOCKS) {
             let read = self.run(|tx| {
-                tx.need_all(some)?;
-                let mut read = |addr: &u64| tx.aside(file, |tx| tx.block(*addr, BlockKind::QuotaChange));
-                some.iter().map(&mut read).collect::<Attempt<Vec<_>>>()
+                tx.require_blocks(batch)?;
+                let mut read = |addr: &u64| tx.with_inode(file, |tx| tx.block(*addr, BlockKind::QuotaChange));
+                batch.iter().map(&mut read).collect::<Attempt<Vec<_>>>()
             })?;
             for bytes in
                 read.iter().flat_map(|block| block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>()))
             {
                 let change = QuotaChange::read_from_bytes(bytes).expect("the slice has the size of a record");
                 if change.change != 0 {
-                    records.insert(change.whom(), number);
+                    records.insert(change.quota_id(), number);
                 }
                 number += 1;
             }
@@ -288,14 +289,14 @@ impl FileSystem {
     }
 
     pub(crate) fn sync_quotas_of(&self, ids: &[QuotaId]) -> Result<(), Error> {
-        for some in ids.chunks(SYNCED_MAX) {
+        for batch in ids.chunks(SYNC_BATCH_IDS) {
             self.run(|tx| {
-                for id in some {
+                for id in batch {
                     let change = tx.quota_change(*id)?;
                     if change == 0 {
                         continue;
                     }
-                    let mut quota = tx.shared_quota(*id)?;
+                    let mut quota = tx.read_shared_quota(*id)?;
                     quota.value = I64::new(quota.value.get().saturating_add(change).max(0));
                     tx.write_shared_quota(*id, &quota)?;
                     tx.change_quota(*id, change.saturating_neg())?;
@@ -307,11 +308,11 @@ impl FileSystem {
     }
 
     /// Caches the shared record for `id`, so that an operation aborted for lack of it can be retried.
-    pub(crate) fn learn_quota(&self, id: QuotaId) -> Result<(), Error> {
+    pub(crate) fn load_quota(&self, id: QuotaId) -> Result<(), Error> {
         self.run(|tx| {
-            tx.need_locks(&[(LockName::quota(id), LockMode::Shared)])?;
-            let quota = tx.shared_quota(id)?;
-            tx.core.quotas.shared.insert(id, quota);
+            tx.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
+            let quota = tx.read_shared_quota(id)?;
+            tx.core.quotas.cached.insert(id, quota);
             Ok(())
         })
     }
@@ -320,12 +321,12 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn quota(&self, id: QuotaId) -> Result<QuotaUse, Error> {
+    pub fn quota(&self, id: QuotaId) -> Result<QuotaUsage, Error> {
         self.run(|tx| {
             let change = tx.quota_change(id)?;
-            let quota = tx.shared_quota(id)?;
+            let quota = tx.read_shared_quota(id)?;
             let used = quota.value.get().saturating_add(change).max(0) as u64;
-            Ok(QuotaUse { used, limit: quota.limit.get(), warn: quota.warn.get() })
+            Ok(QuotaUsage { used, limit: quota.limit.get(), warn: quota.warn.get() })
         })
     }
 
@@ -335,7 +336,7 @@ impl FileSystem {
     /// ENOSPC, EROFS.
     pub fn set_quota_limits(&self, id: QuotaId, limit: u64, warn: u64) -> Result<(), Error> {
         self.run(|tx| {
-            let mut quota = tx.shared_quota(id)?;
+            let mut quota = tx.read_shared_quota(id)?;
             (quota.limit, quota.warn) = (U64::new(limit), U64::new(warn));
             tx.write_shared_quota(id, &quota)
         })
@@ -345,10 +346,10 @@ impl FileSystem {
     ///
     /// # Errors
     /// ENOSPC, EROFS.
-    pub fn set_quota_use(&self, id: QuotaId, used: u64) -> Result<(), Error> {
+    pub fn set_quota_usage(&self, id: QuotaId, used: u64) -> Result<(), Error> {
         self.run(|tx| {
             let change = tx.quota_change(id)?;
-            let mut quota = tx.shared_quota(id)?;
+            let mut quota = tx.read_shared_quota(id)?;
             quota.value = I64::new(used as i64 - change);
             tx.write_shared_quota(id, &quota)
         })
@@ -358,8 +359,8 @@ impl FileSystem {
     ///
     /// # Errors
     /// If the file system has withdrawn.
-    pub fn quotas(&self) -> Result<Vec<(QuotaId, QuotaUse)>, Error> {
-        let file = self.core()?.files.quota;
+    pub fn quotas(&self) -> Result<Vec<(QuotaId, QuotaUsage)>, Error> {
+        let file = self.core()?.system_inodes.quota;
         let size = size_of::<Quota>() as u64;
         let mut ids: Vec<QuotaId> = self.core()?.quotas.records.keys().copied().collect();
         let (mut at, end) = (0, self.attributes(file)?.size);
@@ -375,8 +376,8 @@ impl FileSystem {
         ids.sort_unstable();
         ids.dedup();
         let all = ids.into_iter().map(|id| Ok((id, self.quota(id)?)));
-        let is_used = |entry: &Result<(QuotaId, QuotaUse), Error>| {
-            entry.as_ref().map_or(true, |(_, quota)| *quota != QuotaUse::default())
+        let is_used = |entry: &Result<(QuotaId, QuotaUsage), Error>| {
+            entry.as_ref().map_or(true, |(_, quota)| *quota != QuotaUsage::default())
         };
         all.filter(is_used).collect()
     }

@@ -27,8 +27,8 @@ use rustc_hash::FxHashSet;
 use rustix::fs::MemfdFlags;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::cache::State;
-use crate::transaction::{DataWrite, Source};
+use crate::cache::BufferState;
+use crate::transaction::{DataWrite, WriteSource};
 
 /// Size of each of the two record areas. A transaction is committed once it fills half of its area.
 const AREA_BYTES: u64 = 16 << 20;
@@ -36,39 +36,39 @@ const AREA_BYTES: u64 = 16 << 20;
 /// Writes within a page are atomic if the process is killed. The file has one page for the `FileHeader`, one
 /// for the threads' request IDs and one for inherited request IDs, followed by the two areas.
 const PAGE_BYTES: u64 = 4096;
-const PLACES_OFFSET: u64 = PAGE_BYTES;
-const EARLIER_OFFSET: u64 = 2 * PAGE_BYTES;
+const THREAD_SLOTS_OFFSET: u64 = PAGE_BYTES;
+const INHERITED_IDS_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
 
 /// Number of request IDs that fit into a page.
-const PLACES: usize = PAGE_BYTES as usize / size_of::<u64>();
+const THREAD_SLOTS: usize = PAGE_BYTES as usize / size_of::<u64>();
 
 /// Changed ranges separated by fewer unchanged bytes than this are merged, since a new step would take more
 /// space.
-const GAP_BYTES: usize = size_of::<Step>();
+const GAP_BYTES: usize = size_of::<StepHeader>();
 
 /// The index at which a thread stores the ID of its last request. It is reusable when the thread exits, since
 /// that request has been answered by then.
-struct Place(usize);
+struct ThreadSlot(usize);
 
-static FREE_PLACES: Mutex<Vec<usize>> = Mutex::new(Vec::new());
-static USED_PLACES: AtomicUsize = AtomicUsize::new(0);
+static FREE_SLOTS: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+static USED_SLOTS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static REQUEST: Cell<u64> = const { Cell::new(0) };
-    static THREAD_SLOT: Place = Place::new();
+    static THREAD_SLOT: ThreadSlot = ThreadSlot::new();
 }
 
-impl Place {
+impl ThreadSlot {
     fn new() -> Self {
-        let free = FREE_PLACES.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        Self(free.unwrap_or_else(|| USED_PLACES.fetch_add(1, Relaxed) % PLACES))
+        let free = FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        Self(free.unwrap_or_else(|| USED_SLOTS.fetch_add(1, Relaxed) % THREAD_SLOTS))
     }
 }
 
-impl Drop for Place {
+impl Drop for ThreadSlot {
     fn drop(&mut self) {
-        FREE_PLACES.lock().unwrap_or_else(PoisonError::into_inner).push(self.0);
+        FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).push(self.0);
     }
 }
 
@@ -84,7 +84,7 @@ pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
 /// A log of uncommitted operations in a memfd. The supervisor keeps a copy of the descriptor and passes it to
 /// the next daemon.
 #[derive(Debug)]
-pub struct Redo {
+pub struct RedoLog {
     memory: Arc<File>,
     area: Area,
     record: Vec<u8>,
@@ -99,7 +99,7 @@ struct Area {
 
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Front {
+struct FileHeader {
     layout: u32,
     is_frozen: u32,
 }
@@ -109,15 +109,15 @@ const LAYOUT: u32 = 2;
 
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Head {
+struct RecordHeader {
     /// Nonzero once the record's data writes have reached the device. Set later, so the checksum excludes it.
     is_written: u32,
     /// CRC-32 of the rest of the header and of the steps.
-    sum: u32,
+    checksum: u32,
     sequence: u64,
     request: u64,
     /// The `ThreadSlot` of the thread that ran the operation.
-    place: u64,
+    thread_slot: u64,
     statfs: StatfsChange,
     steps_bytes: u64,
 }
@@ -127,8 +127,8 @@ const UNSUMMED_BYTES: usize = 8;
 /// The header of one step of a record. `len` bytes of data follow, except for `REVOKE` and `ZEROES`.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Step {
-    what: u32,
+struct StepHeader {
+    kind: u32,
     /// Byte offset of the change within the block.
     at: u32,
     /// A block address or, for `WRITE` and `ZEROES`, a byte offset on the device.
@@ -136,7 +136,7 @@ struct Step {
     len: u64,
 }
 
-const FORGET: u32 = 0;
+const REVOKE: u32 = 0;
 const METADATA: u32 = 1;
 const DATA: u32 = 2;
 /// Flag for `METADATA` or `DATA`: the block is new, and starts out as zeroes.
@@ -146,9 +146,9 @@ const ZEROES: u32 = 9;
 
 /// One parsed step of a redo record, for the next daemon to reapply.
 #[derive(Debug, Eq, PartialEq)]
-pub(crate) enum Again {
-    Forget(u64),
-    Change { addr: u64, state: State, is_new: bool, at: usize, bytes: Vec<u8> },
+pub(crate) enum RedoOp {
+    Revoke(u64),
+    Change { addr: u64, state: BufferState, is_new: bool, at: usize, bytes: Vec<u8> },
     Write { offset: u64, bytes: Vec<u8> },
     Zeroes { offset: u64, len: u64 },
 }
@@ -159,18 +159,18 @@ pub(crate) struct Record {
     /// The sequence number of the log header that commits the operation's transaction.
     pub sequence: u64,
     request: u64,
-    place: usize,
+    thread_slot: usize,
     pub statfs: StatfsChange,
-    pub steps: Vec<Again>,
+    pub steps: Vec<RedoOp>,
 }
 
-impl Redo {
+impl RedoLog {
     /// Creates an empty redo log in a new memfd.
     ///
     /// # Errors
     /// If the memfd cannot be created or written.
     pub fn new() -> io::Result<Self> {
-        let redo = Self::of(File::from(rustix::fs::memfd_create("gfs2-redo", MemfdFlags::CLOEXEC)?));
+        let redo = Self::from_file(File::from(rustix::fs::memfd_create("gfs2-redo", MemfdFlags::CLOEXEC)?));
         redo.set_frozen(false)?;
         redo.memory.set_len(AREAS_OFFSET)?;
         Ok(redo)
@@ -180,9 +180,9 @@ impl Redo {
     ///
     /// # Errors
     /// `InvalidData` if its layout version differs; otherwise any error from reading it.
-    pub fn left(memory: OwnedFd) -> io::Result<Self> {
-        let redo = Self::of(File::from(memory));
-        let layout = redo.front()?.layout;
+    pub fn inherit(memory: OwnedFd) -> io::Result<Self> {
+        let redo = Self::from_file(File::from(memory));
+        let layout = redo.file_header()?.layout;
         if layout != LAYOUT {
             let why = format!("the redo log has layout version {layout}, but this program needs {LAYOUT}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
@@ -190,27 +190,27 @@ impl Redo {
         Ok(redo)
     }
 
-    fn of(memory: File) -> Self {
+    fn from_file(memory: File) -> Self {
         Self { memory: Arc::new(memory), area: Area::default(), record: Vec::new() }
     }
 
-    fn front(&self) -> io::Result<Front> {
-        let mut front = Front::default();
-        self.memory.read_exact_at(front.as_mut_bytes(), 0)?;
-        Ok(front)
+    fn file_header(&self) -> io::Result<FileHeader> {
+        let mut header = FileHeader::default();
+        self.memory.read_exact_at(header.as_mut_bytes(), 0)?;
+        Ok(header)
     }
 
     pub(crate) fn is_frozen(&self) -> io::Result<bool> {
-        Ok(self.front()?.is_frozen != 0)
+        Ok(self.file_header()?.is_frozen != 0)
     }
 
     pub(crate) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
-        let front = Front { layout: LAYOUT, is_frozen: u32::from(is_frozen) };
-        self.memory.write_all_at(front.as_bytes(), 0)
+        let header = FileHeader { layout: LAYOUT, is_frozen: u32::from(is_frozen) };
+        self.memory.write_all_at(header.as_bytes(), 0)
     }
 
-    pub(crate) fn written(&self) -> Written {
-        Written(Arc::clone(&self.memory))
+    pub(crate) fn write_marker(&self) -> WriteMarker {
+        WriteMarker(Arc::clone(&self.memory))
     }
 
     /// Returns whether the current area is more than half full, in which case the transaction should be
@@ -219,25 +219,25 @@ impl Redo {
         self.area.bytes > AREA_BYTES / 2
     }
 
-    fn push(&mut self, what: u32, at: usize, addr: u64, len: u64, bytes: &[u8]) {
-        self.record.extend_from_slice(Step { what, at: at as u32, addr, len }.as_bytes());
+    fn push(&mut self, kind: u32, at: usize, addr: u64, len: u64, bytes: &[u8]) {
+        self.record.extend_from_slice(StepHeader { kind, at: at as u32, addr, len }.as_bytes());
         self.record.extend_from_slice(bytes);
     }
 
     /// Starts a new record, discarding any unfinished one.
     pub(crate) fn begin(&mut self) {
         self.record.clear();
-        self.record.resize(size_of::<Head>(), 0);
+        self.record.resize(size_of::<RecordHeader>(), 0);
     }
 
-    pub(crate) fn forget(&mut self, addr: u64) {
-        self.push(FORGET, 0, addr, 0, &[]);
+    pub(crate) fn revoke(&mut self, addr: u64) {
+        self.push(REVOKE, 0, addr, 0, &[]);
     }
 
     /// Adds the differences between `before` and `after` to the current record. `before` is `None` for a new
     /// block.
-    pub(crate) fn change(&mut self, addr: u64, state: State, before: Option<&[u8]>, after: &[u8]) {
-        let state = if state == State::Data { DATA } else { METADATA };
+    pub(crate) fn change(&mut self, addr: u64, state: BufferState, before: Option<&[u8]>, after: &[u8]) {
+        let state = if state == BufferState::Data { DATA } else { METADATA };
         let mut new = if before.is_none() { NEW } else { 0 };
         let mut at = 0;
         while let Some(range) = next_difference(before, after, at) {
@@ -261,20 +261,21 @@ impl Redo {
         let mut has_writes = false;
         for DataWrite { offset, source } in writes {
             match source {
-                Source::Bytes(bytes) => self.push(WRITE, 0, *offset, bytes.len() as u64, bytes),
-                Source::Zeroes(len) => self.push(ZEROES, 0, *offset, *len, &[]),
+                WriteSource::Bytes(bytes) => self.push(WRITE, 0, *offset, bytes.len() as u64, bytes),
+                WriteSource::Zeroes(len) => self.push(ZEROES, 0, *offset, *len, &[]),
                 // The kernel resends the payload of an unanswered write.
-                Source::Payload(_) => continue,
+                WriteSource::Payload(_) => continue,
             }
             has_writes = true;
         }
         if self.area.sequence != sequence {
             self.area = Area { sequence, bytes: 0 };
         }
-        let steps_bytes = (self.record.len() - size_of::<Head>()) as u64;
-        let (request, place) = (REQUEST.get(), THREAD_SLOT.with(|place| place.0 as u64));
-        let head = Head { is_written: 0, sum: 0, sequence, request, place, statfs, steps_bytes };
-        self.record[..size_of::<Head>()].copy_from_slice(head.as_bytes());
+        let steps_bytes = (self.record.len() - size_of::<RecordHeader>()) as u64;
+        let (request, thread_slot) = (REQUEST.get(), THREAD_SLOT.with(|place| place.0 as u64));
+        let head =
+            RecordHeader { is_written: 0, checksum: 0, sequence, request, thread_slot, statfs, steps_bytes };
+        self.record[..size_of::<RecordHeader>()].copy_from_slice(head.as_bytes());
         let sum = crc32fast::hash(&self.record[UNSUMMED_BYTES..]);
         self.record[4..UNSUMMED_BYTES].copy_from_slice(&sum.to_ne_bytes());
         let at = area_offset(sequence) + self.area.bytes;
@@ -283,7 +284,7 @@ impl Redo {
         }
         self.memory.write_all_at(&self.record, at).ok()?;
         if request != 0 {
-            let offset = PLACES_OFFSET + place * size_of::<u64>() as u64;
+            let offset = THREAD_SLOTS_OFFSET + thread_slot * size_of::<u64>() as u64;
             self.memory.write_all_at(&request.to_ne_bytes(), offset).ok()?;
         }
         self.area.bytes += (self.record.len() as u64).next_multiple_of(8);
@@ -293,19 +294,19 @@ impl Redo {
     /// Returns the ID of the last request of each thread of previous daemons; some of them may be unanswered.
     /// Also stores the IDs, so that they outlive `records`.
     pub(crate) fn take_over(&mut self, records: &[Record]) -> io::Result<FxHashSet<u64>> {
-        let [mut places, mut earlier] = [[0_u64; PLACES]; 2];
-        self.memory.read_exact_at(places.as_mut_bytes(), PLACES_OFFSET)?;
-        self.memory.read_exact_at(earlier.as_mut_bytes(), EARLIER_OFFSET)?;
+        let [mut slots, mut inherited] = [[0_u64; THREAD_SLOTS]; 2];
+        self.memory.read_exact_at(slots.as_mut_bytes(), THREAD_SLOTS_OFFSET)?;
+        self.memory.read_exact_at(inherited.as_mut_bytes(), INHERITED_IDS_OFFSET)?;
         // A daemon may have died after writing a record and before storing its request ID.
         for record in records.iter().filter(|record| record.request != 0) {
-            places[record.place] = record.request;
+            slots[record.thread_slot] = record.request;
         }
         let known: BTreeSet<u64> =
-            places.into_iter().chain(earlier).filter(|request| *request != 0).collect();
+            slots.into_iter().chain(inherited).filter(|request| *request != 0).collect();
         // The kernel's request IDs increase, so if there are too many, the lowest were answered long ago.
         let mut latest = known.iter().rev();
-        earlier.fill_with(|| latest.next().copied().unwrap_or_default());
-        self.memory.write_all_at(earlier.as_bytes(), EARLIER_OFFSET)?;
+        inherited.fill_with(|| latest.next().copied().unwrap_or_default());
+        self.memory.write_all_at(inherited.as_bytes(), INHERITED_IDS_OFFSET)?;
         Ok(known.into_iter().collect())
     }
 
@@ -325,11 +326,11 @@ impl Redo {
 
     fn record(&self, at: u64, sequence: u64) -> io::Result<Option<(Record, u64)>> {
         let room = area_offset(sequence) + AREA_BYTES - at;
-        let mut head = [0; size_of::<Head>()];
+        let mut head = [0; size_of::<RecordHeader>()];
         if room < head.len() as u64 || self.memory.read_exact_at(&mut head, at).is_err() {
             return Ok(None);
         }
-        let Ok(known) = Head::read_from_bytes(&head) else { return Ok(None) };
+        let Ok(known) = RecordHeader::read_from_bytes(&head) else { return Ok(None) };
         if known.sequence != sequence || known.steps_bytes > room - head.len() as u64 {
             return Ok(None);
         }
@@ -340,15 +341,15 @@ impl Redo {
         let mut sum = crc32fast::Hasher::new();
         sum.update(&head[UNSUMMED_BYTES..]);
         sum.update(&steps);
-        if sum.finalize() != known.sum {
+        if sum.finalize() != known.checksum {
             // The process died while writing the record, so the operation was never acknowledged.
             return Ok(None);
         }
-        let steps = steps_of(&steps, known.is_written != 0).ok_or(io::ErrorKind::InvalidData)?;
-        let Head { request, place, statfs, steps_bytes, .. } = known;
-        let place = place as usize % PLACES;
+        let steps = parse_steps(&steps, known.is_written != 0).ok_or(io::ErrorKind::InvalidData)?;
+        let RecordHeader { request, thread_slot, statfs, steps_bytes, .. } = known;
+        let thread_slot = thread_slot as usize % THREAD_SLOTS;
         let bytes = (head.len() as u64 + steps_bytes).next_multiple_of(8);
-        Ok(Some((Record { sequence, request, place, statfs, steps }, bytes)))
+        Ok(Some((Record { sequence, request, thread_slot, statfs, steps }, bytes)))
     }
 
     /// Discards all records, keeping the stored request IDs.
@@ -358,7 +359,7 @@ impl Redo {
     }
 }
 
-impl AsFd for Redo {
+impl AsFd for RedoLog {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.memory.as_fd()
     }
@@ -366,10 +367,10 @@ impl AsFd for Redo {
 
 /// Marks a record's data writes as completed, so that they are not redone. Usable without the `core` mutex.
 #[derive(Debug)]
-pub(crate) struct Written(Arc<File>);
+pub(crate) struct WriteMarker(Arc<File>);
 
-impl Written {
-    pub fn note(&self, record: u64) -> io::Result<()> {
+impl WriteMarker {
+    pub fn mark_written(&self, record: u64) -> io::Result<()> {
         self.0.write_all_at(&1_u32.to_ne_bytes(), record)
     }
 }
@@ -400,27 +401,27 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
 
 /// Parses a record's steps, omitting data writes if `is_written` is set. Returns `None` if they are
 /// malformed.
-fn steps_of(mut bytes: &[u8], is_written: bool) -> Option<Vec<Again>> {
+fn parse_steps(mut bytes: &[u8], is_written: bool) -> Option<Vec<RedoOp>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
-        let (step, rest) = Step::read_from_prefix(bytes).ok()?;
-        let Step { what, at, addr, len } = step;
-        let own = if matches!(what, FORGET | ZEROES) { 0 } else { len as usize };
+        let (step, rest) = StepHeader::read_from_prefix(bytes).ok()?;
+        let StepHeader { kind, at, addr, len } = step;
+        let own = if matches!(kind, REVOKE | ZEROES) { 0 } else { len as usize };
         let (own, rest) = rest.split_at_checked(own)?;
         bytes = rest;
-        steps.push(match what {
-            FORGET => Again::Forget(addr),
+        steps.push(match kind {
+            REVOKE => RedoOp::Revoke(addr),
             WRITE | ZEROES if is_written => continue,
-            WRITE => Again::Write { offset: addr, bytes: own.to_vec() },
-            ZEROES => Again::Zeroes { offset: addr, len },
+            WRITE => RedoOp::Write { offset: addr, bytes: own.to_vec() },
+            ZEROES => RedoOp::Zeroes { offset: addr, len },
             change => {
                 let state = match change & !NEW {
-                    METADATA => State::Metadata,
-                    DATA => State::Data,
+                    METADATA => BufferState::Metadata,
+                    DATA => BufferState::Data,
                     _ => return None,
                 };
                 let is_new = change & NEW != 0;
-                Again::Change { addr, state, is_new, at: at as usize, bytes: own.to_vec() }
+                RedoOp::Change { addr, state, is_new, at: at as usize, bytes: own.to_vec() }
             }
         });
     }
@@ -434,26 +435,26 @@ mod tests {
 
     use gfs2_format::quota::StatfsChange;
 
-    use super::{Again, Redo, for_request};
-    use crate::cache::State;
-    use crate::transaction::{DataWrite, Source};
+    use super::{RedoLog, RedoOp, for_request};
+    use crate::cache::BufferState;
+    use crate::transaction::{DataWrite, WriteSource};
 
-    fn append(redo: &mut Redo, sequence: u64, byte: u8, writes: &[DataWrite]) -> Option<u64> {
+    fn append(redo: &mut RedoLog, sequence: u64, byte: u8, writes: &[DataWrite]) -> Option<u64> {
         let (before, mut after) = ([0; 512], [0; 512]);
         after[40] = byte;
         redo.begin();
-        redo.change(7, State::Metadata, Some(&before), &after);
+        redo.change(7, BufferState::Metadata, Some(&before), &after);
         redo.end(sequence, StatfsChange::default(), writes).unwrap()
     }
 
     #[test]
-    fn a_successor_reads_what_was_not_committed() {
-        let mut redo = Redo::new().unwrap();
+    fn the_next_process_reads_uncommitted_records() {
+        let mut redo = RedoLog::new().unwrap();
         for sequence in 5..8 {
             for_request(sequence * 10, || append(&mut redo, sequence, sequence as u8, &[]));
             append(&mut redo, sequence, 1, &[]);
         }
-        let left = Redo::left(redo.memory.try_clone().unwrap().into()).unwrap();
+        let left = RedoLog::inherit(redo.memory.try_clone().unwrap().into()).unwrap();
         let requests = |after| {
             let records = left.records(after).unwrap();
             records.iter().map(|record| record.request).collect::<Vec<_>>()
@@ -463,53 +464,53 @@ mod tests {
         assert!(requests(7).is_empty());
         let mut bytes = vec![0; 8];
         bytes[0] = 6;
-        let change = Again::Change { addr: 7, state: State::Metadata, is_new: false, at: 40, bytes };
+        let change = RedoOp::Change { addr: 7, state: BufferState::Metadata, is_new: false, at: 40, bytes };
         assert_eq!(left.records(5).unwrap()[0].steps, [change]);
     }
 
     #[test]
-    fn what_is_done_is_known_in_all_lives() {
-        let mut redo = Redo::new().unwrap();
+    fn completed_requests_survive_many_restarts() {
+        let mut redo = RedoLog::new().unwrap();
         let memory = Arc::clone(&redo.memory);
-        let live = |request| {
-            let mut next = Redo::left(memory.try_clone().unwrap().into()).unwrap();
+        let run_process = |request| {
+            let mut next = RedoLog::inherit(memory.try_clone().unwrap().into()).unwrap();
             for_request(request, || append(&mut next, request, 1, &[]));
         };
-        let known = |redo: &mut Redo, after| {
+        let known = |redo: &mut RedoLog, after| {
             let records = redo.records(after).unwrap();
             let mut known = Vec::from_iter(redo.take_over(&records).unwrap());
             known.sort_unstable();
             known
         };
-        live(1);
+        run_process(1);
         // Simulate a crash before the request ID was stored.
-        redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::PLACES_OFFSET).unwrap();
+        redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::THREAD_SLOTS_OFFSET).unwrap();
         assert_eq!(known(&mut redo, 0), [1]);
         redo.clear().unwrap();
         for request in 2..2000 {
-            live(request);
+            run_process(request);
             // Treat the transaction as committed, so that its record no longer counts.
-            let lives = known(&mut redo, request);
-            assert_eq!(*lives.last().unwrap(), request);
-            assert!(lives.contains(&request.saturating_sub(500).max(1)), "{lives:?}");
+            let ids = known(&mut redo, request);
+            assert_eq!(*ids.last().unwrap(), request);
+            assert!(ids.contains(&request.saturating_sub(500).max(1)), "{ids:?}");
         }
     }
 
     #[test]
-    fn writes_that_are_done_are_not_done_again() {
-        let mut redo = Redo::new().unwrap();
-        let write = |offset| DataWrite { offset, source: Source::Bytes(vec![1, 2, 3]) };
+    fn completed_writes_are_not_redone() {
+        let mut redo = RedoLog::new().unwrap();
+        let write = |offset| DataWrite { offset, source: WriteSource::Bytes(vec![1, 2, 3]) };
         let done = append(&mut redo, 1, 1, &[write(4096)]).unwrap();
         append(&mut redo, 1, 2, &[write(8192)]).unwrap();
-        redo.written().note(done).unwrap();
+        redo.write_marker().mark_written(done).unwrap();
         let records = redo.records(0).unwrap();
         assert_eq!((records[0].steps.len(), records[1].steps.len()), (1, 2));
-        assert_eq!(records[1].steps[1], Again::Write { offset: 8192, bytes: vec![1, 2, 3] });
+        assert_eq!(records[1].steps[1], RedoOp::Write { offset: 8192, bytes: vec![1, 2, 3] });
     }
 
     #[test]
-    fn a_record_that_was_not_finished_does_not_count() {
-        let mut redo = Redo::new().unwrap();
+    fn a_torn_record_is_ignored() {
+        let mut redo = RedoLog::new().unwrap();
         append(&mut redo, 1, 1, &[]);
         append(&mut redo, 1, 2, &[]);
         let end = super::area_offset(1) + redo.area.bytes - 1;

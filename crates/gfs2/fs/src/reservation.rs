@@ -7,12 +7,12 @@ use rustc_hash::FxHashMap;
 
 /// A contiguous range of blocks on disk.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Run {
+pub(crate) struct BlockRun {
     pub start: u64,
     pub blocks: u32,
 }
 
-impl Run {
+impl BlockRun {
     pub fn new(start: u64, blocks: u32) -> Self {
         Self { start, blocks }
     }
@@ -36,24 +36,24 @@ const OWNERS_MAX: usize = 4096;
 impl Reservations {
     /// Returns the first part of `free` that is not reserved for an inode other than `owner`. It may be
     /// empty.
-    pub fn clip(&self, free: Run, owner: u64) -> Run {
+    pub fn clip(&self, free: BlockRun, owner: u64) -> BlockRun {
         let mut start = free.start;
         // Another inode's window may start before the run and overlap it.
-        if let Some((_, (until, whose))) = self.windows.range(..=start).next_back()
-            && *whose != owner
+        if let Some((_, (until, holder))) = self.windows.range(..=start).next_back()
+            && *holder != owner
             && *until > start
         {
             start = (*until).min(free.end());
         }
-        let next = self.windows.range(start..free.end()).find(|(_, (_, whose))| *whose != owner);
+        let next = self.windows.range(start..free.end()).find(|(_, (_, holder))| *holder != owner);
         let end = next.map_or(free.end(), |(begin, _)| *begin);
-        Run::new(start, (end - start) as u32)
+        BlockRun::new(start, (end - start) as u32)
     }
 
     /// Replaces the reservation of `owner` with as much of `wanted` as is available, or with none if its
     /// first block is reserved.
-    pub fn set(&mut self, owner: u64, wanted: Run) {
-        self.drop_of(owner);
+    pub fn set(&mut self, owner: u64, wanted: BlockRun) {
+        self.remove(owner);
         let run = self.clip(wanted, owner);
         if run.start == wanted.start && run.blocks > 0 && self.owners.len() < OWNERS_MAX {
             self.windows.insert(run.start, (run.end(), owner));
@@ -62,7 +62,7 @@ impl Reservations {
     }
 
     /// Drops the reservation of the inode `owner`, if it has one.
-    pub fn drop_of(&mut self, owner: u64) {
+    pub fn remove(&mut self, owner: u64) {
         if let Some(start) = self.owners.remove(&owner) {
             self.windows.remove(&start);
         }
@@ -71,23 +71,23 @@ impl Reservations {
 
 #[cfg(test)]
 mod tests {
-    use super::{Reservations, Run};
+    use super::{BlockRun, Reservations};
 
     #[test]
-    fn others_keep_off() {
+    fn reserved_blocks_are_skipped_for_other_inodes() {
         let mut reservations = Reservations::default();
-        reservations.set(1, Run::new(100, 50));
+        reservations.set(1, BlockRun::new(100, 50));
         let clip = |of: &Reservations, start, blocks, owner| {
-            let run = of.clip(Run::new(start, blocks), owner);
+            let run = of.clip(BlockRun::new(start, blocks), owner);
             (run.start, run.blocks)
         };
         assert_eq!(clip(&reservations, 100, 50, 1), (100, 50));
         assert_eq!(clip(&reservations, 90, 100, 2), (90, 10));
         assert_eq!(clip(&reservations, 120, 100, 2), (150, 70));
         assert_eq!(clip(&reservations, 110, 10, 2), (120, 0));
-        reservations.set(2, Run::new(90, 30));
+        reservations.set(2, BlockRun::new(90, 30));
         assert_eq!(clip(&reservations, 90, 60, 1), (100, 50));
-        reservations.drop_of(1);
+        reservations.remove(1);
         assert_eq!(clip(&reservations, 90, 60, 3), (100, 50));
     }
 }

@@ -14,36 +14,36 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::cache::{Block, Cache, Slot, State};
-use crate::cluster::{Held, LockMode, LockName};
+use crate::cache::{Block, Buffer, BufferCache, BufferState};
+use crate::error::{Abort, AtBlock, Attempt};
+use crate::glock::{GlockTable, LockMode, LockName};
 use crate::log::Log;
 use crate::quota::Quotas;
-use crate::redo::{Again, Redo, Written};
-use crate::space::Groups;
-use crate::stop::{At, Attempt, Stop};
+use crate::redo::{RedoLog, RedoOp, WriteMarker};
+use crate::rgrp::ResourceGroups;
 
 /// The in-core state of a mounted file system, protected by one mutex. Metadata is changed through `attempt`,
 /// which rolls back on failure.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub geometry: Geometry,
-    pub cache: Cache,
+    pub cache: BufferCache,
     /// This node's journal state. `None` on a spectator mount and after unmount.
     pub log: Option<Log>,
     /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
-    pub redo: Option<Redo>,
+    pub redo: Option<RedoLog>,
     /// While set, operations that modify the file system block.
     pub is_frozen: bool,
     /// While set, operations that modify the file system fail with EROFS.
     pub is_read_only: bool,
-    pub groups: Groups,
+    pub rgrps: ResourceGroups,
     pub quotas: Quotas,
     pub statfs: Statfs,
-    pub files: Files,
+    pub system_inodes: SystemInodes,
     /// This node's glocks. `None` on a single-node mount and after unmount.
-    pub held: Option<Held>,
+    pub glocks: Option<GlockTable>,
     /// The glocks that the last attempt used, possibly with duplicates.
-    pub used: Vec<LockName>,
+    pub used_glocks: Vec<LockName>,
     /// The inode number of the root directory.
     pub root: u64,
     /// Number of attempts so far. Serves as an ID, so that an attempt saves each block for undo only once.
@@ -61,7 +61,7 @@ pub(crate) struct Statfs {
 
 /// The dinode addresses of the system files that this node uses.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Files {
+pub(crate) struct SystemInodes {
     /// The master directory, which contains all system files.
     pub master: u64,
     /// The resource group index. It is 0 until the last step of mounting, which loads the index.
@@ -79,12 +79,12 @@ pub(crate) struct Files {
 pub(crate) struct DataWrite {
     /// Byte offset on the device.
     pub offset: u64,
-    pub source: Source,
+    pub source: WriteSource,
 }
 
 /// The data for a `DataWrite`.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub(crate) enum WriteSource {
     Bytes(Vec<u8>),
     /// This many zero bytes.
     Zeroes(u64),
@@ -96,14 +96,14 @@ impl DataWrite {
     pub fn end(&self) -> u64 {
         self.offset
             + match &self.source {
-                Source::Bytes(bytes) => bytes.len() as u64,
-                Source::Zeroes(len) => *len,
-                Source::Payload(range) => range.len() as u64,
+                WriteSource::Bytes(bytes) => bytes.len() as u64,
+                WriteSource::Zeroes(len) => *len,
+                WriteSource::Payload(range) => range.len() as u64,
             }
     }
 }
 
-impl Source {
+impl WriteSource {
     pub fn bytes<'a>(&'a self, payload: &'a [u8]) -> Cow<'a, [u8]> {
         match self {
             Self::Bytes(bytes) => Cow::Borrowed(bytes),
@@ -115,17 +115,17 @@ impl Source {
 
 /// The result of a successful attempt, and the data writes that remain to be done.
 #[derive(Debug)]
-pub(crate) struct Done<T> {
+pub(crate) struct Completed<T> {
     pub value: T,
     /// File data that must reach the device before the transaction commits.
     pub writes: Vec<DataWrite>,
     /// The offset of the operation's redo record, and the handle for marking its writes as done.
-    pub record: Option<(u64, Written)>,
+    pub record: Option<(u64, WriteMarker)>,
 }
 
 enum Undo {
     /// The buffer that was cached at this address before the attempt, if any.
-    Block(u64, Option<Slot>),
+    Block(u64, Option<Buffer>),
     Revoked(u64),
 }
 
@@ -149,17 +149,17 @@ impl Core {
     pub fn new(geometry: Geometry, blocks_max: usize) -> Self {
         Self {
             geometry,
-            cache: Cache::new(blocks_max),
+            cache: BufferCache::new(blocks_max),
             log: None,
             redo: None,
             is_frozen: false,
             is_read_only: false,
-            groups: Groups::default(),
+            rgrps: ResourceGroups::default(),
             quotas: Quotas::default(),
             statfs: Statfs::default(),
-            files: Files::default(),
-            held: None,
-            used: Vec::new(),
+            system_inodes: SystemInodes::default(),
+            glocks: None,
+            used_glocks: Vec::new(),
             root: 0,
             attempts: 0,
         }
@@ -171,16 +171,16 @@ impl Core {
         &mut self,
         now: Timestamp,
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
-    ) -> Attempt<Done<T>> {
+    ) -> Attempt<Completed<T>> {
         self.attempts += 1;
         let attempt = self.attempts;
         let statfs = self.statfs;
         self.quotas.begin();
-        self.used.clear();
+        self.used_glocks.clear();
         let mut tx = Transaction { core: self, now, writes: Vec::new(), attempt, undo: Vec::new(), inode: 0 };
-        let result = tx.know_groups().and_then(|()| operation(&mut tx)).and_then(|value| {
+        let result = tx.ensure_rindex().and_then(|()| operation(&mut tx)).and_then(|value| {
             let record = if tx.undo.is_empty() { None } else { tx.admit()? };
-            Ok(Done { value, writes: std::mem::take(&mut tx.writes), record })
+            Ok(Completed { value, writes: std::mem::take(&mut tx.writes), record })
         });
         if result.is_err() {
             tx.roll_back();
@@ -200,7 +200,7 @@ impl Core {
     /// committed.
     pub fn wants_commit(&self) -> bool {
         self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry))
-            || self.redo.as_ref().is_some_and(Redo::is_half_full)
+            || self.redo.as_ref().is_some_and(RedoLog::is_half_full)
     }
 
     /// Returns whether a commit or a checkpoint is due.
@@ -210,66 +210,67 @@ impl Core {
 
     /// Modifies a per-node block outside any attempt, while the running transaction is being closed. Uses the
     /// journal's spare blocks. Returns false if the block is not cached.
-    pub fn record(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
+    pub fn update_during_commit(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
         let Some(log) = self.log.as_mut() else { return false };
-        let Some(slot) = self.cache.get(addr) else { return false };
-        if slot.state == State::Clean {
-            slot.state = State::Metadata;
-            log.note(addr, State::Metadata);
+        let Some(buffer) = self.cache.get(addr) else { return false };
+        if buffer.state == BufferState::Clean {
+            buffer.state = BufferState::Metadata;
+            log.set_state(addr, BufferState::Metadata);
         }
-        change(Arc::make_mut(&mut slot.data));
+        change(Arc::make_mut(&mut buffer.data));
         true
     }
 }
 
 impl Transaction<'_> {
     /// Checks glocks and journal space for the attempt's changes, and appends them to the redo log.
-    fn admit(&mut self) -> Attempt<Option<(u64, Written)>> {
-        self.check_locks()?;
+    fn admit(&mut self) -> Attempt<Option<(u64, WriteMarker)>> {
+        self.require_glocks_for_changes()?;
         let Core { log: Some(log), redo, cache, statfs, geometry, .. } = &mut *self.core else {
             return Ok(None);
         };
-        if !log.has_room(geometry) {
-            return Err(Stop::LogFull);
+        if !log.has_space(geometry) {
+            return Err(Abort::LogFull);
         }
         let Some(redo) = redo else { return Ok(None) };
         redo.begin();
         for undo in &self.undo {
             let Undo::Block(addr, before) = undo else { continue };
             match cache.peek(*addr) {
-                Some(slot) => {
-                    let before = before.as_ref().map(|slot| &slot.data[..]);
-                    redo.change(*addr, slot.state, before, &slot.data);
+                Some(buffer) => {
+                    let before = before.as_ref().map(|buffer| &buffer.data[..]);
+                    redo.change(*addr, buffer.state, before, &buffer.data);
                 }
-                None => redo.forget(*addr),
+                None => redo.revoke(*addr),
             }
         }
-        let record = redo.end(log.next_sequence(), statfs.local, &self.writes).ok_or(Stop::LogFull)?;
-        Ok(record.map(|record| (record, redo.written())))
+        let record = redo.end(log.next_sequence(), statfs.local, &self.writes).ok_or(Abort::LogFull)?;
+        Ok(record.map(|record| (record, redo.write_marker())))
     }
 
     /// Reapplies the steps of a redo record from a previous daemon.
-    pub fn repeat(&mut self, steps: &[Again]) -> Attempt<()> {
+    pub fn apply_redo(&mut self, steps: &[RedoOp]) -> Attempt<()> {
         for step in steps {
             match step {
-                Again::Forget(addr) => self.forget(*addr)?,
-                Again::Change { addr, state, is_new, at, bytes } => {
+                RedoOp::Revoke(addr) => self.revoke(*addr)?,
+                RedoOp::Change { addr, state, is_new, at, bytes } => {
                     let block = if *is_new {
                         let data = vec![0; self.core.geometry.block.bytes()];
                         self.put_new(*addr, data.into(), *state)?
                     } else {
-                        self.slot(*addr, None)?;
-                        self.touch(*addr, *state)?
+                        self.buffer(*addr, None)?;
+                        self.mark_dirty(*addr, *state)?
                     };
-                    let place = block.get_mut(*at..at + bytes.len());
+                    let target = block.get_mut(*at..at + bytes.len());
                     let outside = || Malformed::new("redo record", "place", at, "inside of its block");
-                    place.ok_or_else(|| Stop::damaged(*addr, outside()))?.copy_from_slice(bytes);
+                    target.ok_or_else(|| Abort::corrupt(*addr, outside()))?.copy_from_slice(bytes);
                 }
-                Again::Write { offset, bytes } => {
-                    self.writes.push(DataWrite { offset: *offset, source: Source::Bytes(bytes.clone()) });
+                RedoOp::Write { offset, bytes } => {
+                    self.writes
+                        .push(DataWrite { offset: *offset, source: WriteSource::Bytes(bytes.clone()) });
                 }
-                Again::Zeroes { offset, len } => {
-                    self.writes.push(DataWrite { offset: *offset, source: Source::Zeroes(*len) });
+                RedoOp::Zeroes { offset, len } => {
+                    self.writes.push(DataWrite { offset: *offset, source: WriteSource::Zeroes(*len) });
                 }
             }
         }
@@ -277,64 +278,64 @@ impl Transaction<'_> {
     }
 
     /// Aborts unless this node holds the glock of every modified block exclusively.
-    fn check_locks(&mut self) -> Attempt<()> {
-        let Some(held) = &self.core.held else { return Ok(()) };
+    fn require_glocks_for_changes(&mut self) -> Attempt<()> {
+        let Some(glocks) = &self.core.glocks else { return Ok(()) };
         let mut missing = Vec::new();
         for undo in &self.undo {
             let Undo::Block(addr, before) = undo else { continue };
-            let now = self.core.cache.peek(*addr).and_then(|slot| slot.owner);
-            let owner = now.or(before.as_ref().and_then(|slot| slot.owner));
-            let owner = owner.expect("a modified block has a glock");
-            if !held.has(owner, LockMode::Exclusive) {
-                missing.push((owner, LockMode::Exclusive));
+            let now = self.core.cache.peek(*addr).and_then(|buffer| buffer.glock);
+            let glock = now.or(before.as_ref().and_then(|buffer| buffer.glock));
+            let glock = glock.expect("a modified block has a glock");
+            if !glocks.is_usable(glock, LockMode::Exclusive) {
+                missing.push((glock, LockMode::Exclusive));
             }
         }
-        if missing.is_empty() { Ok(()) } else { Err(Stop::Unlocked(missing)) }
+        if missing.is_empty() { Ok(()) } else { Err(Abort::NeedsGlocks(missing)) }
     }
 
     /// Aborts unless this node holds these glocks, and records them as used by the attempt.
-    pub fn need_locks(&mut self, needs: &[(LockName, LockMode)]) -> Attempt<()> {
-        let Some(held) = &self.core.held else { return Ok(()) };
-        let missing = needs.iter().filter(|(name, mode)| !held.has(*name, *mode));
+    pub fn require_glocks(&mut self, needs: &[(LockName, LockMode)]) -> Attempt<()> {
+        let Some(glocks) = &self.core.glocks else { return Ok(()) };
+        let missing = needs.iter().filter(|(name, mode)| !glocks.is_usable(*name, *mode));
         let missing: Vec<_> = missing.copied().collect();
         if !missing.is_empty() {
-            return Err(Stop::Unlocked(missing));
+            return Err(Abort::NeedsGlocks(missing));
         }
         for (name, _) in needs {
-            if self.core.used.last() != Some(name) {
-                self.core.used.push(*name);
+            if self.core.used_glocks.last() != Some(name) {
+                self.core.used_glocks.push(*name);
             }
         }
         Ok(())
     }
 
     /// Requires the shared iopen glock of an inode that will be reported to the kernel.
-    pub fn introduce(&mut self, ino: u64) -> Attempt<()> {
-        self.need_locks(&[(LockName::open(ino), LockMode::Shared)])
+    pub fn require_iopen(&mut self, ino: u64) -> Attempt<()> {
+        self.require_glocks(&[(LockName::iopen(ino), LockMode::Shared)])
     }
 
     /// Requires the exclusive inode glock and the shared iopen glock of a newly allocated inode.
-    pub fn introduce_new(&mut self, ino: u64) -> Attempt<()> {
-        self.need_locks(&[
+    pub fn require_new_inode_glocks(&mut self, ino: u64) -> Attempt<()> {
+        self.require_glocks(&[
             (LockName::inode(ino), LockMode::Exclusive),
-            (LockName::open(ino), LockMode::Shared),
+            (LockName::iopen(ino), LockMode::Shared),
         ])
     }
 
     /// Runs `operation` with block accesses attributed to the glock of `ino`, then restores the current
     /// inode.
-    pub fn aside<T>(&mut self, ino: u64, look: impl FnOnce(&mut Self) -> Attempt<T>) -> Attempt<T> {
+    pub fn with_inode<T>(&mut self, ino: u64, operation: impl FnOnce(&mut Self) -> Attempt<T>) -> Attempt<T> {
         let before = std::mem::replace(&mut self.inode, ino);
-        let done = look(self);
+        let done = operation(self);
         self.inode = before;
         done
     }
 
     /// The glock that protects the block at `addr`. `kind` is `None` for journaled file data.
-    fn owner(&self, addr: u64, kind: Option<BlockKind>) -> LockName {
+    fn glock_for(&self, addr: u64, kind: Option<BlockKind>) -> LockName {
         match kind {
             Some(BlockKind::ResourceGroup | BlockKind::ResourceBitmap) => {
-                LockName::group(self.core.groups.group_of_bitmap(addr))
+                LockName::rgrp(self.core.rgrps.group_of_bitmap(addr))
             }
             Some(BlockKind::Dinode) => LockName::inode(addr),
             _ => LockName::inode(self.inode),
@@ -345,10 +346,10 @@ impl Transaction<'_> {
         for undo in std::mem::take(&mut self.undo).into_iter().rev() {
             let Some(log) = self.core.log.as_mut() else { continue };
             match undo {
-                Undo::Block(addr, slot) => {
-                    log.note(addr, slot.as_ref().map_or(State::Clean, |slot| slot.state));
-                    match slot {
-                        Some(slot) => drop(self.core.cache.put(addr, slot)),
+                Undo::Block(addr, buffer) => {
+                    log.set_state(addr, buffer.as_ref().map_or(BufferState::Clean, |buffer| buffer.state));
+                    match buffer {
+                        Some(buffer) => drop(self.core.cache.put(addr, buffer)),
                         None => drop(self.core.cache.remove(addr)),
                     }
                 }
@@ -357,115 +358,115 @@ impl Transaction<'_> {
         }
     }
 
-    fn log(&mut self) -> Attempt<&mut Log> {
+    fn writable_log(&mut self) -> Attempt<&mut Log> {
         match self.core.log.as_mut() {
-            Some(_) if self.core.is_frozen => Err(Stop::Frozen),
+            Some(_) if self.core.is_frozen => Err(Abort::Frozen),
             Some(log) if !self.core.is_read_only => Ok(log),
-            _ => Err(Stop::Refused(Errno::ROFS)),
+            _ => Err(Abort::Refused(Errno::ROFS)),
         }
     }
 
     /// Returns whether a block is cached, first restoring it from the log if it awaits a checkpoint.
-    pub fn is_present(&mut self, addr: u64) -> bool {
+    pub fn is_cached(&mut self, addr: u64) -> bool {
         if self.core.cache.contains(addr) {
             return true;
         }
         let Some(block) = self.core.log.as_ref().and_then(|log| log.pending(addr)) else { return false };
-        self.core.cache.put(addr, Slot::new(block, State::Clean, 0));
+        self.core.cache.put(addr, Buffer::new(block, BufferState::Clean, 0));
         true
     }
 
     /// Requires the inode and iopen glocks of all `inodes`, then their dinodes, so that each is fetched in
     /// one batch.
-    pub fn introduce_all(&mut self, inodes: &[u64]) -> Attempt<()> {
-        if self.core.held.is_some() {
-            let names = inodes.iter().flat_map(|ino| [LockName::inode(*ino), LockName::open(*ino)]);
-            self.need_locks(&names.map(|name| (name, LockMode::Shared)).collect::<Vec<_>>())?;
+    pub fn prefetch_inodes(&mut self, inodes: &[u64]) -> Attempt<()> {
+        if self.core.glocks.is_some() {
+            let names = inodes.iter().flat_map(|ino| [LockName::inode(*ino), LockName::iopen(*ino)]);
+            self.require_glocks(&names.map(|name| (name, LockMode::Shared)).collect::<Vec<_>>())?;
         }
-        self.need_all(inodes)
+        self.require_blocks(inodes)
     }
 
     /// Aborts unless all these blocks are cached, so that the missing ones are read in one batch.
-    pub fn need_all(&mut self, addresses: &[u64]) -> Attempt<()> {
-        let missing: Vec<u64> = addresses.iter().copied().filter(|addr| !self.is_present(*addr)).collect();
-        if missing.is_empty() { Ok(()) } else { Err(Stop::Missing(missing)) }
+    pub fn require_blocks(&mut self, addresses: &[u64]) -> Attempt<()> {
+        let missing: Vec<u64> = addresses.iter().copied().filter(|addr| !self.is_cached(*addr)).collect();
+        if missing.is_empty() { Ok(()) } else { Err(Abort::MissingBlocks(missing)) }
     }
 
-    fn slot(&mut self, addr: u64, kind: Option<BlockKind>) -> Attempt<&mut Slot> {
-        let owner = self.core.held.is_some().then(|| self.owner(addr, kind));
-        if let Some(owner) = owner {
-            self.need_locks(&[(owner, LockMode::Shared)])?;
+    fn buffer(&mut self, addr: u64, kind: Option<BlockKind>) -> Attempt<&mut Buffer> {
+        let glock = self.core.glocks.is_some().then(|| self.glock_for(addr, kind));
+        if let Some(glock) = glock {
+            self.require_glocks(&[(glock, LockMode::Shared)])?;
         }
-        if !self.is_present(addr) {
-            return Err(Stop::Missing(vec![addr]));
+        if !self.is_cached(addr) {
+            return Err(Abort::MissingBlocks(vec![addr]));
         }
-        if let Some(owner) = owner {
-            self.core.cache.cover(addr, owner);
+        if let Some(glock) = glock {
+            self.core.cache.assign_glock(addr, glock);
         }
         Ok(self.core.cache.get(addr).expect("the block is cached"))
     }
 
     /// Returns a metadata block after checking that it is of the given kind.
     pub fn block(&mut self, addr: u64, kind: BlockKind) -> Attempt<Block> {
-        let data = Arc::clone(&self.slot(addr, Some(kind))?.data);
+        let data = Arc::clone(&self.buffer(addr, Some(kind))?.data);
         kind.check(&data).at(addr)?;
         Ok(data)
     }
 
     /// Returns a data block of a file with journaled data.
     pub fn data_block(&mut self, addr: u64) -> Attempt<Block> {
-        Ok(Arc::clone(&self.slot(addr, None)?.data))
+        Ok(Arc::clone(&self.buffer(addr, None)?.data))
     }
 
     /// Returns a validated dinode block, and attributes subsequent block accesses to that inode's glock.
     pub fn dinode(&mut self, addr: u64) -> Attempt<Block> {
-        let data = Arc::clone(&self.slot(addr, Some(BlockKind::Dinode))?.data);
+        let data = Arc::clone(&self.buffer(addr, Some(BlockKind::Dinode))?.data);
         self.inode = addr;
         Dinode::check(&data, addr, &self.core.geometry).at(addr)?;
         Ok(data)
     }
 
     /// Adds a metadata block of the given kind to the transaction and returns it for modification.
-    pub fn change(&mut self, addr: u64, kind: BlockKind) -> Attempt<&mut [u8]> {
-        kind.check(&self.slot(addr, Some(kind))?.data).at(addr)?;
-        self.touch(addr, State::Metadata)
+    pub fn modify(&mut self, addr: u64, kind: BlockKind) -> Attempt<&mut [u8]> {
+        kind.check(&self.buffer(addr, Some(kind))?.data).at(addr)?;
+        self.mark_dirty(addr, BufferState::Metadata)
     }
 
     /// Adds a journaled data block to the transaction and returns it for modification.
-    pub fn change_data(&mut self, addr: u64) -> Attempt<&mut [u8]> {
-        self.slot(addr, None)?;
-        self.touch(addr, State::Data)
+    pub fn modify_data(&mut self, addr: u64) -> Attempt<&mut [u8]> {
+        self.buffer(addr, None)?;
+        self.mark_dirty(addr, BufferState::Data)
     }
 
     /// Adds a dinode block to the transaction. Returns the dinode and the rest of the block for modification.
-    pub fn change_dinode(&mut self, addr: u64) -> Attempt<(&mut Dinode, &mut [u8])> {
+    pub fn modify_dinode(&mut self, addr: u64) -> Attempt<(&mut Dinode, &mut [u8])> {
         self.dinode(addr)?;
-        let block = self.touch(addr, State::Metadata)?;
+        let block = self.mark_dirty(addr, BufferState::Metadata)?;
         Ok(Dinode::mut_from_prefix(block).expect("the block is validated"))
     }
 
-    fn touch(&mut self, addr: u64, state: State) -> Attempt<&mut [u8]> {
-        self.log()?;
+    fn mark_dirty(&mut self, addr: u64, state: BufferState) -> Attempt<&mut [u8]> {
+        self.writable_log()?;
         let log = self.core.log.as_mut().expect("the log is writable");
-        let slot = self.core.cache.get(addr).ok_or_else(|| Stop::Missing(vec![addr]))?;
-        if slot.saved_by != self.attempt {
-            self.undo.push(Undo::Block(addr, Some(slot.clone())));
-            slot.saved_by = self.attempt;
+        let buffer = self.core.cache.get(addr).ok_or_else(|| Abort::MissingBlocks(vec![addr]))?;
+        if buffer.saved_by != self.attempt {
+            self.undo.push(Undo::Block(addr, Some(buffer.clone())));
+            buffer.saved_by = self.attempt;
         }
-        let is_bitmap = state == State::Metadata
+        let is_bitmap = state == BufferState::Metadata
             && matches!(
-                BlockKind::of(&slot.data),
+                BlockKind::of(&buffer.data),
                 Some(BlockKind::ResourceGroup | BlockKind::ResourceBitmap)
             );
-        if is_bitmap && slot.stable.is_none() {
-            slot.stable = Some(Arc::clone(&slot.data));
+        if is_bitmap && buffer.committed.is_none() {
+            buffer.committed = Some(Arc::clone(&buffer.data));
         }
-        let is_first = slot.state != state;
-        let data = Arc::make_mut(&mut slot.data);
+        let is_first = buffer.state != state;
+        let data = Arc::make_mut(&mut buffer.data);
         if is_first {
-            slot.state = state;
-            log.note(addr, state);
-            if state == State::Metadata {
+            buffer.state = state;
+            log.set_state(addr, state);
+            if state == BufferState::Metadata {
                 let (header, _) =
                     MetaHeader::mut_from_prefix(data).expect("a block is longer than its header");
                 (header.jid, header.pad) = (U32::new(log.journal.jid), U64::ZERO);
@@ -476,51 +477,51 @@ impl Transaction<'_> {
 
     /// Initializes a newly allocated metadata block with a header and zeroes, without reading it.
     pub fn create(&mut self, addr: u64, kind: BlockKind) -> Attempt<&mut [u8]> {
-        let jid = self.log()?.journal.jid;
+        let jid = self.writable_log()?.journal.jid;
         let mut data = vec![0; self.core.geometry.block.bytes()];
         data[..HEADER_BYTES].copy_from_slice(kind.header(jid).as_bytes());
         if kind == BlockKind::Dinode {
             self.inode = addr;
         }
-        self.put_new(addr, data.into(), State::Metadata)
+        self.put_new(addr, data.into(), BufferState::Metadata)
     }
 
     /// Initializes a newly allocated journaled data block with zeroes, without reading it.
     pub fn create_data(&mut self, addr: u64) -> Attempt<&mut [u8]> {
         let data = vec![0; self.core.geometry.block.bytes()];
-        self.put_new(addr, data.into(), State::Data)
+        self.put_new(addr, data.into(), BufferState::Data)
     }
 
-    fn put_new(&mut self, addr: u64, data: Block, state: State) -> Attempt<&mut [u8]> {
+    fn put_new(&mut self, addr: u64, data: Block, state: BufferState) -> Attempt<&mut [u8]> {
         let attempt = self.attempt;
-        self.log()?.note(addr, state);
-        let mut slot = Slot::new(data, state, attempt);
-        slot.owner = Some(LockName::inode(self.inode));
-        let before = self.core.cache.put(addr, slot);
-        if before.as_ref().is_none_or(|slot| slot.saved_by != attempt) {
+        self.writable_log()?.set_state(addr, state);
+        let mut buffer = Buffer::new(data, state, attempt);
+        buffer.glock = Some(LockName::inode(self.inode));
+        let before = self.core.cache.put(addr, buffer);
+        if before.as_ref().is_none_or(|buffer| buffer.saved_by != attempt) {
             self.undo.push(Undo::Block(addr, before));
         }
         Ok(Arc::make_mut(&mut self.core.cache.get(addr).expect("the block was just cached").data))
     }
 
     /// Drops a freed metadata or journaled data block from the cache, and revokes any copy in the journal.
-    pub fn forget(&mut self, addr: u64) -> Attempt<()> {
+    pub fn revoke(&mut self, addr: u64) -> Attempt<()> {
         let attempt = self.attempt;
-        let log = self.log()?;
-        log.note(addr, State::Clean);
+        let log = self.writable_log()?;
+        log.set_state(addr, BufferState::Clean);
         let is_revoked = log.has_copy(addr) && log.revoke(addr);
         if is_revoked {
             self.undo.push(Undo::Revoked(addr));
         }
         let before = self.core.cache.remove(addr);
-        if before.as_ref().is_some_and(|slot| slot.saved_by != attempt) {
+        if before.as_ref().is_some_and(|buffer| buffer.saved_by != attempt) {
             self.undo.push(Undo::Block(addr, before));
         }
         Ok(())
     }
 
     /// Adds to this node's local counts of free blocks and dinodes.
-    pub fn count(&mut self, free: i64, dinodes: i64) {
+    pub fn adjust_statfs(&mut self, free: i64, dinodes: i64) {
         let local = &mut self.core.statfs.local;
         local.free = I64::new(local.free.get() + free);
         local.dinodes = I64::new(local.dinodes.get() + dinodes);

@@ -1,22 +1,22 @@
 //! Extended attributes and ACLs of an inode. They occupy one block, or several blocks listed in an indirect
 //! block.
 
-use gfs2_format::attribute::{self, Namespace, VALUE_BYTES_MAX, Value, attributes, bytes_for};
 use gfs2_format::dinode::{Dinode, FileType, Flags};
+use gfs2_format::xattr::{self, Namespace, VALUE_BYTES_MAX, Value, attributes, record_size};
 use gfs2_format::{BlockKind, HEADER_BYTES};
 use rustix::io::Errno;
 use zerocopy::FromBytes;
 use zerocopy::big_endian::{U32, U64};
 
-use crate::acl::{ACCESS, AccessList, DEFAULT, Inherited};
+use crate::acl::{ACCESS, Acl, DEFAULT, InheritedAcls};
+use crate::bmap::pointers_mut;
+use crate::error::{Abort, AtBlock, Attempt};
 use crate::inode::NewInode;
-use crate::stop::{At, Attempt, Stop};
 use crate::transaction::Transaction;
-use crate::tree::pointers_mut;
 
 /// Whether `setxattr` requires the attribute to exist already.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Setting {
+pub enum SetXattrMode {
     /// Create the attribute, or replace it if it exists.
     Any,
     /// Fail with EEXIST if the attribute exists (`XATTR_CREATE`).
@@ -27,7 +27,7 @@ pub enum Setting {
 
 /// The position of an attribute's record on disk.
 #[derive(Clone, Debug)]
-struct Place {
+struct XattrLocation {
     block: u64,
     at: usize,
     previous: Option<usize>,
@@ -39,12 +39,12 @@ impl Transaction<'_> {
     /// Returns the addresses of the inode's blocks of attribute records.
     fn attribute_blocks(&mut self, ino: u64) -> Attempt<Vec<u64>> {
         let block = self.dinode(ino)?;
-        let dinode = Dinode::of(&block).at(ino)?;
+        let dinode = Dinode::from_block(&block).at(ino)?;
         let first = dinode.eattr.get();
         if first == 0 {
             return Ok(Vec::new());
         }
-        if !dinode.flags().has(Flags::EA_INDIRECT) {
+        if !dinode.flags().contains(Flags::EA_INDIRECT) {
             return Ok(vec![first]);
         }
         let block = self.block(first, BlockKind::Indirect)?;
@@ -54,19 +54,19 @@ impl Transaction<'_> {
         Ok(pointers.iter().map(|pointer| pointer.get()).take_while(|pointer| *pointer != 0).collect())
     }
 
-    fn find_xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<Place>> {
+    fn find_xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<XattrLocation>> {
         for addr in self.attribute_blocks(ino)? {
             let block = self.block(addr, BlockKind::Attributes)?;
             for found in attributes(&block[HEADER_BYTES..]) {
                 let found = found.at(addr)?;
                 if found.namespace == Some(space) && found.name == name {
                     let value_blocks = match found.value {
-                        Value::Here(_) => Vec::new(),
+                        Value::Stuffed(_) => Vec::new(),
                         Value::Blocks(blocks, _) => blocks.iter().map(|block| block.get()).collect(),
                     };
-                    return Ok(Some(Place {
+                    return Ok(Some(XattrLocation {
                         block: addr,
-                        at: found.at,
+                        at: found.offset,
                         previous: found.previous,
                         value_blocks,
                     }));
@@ -78,7 +78,7 @@ impl Transaction<'_> {
 
     fn read_value(&mut self, value: Value<'_>) -> Attempt<Vec<u8>> {
         let (blocks, length) = match value {
-            Value::Here(value) => return Ok(value.to_vec()),
+            Value::Stuffed(value) => return Ok(value.to_vec()),
             Value::Blocks(blocks, length) => (blocks, length),
         };
         let mut bytes = Vec::with_capacity(length);
@@ -92,10 +92,11 @@ impl Transaction<'_> {
 
     /// Returns an attribute's value, or `None` if the attribute does not exist.
     pub fn xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<Option<Vec<u8>>> {
-        let Some(place) = self.find_xattr(ino, space, name)? else { return Ok(None) };
-        let block = self.block(place.block, BlockKind::Attributes)?;
-        let found =
-            attributes(&block[HEADER_BYTES..]).filter_map(Result::ok).find(|found| found.at == place.at);
+        let Some(location) = self.find_xattr(ino, space, name)? else { return Ok(None) };
+        let block = self.block(location.block, BlockKind::Attributes)?;
+        let found = attributes(&block[HEADER_BYTES..])
+            .filter_map(Result::ok)
+            .find(|found| found.offset == location.at);
         found.map(|found| self.read_value(found.value)).transpose()
     }
 
@@ -116,9 +117,9 @@ impl Transaction<'_> {
 
     fn touch_ctime(&mut self, ino: u64) -> Attempt<()> {
         let now = self.now;
-        let (dinode, _) = self.change_dinode(ino)?;
-        if dinode.flags().has(Flags::IMMUTABLE) || dinode.flags().has(Flags::APPEND_ONLY) {
-            return Err(Stop::Refused(Errno::PERM));
+        let (dinode, _) = self.modify_dinode(ino)?;
+        if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
         }
         dinode.set_ctime(now);
         Ok(())
@@ -134,77 +135,71 @@ impl Transaction<'_> {
         space: Namespace,
         name: &[u8],
         value: &[u8],
-        how: Setting,
+        how: SetXattrMode,
     ) -> Attempt<()> {
         let payload = self.core.geometry.payload_bytes;
-        let is_stuffed = bytes_for(name.len(), value.len(), 0) <= payload;
+        let is_stuffed = record_size(name.len(), value.len(), 0) <= payload;
         let blocks = if is_stuffed { 0 } else { value.len().div_ceil(payload) };
-        let needed = bytes_for(name.len(), if is_stuffed { value.len() } else { 0 }, blocks);
+        let needed = record_size(name.len(), if is_stuffed { value.len() } else { 0 }, blocks);
         if name.is_empty()
-            || name.len() > attribute::NAME_BYTES_MAX
+            || name.len() > xattr::NAME_BYTES_MAX
             || value.len() > VALUE_BYTES_MAX
             || needed > payload
         {
-            return Err(Stop::Refused(Errno::RANGE));
+            return Err(Abort::Refused(Errno::RANGE));
         }
         match (self.find_xattr(ino, space, name)?, how) {
-            (Some(_), Setting::Create) => return Err(Stop::Refused(Errno::EXIST)),
-            (None, Setting::Replace) => return Err(Stop::Refused(Errno::NODATA)),
-            (Some(place), _) => self.drop_xattr(ino, &place)?,
+            (Some(_), SetXattrMode::Create) => return Err(Abort::Refused(Errno::EXIST)),
+            (None, SetXattrMode::Replace) => return Err(Abort::Refused(Errno::NODATA)),
+            (Some(location), _) => self.drop_xattr(ino, &location)?,
             (None, _) => {}
         }
         let mut pointers = Vec::new();
         for chunk in value.chunks(payload).take(blocks) {
             let addr = self.allocate_metadata(ino, BlockKind::AttributeData)?;
-            self.change(addr, BlockKind::AttributeData)?[HEADER_BYTES..][..chunk.len()]
+            self.modify(addr, BlockKind::AttributeData)?[HEADER_BYTES..][..chunk.len()]
                 .copy_from_slice(chunk);
             pointers.push(U64::new(addr));
         }
-        let (addr, at) = self.room_for_xattr(ino, needed)?;
-        let value = if is_stuffed { Value::Here(value) } else { Value::Blocks(&pointers, value.len()) };
-        attribute::insert(
-            &mut self.change(addr, BlockKind::Attributes)?[HEADER_BYTES..],
-            at,
-            space,
-            name,
-            value,
-        );
+        let (addr, at) = self.make_space_for_xattr(ino, needed)?;
+        let value = if is_stuffed { Value::Stuffed(value) } else { Value::Blocks(&pointers, value.len()) };
+        xattr::insert(&mut self.modify(addr, BlockKind::Attributes)?[HEADER_BYTES..], at, space, name, value);
         Ok(())
     }
 
-    fn room_for_xattr(&mut self, ino: u64, needed: usize) -> Attempt<(u64, usize)> {
+    fn make_space_for_xattr(&mut self, ino: u64, needed: usize) -> Attempt<(u64, usize)> {
         let blocks = self.attribute_blocks(ino)?;
         for addr in &blocks {
             let block = self.block(*addr, BlockKind::Attributes)?;
-            if let Some(at) = attribute::find_room(&block[HEADER_BYTES..], needed).at(*addr)? {
+            if let Some(at) = xattr::find_space(&block[HEADER_BYTES..], needed).at(*addr)? {
                 return Ok((*addr, at));
             }
         }
         let new = self.allocate_metadata(ino, BlockKind::Attributes)?;
-        attribute::clear(&mut self.change(new, BlockKind::Attributes)?[HEADER_BYTES..]);
+        xattr::clear(&mut self.modify(new, BlockKind::Attributes)?[HEADER_BYTES..]);
         let block = self.dinode(ino)?;
-        let dinode = Dinode::of(&block).at(ino)?;
+        let dinode = Dinode::from_block(&block).at(ino)?;
         let first = dinode.eattr.get();
         if first == 0 {
-            self.change_dinode(ino)?.0.eattr = U64::new(new);
-        } else if dinode.flags().has(Flags::EA_INDIRECT) {
-            let pointers = pointers_mut(&mut self.change(first, BlockKind::Indirect)?[HEADER_BYTES..]);
-            *pointers.get_mut(blocks.len()).ok_or(Stop::Refused(Errno::NOSPC))? = U64::new(new);
+            self.modify_dinode(ino)?.0.eattr = U64::new(new);
+        } else if dinode.flags().contains(Flags::EA_INDIRECT) {
+            let pointers = pointers_mut(&mut self.modify(first, BlockKind::Indirect)?[HEADER_BYTES..]);
+            *pointers.get_mut(blocks.len()).ok_or(Abort::Refused(Errno::NOSPC))? = U64::new(new);
         } else {
             let above = self.allocate_metadata(ino, BlockKind::Indirect)?;
-            let pointers = pointers_mut(&mut self.change(above, BlockKind::Indirect)?[HEADER_BYTES..]);
+            let pointers = pointers_mut(&mut self.modify(above, BlockKind::Indirect)?[HEADER_BYTES..]);
             (pointers[0], pointers[1]) = (U64::new(first), U64::new(new));
-            let (dinode, _) = self.change_dinode(ino)?;
+            let (dinode, _) = self.modify_dinode(ino)?;
             dinode.eattr = U64::new(above);
             dinode.flags = U32::new((dinode.flags() | Flags::EA_INDIRECT).0);
         }
         Ok((new, 0))
     }
 
-    fn drop_xattr(&mut self, ino: u64, place: &Place) -> Attempt<()> {
-        self.free_blocks(ino, &place.value_blocks, true)?;
-        let block = &mut self.change(place.block, BlockKind::Attributes)?[HEADER_BYTES..];
-        attribute::remove(block, place.at, place.previous);
+    fn drop_xattr(&mut self, ino: u64, location: &XattrLocation) -> Attempt<()> {
+        self.free_blocks(ino, &location.value_blocks, true)?;
+        let block = &mut self.modify(location.block, BlockKind::Attributes)?[HEADER_BYTES..];
+        xattr::remove(block, location.at, location.previous);
         Ok(())
     }
 
@@ -219,32 +214,32 @@ impl Transaction<'_> {
         space: Namespace,
         name: &[u8],
         value: &[u8],
-        how: Setting,
+        how: SetXattrMode,
     ) -> Attempt<()> {
         self.touch_ctime(ino)?;
         if space != Namespace::System {
             return self.put_xattr(ino, space, name, value, how);
         }
-        let mut list = AccessList::read(value)?;
+        let mut acl = Acl::read(value)?;
         if name == DEFAULT {
-            let is_directory = Dinode::of(&self.dinode(ino)?).at(ino)?.is_directory();
+            let is_directory = Dinode::from_block(&self.dinode(ino)?).at(ino)?.is_directory();
             return if is_directory {
                 self.put_xattr(ino, space, name, value, how)
             } else {
-                Err(Stop::Refused(Errno::ACCESS))
+                Err(Abort::Refused(Errno::ACCESS))
             };
         }
         if name != ACCESS {
-            return Err(Stop::Refused(Errno::OPNOTSUPP));
+            return Err(Abort::Refused(Errno::OPNOTSUPP));
         }
-        let permissions = list.mode();
-        let (dinode, _) = self.change_dinode(ino)?;
+        let permissions = acl.mode();
+        let (dinode, _) = self.modify_dinode(ino)?;
         dinode.mode = U32::new(dinode.mode.get() & !0o777 | permissions);
-        if !list.is_only_mode() {
+        if !acl.is_equivalent_to_mode() {
             return self.put_xattr(ino, space, name, value, how);
         }
         match self.find_xattr(ino, space, name)? {
-            Some(place) => self.drop_xattr(ino, &place),
+            Some(location) => self.drop_xattr(ino, &location),
             None => Ok(()),
         }
     }
@@ -255,42 +250,42 @@ impl Transaction<'_> {
     /// ENODATA, EPERM.
     pub fn remove_xattr(&mut self, ino: u64, space: Namespace, name: &[u8]) -> Attempt<()> {
         self.touch_ctime(ino)?;
-        let place = self.find_xattr(ino, space, name)?.ok_or(Stop::Refused(Errno::NODATA))?;
-        self.drop_xattr(ino, &place)
+        let location = self.find_xattr(ino, space, name)?.ok_or(Abort::Refused(Errno::NODATA))?;
+        self.drop_xattr(ino, &location)
     }
 
     /// Computes the mode and ACLs of a new inode from the default ACL of `dir`, or from the umask if there is
     /// none.
-    pub fn inherited(&mut self, dir: u64, new: &NewInode<'_>) -> Attempt<Inherited> {
+    pub fn inherited_acls(&mut self, dir: u64, new: &NewInode<'_>) -> Attempt<InheritedAcls> {
         let Some(bytes) = self.xattr(dir, Namespace::System, DEFAULT)? else {
-            return Ok(Inherited::none(new.mode & !new.umask));
+            return Ok(InheritedAcls::none(new.mode & !new.umask));
         };
-        let (access, mode) = AccessList::read(&bytes)?.handed_down(new.mode);
-        let is_directory = FileType::of_mode(mode) == Some(FileType::Directory);
-        Ok(Inherited {
+        let (access, mode) = Acl::read(&bytes)?.inherit(new.mode);
+        let is_directory = FileType::from_mode(mode) == Some(FileType::Directory);
+        Ok(InheritedAcls {
             mode,
-            access: (!access.is_only_mode()).then_some(access),
+            access: (!access.is_equivalent_to_mode()).then_some(access),
             default: is_directory.then_some(bytes),
         })
     }
 
     /// Stores the inherited access and default ACLs on a new inode.
-    pub fn set_inherited(&mut self, ino: u64, lists: &Inherited) -> Attempt<()> {
-        let access = lists.access.as_ref().map(AccessList::to_bytes);
-        for (name, value) in [(DEFAULT, &lists.default), (ACCESS, &access)] {
+    pub fn set_inherited_acls(&mut self, ino: u64, acls: &InheritedAcls) -> Attempt<()> {
+        let access = acls.access.as_ref().map(Acl::to_bytes);
+        for (name, value) in [(DEFAULT, &acls.default), (ACCESS, &access)] {
             if let Some(value) = value {
-                self.put_xattr(ino, Namespace::System, name, value, Setting::Any)?;
+                self.put_xattr(ino, Namespace::System, name, value, SetXattrMode::Any)?;
             }
         }
         Ok(())
     }
 
     /// Updates the inode's access ACL, if it has one, to match a new mode.
-    pub fn set_access_list_mode(&mut self, ino: u64, mode: u32) -> Attempt<()> {
+    pub fn chmod_acl(&mut self, ino: u64, mode: u32) -> Attempt<()> {
         let Some(bytes) = self.xattr(ino, Namespace::System, ACCESS)? else { return Ok(()) };
-        let mut list = AccessList::read(&bytes)?;
-        list.set_mode(mode);
-        self.put_xattr(ino, Namespace::System, ACCESS, &list.to_bytes(), Setting::Any)
+        let mut acl = Acl::read(&bytes)?;
+        acl.set_mode(mode);
+        self.put_xattr(ino, Namespace::System, ACCESS, &acl.to_bytes(), SetXattrMode::Any)
     }
 
     /// Frees up to `steps` attribute blocks of a deleted inode, from the end. Returns true when none are
@@ -308,14 +303,14 @@ impl Transaction<'_> {
             }
             self.free_blocks(ino, &freed, true)?;
         }
-        let (dinode, _) = self.change_dinode(ino)?;
-        let (first, is_indirect) = (dinode.eattr.get(), dinode.flags().has(Flags::EA_INDIRECT));
+        let (dinode, _) = self.modify_dinode(ino)?;
+        let (first, is_indirect) = (dinode.eattr.get(), dinode.flags().contains(Flags::EA_INDIRECT));
         if kept == 0 {
             dinode.eattr = U64::ZERO;
             dinode.flags = U32::new(dinode.flags().without(Flags::EA_INDIRECT).0);
             return if is_indirect { self.free_blocks(ino, &[first], true).map(|()| true) } else { Ok(true) };
         }
-        pointers_mut(&mut self.change(first, BlockKind::Indirect)?[HEADER_BYTES..])[kept..].fill(U64::ZERO);
+        pointers_mut(&mut self.modify(first, BlockKind::Indirect)?[HEADER_BYTES..])[kept..].fill(U64::ZERO);
         Ok(false)
     }
 }

@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use control::{ControlError, Role, Server, Stopper};
-use front::holder::make_way;
-use gfs2_fs::admin::{Reply, Request, socket};
+use front::holder::exit_for_upgrade;
+use gfs2_fs::admin::{Reply, Request, socket_path};
 use rustix::fs::{major, minor};
 
-use crate::remount::Order;
+use crate::remount::ControlRequest;
 
 fn system(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ControlError {
     let path = path.to_owned();
@@ -18,15 +18,15 @@ fn system(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ControlE
 }
 
 /// The path of the control socket for the mount of the block device `device`.
-pub fn path(device: &Path) -> Result<PathBuf, ControlError> {
+pub fn socket_of_device(device: &Path) -> Result<PathBuf, ControlError> {
     let number = std::fs::metadata(device).map_err(system("stat", device))?.rdev();
-    Ok(socket(&format!("{}:{}", major(number), minor(number))))
+    Ok(socket_path(&format!("{}:{}", major(number), minor(number))))
 }
 
-fn required_role(order: &Order) -> Role {
-    match order {
-        Order::Remount { .. } => Role::Admin,
-        Order::FileSystem(request) => match request {
+fn required_role(command: &ControlRequest) -> Role {
+    match command {
+        ControlRequest::Remount { .. } => Role::Admin,
+        ControlRequest::FileSystem(request) => match request {
             Request::Quotas => Role::View,
             Request::Limit(..) | Request::Warn(..) | Request::Freeze | Request::Thaw => Role::Operate,
             Request::Used(..) | Request::Grow { .. } | Request::AddJournal { .. } | Request::Upgrade => {
@@ -37,25 +37,28 @@ fn required_role(order: &Order) -> Role {
 }
 
 /// The server on one mount's control socket. Removes the socket when dropped.
-pub struct Admin {
+pub struct ControlSocket {
     server: Server,
-    path: PathBuf,
+    socket_of_device: PathBuf,
 }
 
-impl Admin {
+impl ControlSocket {
     /// Binds the control socket for `device`, or adopts the one inherited from the previous worker. Logs a
     /// failure and returns `None`, because the mount works without it.
-    pub fn open(device: &Path, left: Option<OwnedFd>) -> Option<Self> {
-        Self::try_open(device, left)
+    pub fn open(device: &Path, inherited: Option<OwnedFd>) -> Option<Self> {
+        Self::try_open(device, inherited)
             .inspect_err(|why| tracing::warn!(%why, "cannot open the control socket; quota, freeze and upgrade commands are unavailable"))
             .ok()
     }
 
-    fn try_open(device: &Path, left: Option<OwnedFd>) -> Result<Self, ControlError> {
-        let path = path(device)?;
-        let folder = path.parent().expect("the socket path has a parent directory");
-        control::create_socket_directory(folder).map_err(system("create", folder))?;
-        Ok(Self { server: left.map_or_else(|| Server::bind(&path), Server::inherit)?, path })
+    fn try_open(device: &Path, inherited: Option<OwnedFd>) -> Result<Self, ControlError> {
+        let socket_path = socket_of_device(device)?;
+        let directory = socket_path.parent().expect("the socket path has a parent directory");
+        control::create_socket_directory(directory).map_err(system("create", directory))?;
+        Ok(Self {
+            server: inherited.map_or_else(|| Server::bind(&socket_path), Server::inherit)?,
+            socket_of_device: socket_path,
+        })
     }
 
     /// The listening socket, to be handed over to the next worker.
@@ -70,13 +73,13 @@ impl Admin {
 
     /// Handles each request with `answer` until stopped. After a successful upgrade request, asks the
     /// supervisor to replace this worker.
-    pub fn serve(&self, answer: impl Fn(Order) -> Reply + Sync) {
-        let served = self.server.serve_with_roles(required_role, |_, order: Order| {
-            let is_upgrade = matches!(order, Order::FileSystem(Request::Upgrade));
-            let reply = answer(order);
+    pub fn serve(&self, answer: impl Fn(ControlRequest) -> Reply + Sync) {
+        let served = self.server.serve_with_roles(required_role, |_, command: ControlRequest| {
+            let is_upgrade = matches!(command, ControlRequest::FileSystem(Request::Upgrade));
+            let reply = answer(command);
             observe::refresh();
             if is_upgrade && matches!(reply, Reply::Done) {
-                make_way();
+                exit_for_upgrade();
             }
             reply
         });
@@ -86,9 +89,9 @@ impl Admin {
     }
 }
 
-impl Drop for Admin {
+impl Drop for ControlSocket {
     fn drop(&mut self) {
         // A leftover socket is harmless: the next mount replaces it.
-        let _ = std::fs::remove_file(&self.path);
+        let _ = std::fs::remove_file(&self.socket_of_device);
     }
 }

@@ -6,21 +6,21 @@ use fuse::abi::{
     Attr, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_CTIME, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
     FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, FsXattr, ROOT_ID, SetattrIn,
 };
-use gfs2_fs::{Attributes, Changes, FileType, Flags, Timestamp};
+use gfs2_fs::{AttributeChanges, Attributes, FileType, Flags, Timestamp};
 
 /// The timeout of cached attributes and entries. It can be long, because the mount invalidates them
 /// explicitly.
-pub const VALID: Duration = Duration::from_secs(86_400);
+pub const CACHE_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 const SECTOR_BYTES: u64 = 512;
 
 /// Encodes a major and minor number as the kernel's 32-bit device number (`new_encode_dev`).
-fn device_number((major, minor): (u32, u32)) -> u32 {
+fn encode_device((major, minor): (u32, u32)) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
 /// Decodes the kernel's 32-bit device number into major and minor number (`new_decode_dev`).
-pub fn device(number: u32) -> (u32, u32) {
+pub fn decode_device(number: u32) -> (u32, u32) {
     (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xfff00)
 }
 
@@ -40,7 +40,7 @@ pub fn attr(inode: &Attributes, block_bytes: u32) -> Attr {
         nlink: inode.nlink,
         uid: inode.uid,
         gid: inode.gid,
-        rdev: device_number(inode.device),
+        rdev: encode_device(inode.device),
         blksize: block_bytes,
         flags: 0,
     }
@@ -49,21 +49,21 @@ pub fn attr(inode: &Attributes, block_bytes: u32) -> Attr {
 /// Builds the reply to LOOKUP and to requests that create an inode, cacheable for `valid`.
 pub fn entry(inode: &Attributes, root: u64, block_bytes: u32, valid: Duration) -> EntryOut {
     let found = EntryOut::found(attr(inode, block_bytes), inode.generation, valid);
-    EntryOut { nodeid: node(inode.ino, root), ..found }
+    EntryOut { nodeid: node_id(inode.ino, root), ..found }
 }
 
 /// The FUSE node ID of an inode: its inode number, except that the root directory is `ROOT_ID`.
-pub fn node(ino: u64, root: u64) -> u64 {
+pub fn node_id(ino: u64, root: u64) -> u64 {
     if ino == root { ROOT_ID } else { ino }
 }
 
 /// Extracts the attribute changes from a SETATTR request, except for the size.
-pub fn changes(asked: &SetattrIn, now: Timestamp) -> Changes {
-    let is = |bit: u32| asked.valid & bit != 0;
+pub fn changes(setattr: &SetattrIn, now: Timestamp) -> AttributeChanges {
+    let is = |bit: u32| setattr.valid & bit != 0;
     let time = |given: u32, current: u32, s: u64, ns: u32| {
         if is(current) { Some(now) } else { is(given).then_some(Timestamp { s: s as i64, ns }) }
     };
-    let despite = if is(FATTR_FH) && !is(FATTR_SIZE) {
+    let ignored_flags = if is(FATTR_FH) && !is(FATTR_SIZE) {
         // The kernel is flushing the times of cached writes. The file may have become immutable since.
         Flags::IMMUTABLE | Flags::APPEND_ONLY
     } else if is(FATTR_ATIME_NOW) && !is(FATTR_MODE | FATTR_UID | FATTR_GID) {
@@ -72,14 +72,14 @@ pub fn changes(asked: &SetattrIn, now: Timestamp) -> Changes {
     } else {
         Flags::default()
     };
-    Changes {
-        mode: is(FATTR_MODE).then_some(asked.mode),
-        uid: is(FATTR_UID).then_some(asked.uid),
-        gid: is(FATTR_GID).then_some(asked.gid),
-        atime: time(FATTR_ATIME, FATTR_ATIME_NOW, asked.atime, asked.atimensec),
-        mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, asked.mtime, asked.mtimensec),
-        despite,
-        ctime: is(FATTR_CTIME).then_some(Timestamp { s: asked.ctime as i64, ns: asked.ctimensec }),
+    AttributeChanges {
+        mode: is(FATTR_MODE).then_some(setattr.mode),
+        uid: is(FATTR_UID).then_some(setattr.uid),
+        gid: is(FATTR_GID).then_some(setattr.gid),
+        atime: time(FATTR_ATIME, FATTR_ATIME_NOW, setattr.atime, setattr.atimensec),
+        mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, setattr.mtime, setattr.mtimensec),
+        ignored_flags,
+        ctime: is(FATTR_CTIME).then_some(Timestamp { s: setattr.ctime as i64, ns: setattr.ctimensec }),
     }
 }
 
@@ -114,13 +114,13 @@ const CHATTR: &[Flag] = &[
 
 fn bits(inode: &Attributes, bit: impl Fn(&Flag) -> u32) -> u32 {
     let is_directory = inode.file_type() == Some(FileType::Directory);
-    let set = CHATTR.iter().filter(|flag| inode.flags.has(flag.of(is_directory)));
+    let set = CHATTR.iter().filter(|flag| inode.flags.contains(flag.of(is_directory)));
     set.fold(0, |all, flag| all | bit(flag))
 }
 
 /// The result of `FS_IOC_GETFLAGS`, as shown by lsattr(1). A hashed directory has `FS_INDEX_FL`.
 pub fn chattr_flags(inode: &Attributes) -> u32 {
-    let hashed = if inode.flags.has(Flags::EXHASH) { 0x0000_1000 } else { 0 };
+    let hashed = if inode.flags.contains(Flags::EXHASH) { 0x0000_1000 } else { 0 };
     hashed | bits(inode, |flag| flag.bit)
 }
 
@@ -170,23 +170,23 @@ mod tests {
     use fuse::abi::FsXattr;
     use gfs2_fs::Flags;
 
-    use super::{device, device_number, flags_of_chattr, flags_of_fsxattr};
+    use super::{decode_device, encode_device, flags_of_chattr, flags_of_fsxattr};
 
     #[test]
     fn flags_of_chattr_and_xfs_io() {
         let (set, mask) = flags_of_chattr(0x10, false).unwrap();
-        assert!(set == Flags::IMMUTABLE && mask.has(Flags::JDATA) && mask.has(Flags::SYNC));
+        assert!(set == Flags::IMMUTABLE && mask.contains(Flags::JDATA) && mask.contains(Flags::SYNC));
         assert!(flags_of_chattr(0x0080_0000, false).is_none(), "+C");
         let immutable = FsXattr { xflags: 8, ..FsXattr::default() };
         let (set, mask) = flags_of_fsxattr(&immutable, true).unwrap();
-        assert!(set == Flags::IMMUTABLE && !mask.has(Flags::INHERIT_JDATA));
+        assert!(set == Flags::IMMUTABLE && !mask.contains(Flags::INHERIT_JDATA));
         assert!(flags_of_fsxattr(&FsXattr { projid: 3, ..immutable }, true).is_none());
     }
 
     #[test]
     fn device_numbers() {
         for pair in [(1, 3), (7, 0), (259, 70_000), (4095, 0xfffff)] {
-            assert_eq!(device(device_number(pair)), pair);
+            assert_eq!(decode_device(encode_device(pair)), pair);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use cluster_engine::dlm::{FileRange, Mode, RangeAct, RangeAnswer};
+use cluster_engine::dlm::{FileRange, Mode, PlockOp, PlockResult};
 use front::holder::mount::Traffic;
 use fuse::abi::{
     AttrOut, CreateIn, CreateOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO,
@@ -18,24 +18,24 @@ use fuse::abi::{
 };
 use fuse::{Answer, Call, Device, Directory, Entry, Errno, MountFlags, Notifier, Operation, Request};
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, Flags, Namespace, NewInode, Renaming, Seek, Setting, Timestamp,
-    beyond_limits, for_request,
+    Attributes, Error, FileSystem, FileType, Flags, Namespace, NewInode, RenameMode, Seek, SetXattrMode,
+    Timestamp, for_request, ignoring_quota_limits,
 };
 use rustc_hash::FxHashSet;
 
 use crate::attributes::{
-    self, VALID, attr, chattr_flags, device, flags_of_chattr, flags_of_fsxattr, fsxattr,
+    self, CACHE_TIMEOUT, attr, chattr_flags, decode_device, flags_of_chattr, flags_of_fsxattr, fsxattr,
 };
 use crate::caller;
-use crate::locks::Cluster;
-use crate::memory::Memory;
-use crate::nameless::Nameless;
+use crate::dlm::DlmClient;
+use crate::kernel_cache::KernelCache;
+use crate::low_space::LowSpace;
 use crate::privileges;
-use crate::room::Room;
+use crate::unlinked::UnlinkedInodes;
 
 /// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
 /// reply.
-const NAMES_AT_ONCE: usize = 64;
+const READDIR_BATCH: usize = 64;
 
 /// Constants from linux/fs.h, linux/falloc.h and linux/xattr.h.
 const RENAME_NOREPLACE: u32 = 1;
@@ -55,8 +55,8 @@ type Outcome = Result<Answer, Errno>;
 /// that is resent after a worker restart is not executed twice.
 pub struct Handler {
     pub fs: FileSystem,
-    pub nameless: Nameless,
-    pub room: Room,
+    pub unlinked: UnlinkedInodes,
+    pub low_space: LowSpace,
     pub traffic: Traffic,
     notifier: Notifier<Arc<Device>>,
     /// The bits of the current `MountFlags`, which a remount changes.
@@ -64,18 +64,18 @@ pub struct Handler {
     root: u64,
     block_bytes: u32,
     /// IDs of requests that a previous worker completed, but may not have answered.
-    done: FxHashSet<u64>,
+    completed: FxHashSet<u64>,
     /// The connection to the lock manager, on a shared mount.
-    pub cluster: Option<Arc<Cluster>>,
+    pub dlm: Option<Arc<DlmClient>>,
     /// Other nodes may have the file system mounted.
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
-    has_names: bool,
+    caches_dentries: bool,
     /// The next file handle number, on a shared mount.
-    opened: AtomicU64,
+    next_file_handle: AtomicU64,
 }
 
-fn refusal(error: Error) -> Errno {
+fn errno_of(error: Error) -> Errno {
     error.errno()
 }
 
@@ -89,35 +89,35 @@ impl Handler {
     /// that must not be executed again if resent.
     pub fn new(
         fs: FileSystem,
-        nameless: Nameless,
-        room: Room,
+        unlinked: UnlinkedInodes,
+        low_space: LowSpace,
         notifier: Notifier<Arc<Device>>,
         flags: MountFlags,
-        done: FxHashSet<u64>,
-        cluster: Option<Arc<Cluster>>,
+        completed: FxHashSet<u64>,
+        dlm: Option<Arc<DlmClient>>,
     ) -> Result<Self, Error> {
-        let (root, totals) = (fs.root()?, fs.totals()?);
+        let (root, statistics) = (fs.root()?, fs.statfs()?);
         let flags = AtomicU32::new(flags.bits());
-        let (mut has_names, is_shared) = (true, cluster.is_some());
+        let (mut caches_dentries, is_shared) = (true, dlm.is_some());
         if is_shared {
-            let memory = Memory::new(notifier.clone(), root);
-            has_names = memory.has_names();
-            fs.set_listener(memory);
+            let kernel_cache = KernelCache::new(notifier.clone(), root);
+            caches_dentries = kernel_cache.can_expire_dentries();
+            fs.set_invalidator(kernel_cache);
         }
         Ok(Self {
             fs,
-            nameless,
-            room,
+            unlinked,
+            low_space,
             traffic: Traffic::default(),
             notifier,
             flags,
             root,
-            block_bytes: totals.block_bytes,
-            done,
-            cluster,
+            block_bytes: statistics.block_bytes,
+            completed,
+            dlm,
             is_shared,
-            has_names,
-            opened: AtomicU64::new(1),
+            caches_dentries,
+            next_file_handle: AtomicU64::new(1),
         })
     }
 
@@ -132,8 +132,8 @@ impl Handler {
     }
 
     /// The FUSE node ID of inode `ino`.
-    pub fn node(&self, ino: u64) -> u64 {
-        attributes::node(ino, self.root)
+    pub fn node_id(&self, ino: u64) -> u64 {
+        attributes::node_id(ino, self.root)
     }
 
     fn ino(&self, node: u64) -> u64 {
@@ -141,10 +141,10 @@ impl Handler {
     }
 
     fn entry(&self, inode: &Attributes) -> EntryOut {
-        let entry = attributes::entry(inode, self.root, self.block_bytes, self.valid());
+        let entry = attributes::entry(inode, self.root, self.block_bytes, self.cache_timeout());
         // Expiring a directory's dentry would unmount anything mounted on it, so never cache one.
         let may_be_mounted_on = inode.file_type() == Some(FileType::Directory);
-        if self.is_shared && (may_be_mounted_on || !self.has_names) {
+        if self.is_shared && (may_be_mounted_on || !self.caches_dentries) {
             entry.looked_up_each_time()
         } else {
             entry
@@ -152,29 +152,29 @@ impl Handler {
     }
 
     /// Builds an entry reply and counts it as one kernel lookup of the inode.
-    fn introduce(&self, inode: &Attributes) -> EntryOut {
-        self.fs.introduced(inode.ino);
+    fn counted_entry(&self, inode: &Attributes) -> EntryOut {
+        self.fs.inc_lookup_count(inode.ino);
         self.entry(inode)
     }
 
     /// The cache timeout for the current reply: zero if another node is waiting for one of its glocks.
-    fn valid(&self) -> Duration {
-        if self.fs.is_lasting() { VALID } else { Duration::ZERO }
+    fn cache_timeout(&self) -> Duration {
+        if self.fs.is_reply_cacheable() { CACHE_TIMEOUT } else { Duration::ZERO }
     }
 
     /// Chooses the file handle and caching mode for an open file. `flags` are those of open(2).
-    fn opened(&self, ino: u64, flags: u32) -> Result<OpenOut, Errno> {
+    fn next_file_handle(&self, ino: u64, flags: u32) -> Result<OpenOut, Errno> {
         let access = flags & libc::O_ACCMODE as u32;
         if !self.is_shared {
-            return Ok(self.room.open(&self.fs, access != libc::O_RDONLY as u32));
+            return Ok(self.low_space.open(&self.fs, access != libc::O_RDONLY as u32));
         }
         if access == libc::O_RDWR as u32 {
-            self.fs.mapped(ino).map_err(refusal)?;
+            self.fs.add_mapping(ino).map_err(errno_of)?;
         }
         // Writes bypass the page cache, because the kernel's idea of the size and contents may be stale.
         let is_read = access == libc::O_RDONLY as u32;
         let open_flags = if is_read { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO };
-        Ok(OpenOut { open_flags, fh: self.opened.fetch_add(1, Relaxed), ..OpenOut::default() })
+        Ok(OpenOut { open_flags, fh: self.next_file_handle.fetch_add(1, Relaxed), ..OpenOut::default() })
     }
 
     /// Answers a WRITE request on a shared mount.
@@ -191,7 +191,7 @@ impl Handler {
         });
         let (size, is_from_cache) = (write.size, write.write_flags & fuse::abi::WRITE_CACHE != 0);
         match written {
-            Ok(offset) if !is_from_cache && self.fs.is_kept(ino) => {
+            Ok(offset) if !is_from_cache && self.fs.has_cached_pages(ino) => {
                 // The kernel invalidated this range before the write, but a reader may have cached it again.
                 // Invalidate in another thread, because that waits for reads which this thread may have to
                 // answer.
@@ -201,43 +201,37 @@ impl Handler {
                     call.answer(Ok(Answer::Written(size)));
                 });
             }
-            written => call.answer(written.map(|_| Answer::Written(size)).map_err(refusal)),
+            written => call.answer(written.map(|_| Answer::Written(size)).map_err(errno_of)),
         }
     }
 
-    fn lock(&self, ino: u64, asked: &LkIn, waits: bool, request: &Request<'_>) -> Outcome {
-        let kind = asked.lk.kind as i32;
-        if asked.lk_flags & LK_FLOCK != 0 {
-            return self.flock(ino, asked.owner, kind, waits, request).map(|()| Answer::Done);
+    fn lock(&self, ino: u64, args: &LkIn, waits: bool, request: &Request<'_>) -> Outcome {
+        let kind = args.lk.kind as i32;
+        if args.lk_flags & LK_FLOCK != 0 {
+            return self.flock(ino, args.owner, kind, waits, request).map(|()| Answer::Done);
         }
-        let act = match kind {
-            libc::F_UNLCK => RangeAct::Unlock,
-            _ if waits => RangeAct::Wait,
-            _ => RangeAct::Try,
+        let op = match kind {
+            libc::F_UNLCK => PlockOp::Unlock,
+            _ if waits => PlockOp::Wait,
+            _ => PlockOp::Try,
         };
-        match self.lock_bytes(ino, asked, act, request)? {
-            RangeAnswer::Busy { .. } => Err(Errno::AGAIN),
+        match self.plock(ino, args, op, request)? {
+            PlockResult::Busy { .. } => Err(Errno::AGAIN),
             _ => Ok(Answer::Done),
         }
     }
 
-    fn lock_bytes(
-        &self,
-        ino: u64,
-        asked: &LkIn,
-        act: RangeAct,
-        request: &Request<'_>,
-    ) -> Result<RangeAnswer, Errno> {
-        let cluster = self.cluster.as_ref().ok_or(Errno::NOSYS)?;
+    fn plock(&self, ino: u64, args: &LkIn, op: PlockOp, request: &Request<'_>) -> Result<PlockResult, Errno> {
+        let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
         let range = FileRange {
             file: ino,
-            start: asked.lk.start,
-            end: asked.lk.end,
-            owner: asked.owner,
-            pid: asked.lk.pid,
-            is_exclusive: asked.lk.kind as i32 == libc::F_WRLCK,
+            start: args.lk.start,
+            end: args.lk.end,
+            owner: args.owner,
+            pid: args.lk.pid,
+            is_exclusive: args.lk.kind as i32 == libc::F_WRLCK,
         };
-        cluster.lock_bytes(act, range, asked.fh, request.unique.number())
+        dlm.plock(op, range, args.fh, request.unique.number())
     }
 
     fn flock(
@@ -248,13 +242,13 @@ impl Handler {
         waits: bool,
         request: &Request<'_>,
     ) -> Result<(), Errno> {
-        let cluster = self.cluster.as_ref().ok_or(Errno::NOSYS)?;
+        let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
         let mode = match kind {
             libc::F_RDLCK => Some(Mode::Pr),
             libc::F_WRLCK => Some(Mode::Ex),
             _ => None,
         };
-        cluster.flock(ino, owner, mode, waits, request.unique.number())
+        dlm.flock(ino, owner, mode, waits, request.unique.number())
     }
 
     fn drop_privileges(&self, ino: u64, write: &WriteIn) -> Result<(), Error> {
@@ -270,28 +264,29 @@ impl Handler {
             let (ino, ReadIn { offset, size, read_flags, .. }) = (self.ino(request.node), *read);
             // Direct reads carry a lock owner; reads that fill the page cache do not.
             if self.is_shared && read_flags & READ_LOCKOWNER == 0 {
-                let _told = self.fs.telling();
-                return call
-                    .answer_read(size, |into| self.fs.read_to_keep(ino, offset, into).map_err(refusal));
+                let _reply_guard = self.fs.begin_reply();
+                return call.answer_read(size, |into| {
+                    self.fs.read_for_page_cache(ino, offset, into).map_err(errno_of)
+                });
             }
-            return call.answer_read(size, |into| self.fs.read(ino, offset, into).map_err(refusal));
+            return call.answer_read(size, |into| self.fs.read(ino, offset, into).map_err(errno_of));
         }
-        if matches!(request.operation, Operation::Getattr(asked) if self.room.is_before_write(&self.fs, asked))
+        if matches!(request.operation, Operation::Getattr(asked) if self.low_space.must_defer(&self.fs, asked))
         {
-            return self.room.take(call);
+            return self.low_space.defer(call);
         }
         if self.is_shared && matches!(request.operation, Operation::Write(..)) {
             return self.write_shared(call);
         }
-        if let (Operation::Interrupt(request), Some(cluster)) = (request.operation, &self.cluster) {
+        if let (Operation::Interrupt(request), Some(dlm)) = (request.operation, &self.dlm) {
             // INTERRUPT needs no reply.
-            return cluster.interrupt(request.number());
+            return dlm.interrupt(request.number());
         }
-        let _told = self.fs.telling();
+        let _reply_guard = self.fs.begin_reply();
         let outcome = match self.answer_once(&request) {
             // Check the capability only after a refusal, because that takes longer than most requests.
-            Err(Errno::DQUOT) if caller::exceeds_quotas(request.pid) => {
-                beyond_limits(|| self.answer_once(&request))
+            Err(Errno::DQUOT) if caller::may_exceed_quotas(request.pid) => {
+                ignoring_quota_limits(|| self.answer_once(&request))
             }
             outcome => outcome,
         };
@@ -300,42 +295,42 @@ impl Handler {
 
     /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.
     /// Returns when the channel closes.
-    pub fn answer_before_writes(&self, questions: &Receiver<Call>) {
-        for question in questions {
-            let node = question.request().node;
+    pub fn answer_deferred_getattrs(&self, calls: &Receiver<Call>) {
+        for call in calls {
+            let node = call.request().node;
             let ino = self.ino(node);
-            let answer = self.room.collect(node, ino).and_then(|()| {
-                let inode = self.fs.attributes(ino).map_err(refusal)?;
+            let answer = self.low_space.write_back(node, ino).and_then(|()| {
+                let inode = self.fs.attributes(ino).map_err(errno_of)?;
                 Ok(Answer::Attr(AttrOut::new(attr(&inode, self.block_bytes), Duration::ZERO)))
             });
-            question.answer(answer);
+            call.answer(answer);
         }
     }
 
     fn answer_once(&self, request: &Request<'_>) -> Outcome {
-        if !is_done_once(&request.operation) {
+        if !is_non_idempotent(&request.operation) {
             return self.answer(request);
         }
         let number = request.unique.number();
-        if request.unique.is_resent() && self.done.contains(&number) {
-            self.answer_again(request)
+        if request.unique.is_resent() && self.completed.contains(&number) {
+            self.replay_reply(request)
         } else {
             for_request(number, || self.answer(request))
         }
     }
 
     /// Rebuilds the reply to a resent request that a previous worker has already executed.
-    fn answer_again(&self, request: &Request<'_>) -> Outcome {
+    fn replay_reply(&self, request: &Request<'_>) -> Outcome {
         let dir = self.ino(request.node);
         match request.operation {
             Operation::Mknod(_, name)
             | Operation::Mkdir(_, name)
             | Operation::Symlink { name, .. }
             | Operation::Link { name, .. } => self.lookup(dir, name),
-            Operation::Create(asked, name) => {
-                let inode = self.fs.lookup(dir, name.as_bytes()).map_err(refusal)?;
-                let open = self.opened(inode.ino, asked.flags)?;
-                Ok(Answer::Created(CreateOut { entry: self.introduce(&inode), open }))
+            Operation::Create(args, name) => {
+                let inode = self.fs.lookup(dir, name.as_bytes()).map_err(errno_of)?;
+                let open = self.next_file_handle(inode.ino, args.flags)?;
+                Ok(Answer::Created(CreateOut { entry: self.counted_entry(&inode), open }))
             }
             _ => Ok(Answer::Done),
         }
@@ -346,144 +341,144 @@ impl Handler {
         match request.operation {
             Operation::Lookup(name) => self.lookup(ino, name),
             Operation::Forget(times) => {
-                self.forgotten(ino, times);
+                self.forget(ino, times);
                 Ok(Answer::Done)
             }
             Operation::BatchForget(all) => {
-                all.iter().for_each(|one| self.forgotten(self.ino(one.nodeid), one.nlookup));
+                all.iter().for_each(|one| self.forget(self.ino(one.nodeid), one.nlookup));
                 Ok(Answer::Done)
             }
-            Operation::Getattr(_) => self.attributes(&self.fs.attributes(ino).map_err(refusal)?),
-            Operation::Setattr(asked) => self.set_attributes(ino, asked),
+            Operation::Getattr(_) => self.attributes(&self.fs.attributes(ino).map_err(errno_of)?),
+            Operation::Setattr(args) => self.set_attributes(ino, args),
             Operation::Readlink => {
-                self.accessed(ino, MountFlags::NOATIME);
-                self.fs.read_link(ino).map(Answer::Bytes).map_err(refusal)
+                self.update_atime(ino, MountFlags::NOATIME);
+                self.fs.read_link(ino).map(Answer::Bytes).map_err(errno_of)
             }
-            Operation::Mknod(asked, name) => {
-                self.create(request, name, asked.mode, asked.umask, device(asked.rdev), b"")
+            Operation::Mknod(args, name) => {
+                self.create(request, name, args.mode, args.umask, decode_device(args.rdev), b"")
             }
-            Operation::Mkdir(asked, name) => self.create(
+            Operation::Mkdir(args, name) => self.create(
                 request,
                 name,
-                asked.mode & 0o7777 | FileType::Directory as u32,
-                asked.umask,
+                args.mode & 0o7777 | FileType::Directory as u32,
+                args.umask,
                 (0, 0),
                 b"",
             ),
             Operation::Symlink { name, target } => {
                 self.create(request, name, FileType::Symlink as u32 | 0o777, 0, (0, 0), target.as_bytes())
             }
-            Operation::Create(asked, name) => self.create_and_open(request, asked, name),
+            Operation::Create(args, name) => self.create_and_open(request, args, name),
             Operation::Link { old_node, name } => {
-                let inode = self.fs.link(self.ino(old_node), ino, name.as_bytes()).map_err(refusal)?;
-                Ok(Answer::Entry(self.introduce(&inode)))
+                let inode = self.fs.link(self.ino(old_node), ino, name.as_bytes()).map_err(errno_of)?;
+                Ok(Answer::Entry(self.counted_entry(&inode)))
             }
             Operation::Unlink(name) => self.unlink(ino, name, false),
             Operation::Rmdir(name) => self.unlink(ino, name, true),
             Operation::Rename { new_dir, flags, name, new_name } => {
                 self.rename((ino, name.as_bytes()), (self.ino(new_dir), new_name.as_bytes()), flags)
             }
-            Operation::Open(asked) => self.open(ino, asked.flags),
+            Operation::Open(args) => self.open(ino, args.flags),
             Operation::Opendir(_) => {
-                self.accessed(ino, MountFlags::NOATIME | MountFlags::NODIRATIME);
+                self.update_atime(ino, MountFlags::NOATIME | MountFlags::NODIRATIME);
                 let open_flags = if self.is_shared { 0 } else { FOPEN_KEEP_CACHE | FOPEN_CACHE_DIR };
                 Ok(Answer::Opened(OpenOut { open_flags, ..OpenOut::default() }))
             }
             Operation::Release(release) => {
-                self.room.closed(ino, release.fh);
+                self.low_space.closed(ino, release.fh);
                 if release.release_flags & RELEASE_FLOCK_UNLOCK != 0 {
                     self.flock(ino, release.lock_owner, libc::F_UNLCK, false, request)?;
                 }
-                if let Some(cluster) = &self.cluster {
-                    cluster.released(ino, release.fh)?;
+                if let Some(dlm) = &self.dlm {
+                    dlm.release_plocks_of_file(ino, release.fh)?;
                 }
                 if release.flags & libc::O_ACCMODE as u32 == libc::O_RDWR as u32 {
-                    self.fs.unmapped(ino);
+                    self.fs.remove_mapping(ino);
                 }
-                self.fs.closed(ino);
+                self.fs.release_reservation(ino);
                 Ok(Answer::Done)
             }
             Operation::Releasedir(_) => Ok(Answer::Done),
             Operation::Readdir(read) => self.list(ino, read, false),
             Operation::Readdirplus(read) => self.list(ino, read, true),
             Operation::Write(write, bytes) => {
-                self.drop_privileges(ino, write).map_err(refusal)?;
+                self.drop_privileges(ino, write).map_err(errno_of)?;
                 let done = self.fs.write(ino, write.offset, bytes);
-                self.room.written(&self.fs, request.node, ino, write, &done);
-                done.map(|()| Answer::Written(write.size)).map_err(refusal)
+                self.low_space.written(&self.fs, request.node, ino, write, &done);
+                done.map(|()| Answer::Written(write.size)).map_err(errno_of)
             }
-            Operation::Setlk(asked) => self.lock(ino, asked, false, request),
-            Operation::Setlkw(asked) => self.lock(ino, asked, true, request),
-            Operation::Getlk(asked) => {
-                let lk = match self.lock_bytes(ino, asked, RangeAct::Test, request)? {
-                    RangeAnswer::Busy { start, end, is_exclusive, pid } => {
+            Operation::Setlk(args) => self.lock(ino, args, false, request),
+            Operation::Setlkw(args) => self.lock(ino, args, true, request),
+            Operation::Getlk(args) => {
+                let lk = match self.plock(ino, args, PlockOp::Test, request)? {
+                    PlockResult::Busy { start, end, is_exclusive, pid } => {
                         let kind = if is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK };
                         FileLock { start, end, kind: kind as u32, pid }
                     }
-                    _ => FileLock { kind: libc::F_UNLCK as u32, ..asked.lk },
+                    _ => FileLock { kind: libc::F_UNLCK as u32, ..args.lk },
                 };
                 Ok(Answer::Lock(lk))
             }
             Operation::Flush(flush) => {
-                let cluster = self.cluster.as_ref().ok_or(Errno::NOSYS)?;
-                cluster.closed_by(ino, flush.lock_owner).map(|()| Answer::Done)
+                let dlm = self.dlm.as_ref().ok_or(Errno::NOSYS)?;
+                dlm.release_plocks_of_owner(ino, flush.lock_owner).map(|()| Answer::Done)
             }
-            Operation::Fallocate(asked) => self.allocate(ino, asked),
-            Operation::Lseek(asked) => self.seek(ino, asked),
+            Operation::Fallocate(args) => self.allocate(ino, args),
+            Operation::Lseek(args) => self.seek(ino, args),
             Operation::Fsync(_) | Operation::Fsyncdir(_) | Operation::Syncfs => {
-                self.fs.sync().map(|()| Answer::Done).map_err(refusal)
+                self.fs.sync().map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Destroy => {
                 // The kernel releases the device only after this reply, so end any freeze first.
                 let _ = self.fs.thaw();
-                self.nameless.end();
-                self.fs.close().map(|()| Answer::Done).map_err(refusal)
+                self.unlinked.shut_down();
+                self.fs.close().map(|()| Answer::Done).map_err(errno_of)
             }
-            Operation::Statfs => self.totals(),
-            Operation::Getxattr(asked, name) => self.xattr(ino, name, asked.size),
-            Operation::Listxattr(asked) => self.xattr_names(ino, asked.size),
+            Operation::Statfs => self.statfs(),
+            Operation::Getxattr(args, name) => self.xattr(ino, name, args.size),
+            Operation::Listxattr(args) => self.xattr_names(ino, args.size),
             Operation::Setxattr { name, value, flags, setxattr_flags } => {
                 self.set_xattr(ino, name, value, flags, setxattr_flags)
             }
             Operation::Removexattr(name) => {
                 let (space, name) = split(name)?;
-                self.fs.remove_xattr(ino, space, name).map(|()| Answer::Done).map_err(refusal)
+                self.fs.remove_xattr(ino, space, name).map(|()| Answer::Done).map_err(errno_of)
             }
             Operation::Ioctl(IoctlIn { cmd: FITRIM, .. }, bytes) => self.trim(request.uid, bytes),
-            Operation::Ioctl(asked, bytes) => self.ioctl(ino, asked, bytes),
+            Operation::Ioctl(args, bytes) => self.ioctl(ino, args, bytes),
             _ => Err(Errno::NOSYS),
         }
     }
 
-    fn forgotten(&self, ino: u64, times: u64) {
-        if self.fs.forgotten(ino, times) {
-            self.nameless.add(ino);
+    fn forget(&self, ino: u64, times: u64) {
+        if self.fs.dec_lookup_count(ino, times) {
+            self.unlinked.add(ino);
         }
-        self.nameless.forgotten(ino);
+        self.unlinked.forgotten(ino);
     }
 
     fn lookup(&self, dir: u64, name: &OsStr) -> Outcome {
         match self.fs.lookup(dir, name.as_bytes()) {
-            Ok(inode) => Ok(Answer::Entry(self.introduce(&inode))),
+            Ok(inode) => Ok(Answer::Entry(self.counted_entry(&inode))),
             // The kernel may cache the negative entry.
-            Err(Error::Refused(Errno::NOENT)) if self.has_names => {
-                Ok(Answer::Entry(EntryOut::absent(self.valid())))
+            Err(Error::Refused(Errno::NOENT)) if self.caches_dentries => {
+                Ok(Answer::Entry(EntryOut::absent(self.cache_timeout())))
             }
-            Err(error) => Err(refusal(error)),
+            Err(error) => Err(errno_of(error)),
         }
     }
 
     fn attributes(&self, inode: &Attributes) -> Outcome {
-        Ok(Answer::Attr(AttrOut::new(attr(inode, self.block_bytes), self.valid())))
+        Ok(Answer::Attr(AttrOut::new(attr(inode, self.block_bytes), self.cache_timeout())))
     }
 
-    fn set_attributes(&self, ino: u64, asked: &SetattrIn) -> Outcome {
-        let changes =
-            privileges::after(&self.fs, ino, asked, attributes::changes(asked, now())).map_err(refusal)?;
-        if asked.valid & FATTR_SIZE != 0 {
-            self.fs.resize(ino, asked.size).map_err(refusal)?;
+    fn set_attributes(&self, ino: u64, args: &SetattrIn) -> Outcome {
+        let changes = privileges::apply_to_setattr(&self.fs, ino, args, attributes::changes(args, now()))
+            .map_err(errno_of)?;
+        if args.valid & FATTR_SIZE != 0 {
+            self.fs.resize(ino, args.size).map_err(errno_of)?;
         }
-        self.attributes(&self.fs.set_attributes(ino, &changes).map_err(refusal)?)
+        self.attributes(&self.fs.set_attributes(ino, &changes).map_err(errno_of)?)
     }
 
     fn new_inode(
@@ -496,7 +491,7 @@ impl Handler {
         target: &[u8],
     ) -> Result<Attributes, Errno> {
         let new = NewInode { mode, umask, uid: request.uid, gid: request.gid, device, target };
-        self.fs.create(self.ino(request.node), name.as_bytes(), &new).map_err(refusal)
+        self.fs.create(self.ino(request.node), name.as_bytes(), &new).map_err(errno_of)
     }
 
     fn create(
@@ -508,58 +503,58 @@ impl Handler {
         device: (u32, u32),
         target: &[u8],
     ) -> Outcome {
-        Ok(Answer::Entry(self.introduce(&self.new_inode(request, name, mode, umask, device, target)?)))
+        Ok(Answer::Entry(self.counted_entry(&self.new_inode(request, name, mode, umask, device, target)?)))
     }
 
-    fn create_and_open(&self, request: &Request<'_>, asked: &CreateIn, name: &OsStr) -> Outcome {
-        let mode = asked.mode & 0o7777 | FileType::Regular as u32;
-        let inode = match self.new_inode(request, name, mode, asked.umask, (0, 0), b"") {
+    fn create_and_open(&self, request: &Request<'_>, args: &CreateIn, name: &OsStr) -> Outcome {
+        let mode = args.mode & 0o7777 | FileType::Regular as u32;
+        let inode = match self.new_inode(request, name, mode, args.umask, (0, 0), b"") {
             // Another node created the name first. ESTALE makes the kernel repeat the lookup and open the
             // existing file.
-            Err(Errno::EXIST) if self.is_shared && asked.flags & libc::O_EXCL as u32 == 0 => {
+            Err(Errno::EXIST) if self.is_shared && args.flags & libc::O_EXCL as u32 == 0 => {
                 return Err(Errno::STALE);
             }
             made => made?,
         };
-        self.fs.introduced(inode.ino);
+        self.fs.inc_lookup_count(inode.ino);
         // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
         // afterwards.
-        let open = self.opened(inode.ino, asked.flags)?;
+        let open = self.next_file_handle(inode.ino, args.flags)?;
         Ok(Answer::Created(CreateOut { entry: self.entry(&inode), open }))
     }
 
     fn unlink(&self, dir: u64, name: &OsStr, is_directory: bool) -> Outcome {
-        let (ino, was_last) = self.fs.unlink(dir, name.as_bytes(), is_directory).map_err(refusal)?;
+        let (ino, was_last) = self.fs.unlink(dir, name.as_bytes(), is_directory).map_err(errno_of)?;
         if was_last {
-            self.nameless.add(ino);
+            self.unlinked.add(ino);
         }
         Ok(Answer::Done)
     }
 
     fn rename(&self, from: (u64, &[u8]), to: (u64, &[u8]), flags: u32) -> Outcome {
         let how = match flags {
-            0 => Renaming::Replace,
-            RENAME_NOREPLACE => Renaming::NoReplace,
-            RENAME_EXCHANGE => Renaming::Exchange,
+            0 => RenameMode::Replace,
+            RENAME_NOREPLACE => RenameMode::NoReplace,
+            RENAME_EXCHANGE => RenameMode::Exchange,
             _ => return Err(Errno::INVAL),
         };
-        if let Some(gone) = self.fs.rename(from, to, how).map_err(refusal)? {
-            self.nameless.add(gone);
+        if let Some(replaced) = self.fs.rename(from, to, how).map_err(errno_of)? {
+            self.unlinked.add(replaced);
         }
         Ok(Answer::Done)
     }
 
     /// Updates the access time when an inode is opened or its link is read, since later reads may be served
     /// from the kernel's cache. Does nothing if a mount flag in `unless` is set.
-    fn accessed(&self, ino: u64, unless: MountFlags) {
+    fn update_atime(&self, ino: u64, unless: MountFlags) {
         let flags = self.flags();
         if flags.intersects(unless) {
             return;
         }
-        let is_each = flags.contains(MountFlags::STRICTATIME);
+        let is_strict = flags.contains(MountFlags::STRICTATIME);
         // A failed atime update must not fail the read.
-        if self.fs.note_access(ino, is_each).unwrap_or(false) {
-            let _ = self.notifier.invalidate_inode(self.node(ino), -1, 0);
+        if self.fs.update_atime(ino, is_strict).unwrap_or(false) {
+            let _ = self.notifier.invalidate_inode(self.node_id(ino), -1, 0);
         }
     }
 
@@ -568,16 +563,18 @@ impl Handler {
         let access = flags & libc::O_ACCMODE as u32;
         let writes = access != libc::O_RDONLY as u32;
         if access != libc::O_WRONLY as u32 {
-            self.accessed(ino, MountFlags::NOATIME);
+            self.update_atime(ino, MountFlags::NOATIME);
         }
         if writes {
-            let inode = self.fs.attributes(ino).map_err(refusal)?;
+            let inode = self.fs.attributes(ino).map_err(errno_of)?;
             let only_appends = flags & libc::O_APPEND as u32 != 0 && flags & libc::O_TRUNC as u32 == 0;
-            if inode.flags.has(Flags::IMMUTABLE) || inode.flags.has(Flags::APPEND_ONLY) && !only_appends {
+            if inode.flags.contains(Flags::IMMUTABLE)
+                || inode.flags.contains(Flags::APPEND_ONLY) && !only_appends
+            {
                 return Err(Errno::PERM);
             }
         }
-        Ok(Answer::Opened(self.opened(ino, flags)?))
+        Ok(Answer::Opened(self.next_file_handle(ino, flags)?))
     }
 
     fn list(&self, dir: u64, read: &ReadIn, with_attributes: bool) -> Outcome {
@@ -585,12 +582,12 @@ impl Handler {
         let mut from = read.offset;
         loop {
             let names = if with_attributes {
-                self.fs.list_inodes(dir, from, NAMES_AT_ONCE)
+                self.fs.list_with_attributes(dir, from, READDIR_BATCH)
             } else {
-                let names = self.fs.list(dir, from, NAMES_AT_ONCE);
+                let names = self.fs.list(dir, from, READDIR_BATCH);
                 names.map(|names| names.into_iter().map(|name| (name, None)).collect())
             };
-            let names = names.map_err(refusal)?;
+            let names = names.map_err(errno_of)?;
             let Some((last, _)) = names.last() else { break };
             from = last.next;
             for (name, inode) in &names {
@@ -605,7 +602,7 @@ impl Handler {
                 if !fits {
                     return Ok(Answer::Bytes(out.into_bytes()));
                 }
-                inode.iter().for_each(|inode| self.fs.introduced(inode.ino));
+                inode.iter().for_each(|inode| self.fs.inc_lookup_count(inode.ino));
             }
             if self.is_shared {
                 // Another batch would release the glocks that protect the entries already in the reply.
@@ -615,62 +612,62 @@ impl Handler {
         Ok(Answer::Bytes(out.into_bytes()))
     }
 
-    fn allocate(&self, ino: u64, asked: &FallocateIn) -> Outcome {
-        let end = asked.offset.checked_add(asked.length).ok_or(Errno::FBIG)?;
-        let range = asked.offset..end;
-        let done = match asked.mode {
+    fn allocate(&self, ino: u64, args: &FallocateIn) -> Outcome {
+        let end = args.offset.checked_add(args.length).ok_or(Errno::FBIG)?;
+        let range = args.offset..end;
+        let done = match args.mode {
             0 => self.fs.allocate(ino, range, false),
             FALLOC_KEEP_SIZE => self.fs.allocate(ino, range, true),
             mode if mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE => self.fs.punch_hole(ino, range),
             _ => return Err(Errno::OPNOTSUPP),
         };
-        done.map(|()| Answer::Done).map_err(refusal)
+        done.map(|()| Answer::Done).map_err(errno_of)
     }
 
-    fn seek(&self, ino: u64, asked: &LseekIn) -> Outcome {
-        let wanted = match asked.whence {
+    fn seek(&self, ino: u64, args: &LseekIn) -> Outcome {
+        let wanted = match args.whence {
             SEEK_DATA => Seek::Data,
             SEEK_HOLE => Seek::Hole,
             _ => return Err(Errno::INVAL),
         };
-        self.fs.seek(ino, asked.offset, wanted).map(Answer::Offset).map_err(refusal)
+        self.fs.seek(ino, args.offset, wanted).map(Answer::Offset).map_err(errno_of)
     }
 
-    fn totals(&self) -> Outcome {
-        let totals = self.fs.totals().map_err(refusal)?;
+    fn statfs(&self) -> Outcome {
+        let statistics = self.fs.statfs().map_err(errno_of)?;
         Ok(Answer::Statfs(StatfsOut {
-            blocks: totals.blocks,
-            bfree: totals.free,
-            bavail: totals.free,
-            files: totals.inodes + totals.free,
-            ffree: totals.free,
-            bsize: totals.block_bytes,
+            blocks: statistics.blocks,
+            bfree: statistics.free,
+            bavail: statistics.free,
+            files: statistics.inodes + statistics.free,
+            ffree: statistics.free,
+            bsize: statistics.block_bytes,
             namelen: 255,
-            frsize: totals.block_bytes,
+            frsize: statistics.block_bytes,
             ..StatfsOut::default()
         }))
     }
 
     fn xattr(&self, ino: u64, name: &OsStr, size: u32) -> Outcome {
         let (space, name) = split(name)?;
-        sized(self.fs.xattr(ino, space, name).map_err(refusal)?, size)
+        xattr_reply(self.fs.xattr(ino, space, name).map_err(errno_of)?, size)
     }
 
     fn xattr_names(&self, ino: u64, size: u32) -> Outcome {
-        let names = self.fs.xattr_names(ino).map_err(refusal)?;
-        sized(names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect(), size)
+        let names = self.fs.xattr_names(ino).map_err(errno_of)?;
+        xattr_reply(names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect(), size)
     }
 
-    fn set_xattr(&self, ino: u64, name: &OsStr, value: &[u8], flags: u32, more: u32) -> Outcome {
+    fn set_xattr(&self, ino: u64, name: &OsStr, value: &[u8], flags: u32, extended_flags: u32) -> Outcome {
         let (space, name) = split(name)?;
         let how = match flags {
-            XATTR_CREATE => Setting::Create,
-            XATTR_REPLACE => Setting::Replace,
-            _ => Setting::Any,
+            XATTR_CREATE => SetXattrMode::Create,
+            XATTR_REPLACE => SetXattrMode::Replace,
+            _ => SetXattrMode::Any,
         };
-        self.fs.set_xattr(ino, space, name, value, how).map_err(refusal)?;
-        if more & fuse::abi::SETXATTR_ACL_KILL_SGID != 0 {
-            privileges::drop_group(&self.fs, ino).map_err(refusal)?;
+        self.fs.set_xattr(ino, space, name, value, how).map_err(errno_of)?;
+        if extended_flags & fuse::abi::SETXATTR_ACL_KILL_SGID != 0 {
+            privileges::drop_setgid(&self.fs, ino).map_err(errno_of)?;
         }
         Ok(Answer::Done)
     }
@@ -680,21 +677,21 @@ impl Handler {
         if user != 0 {
             return Err(Errno::PERM);
         }
-        let asked = TrimRange::from_bytes(bytes).ok_or(Errno::INVAL)?;
-        let range = asked.start..asked.start.saturating_add(asked.len);
-        let len = self.fs.trim(range, asked.minlen).map_err(refusal)?;
-        Ok(Answer::Ioctl(0, TrimRange { len, ..asked }.to_bytes()))
+        let args = TrimRange::from_bytes(bytes).ok_or(Errno::INVAL)?;
+        let range = args.start..args.start.saturating_add(args.len);
+        let len = self.fs.trim(range, args.minlen).map_err(errno_of)?;
+        Ok(Answer::Ioctl(0, TrimRange { len, ..args }.to_bytes()))
     }
 
-    fn ioctl(&self, ino: u64, asked: &IoctlIn, bytes: &[u8]) -> Outcome {
-        let inode = self.fs.attributes(ino).map_err(refusal)?;
+    fn ioctl(&self, ino: u64, args: &IoctlIn, bytes: &[u8]) -> Outcome {
+        let inode = self.fs.attributes(ino).map_err(errno_of)?;
         let is_directory = inode.file_type() == Some(FileType::Directory);
         let set = |flags: Option<(Flags, Flags)>| {
             let (wanted, mask) = flags.ok_or(Errno::OPNOTSUPP)?;
-            self.fs.set_flags(ino, wanted, mask).map_err(refusal)?;
+            self.fs.set_flags(ino, wanted, mask).map_err(errno_of)?;
             Ok(Answer::Ioctl(0, Vec::new()))
         };
-        match asked.cmd {
+        match args.cmd {
             FS_IOC_GETFLAGS => Ok(Answer::Ioctl(0, chattr_flags(&inode).to_ne_bytes().to_vec())),
             FS_IOC_FSGETXATTR => Ok(Answer::Ioctl(0, fsxattr(&inode).to_bytes())),
             FS_IOC_SETFLAGS => {
@@ -710,7 +707,7 @@ impl Handler {
 }
 
 /// Returns whether repeating the operation would fail or have a different effect.
-fn is_done_once(operation: &Operation<'_>) -> bool {
+fn is_non_idempotent(operation: &Operation<'_>) -> bool {
     matches!(
         operation,
         Operation::Mknod(..)
@@ -731,10 +728,10 @@ fn split(name: &OsStr) -> Result<(Namespace, &[u8]), Errno> {
 }
 
 /// Builds an xattr reply: the length if `size` is 0, otherwise the bytes, or ERANGE if they exceed `size`.
-fn sized(bytes: Vec<u8>, size: u32) -> Outcome {
+fn xattr_reply(bytes: Vec<u8>, size: u32) -> Outcome {
     match size as usize {
         0 => Ok(Answer::XattrSize(bytes.len() as u32)),
-        room if room < bytes.len() => Err(Errno::RANGE),
+        low_space if low_space < bytes.len() => Err(Errno::RANGE),
         _ => Ok(Answer::Bytes(bytes)),
     }
 }

@@ -10,17 +10,17 @@
 mod admin;
 mod attributes;
 mod caller;
+mod dlm;
 mod handler;
-mod locks;
-mod memory;
-mod nameless;
+mod kernel_cache;
+mod low_space;
 mod namespace;
 mod options;
 mod privileges;
 mod remount;
 mod report;
-mod room;
 mod start;
+mod unlinked;
 mod worker;
 
 pub use options::command_line;

@@ -26,7 +26,7 @@ const SYSTEM: [&str; 7] = ["/proc", "/sys", "/dev", "/etc", "/usr", "/lib", "/li
 ///
 /// # Errors
 /// EPERM without `CAP_SYS_ADMIN`, or other errors of the system calls.
-pub fn leave(needed: &[&Path]) -> io::Result<()> {
+pub fn enter_private(needed: &[&Path]) -> io::Result<()> {
     // SAFETY: only namespaces are unshared, and no descriptors.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS)? };
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
@@ -45,11 +45,11 @@ pub fn leave(needed: &[&Path]) -> io::Result<()> {
 ///
 /// # Errors
 /// If the process has exited, or setns(2) or chroot(2) fails.
-pub fn of<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
+pub fn run_in<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
     // setns(2) refuses a thread that shares its root and working directory.
     // SAFETY: only those two are unshared, and no descriptors.
     unsafe { unshare_unsafe(UnshareFlags::FS)? };
-    let place = |process: &str| -> io::Result<[File; 2]> {
+    let open_location = |process: &str| -> io::Result<[File; 2]> {
         let open = |name: &str| File::open(format!("/proc/{process}/{name}"));
         Ok([open("ns/mnt")?, open("root")?])
     };
@@ -59,9 +59,9 @@ pub fn of<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
         fchdir(root)?;
         Ok(chroot(".")?)
     };
-    let (home, there) = (place("thread-self")?, place(process)?);
+    let (home, target) = (open_location("thread-self")?, open_location(process)?);
     // Return even if entering failed, because it may have partly succeeded.
-    let done = enter(&there).map(|()| act());
+    let done = enter(&target).map(|()| act());
     enter(&home)?;
     done
 }
@@ -78,7 +78,7 @@ pub fn unmount_everywhere(device: (u32, u32)) -> io::Result<()> {
             let mounts = mountinfo::of(process)?.into_iter().rev().filter(|mount| mount.device == device);
             let points: Vec<String> = mounts.map(|mount| mount.point).collect();
             if !points.is_empty() {
-                of(&process.to_string(), || {
+                run_in(&process.to_string(), || {
                     points.iter().try_for_each(|point| unmount_one(point, device, flags))
                 })??;
             }
@@ -88,8 +88,8 @@ pub fn unmount_everywhere(device: (u32, u32)) -> io::Result<()> {
 }
 
 fn unmount_one(point: &str, device: (u32, u32), flags: UnmountFlags) -> Result<(), Errno> {
-    let there = statx(CWD, point, AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
-    if (there.stx_dev_major, there.stx_dev_minor) != device {
+    let target = statx(CWD, point, AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    if (target.stx_dev_major, target.stx_dev_minor) != device {
         // Another file system is mounted over this one.
         return Err(Errno::BUSY);
     }

@@ -26,11 +26,12 @@ pub fn command_line() -> clap::Command {
 
 /// FUSE options that appear in the mount table. mount(8) passes them back on a remount, where they are
 /// ignored.
-const SHOWN: &[&str] = &["user_id", "group_id", "default_permissions", "allow_other", "blksize", "max_read"];
+const FUSE_OPTIONS: &[&str] =
+    &["user_id", "group_id", "default_permissions", "allow_other", "blksize", "max_read"];
 
 /// The parsed arguments and options of a mount.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct MountRequest {
     /// The path of the block device.
     pub device: PathBuf,
     /// The mount point.
@@ -44,7 +45,7 @@ pub struct Request {
     /// The maximum time between journal commits (`commit=`).
     pub commit: Duration,
     /// The daemon exits when the file system withdraws (`errors=panic`).
-    pub ends_on_damage: bool,
+    pub exits_on_withdraw: bool,
     /// FUSE requests arrive through io_uring instead of /dev/fuse (`io_uring`).
     pub over_io_uring: bool,
     /// flock(2) and POSIX locks apply only on this node (`localflocks`).
@@ -54,21 +55,21 @@ pub struct Request {
     /// Overrides the superblock's lock table name (`locktable=`).
     pub lock_table: Option<String>,
     /// The mount waits for quorum and the lock manager. False with `nowait`.
-    pub waits_for_majority: bool,
+    pub waits_for_quorum: bool,
     /// Change the options of an existing mount (`remount`).
     pub remounts: bool,
     /// Check the arguments without mounting (`-f`).
-    pub is_dry: bool,
+    pub is_fake: bool,
     /// The option string as given, for passing to the daemon.
-    pub words: String,
+    pub option_string: String,
     /// Invalid options. They fail a new mount, but a worker that takes over from an older version ignores
     /// them.
-    pub mistakes: Vec<mount_options::Mistake>,
+    pub invalid_options: Vec<mount_options::Mistake>,
 }
 
 /// The reason why a remount is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Mistake {
+pub enum RemountError {
     /// An option is unknown or has an invalid value.
     #[error("mount.gfs2: {0}")]
     Option(mount_options::Mistake),
@@ -79,10 +80,10 @@ pub enum Mistake {
     Fixed(String),
 }
 
-impl Request {
+impl MountRequest {
     /// Parses the arguments after the program name. Exits on a usage error or `--help`, like
     /// [`cli::matches`].
-    pub fn read(words: &[String]) -> Self {
+    pub fn parse(words: &[String]) -> Self {
         let matches = cli::matches(command_line(), words, USAGE_ERROR);
         let call = Invocation::new(&matches);
         let mut request = Self {
@@ -92,18 +93,18 @@ impl Request {
             labels: Vec::new(),
             options: Options::default(),
             commit: Duration::from_secs(60),
-            ends_on_damage: false,
+            exits_on_withdraw: false,
             over_io_uring: false,
             has_local_locks: false,
             is_shared: false,
             lock_table: None,
-            waits_for_majority: true,
+            waits_for_quorum: true,
             remounts: false,
-            is_dry: call.is_fake,
-            words: String::new(),
-            mistakes: Vec::new(),
+            is_fake: call.is_fake,
+            option_string: String::new(),
+            invalid_options: Vec::new(),
         };
-        request.mistakes = request.read_options(&call.options);
+        request.invalid_options = request.apply_options(&call.options);
         request.set_flags(request.flags);
         request
     }
@@ -119,17 +120,17 @@ impl Request {
     ///
     /// # Errors
     /// If an option is invalid or cannot be changed on a mounted file system.
-    pub fn remounted(&self, options: &str) -> Result<Self, Mistake> {
+    pub fn remounted(&self, options: &str) -> Result<Self, RemountError> {
         let mut wanted = Self { flags: MountFlags::empty(), ..self.clone() };
-        if let Some(mistake) = wanted.read_options(options).into_iter().next() {
-            return Err(Mistake::Option(mistake));
+        if let Some(error) = wanted.apply_options(options).into_iter().next() {
+            return Err(RemountError::Option(error));
         }
         let fixed = |request: &Self| {
-            let Options { spectator, is_alone, jid, memory_bytes, .. } = request.options;
-            (spectator, is_alone, jid, memory_bytes, request.over_io_uring)
+            let Options { spectator, is_nolock, jid, memory_bytes, .. } = request.options;
+            (spectator, is_nolock, jid, memory_bytes, request.over_io_uring)
         };
         if fixed(&wanted) != fixed(self) || wanted.labels != self.labels {
-            return Err(Mistake::Fixed(options.to_owned()));
+            return Err(RemountError::Fixed(options.to_owned()));
         }
         // Like mount(2), keep the atime flags unless the remount specifies one.
         let accesses =
@@ -142,7 +143,7 @@ impl Request {
 
     /// Encodes all remountable settings as an option string, from which `remounted` restores them in the next
     /// worker.
-    pub fn changeable(&self) -> String {
+    pub fn remountable_options(&self) -> String {
         let flags = FLAGS.iter().filter(|(_, flag, sets)| *sets && self.flags.contains(*flag));
         let mut options: String = flags.map(|(word, ..)| format!("{word},")).collect();
         let quota = match self.options.quota {
@@ -151,7 +152,7 @@ impl Request {
             QuotaMode::On => "on",
             QuotaMode::Quiet => "quiet",
         };
-        let errors = if self.ends_on_damage { "panic" } else { "withdraw" };
+        let errors = if self.exits_on_withdraw { "panic" } else { "withdraw" };
         let discard = if self.options.discard { "discard" } else { "nodiscard" };
         // Writing to a String cannot fail.
         let _ = write!(options, "quota={quota},errors={errors},{discard},commit={}", self.commit.as_secs());
@@ -162,43 +163,44 @@ impl Request {
     ///
     /// # Errors
     /// If the device or the directory does not exist.
-    pub fn words_from_anywhere(&self) -> io::Result<[OsString; 4]> {
+    pub fn daemon_arguments(&self) -> io::Result<[OsString; 4]> {
         let read_only = if self.flags.contains(MountFlags::RDONLY) { ",ro" } else { "" };
-        let options = format!("{}{read_only}", self.words);
+        let options = format!("{}{read_only}", self.option_string);
         let (device, directory) = (self.device.canonicalize()?, self.directory.canonicalize()?);
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
 
     /// Applies a comma-separated option string, and returns errors for the invalid options, which it skips.
-    fn read_options(&mut self, options: &str) -> Vec<mount_options::Mistake> {
+    fn apply_options(&mut self, options: &str) -> Vec<mount_options::Mistake> {
         // Writing to a String cannot fail.
-        let _ = write!(self.words, "{}{options}", if self.words.is_empty() { "" } else { "," });
-        let mut mistakes: Vec<mount_options::Mistake> = Vec::new();
+        let _ =
+            write!(self.option_string, "{}{options}", if self.option_string.is_empty() { "" } else { "," });
+        let mut errors: Vec<mount_options::Mistake> = Vec::new();
         for effect in TABLE.read(options) {
             match effect {
                 Ok(Effect::Flag(flag, sets)) => self.flags.set(flag, sets),
                 Ok(Effect::Label(label)) if self.labels.contains(&label) => {}
                 Ok(Effect::Label(label)) => self.labels.push(label),
-                Ok(Effect::Own(setting)) => self.take(setting),
-                Err(mistake) => mistakes.push(mistake),
+                Ok(Effect::Own(setting)) => self.apply_setting(setting),
+                Err(error) => errors.push(error),
             }
         }
-        mistakes.retain(|mistake| !(self.remounts && SHOWN.contains(&cli::name_of(mistake.option()))));
-        mistakes
+        errors.retain(|error| !(self.remounts && FUSE_OPTIONS.contains(&cli::name_of(error.option()))));
+        errors
     }
 
-    fn take(&mut self, setting: Setting) {
+    fn apply_setting(&mut self, setting: Setting) {
         match setting {
             Setting::Commit(interval) => self.commit = interval,
             Setting::Discard(discards) => self.options.discard = discards,
-            Setting::EndsOnDamage(ends) => self.ends_on_damage = ends,
+            Setting::PanicOnCorruption(ends) => self.exits_on_withdraw = ends,
             Setting::Journal(jid) => self.options.jid = jid,
             Setting::OverIoUring => self.over_io_uring = true,
             Setting::LocalLocks => self.has_local_locks = true,
-            Setting::Shared(is_shared) => (self.options.is_alone, self.is_shared) = (!is_shared, is_shared),
+            Setting::Shared(is_shared) => (self.options.is_nolock, self.is_shared) = (!is_shared, is_shared),
             Setting::LockTable(table) => self.lock_table = Some(table),
             Setting::MemoryBytes(bytes) => self.options.memory_bytes = bytes,
-            Setting::NoWait => self.waits_for_majority = false,
+            Setting::NoWait => self.waits_for_quorum = false,
             Setting::Quota(Quota::Off) => self.options.quota = QuotaMode::Off,
             Setting::Quota(Quota::Account) => self.options.quota = QuotaMode::Account,
             Setting::Quota(Quota::On) => self.options.quota = QuotaMode::On,
@@ -216,17 +218,17 @@ mod tests {
     use fuse::MountFlags;
     use gfs2_fs::QuotaMode;
 
-    use super::{Mistake, Request};
+    use super::{MountRequest, RemountError};
 
-    fn read(words: &str) -> Result<Request, String> {
-        let request = Request::read(&words.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-        request.mistakes.first().map(ToString::to_string).map_or(Ok(request), Err)
+    fn read(words: &str) -> Result<MountRequest, String> {
+        let request = MountRequest::parse(&words.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+        request.invalid_options.first().map(ToString::to_string).map_or(Ok(request), Err)
     }
 
     #[test]
-    fn as_mount_and_the_tutorial_say_it() {
+    fn parses_the_arguments_of_mount_and_the_tutorial() {
         let request = read("/dev/drbd0 /clustered -o rw,noatime,lockproto=lock_nolock").unwrap();
-        assert_eq!((request.flags, request.options.is_alone), (MountFlags::NOATIME, true));
+        assert_eq!((request.flags, request.options.is_nolock), (MountFlags::NOATIME, true));
         let request = read("/dev/sdb1 /mnt -n -o ro,quota=account,commit=5 -t gfs2").unwrap();
         assert_eq!((request.options.quota, request.commit), (QuotaMode::Account, Duration::from_secs(5)));
         assert!(request.options.read_only);
@@ -234,29 +236,29 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_has_what_a_remount_gave() {
+    fn remounted_options_reach_the_next_worker() {
         let first = read("/dev/sdb1 /mnt -o noatime,quota=on,lockproto=lock_nolock").unwrap();
         let second = first.remounted("remount,rw,quota=account,discard,commit=7,user_id=0").unwrap();
         assert_eq!((second.flags, second.options.quota), (MountFlags::NOATIME, QuotaMode::Account));
         let third = second.remounted("ro,relatime,errors=panic").unwrap();
         assert_eq!(third.flags, MountFlags::RDONLY | MountFlags::RELATIME);
-        let successor = first.remounted(&third.changeable()).unwrap();
+        let successor = first.remounted(&third.remountable_options()).unwrap();
         assert_eq!((successor.flags, &successor.options), (third.flags, &third.options));
-        assert_eq!((successor.commit, successor.ends_on_damage), (Duration::from_secs(7), true));
-        assert!(matches!(first.remounted("memory=8"), Err(Mistake::Fixed(_))));
+        assert_eq!((successor.commit, successor.exits_on_withdraw), (Duration::from_secs(7), true));
+        assert!(matches!(first.remounted("memory=8"), Err(RemountError::Fixed(_))));
     }
 
     #[test]
-    fn mistakes_are_named() {
-        for (option, said) in [
+    fn errors_name_the_invalid_option() {
+        for (option, message) in [
             ("quoat=on", "unknown mount option `quoat=on`"),
             ("discard=no", "`discard=no`: it takes no value"),
             ("commit=0", "`commit=0`: 1 to 86400 seconds"),
             ("suiddir", "suiddir is unsupported"),
         ] {
-            assert!(read(&format!("/dev/sdb1 /mnt -o {option}")).unwrap_err().contains(said), "{option}");
+            assert!(read(&format!("/dev/sdb1 /mnt -o {option}")).unwrap_err().contains(message), "{option}");
         }
         let mounted = read("/dev/sdb1 /mnt").unwrap();
-        assert!(matches!(mounted.remounted("remount,noacl"), Err(Mistake::Option(_))));
+        assert!(matches!(mounted.remounted("remount,noacl"), Err(RemountError::Option(_))));
     }
 }

@@ -3,17 +3,17 @@
 
 use fuse::Errno;
 use fuse::abi::{FATTR_GID, FATTR_KILL_SUIDGID, FATTR_UID, SetattrIn};
-use gfs2_fs::{Changes, Error, FileSystem, FileType, Flags, Namespace};
+use gfs2_fs::{AttributeChanges, Error, FileSystem, FileType, Flags, Namespace};
 
-const SET_USER: u32 = 0o4000;
-const SET_GROUP: u32 = 0o2000;
+const SETUID: u32 = 0o4000;
+const SETGID: u32 = 0o2000;
 const GROUP_EXECUTES: u32 = 0o010;
 
 /// Returns `mode` without setuid, and without setgid if the file is group-executable
 /// (`setattr_should_drop_suidgid`).
-fn without(mode: u32) -> u32 {
-    let group = if mode & GROUP_EXECUTES != 0 { SET_GROUP } else { 0 };
-    mode & !SET_USER & !group
+fn without_suid_sgid(mode: u32) -> u32 {
+    let group = if mode & GROUP_EXECUTES != 0 { SETGID } else { 0 };
+    mode & !SETUID & !group
 }
 
 fn drop_capabilities(fs: &FileSystem, ino: u64) -> Result<(), Error> {
@@ -25,8 +25,12 @@ fn drop_capabilities(fs: &FileSystem, ino: u64) -> Result<(), Error> {
 
 /// A mode change that ignores the immutable and append-only flags, because it results from a change that was
 /// allowed.
-fn to_mode(mode: u32) -> Changes {
-    Changes { mode: Some(mode), despite: Flags::IMMUTABLE | Flags::APPEND_ONLY, ..Changes::default() }
+fn mode_change(mode: u32) -> AttributeChanges {
+    AttributeChanges {
+        mode: Some(mode),
+        ignored_flags: Flags::IMMUTABLE | Flags::APPEND_ONLY,
+        ..AttributeChanges::default()
+    }
 }
 
 /// Removes a file's capabilities and its setuid and setgid bits before a write.
@@ -35,25 +39,30 @@ pub fn drop_all(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     if inode.has_xattrs {
         drop_capabilities(fs, ino)?;
     }
-    if without(inode.mode) != inode.mode {
-        fs.set_attributes(ino, &to_mode(without(inode.mode)))?;
+    if without_suid_sgid(inode.mode) != inode.mode {
+        fs.set_attributes(ino, &mode_change(without_suid_sgid(inode.mode)))?;
     }
     Ok(())
 }
 
 /// Clears the setgid bit after an unprivileged caller outside the file's group has changed its ACL.
-pub fn drop_group(fs: &FileSystem, ino: u64) -> Result<(), Error> {
+pub fn drop_setgid(fs: &FileSystem, ino: u64) -> Result<(), Error> {
     let mode = fs.attributes(ino)?.mode;
-    if mode & SET_GROUP == 0 {
+    if mode & SETGID == 0 {
         return Ok(());
     }
-    fs.set_attributes(ino, &to_mode(mode & !SET_GROUP)).map(drop)
+    fs.set_attributes(ino, &mode_change(mode & !SETGID)).map(drop)
 }
 
 /// Removes capabilities, and adds the clearing of setuid and setgid to `changes`, if the SETATTR request
 /// requires that.
-pub fn after(fs: &FileSystem, ino: u64, asked: &SetattrIn, changes: Changes) -> Result<Changes, Error> {
-    let is = |bits: u32| asked.valid & bits != 0;
+pub fn apply_to_setattr(
+    fs: &FileSystem,
+    ino: u64,
+    setattr: &SetattrIn,
+    changes: AttributeChanges,
+) -> Result<AttributeChanges, Error> {
+    let is = |bits: u32| setattr.valid & bits != 0;
     if !is(FATTR_KILL_SUIDGID | FATTR_UID | FATTR_GID) {
         return Ok(changes);
     }
@@ -65,5 +74,9 @@ pub fn after(fs: &FileSystem, ino: u64, asked: &SetattrIn, changes: Changes) -> 
         drop_capabilities(fs, ino)?;
     }
     let mode = changes.mode.unwrap_or(inode.mode);
-    Ok(if without(mode) == mode { changes } else { Changes { mode: Some(without(mode)), ..changes } })
+    Ok(if without_suid_sgid(mode) == mode {
+        changes
+    } else {
+        AttributeChanges { mode: Some(without_suid_sgid(mode)), ..changes }
+    })
 }

@@ -5,17 +5,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::Client;
-use front::holder::Holder;
+use front::holder::Supervisor;
 use fuse::MountFlags;
 use gfs2_fs::admin::{self, Reply};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::path;
+use crate::admin::socket_of_device;
 use crate::handler::Handler;
-use crate::options::Request;
+use crate::options::MountRequest;
 
 /// The name under which the supervisor stores remounted options for the next worker.
-pub const CHANGED: &str = "changed options";
+pub const REMOUNTED_OPTIONS: &str = "changed options";
 
 /// The timeout for connecting only. The remount itself may take longer, because it flushes the journal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request on the daemon's control socket.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(untagged)]
-pub enum Order {
+pub enum ControlRequest {
     /// Changes the options of the mount.
     Remount {
         /// The comma-separated options, as given to `-o`.
@@ -35,12 +35,12 @@ pub enum Order {
 
 /// Applies a remount in the kernel and in the daemon. The kernel goes first for read-only, and last
 /// otherwise.
-pub fn remount(request: &Request) -> Result<(), String> {
+pub fn remount(request: &MountRequest) -> Result<(), String> {
     let kernel = || fuse::remount(&request.directory, request.flags).map_err(|why| why.to_string());
     let daemon = || {
-        let socket = path(&request.device).map_err(|why| why.to_string())?;
+        let socket = socket_of_device(&request.device).map_err(|why| why.to_string())?;
         let mut client = Client::connect(&socket, CONNECT_TIMEOUT).map_err(|why| why.to_string())?;
-        match client.call(&Order::Remount { remount: request.words.clone() }) {
+        match client.call(&ControlRequest::Remount { remount: request.option_string.clone() }) {
             Ok(Reply::Refused(why)) => Err(why),
             Ok(_) => Ok(()),
             Err(why) => Err(why.to_string()),
@@ -54,47 +54,49 @@ pub fn remount(request: &Request) -> Result<(), String> {
 }
 
 /// Executes control requests in the daemon, and keeps the mount's options up to date.
-pub struct Remounts<'a> {
+pub struct Controller<'a> {
     /// The mount's current options.
-    pub request: &'a Mutex<Request>,
+    pub request: &'a Mutex<MountRequest>,
     /// The connection to the supervisor, which stores changed options for the next worker.
-    pub holder: Mutex<Option<Holder>>,
+    pub supervisor: Mutex<Option<Supervisor>>,
 }
 
-impl Remounts<'_> {
+impl Controller<'_> {
     /// Executes a control request. Failures are returned as `Reply::Refused`.
-    pub fn answer(&self, handler: &Handler, order: Order) -> Reply {
-        match order {
-            Order::FileSystem(admin::Request::Upgrade) if self.request().over_io_uring => {
+    pub fn execute(&self, handler: &Handler, command: ControlRequest) -> Reply {
+        match command {
+            ControlRequest::FileSystem(admin::Request::Upgrade) if self.request().over_io_uring => {
                 Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
             }
-            Order::FileSystem(request) => handler.fs.administer(request),
-            Order::Remount { remount } => {
-                self.change(handler, &remount).map_or_else(Reply::Refused, |()| Reply::Done)
+            ControlRequest::FileSystem(request) => handler.fs.administer(request),
+            ControlRequest::Remount { remount } => {
+                self.apply_remount(handler, &remount).map_or_else(Reply::Refused, |()| Reply::Done)
             }
         }
     }
 
-    fn request(&self) -> MutexGuard<'_, Request> {
+    fn request(&self) -> MutexGuard<'_, MountRequest> {
         self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, handler: &Handler, options: &str) -> Result<(), String> {
+    fn apply_remount(&self, handler: &Handler, options: &str) -> Result<(), String> {
         let mut request = self.request();
         let wanted = request.remounted(options).map_err(|why| why.to_string())?;
         let is_read_only = wanted.options.read_only;
         if is_read_only {
             // The kernel has verified that no unlinked inode is open.
-            handler.nameless.free_all(&handler.fs);
+            handler.unlinked.delete_all(&handler.fs);
         }
         handler.fs.set_read_only(is_read_only).map_err(|why| why.to_string())?;
         handler.fs.set_quota_mode(wanted.options.quota).map_err(|why| why.to_string())?;
         handler.fs.set_discards(wanted.options.discard);
-        handler.room.set_limits(wanted.options.quota.is_enforced());
+        handler.low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
         handler.set_flags(wanted.flags);
-        let mut holder = self.holder.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = holder.as_mut().map(|holder| holder.store(CHANGED, wanted.changeable().as_bytes(), &[]));
+        let mut supervisor = self.supervisor.lock().unwrap_or_else(PoisonError::into_inner);
+        let stored = supervisor.as_mut().map(|supervisor| {
+            supervisor.store(REMOUNTED_OPTIONS, wanted.remountable_options().as_bytes(), &[])
+        });
         *request = wanted;
-        kept.unwrap_or(Ok(())).map_err(|why| why.to_string())
+        stored.unwrap_or(Ok(())).map_err(|why| why.to_string())
     }
 }

@@ -7,37 +7,37 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use front::holder::mount::{
-    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, not_started,
+    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, start_failure,
 };
 use front::holder::supervise;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
 
-use crate::options::Request;
+use crate::low_space::dirty_share;
+use crate::options::MountRequest;
 use crate::remount::remount;
-use crate::room::collected;
 use crate::{namespace, worker};
 
 /// The marker that a worker stores with its supervisor if the mount cannot survive a restart.
-pub const ALONE: &str = "alone";
+pub const NOT_RESTARTABLE: &str = "alone";
 
 /// The environment variable with the NBD socket of the DRBD daemon, if the device is a DRBD device. It is
 /// resolved once, so that all workers of a mount use the same path to the data.
-pub const MIRROR: &str = "LOCKSTEP_GFS2_MIRROR";
+pub const DRBD_SOCKET_VARIABLE: &str = "LOCKSTEP_GFS2_MIRROR";
 
 /// The first argument of the supervisor process, and of the worker process.
-const HOLDER: &str = "--holder";
+const SUPERVISOR: &str = "--holder";
 const WORKER: &str = "--worker";
 
 /// Runs `mount.gfs2` as the helper, the supervisor or the worker, depending on the first argument.
 pub fn mount(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    if words.first().is_some_and(|word| word == HOLDER) {
-        return hold(&args[1..]);
+    if words.first().is_some_and(|word| word == SUPERVISOR) {
+        return run_supervisor(&args[1..]);
     }
     let is_worker = words.first().is_some_and(|word| word == WORKER);
-    let request = Request::read(&words[if is_worker { 2 } else { 0 }..]);
-    if let Some(mistake) = request.mistakes.first().filter(|_| !is_worker) {
+    let request = MountRequest::parse(&words[if is_worker { 2 } else { 0 }..]);
+    if let Some(mistake) = request.invalid_options.first().filter(|_| !is_worker) {
         eprintln!("mount.gfs2: {mistake}\nTry `mount.gfs2 --help`.");
         return ExitCode::from(USAGE_ERROR);
     }
@@ -57,36 +57,41 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
 
 /// Starts the daemon and waits until it has mounted the file system. Errors carry an exit status and a
 /// message.
-fn start(request: &Request) -> Result<(), (u8, String)> {
+fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     let failed = |why: String| (FAILED, why);
     let kind = std::fs::metadata(&request.device).map_err(|why| failed(why.to_string()))?.file_type();
     if !kind.is_block_device() {
-        return Err(failed("not a block device; for an image file, use `mount -t gfs2`, which sets up a loop device".to_owned()));
+        return Err(failed(
+            "not a block device; for an image file, use `mount -t gfs2`, which sets up a loop device"
+                .to_owned(),
+        ));
     }
-    let place = request.directory.display();
+    let directory = request.directory.display();
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}
-        Ok(_) => return Err(failed(format!("{place} is not a directory"))),
+        Ok(_) => return Err(failed(format!("{directory} is not a directory"))),
         Err(why) if Errno::from_io_error(&why) == Some(Errno::NOTCONN) => {
-            return Err(failed(format!("the file system mounted on {place} has lost its daemon; unmount it first")));
+            return Err(failed(format!(
+                "the file system mounted on {directory} has lost its daemon; unmount it first"
+            )));
         }
-        Err(why) => return Err(failed(format!("{place}: {why}"))),
+        Err(why) => return Err(failed(format!("{directory}: {why}"))),
     }
-    if request.is_dry {
+    if request.is_fake {
         return Ok(());
     }
     if request.remounts {
         return remount(request).map_err(failed);
     }
-    let words = request.words_from_anywhere().map_err(not_started)?;
-    let mut command = daemon_command(&request.directory).map_err(not_started)?;
-    command.args(["mount.gfs2", HOLDER, &std::process::id().to_string()]).args(words).current_dir("/");
+    let words = request.daemon_arguments().map_err(start_failure)?;
+    let mut command = daemon_command(&request.directory).map_err(start_failure)?;
+    command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");
     match front::nbd::socket_of(&request.device) {
-        Some(socket) => command.env(MIRROR, socket),
-        None => command.env_remove(MIRROR),
+        Some(socket) => command.env(DRBD_SOCKET_VARIABLE, socket),
+        None => command.env_remove(DRBD_SOCKET_VARIABLE),
     };
     launch(command, |what| eprintln!("mount.gfs2: {}: waiting {what}", request.device.display()))?;
-    widen_cache(&request.device);
+    tune_bdi(&request.device);
     Ok(())
 }
 
@@ -95,12 +100,13 @@ const READ_AHEAD_KIB: u64 = 2048;
 
 /// Raises the mount's read-ahead and dirty page limits, which the kernel keeps low for untrusted FUSE mounts.
 /// Does nothing if /sys is not writable.
-fn widen_cache(device: &Path) {
+fn tune_bdi(device: &Path) {
     let Ok(number) = device.metadata().map(|found| found.rdev()) else { return };
     let cache = PathBuf::from(format!("/sys/class/bdi/{}:{}-fuseblk", major(number), minor(number)));
     // Without `min_ratio`, an idle mount gets no dirty pages while other devices are busy, which stalls its
     // writers.
-    for (name, value) in [("read_ahead_kb", READ_AHEAD_KIB), ("max_ratio", collected().0), ("min_ratio", 1)] {
+    for (name, value) in [("read_ahead_kb", READ_AHEAD_KIB), ("max_ratio", dirty_share().0), ("min_ratio", 1)]
+    {
         let _ = std::fs::write(cache.join(name), value.to_string());
     }
 }
@@ -111,15 +117,16 @@ fn log(device: &Path) -> logging::Log {
 }
 
 /// Runs the supervisor, which holds the FUSE connection and restarts the worker.
-fn hold(args: &[OsString]) -> ExitCode {
+fn run_supervisor(args: &[OsString]) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Gfs2Mount);
     let Ok(program) = std::env::current_exe() else { return ExitCode::from(SYSTEM_ERROR) };
     // The first argument is the helper's process ID, and the second is the device.
     let device = args.get(1).map(PathBuf::from).unwrap_or_default();
-    let mirror = std::env::var_os(MIRROR).map(PathBuf::from).unwrap_or_default();
+    let mirror = std::env::var_os(DRBD_SOCKET_VARIABLE).map(PathBuf::from).unwrap_or_default();
     let log = log(&device);
     let log_file = log.path().unwrap_or(Path::new("/"));
-    if let Err(why) = namespace::leave(&[&program, &device, &gfs2_fs::admin::directory(), &mirror, log_file])
+    if let Err(why) =
+        namespace::enter_private(&[&program, &device, &gfs2_fs::admin::socket_directory(), &mirror, log_file])
     {
         println!("cannot create a private mount namespace: {why}");
         return ExitCode::from(SYSTEM_ERROR);
@@ -128,13 +135,13 @@ fn hold(args: &[OsString]) -> ExitCode {
     let words: Vec<OsString> =
         ["mount.gfs2", WORKER].map(OsString::from).into_iter().chain(args.iter().cloned()).collect();
     // A worker that cannot be restarted takes its mount with it, so abort the connection to unblock it.
-    let stuck = |kept: &[&str]| {
-        if kept.contains(&ALONE)
+    let stuck = |stored: &[&str]| {
+        if stored.contains(&NOT_RESTARTABLE)
             && let Ok(found) = rustix::fs::stat(&device)
         {
             let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
         }
-        front::holder::Stuck::Wait
+        front::holder::StuckPolicy::Wait
     };
     exit_code(supervise(&program, &words, &stuck))
 }

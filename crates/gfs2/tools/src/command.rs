@@ -10,7 +10,7 @@ use gfs2_fs::admin::Request;
 
 use crate::show::show;
 use crate::{
-    mounted::{self, Place},
+    mounted::{self, MountArgument},
     quota,
 };
 
@@ -39,11 +39,11 @@ enum Command {
     #[command(subcommand)]
     Quota(quota::Command),
     /// Flush a mounted file system to disk and block all changes until `thaw`
-    Freeze(Place),
+    Freeze(MountArgument),
     /// Resume a frozen file system
-    Thaw(Place),
+    Thaw(MountArgument),
     /// Replace a mount's daemon with the installed version, without interrupting applications
-    Upgrade(Place),
+    Upgrade(MountArgument),
 }
 
 /// The command-line definition of `lockstep gfs2`, for help and the manual page.
@@ -61,7 +61,7 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
-    match carry_out(&command) {
+    match execute(&command) {
         Ok(text) => {
             print!("{text}");
             ExitCode::SUCCESS
@@ -74,20 +74,23 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Executes a command and returns the text for standard output, or an error message.
-fn carry_out(command: &Command) -> Result<String, String> {
+fn execute(command: &Command) -> Result<String, String> {
     match command {
         Command::Show { device, what, json } => {
             let opened = FileDevice::open(device, false);
-            let disk = opened.map_err(|error| format!("{}: {}", device.display(), crate::reason(&error)))?;
-            let page = show(&disk, what.as_deref()).map_err(|trouble| trouble.to_string())?;
+            let disk =
+                opened.map_err(|error| format!("{}: {}", device.display(), crate::strerror(&error)))?;
+            let page = show(&disk, what.as_deref()).map_err(|cause| cause.to_string())?;
             Ok(if *json { format!("{:#}\n", page.json()) } else { page.text() })
         }
-        Command::Quota(command) => quota::carry_out(command),
-        Command::Freeze(Place { place }) => {
+        Command::Quota(command) => quota::execute(command),
+        Command::Freeze(MountArgument { place }) => {
             mounted::write_back(place)?;
-            mounted::ask(place, &Request::Freeze).map(|_| String::new())
+            mounted::call(place, &Request::Freeze).map(|_| String::new())
         }
-        Command::Thaw(Place { place }) => mounted::ask(place, &Request::Thaw).map(|_| String::new()),
-        Command::Upgrade(Place { place }) => mounted::ask(place, &Request::Upgrade).map(|_| String::new()),
+        Command::Thaw(MountArgument { place }) => mounted::call(place, &Request::Thaw).map(|_| String::new()),
+        Command::Upgrade(MountArgument { place }) => {
+            mounted::call(place, &Request::Upgrade).map(|_| String::new())
+        }
     }
 }

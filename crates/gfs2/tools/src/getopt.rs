@@ -26,7 +26,7 @@ pub fn option(letter: &'static str, value: &'static str, help: &'static str) -> 
 }
 
 /// Formats the option list as gfs2-utils does, padding value names to `width` columns.
-pub fn lines(command: &Command, width: usize) -> String {
+pub fn option_lines(command: &Command, width: usize) -> String {
     let line = |arg: &Arg| {
         let letter = format!("-{}", arg.get_short().unwrap_or_default());
         let takes_value = arg.get_action().takes_values();
@@ -55,7 +55,7 @@ pub fn number(matches: &ArgMatches, letter: &str, default: u32) -> u32 {
 ///
 /// # Errors
 /// The message that getopt(3) would print, or `None` if there are too many arguments.
-pub fn read(command: Command, args: Vec<OsString>) -> Result<ArgMatches, Option<String>> {
+pub fn parse(command: Command, args: Vec<OsString>) -> Result<ArgMatches, Option<String>> {
     let name = command.get_name().to_owned();
     command.try_get_matches_from(args).map_err(|error| {
         let wrong = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();

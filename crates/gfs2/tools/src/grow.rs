@@ -9,7 +9,7 @@ use block::mountinfo::Mount;
 use block::{FileDevice, Topology};
 use clap::{ArgAction, Command};
 use gfs2_format::BlockSize;
-use gfs2_format::group_plan::Stripe;
+use gfs2_format::rgrp_plan::Stripe;
 use gfs2_fs::admin::{Reply, Request};
 
 use crate::getopt::{self, flag, option};
@@ -44,16 +44,16 @@ fn usage() -> String {
     let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
     format!(
         "Usage:\n    gfs2_grow [options] <device>\n\n{about}\n\nOptions:\n{}",
-        getopt::lines(&command, 15)
+        getopt::option_lines(&command, 15)
     )
 }
 
 /// Runs `gfs2_grow` with the arguments after the program name.
 pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
-    let matches = match getopt::read(command_line(), args) {
+    let matches = match getopt::parse(command_line(), args) {
         Ok(matches) => matches,
-        Err(wrong) => {
-            eprintln!("{}\nPlease use '-h' for help.", wrong.unwrap_or_default());
+        Err(message) => {
+            eprintln!("{}\nPlease use '-h' for help.", message.unwrap_or_default());
             return ExitCode::FAILURE;
         }
     };
@@ -85,7 +85,7 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
                 continue;
             }
             Err(why) => {
-                eprintln!("Error looking up mount '{}': {}", place.display(), crate::reason(&why));
+                eprintln!("Error looking up mount '{}': {}", place.display(), crate::strerror(&why));
                 return ExitCode::FAILURE;
             }
         };
@@ -107,23 +107,27 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
 /// Grows one mounted file system, or only reports the growth if `is_test` is set. Returns false if no new
 /// resource group fits.
 fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, String> {
-    let failed = |why: std::io::Error| format!("{}: {}", mount.source, crate::reason(&why));
+    let failed = |why: std::io::Error| format!("{}: {}", mount.source, crate::strerror(&why));
     let status = rustix::fs::statfs(&mount.point).map_err(|errno| failed(errno.into()))?;
     let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block.ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
+    let block = block
+        .ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
     let topology = FileDevice::open(Path::new(&mount.source), false).and_then(|device| device.topology());
     let stripe = topology.map_err(failed)?.map_or(Ok(Stripe::default()), |topology: Topology| {
-        crate::stripe::of(topology, block).map_err(|why| why.to_string())
+        crate::stripe::from_topology(topology, block).map_err(|why| why.to_string())
     })?;
     if level >= INFO {
         println!("Gathering resource group information for {}", place.display());
     }
-    let ask = |is_dry| {
+    let request = |is_dry_run| {
         let (stripe_width, stripe_unit) = (stripe.width, stripe.unit);
-        mounted::ask(place, &Request::Grow { stripe_width, stripe_unit, is_dry })
+        mounted::call(place, &Request::Grow { stripe_width, stripe_unit, is_dry_run })
     };
-    let Reply::Growth { begin, device, groups } = ask(true)? else {
-        return Err(format!("{}: unexpected reply from the mount's daemon, which may be of another version", place.display()));
+    let Reply::Growth { begin, device, groups } = request(true)? else {
+        return Err(format!(
+            "{}: unexpected reply from the mount's daemon, which may be of another version",
+            place.display()
+        ));
     };
     if groups == 0 {
         if level >= ERROR {
@@ -140,7 +144,7 @@ fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, 
         println!("{groups} new rindex entries.");
     }
     if !is_test {
-        ask(false)?;
+        request(false)?;
     }
     Ok(true)
 }

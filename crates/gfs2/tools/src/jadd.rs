@@ -24,7 +24,7 @@ const USAGE: u8 = 1;
 const FAILED: u8 = 255;
 
 /// The number and sizes of the journals to add.
-struct Wish {
+struct NewJournals {
     journals: u32,
     journal_mib: u32,
     quota_change_mib: u32,
@@ -61,12 +61,14 @@ pub fn gfs2_jadd(args: Vec<OsString>) -> ExitCode {
 
 /// Executes the command. Returns the text for standard output, or an error message and exit status.
 fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
-    let wrong = |text: &str| (text.to_owned(), USAGE);
-    let matches = getopt::read(command_line(), args)
-        .map_err(|text| wrong(&format!("{}\nPlease use '-h' for help.", text.unwrap_or_default())))?;
+    let usage_error = |text: &str| (text.to_owned(), USAGE);
+    let matches = getopt::parse(command_line(), args)
+        .map_err(|text| usage_error(&format!("{}\nPlease use '-h' for help.", text.unwrap_or_default())))?;
     if matches.get_flag("h") {
-        let (about, lines) =
-            (command_line().get_long_about().map(ToString::to_string), getopt::lines(&command_line(), 15));
+        let (about, lines) = (
+            command_line().get_long_about().map(ToString::to_string),
+            getopt::option_lines(&command_line(), 15),
+        );
         let about = about.unwrap_or_default();
         return Ok(format!("Usage:\ngfs2_jadd [options] <device>\n\n{about}\n\nOptions:\n{lines}"));
     }
@@ -74,66 +76,68 @@ fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
         return Ok(crate::version("gfs2_jadd"));
     }
     let mut places = matches.get_many::<PathBuf>("place").into_iter().flatten();
-    let place = places.next().ok_or_else(|| wrong("no path specified (try -h for help)"))?;
+    let place = places.next().ok_or_else(|| usage_error("no path specified (try -h for help)"))?;
     if let Some(more) = places.next() {
-        return Err(wrong(&format!("Unrecognized argument: {}", more.display())));
+        return Err(usage_error(&format!("Unrecognized argument: {}", more.display())));
     }
-    let wish = Wish {
+    let new = NewJournals {
         journals: number(&matches, "j", 1),
         journal_mib: number(&matches, "J", DEFAULT_JOURNAL_MIB),
         quota_change_mib: number(&matches, "c", 1),
     };
-    if wish.journals == 0 {
-        return Err(wrong("no journals specified"));
+    if new.journals == 0 {
+        return Err(usage_error("no journals specified"));
     }
-    if !JOURNAL_MIB.contains(&wish.journal_mib) {
-        return Err(wrong("bad journal size"));
+    if !JOURNAL_MIB.contains(&new.journal_mib) {
+        return Err(usage_error("bad journal size"));
     }
-    if !QUOTA_CHANGE_MIB.contains(&wish.quota_change_mib) {
-        return Err(wrong("bad quota change size"));
+    if !QUOTA_CHANGE_MIB.contains(&new.quota_change_mib) {
+        return Err(usage_error("bad quota change size"));
     }
-    add(place, &wish, &matches).map_err(|text| (text, FAILED))
+    add(place, &new, &matches).map_err(|text| (text, FAILED))
 }
 
-fn add(place: &Path, wish: &Wish, matches: &ArgMatches) -> Result<String, String> {
+fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, String> {
     let shown = place.display();
-    let looked = mounted::find(place);
-    let mount = looked.map_err(|why| format!("Error looking up mount '{shown}': {}", crate::reason(&why)))?;
+    let found = mounted::find(place);
+    let mount =
+        found.map_err(|why| format!("Error looking up mount '{shown}': {}", crate::strerror(&why)))?;
     let mount = mount.ok_or_else(|| format!("{shown}: not a mounted gfs2 file system"))?;
-    let block = check_fit(&mount, wish)?;
+    let block = check_fit(&mount, new)?;
     let mut journals = 0;
-    for _ in 0..wish.journals {
-        let blocks = (u64::from(wish.journal_mib) << 20) >> block.shift();
+    for _ in 0..new.journals {
+        let blocks = (u64::from(new.journal_mib) << 20) >> block.shift();
         let request = Request::AddJournal {
-            mib: wish.journal_mib,
-            quota_change_mib: wish.quota_change_mib,
+            mib: new.journal_mib,
+            quota_change_mib: new.quota_change_mib,
             sequence: fastrand::u64(..blocks),
         };
-        if let Reply::Journals(now) = mounted::ask(place, &request)? {
+        if let Reply::Journals(now) = mounted::call(place, &request)? {
             journals = now;
         }
     }
     if matches.get_flag("q") && !matches.get_flag("D") {
         return Ok(String::new());
     }
-    let before = journals.saturating_sub(wish.journals);
+    let before = journals.saturating_sub(new.journals);
     Ok(format!("Filesystem: {shown}\nOld journals: {before}\nNew journals: {journals}\n"))
 }
 
 /// Checks that all new journals fit before any is added, and returns the file system's block size.
-fn check_fit(mount: &Mount, wish: &Wish) -> Result<BlockSize, String> {
+fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, String> {
     let status = rustix::fs::statfs(&mount.point)
-        .map_err(|errno| format!("{}: {}", mount.point, crate::reason(&errno.into())))?;
+        .map_err(|errno| format!("{}: {}", mount.point, crate::strerror(&errno.into())))?;
     let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block.ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
+    let block = block
+        .ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
     let geometry = Geometry::new(block);
     let of = |mib: u32| blocks_for(&geometry, (u64::from(mib) << 20) >> block.shift());
-    let each = 2 + of(wish.quota_change_mib) + of(wish.journal_mib);
-    let all = each * u64::from(wish.journals);
+    let each = 2 + of(new.quota_change_mib) + of(new.journal_mib);
+    let all = each * u64::from(new.journals);
     if all > status.f_bfree {
         println!(
             "\nInsufficient space on the device to add {} {}MB journals ({}MB QC size)\n",
-            wish.journals, wish.journal_mib, wish.quota_change_mib
+            new.journals, new.journal_mib, new.quota_change_mib
         );
         println!("Required space  : {all:>10} blks ({each} blks per journal)");
         println!("Available space : {:>10} blks\n", status.f_bfree);

@@ -27,7 +27,7 @@ pub use show::{Page, show};
 pub use tune::{command_line as tunegfs2_command_line, tunegfs2};
 
 /// Formats an I/O error like strerror(3), without Rust's "(os error N)" suffix.
-fn reason(error: &std::io::Error) -> String {
+fn strerror(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_owned())
 }
@@ -39,6 +39,6 @@ fn version(program: &str) -> String {
 }
 
 /// Parses a UUID, accepting only the hyphenated form, as libuuid does.
-fn uuid_of(text: &str) -> Option<uuid::Uuid> {
+fn parse_uuid(text: &str) -> Option<uuid::Uuid> {
     text.parse().ok().filter(|_| text.len() == uuid::fmt::Hyphenated::LENGTH)
 }

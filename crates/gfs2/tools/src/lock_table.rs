@@ -43,7 +43,7 @@ mod tests {
     use super::find_fault;
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn each_invalid_name_has_its_message() {
         let long = |bytes| "x".repeat(bytes);
         for (table, fault) in [
             ("pacemaker:pcmk", None),

@@ -3,13 +3,13 @@
 //! The whole layout is planned before anything is written. The old superblock is erased first and the new one
 //! is written last, so an interrupted run leaves no mountable file system.
 
+mod allocator;
 mod directory;
 mod inode;
 mod journal;
 mod layout;
 mod output;
-mod own_files;
-mod space;
+mod system_files;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -17,17 +17,17 @@ use std::io;
 
 use block::Device;
 use gfs2_format::dinode::{Dinode, FileType, Flags, Timestamp};
-use gfs2_format::group_plan::{Indivisible, Stripe};
-use gfs2_format::resource_group::GroupHeader;
+use gfs2_format::resource_group::RgrpHeader;
+use gfs2_format::rgrp_plan::{PlanError, Stripe};
 use gfs2_format::{BlockKind, BlockSize, Geometry, HEADER_BYTES, SUPERBLOCK_OFFSET, Superblock};
 use zerocopy::IntoBytes;
 
-use inode::Numbers;
+use allocator::{Allocator, RgrpUsage};
+use inode::DinodeFactory;
 pub use layout::Group;
 use layout::Layout;
-use output::Output;
-use own_files::{Content, OwnFiles};
-use space::{Space, Taken};
+use output::BlockWriter;
+use system_files::{Content, SystemFiles};
 
 /// Minimum journal size in MiB (`LGFS2_MIN_JSIZE`).
 pub const JOURNAL_MIB_MIN: u32 = 8;
@@ -66,23 +66,23 @@ pub struct NewFileSystem {
 
 /// The reason why a file system cannot be laid out. Nothing has been written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Refusal {
+pub enum LayoutError {
     /// The device is too small for the journals and system files.
     #[error("gfs2 will not fit on this device.")]
     DoesNotFit,
     /// Stripe alignment would make a resource group exceed the maximum size.
-    #[error("{}", Indivisible::StripeTooWide)]
+    #[error("{}", PlanError::StripeTooWide)]
     StripeTooWide,
     /// The per-node files do not fit into a directory at this block size.
     #[error("Too many journals for this block size")]
     TooManyJournals,
 }
 
-impl From<Indivisible> for Refusal {
-    fn from(why: Indivisible) -> Self {
+impl From<PlanError> for LayoutError {
+    fn from(why: PlanError) -> Self {
         match why {
-            Indivisible::TooLittle => Self::DoesNotFit,
-            Indivisible::StripeTooWide => Self::StripeTooWide,
+            PlanError::TooLittleSpace => Self::DoesNotFit,
+            PlanError::StripeTooWide => Self::StripeTooWide,
         }
     }
 }
@@ -95,10 +95,10 @@ pub fn default_journal_mib(block: BlockSize, blocks: u64, journals: u32) -> Opti
         [(512 << 10, 4096), (2 << 20, 8192), (4 << 20, 16384), (256 << 20, 32768), (2560 << 20, 131_072)];
     const BIGGEST: u64 = 262_144;
     let blocks = blocks / u64::from(journals).max(1);
-    let least = (u64::from(JOURNAL_MIB_MIN) << 20) >> block.shift();
+    let min_blocks = (u64::from(JOURNAL_MIB_MIN) << 20) >> block.shift();
     let size = match blocks {
-        _ if blocks < 2 * least => return None,
-        0..131_072 => least,
+        _ if blocks < 2 * min_blocks => return None,
+        0..131_072 => min_blocks,
         _ => SIZES.iter().find(|(below, _)| blocks < *below).map_or(BIGGEST, |(_, size)| *size),
     };
     Some(((size << block.shift() >> 20) as u32).max(JOURNAL_MIB_MIN))
@@ -112,7 +112,7 @@ pub enum Step {
     /// Writing the resource group with this number. Numbering includes the journals' groups.
     Group(u64),
     /// Writing the system files and the root directory.
-    OwnFiles,
+    SystemFiles,
     /// Flushing everything else, then writing the superblock.
     Superblock,
 }
@@ -125,8 +125,8 @@ pub struct Image {
     /// Each journal's dinode, and the sequence number of its first log header.
     journals: Vec<(Dinode, u64)>,
     journal: journal::Shape,
-    taken: Vec<Taken>,
-    own: BTreeMap<u64, Content>,
+    usage: Vec<RgrpUsage>,
+    system_blocks: BTreeMap<u64, Content>,
     superblock: Superblock,
 }
 
@@ -135,29 +135,29 @@ impl Image {
     ///
     /// # Errors
     /// If they do not fit.
-    pub fn new(wanted: &NewFileSystem) -> Result<Self, Refusal> {
+    pub fn new(wanted: &NewFileSystem) -> Result<Self, LayoutError> {
         let geometry = Geometry::new(wanted.block);
         let journal =
             journal::Shape::new(&geometry, (u64::from(wanted.journal_mib) << 20) >> wanted.block.shift());
         let layout = Layout::new(wanted, journal.total())?;
-        let mut numbers = Numbers { next: 1, time: Timestamp { s: wanted.time_s, ns: 0 } };
+        let mut numbers = DinodeFactory { next: 1, time: Timestamp { s: wanted.time_s, ns: 0 } };
         let mut journals = Vec::new();
         for group in (0..u64::from(wanted.journals)).filter_map(|index| layout.group(index)) {
             let addr = group.entry.data0.get();
             let mut dinode = numbers.inode_at(addr, FileType::Regular, 0o600, Flags::SYSTEM);
-            journal.describe(&mut dinode, &geometry);
+            journal.fill_dinode(&mut dinode, &geometry);
             journals.push(dinode);
         }
-        let space = Space::new(&layout, wanted.journals, journal.total() as u32);
-        let placed = OwnFiles::new(&geometry, space, numbers).place(wanted, &journals, &layout)?;
-        let (own, taken) = (placed.blocks, placed.space.into_taken());
+        let space = Allocator::new(&layout, wanted.journals, journal.total() as u32);
+        let placed = SystemFiles::new(&geometry, space, numbers).place(wanted, &journals, &layout)?;
+        let (system_blocks, usage) = (placed.blocks, placed.space.into_usage());
         let mut superblock =
             Superblock::new(wanted.block, wanted.format, placed.master, placed.root, wanted.uuid);
         superblock.set_lock_proto(&wanted.lock_proto);
         superblock.set_lock_table(&wanted.lock_table);
         let sequences = wanted.sequences.iter().copied().chain(std::iter::repeat(0));
         let journals = journals.into_iter().zip(sequences).collect();
-        Ok(Self { geometry, layout, journals, journal, taken, own, superblock })
+        Ok(Self { geometry, layout, journals, journal, usage, system_blocks, superblock })
     }
 
     /// The number of resource groups, including those of the journals.
@@ -179,8 +179,8 @@ impl Image {
     ///
     /// # Errors
     /// If a write fails.
-    pub fn forget_old(&self, device: &dyn Device) -> io::Result<()> {
-        let mut output = Output::new(device, self.geometry.block.bytes());
+    pub fn erase_superblock(&self, device: &dyn Device) -> io::Result<()> {
+        let mut output = BlockWriter::new(device, self.geometry.block.bytes());
         output.clear(0..self.superblock_addr() + 1)?;
         output.finish()
     }
@@ -196,7 +196,7 @@ impl Image {
     pub fn write(&self, device: &dyn Device, mut on: impl FnMut(Step)) -> io::Result<()> {
         let block_bytes = self.geometry.block.bytes();
         let superblock = self.superblock_addr();
-        let mut output = Output::new(device, block_bytes);
+        let mut output = BlockWriter::new(device, block_bytes);
         let mut end = superblock + 1;
         for index in 0..self.layout.len() {
             let Some(group) = self.layout.group(index) else { break };
@@ -210,31 +210,31 @@ impl Image {
             }
             end = group.entry.end();
         }
-        on(Step::OwnFiles);
-        for (addr, content) in &self.own {
+        on(Step::SystemFiles);
+        for (addr, content) in &self.system_blocks {
             self.fill(output.block(*addr)?, content);
         }
         on(Step::Superblock);
         output.finish()?;
-        let mut output = Output::new(device, block_bytes);
+        let mut output = BlockWriter::new(device, block_bytes);
         output.block(superblock)?[..size_of::<Superblock>()].copy_from_slice(self.superblock.as_bytes());
         output.finish()
     }
 
-    fn write_group(&self, index: u64, group: &Group, output: &mut Output<'_>) -> io::Result<()> {
-        let empty = Taken::default();
-        let taken = self.taken.get(index as usize).unwrap_or(&empty);
+    fn write_group(&self, index: u64, group: &Group, output: &mut BlockWriter<'_>) -> io::Result<()> {
+        let empty = RgrpUsage::default();
+        let taken = self.usage.get(index as usize).unwrap_or(&empty);
         let entry = &group.entry;
         for part in 0..entry.length.get() {
             let block = output.block(entry.addr.get() + u64::from(part))?;
             if part == 0 {
                 let free = entry.data.get() - taken.blocks;
-                let header = GroupHeader::new(entry, group.skip, free, taken.dinodes.len() as u32);
-                block[..size_of::<GroupHeader>()].copy_from_slice(header.as_bytes());
+                let header = RgrpHeader::new(entry, group.skip, free, taken.dinodes.len() as u32);
+                block[..size_of::<RgrpHeader>()].copy_from_slice(header.as_bytes());
             } else {
                 block[..HEADER_BYTES].copy_from_slice(BlockKind::ResourceBitmap.header(0).as_bytes());
             }
-            taken.draw(block, entry, part, &self.geometry);
+            taken.fill_bitmap(block, entry, part, &self.geometry);
         }
         Ok(())
     }

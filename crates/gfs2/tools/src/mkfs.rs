@@ -15,84 +15,84 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use block::{Device, FileDevice, Topology};
 use gfs2_format::BlockSize;
-use gfs2_format::group_plan::{Indivisible, Stripe};
+use gfs2_format::rgrp_plan::{PlanError, Stripe};
 
-use crate::make::{Image, JOURNAL_MIB_MIN, NewFileSystem, Refusal, default_journal_mib};
+use crate::make::{Image, JOURNAL_MIB_MIN, LayoutError, NewFileSystem, default_journal_mib};
 use crate::stripe;
 pub use options::{Options, command_line};
 
 /// The reason why `mkfs.gfs2` exits without creating a file system.
 #[derive(Debug)]
-pub enum Stop {
+pub enum Exit {
     /// The requested help or version text has been printed.
-    Said,
+    Printed,
     /// A failure, with the text for standard error and the exit status.
-    Refused(String, u8),
+    Failed(String, u8),
 }
 
-impl Stop {
+impl Exit {
     /// The exit status for invalid options or an impossible layout.
     const REFUSED: u8 = 255;
     /// The exit status if the device cannot be opened, probed or written.
     const DEVICE: u8 = 1;
 
-    fn said(text: &str) -> Self {
+    fn print(text: &str) -> Self {
         print!("{text}");
-        Self::Said
+        Self::Printed
     }
 
-    fn refused(text: impl Into<String>) -> Self {
-        Self::Refused(text.into() + "\n", Self::REFUSED)
+    fn invalid(text: impl Into<String>) -> Self {
+        Self::Failed(text.into() + "\n", Self::REFUSED)
     }
 
     fn device(path: &Path, error: &std::io::Error) -> Self {
-        Self::Refused(format!("{}: {}\n", path.display(), crate::reason(error)), Self::DEVICE)
+        Self::Failed(format!("{}: {}\n", path.display(), crate::strerror(error)), Self::DEVICE)
     }
 }
 
 /// Runs `mkfs.gfs2` with the arguments after the program name.
 pub fn mkfs_gfs2(args: Vec<OsString>) -> ExitCode {
-    match Options::read(args).and_then(|options| make(&options)) {
-        Ok(()) | Err(Stop::Said) => ExitCode::SUCCESS,
-        Err(Stop::Refused(text, status)) => {
+    match Options::parse(args).and_then(|options| make(&options)) {
+        Ok(()) | Err(Exit::Printed) => ExitCode::SUCCESS,
+        Err(Exit::Failed(text, status)) => {
             eprint!("{text}");
             ExitCode::from(status)
         }
     }
 }
 
-fn make(options: &Options) -> Result<(), Stop> {
+fn make(options: &Options) -> Result<(), Exit> {
     let path = &options.device;
     let device = open(path)?;
     let topology = match options.extended.topology {
         Some(topology) => Some(topology),
         None => {
-            let found = contents::look(path);
-            let failed = |why| Stop::Refused(format!("Failed to probe device\n{why}\n"), Stop::DEVICE);
+            let found = contents::probe(path);
+            let failed = |why| Exit::Failed(format!("Failed to probe device\n{why}\n"), Exit::DEVICE);
             found.map_err(failed)?.inspect(|found| println!("{found}"));
-            device.topology().map_err(|error| Stop::device(path, &error))?
+            device.topology().map_err(|error| Exit::device(path, &error))?
         }
     };
     let block = choose_block(options, topology.unwrap_or_default())?;
-    let wanted = wanted(options, block, topology.unwrap_or_default(), device.size_bytes())?;
+    let wanted = parameters(options, block, topology.unwrap_or_default(), device.size_bytes())?;
     if options.is_verbose {
         report::options(options, &wanted);
     }
-    let image = Image::new(&wanted).map_err(|refusal| Stop::refused(refusal.to_string()))?;
+    let image = Image::new(&wanted).map_err(|cause| Exit::invalid(cause.to_string()))?;
     if options.is_verbose {
         report::groups(&image);
     }
-    warn(path).map_err(|error| Stop::device(path, &error))?;
-    if !options.is_sure && !is_sure() {
-        return Err(Stop::Refused(String::new(), Stop::REFUSED));
+    warn(path).map_err(|error| Exit::device(path, &error))?;
+    if !options.skips_confirmation && !confirm() {
+        return Err(Exit::Failed(String::new(), Exit::REFUSED));
     }
-    let failed = |error| Stop::device(path, &error);
-    image.forget_old(&device).map_err(failed)?;
+    let failed = |error| Exit::device(path, &error);
+    image.erase_superblock(&device).map_err(failed)?;
     if options.discards && device.is_block_device() {
         discard(&device, options);
     }
     let mut progress = report::Progress::new(&image, wanted.journals, options.is_quiet);
-    image.write(&device, |step| progress.at(step)).map_err(failed)?;
+    image.write(&device, |step| progress.start_step(step)).map_err(failed)?;
     progress.done();
     if !options.is_quiet {
         report::results(options, &wanted, &image, device.size_bytes());
@@ -100,25 +100,25 @@ fn make(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-fn open(path: &Path) -> Result<FileDevice, Stop> {
+fn open(path: &Path) -> Result<FileDevice, Exit> {
     let device = FileDevice::open_exclusively(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidInput => {
             let text = format!("'{}' is not a block device or regular file\n", path.display());
-            Stop::Refused(text, Stop::DEVICE)
+            Exit::Failed(text, Exit::DEVICE)
         }
-        _ => Stop::device(path, &error),
+        _ => Exit::device(path, &error),
     })?;
     if device.is_block_device() && device.size_bytes() == 0 {
-        return Err(Stop::Refused(format!("Device '{}' is too small\n", path.display()), Stop::DEVICE));
+        return Err(Exit::Failed(format!("Device '{}' is too small\n", path.display()), Exit::DEVICE));
     }
     Ok(device)
 }
 
 /// Validates the block size, including against the device's sector sizes.
-fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Stop> {
+fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Exit> {
     let bytes = options.block_bytes;
     let block = BlockSize::new(bytes)
-        .map_err(|_| Stop::refused("Block size must be a power of two between 512 and 4096"))?;
+        .map_err(|_| Exit::invalid("Block size must be a power of two between 512 and 4096"))?;
     let (logical, mut physical) = (topology.logical_sector_bytes, topology.physical_sector_bytes);
     if topology.alignment_offset_bytes != 0 {
         eprintln!("Warning: device is not properly aligned. This may harm performance.");
@@ -126,7 +126,7 @@ fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Stop
     }
     if u64::from(bytes) < logical {
         let text = format!("Error: Block size {bytes} is less than minimum logical block size ({logical}).");
-        return Err(Stop::refused(text));
+        return Err(Exit::invalid(text));
     }
     if u64::from(bytes) < physical {
         println!(
@@ -136,12 +136,12 @@ fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Stop
     Ok(block)
 }
 
-fn wanted(
+fn parameters(
     options: &Options,
     block: BlockSize,
     topology: Topology,
     device_bytes: u64,
-) -> Result<NewFileSystem, Stop> {
+) -> Result<NewFileSystem, Exit> {
     let device_blocks = device_bytes >> block.shift();
     let uuid = options.uuid()?;
     let blocks = options.blocks.unwrap_or(device_blocks);
@@ -149,7 +149,7 @@ fn wanted(
         let size = report::gigabytes(device_bytes as f32);
         let text =
             format!("Specified size is bigger than the device.Device size: {size} ({device_blocks} blocks)");
-        return Err(Stop::refused(text));
+        return Err(Exit::invalid(text));
     }
     let journal_mib = journal_mib(options, block, blocks)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -174,28 +174,28 @@ fn wanted(
 
 /// Chooses or validates the journal size in MiB. All journals together may use at most half of the file
 /// system.
-fn journal_mib(options: &Options, block: BlockSize, blocks: u64) -> Result<u32, Stop> {
+fn journal_mib(options: &Options, block: BlockSize, blocks: u64) -> Result<u32, Exit> {
     let journals = u64::from(options.journals);
     let Some(mib) = options.journal_mib else {
         let default = default_journal_mib(block, blocks, options.journals);
-        return default.ok_or_else(|| Stop::refused(Refusal::DoesNotFit.to_string()));
+        return default.ok_or_else(|| Exit::invalid(LayoutError::DoesNotFit.to_string()));
     };
     if (u64::from(mib) * journals) << 20 >> block.shift() <= blocks / 2 {
         return Ok(mib);
     }
-    let mut text = Refusal::DoesNotFit.to_string();
-    let most = (blocks / 2 * block.bytes() as u64 / journals) >> 20;
-    if most >= u64::from(JOURNAL_MIB_MIN) {
-        text += &format!("\nMaximum size for {journals} journals on this device is {most}MB.");
+    let mut text = LayoutError::DoesNotFit.to_string();
+    let max_mib = (blocks / 2 * block.bytes() as u64 / journals) >> 20;
+    if max_mib >= u64::from(JOURNAL_MIB_MIN) {
+        text += &format!("\nMaximum size for {journals} journals on this device is {max_mib}MB.");
     }
-    Err(Stop::refused(text))
+    Err(Exit::invalid(text))
 }
 
 /// The stripe alignment for resource groups: from `-o sunit,swidth` if given, otherwise from the device's
 /// topology.
-fn stripe(options: &Options, block: BlockSize, topology: Topology) -> Result<Stripe, Stop> {
+fn stripe(options: &Options, block: BlockSize, topology: Topology) -> Result<Stripe, Exit> {
     let extended = &options.extended;
-    let too_wide = |why: Indivisible| Stop::refused(why.to_string());
+    let too_wide = |why: PlanError| Exit::invalid(why.to_string());
     if !extended.is_aligned {
         return Ok(Stripe::default());
     }
@@ -204,15 +204,15 @@ fn stripe(options: &Options, block: BlockSize, topology: Topology) -> Result<Str
         (Some(unit), Some(width)) => {
             if unit == 0 || !unit.is_multiple_of(block_bytes) {
                 let text = format!("Stripe unit ({unit}) must be a multiple of block size ({block_bytes})");
-                return Err(Stop::refused(text));
+                return Err(Exit::invalid(text));
             }
             if !width.is_multiple_of(unit) {
                 let text = format!("Stripe width ({width}) must be a multiple of stripe unit ({unit})");
-                return Err(Stop::refused(text));
+                return Err(Exit::invalid(text));
             }
             (unit, width)
         }
-        _ => return stripe::of(topology, block).map_err(too_wide),
+        _ => return stripe::from_topology(topology, block).map_err(too_wide),
     };
     stripe::in_blocks(width, unit, block).map_err(too_wide)
 }
@@ -228,7 +228,7 @@ fn warn(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn is_sure() -> bool {
+fn confirm() -> bool {
     loop {
         print!("Are you sure you want to proceed? [y/n] ");
         // An answer can still be read if the prompt could not be shown.

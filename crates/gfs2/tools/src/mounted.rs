@@ -6,7 +6,7 @@ use std::time::Duration;
 use block::mountinfo::{self, Mount};
 use clap::{Arg, ValueHint, value_parser};
 use control::{Client, ControlError};
-use gfs2_fs::admin::{Reply, Request, socket};
+use gfs2_fs::admin::{Reply, Request, socket_path};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags, statx};
 
 /// The timeout for connecting only. The request itself may take longer.
@@ -14,7 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The argument that identifies a mounted file system.
 #[derive(Debug, clap::Args)]
-pub struct Place {
+pub struct MountArgument {
     /// The block device, or any directory in the mounted file system
     #[arg(value_name = "DEVICE|DIRECTORY")]
     pub place: PathBuf,
@@ -31,10 +31,11 @@ pub fn places() -> Arg {
 
 /// The device number, as `MAJOR:MINOR`, of the block device `place` or of the file system that contains
 /// `place`.
-fn number(place: &Path) -> Result<String, String> {
+fn device_number(place: &Path) -> Result<String, String> {
     // `AT_STATX_DONT_SYNC` avoids a request to the file system, which may be frozen or withdrawn.
-    let asked = statx(CWD, place, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
-    let status = asked.map_err(|errno| format!("{}: {}", place.display(), crate::reason(&errno.into())))?;
+    let result = statx(CWD, place, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
+    let status =
+        result.map_err(|errno| format!("{}: {}", place.display(), crate::strerror(&errno.into())))?;
     Ok(match FileType::from_raw_mode(status.stx_mode.into()) {
         FileType::BlockDevice => format!("{}:{}", status.stx_rdev_major, status.stx_rdev_minor),
         _ => format!("{}:{}", status.stx_dev_major, status.stx_dev_minor),
@@ -45,15 +46,16 @@ fn number(place: &Path) -> Result<String, String> {
 ///
 /// # Errors
 /// If it is not mounted by `mount.gfs2`, or the daemon refuses the request.
-pub fn ask(place: &Path, request: &Request) -> Result<Reply, String> {
+pub fn call(place: &Path, request: &Request) -> Result<Reply, String> {
     let shown = place.display();
-    let mut client =
-        Client::connect(&socket(&number(place)?), CONNECT_TIMEOUT).map_err(|error| match error {
+    let mut client = Client::connect(&socket_path(&device_number(place)?), CONNECT_TIMEOUT).map_err(
+        |error| match error {
             ControlError::NotRunning { .. } => {
                 format!("{shown}: not a GFS2 file system mounted by mount.gfs2")
             }
             error => format!("{shown}: {error}"),
-        })?;
+        },
+    )?;
     match client.call(request).map_err(|error| format!("{shown}: {error}"))? {
         Reply::Refused(why) => Err(format!("{shown}: {why}")),
         reply => Ok(reply),
@@ -90,7 +92,7 @@ pub fn write_back(place: &Path) -> Result<(), String> {
     let root = mount_point(place)?;
     let opened = rustix::fs::open(&root, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty());
     let written = opened.and_then(rustix::fs::syncfs);
-    written.map_err(|errno| format!("{}: {}", root.display(), crate::reason(&errno.into())))
+    written.map_err(|errno| format!("{}: {}", root.display(), crate::strerror(&errno.into())))
 }
 
 /// Returns a directory on which the root of the file system is mounted.
@@ -98,9 +100,9 @@ pub fn write_back(place: &Path) -> Result<(), String> {
 /// # Errors
 /// If there is none in this mount namespace.
 pub fn mount_point(place: &Path) -> Result<PathBuf, String> {
-    let number = number(place)?;
+    let number = device_number(place)?;
     let mounts =
-        mountinfo::own().map_err(|error| format!("/proc/self/mountinfo: {}", crate::reason(&error)))?;
+        mountinfo::own().map_err(|error| format!("/proc/self/mountinfo: {}", crate::strerror(&error)))?;
     let is_wanted =
         |mount: &Mount| mount.root == "/" && format!("{}:{}", mount.device.0, mount.device.1) == number;
     let found = mounts.into_iter().find(is_wanted).map(|mount| PathBuf::from(mount.point));

@@ -9,12 +9,12 @@ use gfs2_fs::admin::{Account, Quota, Reply, Request};
 use serde_json::json;
 
 use crate::accounts;
-use crate::mounted::{self, Place};
+use crate::mounted::{self, MountArgument};
 
 /// The user or group whose quota is set.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct Whose {
+pub struct AccountArgument {
     /// A user, by name or number
     #[arg(long, value_parser = accounts::user)]
     user: Option<Account>,
@@ -23,7 +23,7 @@ pub struct Whose {
     group: Option<Account>,
 }
 
-impl Whose {
+impl AccountArgument {
     fn account(&self) -> Account {
         self.user.or(self.group).expect("clap requires a user or a group")
     }
@@ -35,7 +35,7 @@ pub enum Command {
     /// List usage and limits
     List {
         #[command(flatten)]
-        place: Place,
+        place: MountArgument,
         /// Show only this user, by name or number
         #[arg(long, value_parser = accounts::user)]
         user: Option<Account>,
@@ -49,9 +49,9 @@ pub enum Command {
     /// Set a hard limit
     Limit {
         #[command(flatten)]
-        place: Place,
+        place: MountArgument,
         #[command(flatten)]
-        whose: Whose,
+        whose: AccountArgument,
         /// The limit, such as 500M or 2G; 0 removes it
         #[arg(value_parser = size)]
         size: u64,
@@ -59,9 +59,9 @@ pub enum Command {
     /// Set a warning threshold
     Warn {
         #[command(flatten)]
-        place: Place,
+        place: MountArgument,
         #[command(flatten)]
-        whose: Whose,
+        whose: AccountArgument,
         /// The threshold, such as 500M or 2G; 0 removes it
         #[arg(value_parser = size)]
         size: u64,
@@ -69,7 +69,7 @@ pub enum Command {
     /// Recount usage, which is needed after writing with quota=off
     Check {
         #[command(flatten)]
-        place: Place,
+        place: MountArgument,
         /// Correct the recorded usage
         #[arg(long)]
         repair: bool,
@@ -80,17 +80,17 @@ const UNITS: [&str; 7] = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
 /// Parses a size with one of the binary suffixes K, M, G, T or P, or a plain 0.
 fn size(text: &str) -> Result<u64, String> {
-    let wrong = || "expected a number followed by K, M, G, T or P, or 0".to_owned();
+    let invalid = || "expected a number followed by K, M, G, T or P, or 0".to_owned();
     if text == "0" {
         return Ok(0);
     }
-    let unit = text.chars().last().map(|letter| letter.to_ascii_uppercase()).ok_or_else(wrong)?;
-    let power = "KMGTP".find(unit).ok_or_else(wrong)? as u32 + 1;
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number.checked_mul(1 << (10 * power)).filter(|bytes| *bytes <= i64::MAX as u64).ok_or_else(wrong)
+    let unit = text.chars().last().map(|letter| letter.to_ascii_uppercase()).ok_or_else(invalid)?;
+    let power = "KMGTP".find(unit).ok_or_else(invalid)? as u32 + 1;
+    let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
+    number.checked_mul(1 << (10 * power)).filter(|bytes| *bytes <= i64::MAX as u64).ok_or_else(invalid)
 }
 
-fn shown(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let power = (bytes.max(1).ilog2() / 10) as usize;
     match power {
         0 => format!("{bytes} {}", UNITS[0]),
@@ -102,43 +102,49 @@ fn shown(bytes: u64) -> String {
 ///
 /// # Errors
 /// The message for standard error.
-pub fn carry_out(command: &Command) -> Result<String, String> {
+pub fn execute(command: &Command) -> Result<String, String> {
     match command {
-        Command::List { place: Place { place }, user, group, json } => {
-            let mut quotas = ask(place)?;
+        Command::List { place: MountArgument { place }, user, group, json } => {
+            let mut quotas = fetch_quotas(place)?;
             if let Some(account) = user.or(*group) {
                 let none = Quota { account, used_bytes: 0, limit_bytes: 0, warn_bytes: 0 };
                 quotas = vec![quotas.into_iter().find(|quota| quota.account == account).unwrap_or(none)];
             }
-            Ok(if *json { for_programs(&quotas) } else { for_people(&quotas) })
+            Ok(if *json { format_json(&quotas) } else { format_table(&quotas) })
         }
-        Command::Limit { place: Place { place }, whose, size } => {
+        Command::Limit { place: MountArgument { place }, whose, size } => {
             set(place, &Request::Limit(whose.account(), *size))
         }
-        Command::Warn { place: Place { place }, whose, size } => {
+        Command::Warn { place: MountArgument { place }, whose, size } => {
             set(place, &Request::Warn(whose.account(), *size))
         }
-        Command::Check { place: Place { place }, repair } => check(place, *repair),
+        Command::Check { place: MountArgument { place }, repair } => check(place, *repair),
     }
 }
 
 fn set(place: &Path, request: &Request) -> Result<String, String> {
-    mounted::ask(place, request).map(|_| String::new())
+    mounted::call(place, request).map(|_| String::new())
 }
 
-fn ask(place: &Path) -> Result<Vec<Quota>, String> {
-    let Reply::Quotas { are_counted, are_enforced, quotas } = mounted::ask(place, &Request::Quotas)? else {
-        return Err(format!("{}: unexpected reply from the mount's daemon, which may be of another version", place.display()));
+fn fetch_quotas(place: &Path) -> Result<Vec<Quota>, String> {
+    let Reply::Quotas { are_counted, are_enforced, quotas } = mounted::call(place, &Request::Quotas)? else {
+        return Err(format!(
+            "{}: unexpected reply from the mount's daemon, which may be of another version",
+            place.display()
+        ));
     };
     if !are_counted {
-        eprintln!("{}: quota=off: usage may be out of date, and limits are not enforced; mount with quota=on", place.display());
+        eprintln!(
+            "{}: quota=off: usage may be out of date, and limits are not enforced; mount with quota=on",
+            place.display()
+        );
     } else if !are_enforced {
         eprintln!("{}: quota=account: limits are not enforced", place.display());
     }
     Ok(quotas)
 }
 
-fn for_programs(quotas: &[Quota]) -> String {
+fn format_json(quotas: &[Quota]) -> String {
     let names = accounts::names(quotas.iter().map(|quota| quota.account));
     let quotas: Vec<_> = quotas
         .iter()
@@ -160,16 +166,16 @@ fn parts(account: Account) -> (&'static str, u32) {
     }
 }
 
-fn for_people(quotas: &[Quota]) -> String {
+fn format_table(quotas: &[Quota]) -> String {
     let names = accounts::names(quotas.iter().map(|quota| quota.account));
-    let or_none = |bytes| if bytes == 0 { "-".to_owned() } else { shown(bytes) };
+    let or_none = |bytes| if bytes == 0 { "-".to_owned() } else { format_size(bytes) };
     let row = |quota: &Quota| {
         let (kind, id) = parts(quota.account);
         let name = names.get(&quota.account).cloned().unwrap_or_else(|| id.to_string());
         [
             kind.to_owned(),
             name,
-            shown(quota.used_bytes),
+            format_size(quota.used_bytes),
             or_none(quota.limit_bytes),
             or_none(quota.warn_bytes),
         ]
@@ -186,23 +192,24 @@ fn for_people(quotas: &[Quota]) -> String {
 /// Compares the recorded usage with the sizes of all files, and corrects it if `repair` is set.
 fn check(place: &Path, repair: bool) -> Result<String, String> {
     let root = mounted::mount_point(place)?;
-    let said: BTreeMap<Account, u64> =
-        ask(place)?.into_iter().map(|quota| (quota.account, quota.used_bytes)).collect();
-    let counted = count(&root).map_err(|error| format!("{}: {}", root.display(), crate::reason(&error)))?;
-    let accounts: std::collections::BTreeSet<Account> = said.keys().chain(counted.keys()).copied().collect();
+    let recorded: BTreeMap<Account, u64> =
+        fetch_quotas(place)?.into_iter().map(|quota| (quota.account, quota.used_bytes)).collect();
+    let counted = count(&root).map_err(|error| format!("{}: {}", root.display(), crate::strerror(&error)))?;
+    let accounts: std::collections::BTreeSet<Account> =
+        recorded.keys().chain(counted.keys()).copied().collect();
     let names = accounts::names(accounts.iter().copied());
     let mut text = String::new();
     for account in accounts {
         let used = |of: &BTreeMap<Account, u64>| of.get(&account).copied().unwrap_or_default();
-        let (said, counted) = (used(&said), used(&counted));
-        if said == counted {
+        let (recorded, counted) = (used(&recorded), used(&counted));
+        if recorded == counted {
             continue;
         }
         let (kind, id) = parts(account);
         let name = names.get(&account).cloned().unwrap_or_else(|| id.to_string());
-        text += &format!("{kind} {name}: {said} bytes are recorded, but the files use {counted}\n");
+        text += &format!("{kind} {name}: {recorded} bytes are recorded, but the files use {counted}\n");
         if repair {
-            mounted::ask(place, &Request::Used(account, counted))?;
+            mounted::call(place, &Request::Used(account, counted))?;
         }
     }
     if text.is_empty() || repair {
@@ -219,8 +226,8 @@ fn count(root: &Path) -> std::io::Result<BTreeMap<Account, u64>> {
     let device = root.symlink_metadata()?.dev();
     let mut used = BTreeMap::new();
     let mut seen = HashSet::new();
-    let mut left = vec![root.to_owned()];
-    while let Some(path) = left.pop() {
+    let mut pending = vec![root.to_owned()];
+    while let Some(path) = pending.pop() {
         let file = match path.symlink_metadata() {
             Ok(file) if file.dev() == device => file,
             // Skip other file systems mounted below the root.
@@ -230,7 +237,7 @@ fn count(root: &Path) -> std::io::Result<BTreeMap<Account, u64>> {
         };
         if file.is_dir() {
             for entry in path.read_dir()? {
-                left.push(entry?.path());
+                pending.push(entry?.path());
             }
         } else if file.nlink() > 1 && !seen.insert(file.ino()) {
             continue;
@@ -244,7 +251,7 @@ fn count(root: &Path) -> std::io::Result<BTreeMap<Account, u64>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{shown, size};
+    use super::{format_size, size};
 
     #[test]
     fn sizes() {
@@ -262,7 +269,7 @@ mod tests {
         }
         for (bytes, text) in [(0, "0 bytes"), (4096, "4.0 KiB"), (1 << 40, "1.0 TiB"), (u64::MAX, "16.0 EiB")]
         {
-            assert_eq!(shown(bytes), text);
+            assert_eq!(format_size(bytes), text);
         }
     }
 }

@@ -18,7 +18,7 @@ const CHAIN_MAX: usize = 1 << 16;
 
 /// The reason why a block, inode or path cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum ReadError {
     /// Reading the block from the device failed.
     #[error("block {block}: {source}")]
     Disk {
@@ -63,12 +63,12 @@ pub struct Inode {
     /// The fixed part of the block.
     pub dinode: Dinode,
     /// The rest of the block: stuffed data, pointers or directory entries.
-    pub after: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 /// Returns the non-null block pointers in `pointers`, each with its index. The first pointer has the index
 /// `first`.
-pub fn places(pointers: &[u8], first: u64) -> Vec<(u64, u64)> {
+pub fn nonzero_pointers(pointers: &[u8], first: u64) -> Vec<(u64, u64)> {
     let pointers = pointers.chunks_exact(8).map(|bytes| U64::read_from_bytes(bytes).map_or(0, U64::get));
     (first..).zip(pointers).filter(|(_, block)| *block != 0).collect()
 }
@@ -78,12 +78,12 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the superblock cannot be read.
-    pub fn new(device: &'a dyn Device) -> Result<Self, Trouble> {
+    pub fn new(device: &'a dyn Device) -> Result<Self, ReadError> {
         let block = SUPERBLOCK_OFFSET / BlockSize::DEFAULT.bytes() as u64;
         let mut superblock = Superblock::new_zeroed();
         device
             .read_at(superblock.as_mut_bytes(), SUPERBLOCK_OFFSET)
-            .map_err(|source| Trouble::Disk { block, source })?;
+            .map_err(|source| ReadError::Disk { block, source })?;
         let size = BlockSize::new(superblock.block_bytes.get()).unwrap_or(BlockSize::DEFAULT);
         Ok(Self { device, geometry: Geometry::new(size), superblock })
     }
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the read fails or the address is beyond the device.
-    pub fn block(&self, block: u64) -> Result<Vec<u8>, Trouble> {
+    pub fn block(&self, block: u64) -> Result<Vec<u8>, ReadError> {
         let mut bytes = vec![0; self.geometry.block.bytes()];
         let read = if block < self.device_blocks() {
             self.device.read_at(&mut bytes, block << self.geometry.block.shift())
@@ -107,27 +107,27 @@ impl<'a> Reader<'a> {
                 format!("the device has only {} blocks", self.device_blocks()),
             ))
         };
-        read.map(|()| bytes).map_err(|source| Trouble::Disk { block, source })
+        read.map(|()| bytes).map_err(|source| ReadError::Disk { block, source })
     }
 
     /// Reads and validates the dinode at `addr`.
     ///
     /// # Errors
     /// If the block is unreadable or not a valid dinode.
-    pub fn inode(&self, addr: u64) -> Result<Inode, Trouble> {
+    pub fn inode(&self, addr: u64) -> Result<Inode, ReadError> {
         let bytes = self.block(addr)?;
         let dinode = Dinode::check(&bytes, addr, &self.geometry);
-        let dinode = *dinode.map_err(|source| Trouble::Malformed { block: addr, source })?;
-        Ok(Inode { addr, dinode, after: bytes[DINODE_BYTES..].to_vec() })
+        let dinode = *dinode.map_err(|source| ReadError::Malformed { block: addr, source })?;
+        Ok(Inode { addr, dinode, body: bytes[DINODE_BYTES..].to_vec() })
     }
 
     /// Returns the disk address of the inode's logical block `index`, or `None` for a hole.
     ///
     /// # Errors
     /// If an indirect block is unreadable or invalid.
-    pub fn map(&self, inode: &Inode, index: u64) -> Result<Option<u64>, Trouble> {
+    pub fn map(&self, inode: &Inode, index: u64) -> Result<Option<u64>, ReadError> {
         let fan = self.geometry.indirect_pointers as u64;
-        let mut pointers = inode.after.clone();
+        let mut pointers = inode.body.clone();
         for height in (0..u32::from(inode.dinode.height.get())).rev() {
             let place = fan.checked_pow(height).map_or(0, |below| index / below);
             let place = if height + 1 == u32::from(inode.dinode.height.get()) { place } else { place % fan };
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
                 return Ok((block != 0).then_some(block));
             }
             let bytes = self.block(block)?;
-            BlockKind::Indirect.check(&bytes).map_err(|source| Trouble::Malformed { block, source })?;
+            BlockKind::Indirect.check(&bytes).map_err(|source| ReadError::Malformed { block, source })?;
             pointers = bytes[HEADER_BYTES..].to_vec();
         }
         Ok(None)
@@ -149,16 +149,16 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If an indirect block is unreadable or invalid.
-    pub fn content_blocks(&self, inode: &Inode) -> Result<Vec<(u64, u64)>, Trouble> {
+    pub fn content_blocks(&self, inode: &Inode) -> Result<Vec<(u64, u64)>, ReadError> {
         let mut seen = HashSet::new();
-        let mut level: Vec<(u64, u64)> = places(&inode.after, 0);
+        let mut level: Vec<(u64, u64)> = nonzero_pointers(&inode.body, 0);
         for _ in 1..inode.dinode.height.get() {
             let mut below = Vec::new();
-            for (place, block) in level.into_iter().filter(|(_, block)| seen.insert(*block)) {
+            for (index, block) in level.into_iter().filter(|(_, block)| seen.insert(*block)) {
                 let bytes = self.block(block)?;
-                BlockKind::Indirect.check(&bytes).map_err(|source| Trouble::Malformed { block, source })?;
-                let first = place.saturating_mul(self.geometry.indirect_pointers as u64);
-                below.extend(places(&bytes[HEADER_BYTES..], first));
+                BlockKind::Indirect.check(&bytes).map_err(|source| ReadError::Malformed { block, source })?;
+                let first = index.saturating_mul(self.geometry.indirect_pointers as u64);
+                below.extend(nonzero_pointers(&bytes[HEADER_BYTES..], first));
             }
             level = below;
         }
@@ -169,18 +169,18 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a block is unreadable, or an indirect block is invalid.
-    pub fn content(&self, inode: &Inode, offset: u64) -> Result<Vec<u8>, Trouble> {
+    pub fn content(&self, inode: &Inode, offset: u64) -> Result<Vec<u8>, ReadError> {
         let left = usize::try_from(inode.dinode.size.get().saturating_sub(offset)).unwrap_or(usize::MAX);
         // The blocks of a directory's hash table start with a metadata header.
-        let head = if inode.dinode.is_directory() { HEADER_BYTES } else { 0 };
-        let each = (self.geometry.block.bytes() - head) as u64;
+        let header_bytes = if inode.dinode.is_directory() { HEADER_BYTES } else { 0 };
+        let each = (self.geometry.block.bytes() - header_bytes) as u64;
         let (bytes, skip) = if inode.dinode.is_stuffed() {
-            (inode.after.clone(), usize::try_from(offset).unwrap_or(usize::MAX))
+            (inode.body.clone(), usize::try_from(offset).unwrap_or(usize::MAX))
         } else {
             let block = self.map(inode, offset / each)?;
             let bytes =
                 block.map_or_else(|| Ok(vec![0; self.geometry.block.bytes()]), |at| self.block(at))?;
-            (bytes, head + (offset % each) as usize)
+            (bytes, header_bytes + (offset % each) as usize)
         };
         let rest = bytes.get(skip..).unwrap_or_default();
         Ok(rest[..rest.len().min(left)].to_vec())
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a block is unreadable, or an indirect block is invalid.
-    pub fn whole(&self, inode: &Inode, limit_bytes: u64) -> Result<Vec<u8>, Trouble> {
+    pub fn read_prefix(&self, inode: &Inode, limit_bytes: u64) -> Result<Vec<u8>, ReadError> {
         self.bytes(inode, 0, usize::try_from(limit_bytes.min(inode.dinode.size.get())).unwrap_or(usize::MAX))
     }
 
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a block is unreadable, or an indirect block is invalid.
-    pub fn bytes(&self, inode: &Inode, offset: u64, length: usize) -> Result<Vec<u8>, Trouble> {
+    pub fn bytes(&self, inode: &Inode, offset: u64, length: usize) -> Result<Vec<u8>, ReadError> {
         let mut bytes = Vec::new();
         while bytes.len() < length {
             let part = self.content(inode, offset + bytes.len() as u64)?;
@@ -215,35 +215,35 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If `directory` is not one, lacks the name, or is damaged.
-    pub fn find(&self, directory: &Inode, name: &str) -> Result<Inode, Trouble> {
+    pub fn find(&self, directory: &Inode, name: &str) -> Result<Inode, ReadError> {
         let hash = disk_hash(name.as_bytes());
-        let is_it = |entry: &Entry<'_>| entry.name == name.as_bytes();
-        let search = |names: &[u8], block: u64| -> Result<Option<Inum>, Trouble> {
+        let matches = |entry: &Entry<'_>| entry.name == name.as_bytes();
+        let search = |names: &[u8], block: u64| -> Result<Option<Inum>, ReadError> {
             for entry in entries(names) {
-                let entry = entry.map_err(|source| Trouble::Malformed { block, source })?;
-                if is_it(&entry) {
+                let entry = entry.map_err(|source| ReadError::Malformed { block, source })?;
+                if matches(&entry) {
                     return Ok(Some(entry.dirent.inum));
                 }
             }
             Ok(None)
         };
-        let missing = || Trouble::NotFound(name.to_owned());
+        let missing = || ReadError::NotFound(name.to_owned());
         if !directory.dinode.is_directory() {
             return Err(missing());
         }
-        if !directory.dinode.flags().has(Flags::EXHASH) {
-            let found = search(&directory.after, directory.addr)?.ok_or_else(missing)?;
+        if !directory.dinode.flags().contains(Flags::EXHASH) {
+            let found = search(&directory.body, directory.addr)?.ok_or_else(missing)?;
             return self.inode(found.addr.get());
         }
-        let place = u64::from(hash) << directory.dinode.depth.get() >> 32;
-        let pointer = self.content(directory, place * 8)?;
+        let index = u64::from(hash) << directory.dinode.depth.get() >> 32;
+        let pointer = self.content(directory, index * 8)?;
         let mut block = U64::read_from_prefix(&pointer).map_or(0, |(block, _)| block.get());
         for _ in 0..CHAIN_MAX {
             if block == 0 {
                 break;
             }
             let bytes = self.block(block)?;
-            let leaf = Leaf::check(&bytes).map_err(|source| Trouble::Malformed { block, source })?;
+            let leaf = Leaf::check(&bytes).map_err(|source| ReadError::Malformed { block, source })?;
             if let Some(found) = search(&bytes[LEAF_BYTES..], block)? {
                 return self.inode(found.addr.get());
             }
@@ -256,26 +256,26 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a block is unreadable or invalid.
-    pub fn names(&self, directory: &Inode) -> Result<Vec<(String, Inum)>, Trouble> {
+    pub fn names(&self, directory: &Inode) -> Result<Vec<(String, Inum)>, ReadError> {
         let mut names = Vec::new();
         let mut take = |bytes: &[u8], block: u64| {
             entries(bytes).try_for_each(|entry| {
-                let entry = entry.map_err(|source| Trouble::Malformed { block, source })?;
+                let entry = entry.map_err(|source| ReadError::Malformed { block, source })?;
                 names.push((String::from_utf8_lossy(entry.name).into_owned(), entry.dirent.inum));
                 Ok(())
             })
         };
-        if !directory.dinode.flags().has(Flags::EXHASH) {
-            take(&directory.after, directory.addr)?;
+        if !directory.dinode.flags().contains(Flags::EXHASH) {
+            take(&directory.body, directory.addr)?;
             return Ok(names);
         }
-        let table = self.whole(directory, 8 << DEPTH_MAX)?;
+        let table = self.read_prefix(directory, 8 << DEPTH_MAX)?;
         // Visit each leaf once, which also ends cyclic chains.
         let mut seen = HashSet::new();
-        for (_, mut block) in places(&table, 0) {
+        for (_, mut block) in nonzero_pointers(&table, 0) {
             while block != 0 && seen.insert(block) {
                 let bytes = self.block(block)?;
-                let leaf = Leaf::check(&bytes).map_err(|source| Trouble::Malformed { block, source })?;
+                let leaf = Leaf::check(&bytes).map_err(|source| ReadError::Malformed { block, source })?;
                 take(&bytes[LEAF_BYTES..], block)?;
                 block = leaf.next.get();
             }
@@ -287,7 +287,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a component is missing or damaged.
-    pub fn own_file(&self, path: &str) -> Result<Inode, Trouble> {
+    pub fn system_file(&self, path: &str) -> Result<Inode, ReadError> {
         self.walk(self.superblock.master_dir.addr.get(), path)
     }
 
@@ -295,11 +295,11 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If a component is missing or damaged.
-    pub fn path(&self, path: &str) -> Result<Inode, Trouble> {
+    pub fn path(&self, path: &str) -> Result<Inode, ReadError> {
         self.walk(self.superblock.root_dir.addr.get(), path)
     }
 
-    fn walk(&self, from: u64, path: &str) -> Result<Inode, Trouble> {
+    fn walk(&self, from: u64, path: &str) -> Result<Inode, ReadError> {
         let names = path.split('/').filter(|name| !name.is_empty());
         names.into_iter().try_fold(self.inode(from)?, |directory, name| self.find(&directory, name))
     }

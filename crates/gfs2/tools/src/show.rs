@@ -1,14 +1,14 @@
 //! `lockstep gfs2 show`: decodes and checks any block, even on a damaged file system.
 
-mod atlas;
 mod attributes;
 mod bytes;
+mod directory;
+mod disk_map;
 mod group;
 mod inode;
 mod log;
-mod names;
-mod own_file;
 mod page;
+mod system_file;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +17,8 @@ use gfs2_format::{BlockKind, HEADER_BYTES, MetaHeader, SUPERBLOCK_OFFSET, Superb
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
-use crate::reader::{Reader, Trouble};
-use atlas::{Atlas, Place};
+use crate::reader::{ReadError, Reader};
+use disk_map::{BlockRole, DiskMap};
 pub use page::Page;
 
 /// The block shown if the user names none.
@@ -29,14 +29,14 @@ const SUPERBLOCK: &str = "superblock";
 ///
 /// # Errors
 /// If `what` cannot be resolved, or the block cannot be read.
-pub fn show(device: &dyn Device, what: Option<&str>) -> Result<Page, Trouble> {
-    let atlas = Atlas::new(Reader::new(device)?);
+pub fn show(device: &dyn Device, what: Option<&str>) -> Result<Page, ReadError> {
+    let atlas = DiskMap::new(Reader::new(device)?);
     let addr = find(&atlas, what.unwrap_or(SUPERBLOCK))?;
     explain(&atlas, addr)
 }
 
 /// Resolves the user's argument to a block address.
-fn find(atlas: &Atlas<'_>, what: &str) -> Result<u64, Trouble> {
+fn find(atlas: &DiskMap<'_>, what: &str) -> Result<u64, ReadError> {
     let number =
         what.strip_prefix("0x").map_or_else(|| what.parse().ok(), |hex| u64::from_str_radix(hex, 16).ok());
     if let Some(number) = number {
@@ -48,25 +48,25 @@ fn find(atlas: &Atlas<'_>, what: &str) -> Result<u64, Trouble> {
     if what.starts_with('/') {
         return atlas.reader.path(what).map(|inode| inode.addr);
     }
-    let is_it = |path: &str| path == what || path.rsplit('/').next() == Some(what);
-    let found = atlas.own_files.iter().find(|file| is_it(&file.path));
+    let matches = |path: &str| path == what || path.rsplit('/').next() == Some(what);
+    let found = atlas.system_files.iter().find(|file| matches(&file.path));
     found.map(|file| file.addr).ok_or_else(|| {
         let names: Vec<&str> =
-            atlas.own_files.iter().map(|file| &*file.path).filter(|path| !path.contains('/')).collect();
-        Trouble::Unknown { what: what.to_owned(), names: [&[SUPERBLOCK], &names[..]].concat().join(", ") }
+            atlas.system_files.iter().map(|file| &*file.path).filter(|path| !path.contains('/')).collect();
+        ReadError::Unknown { what: what.to_owned(), names: [&[SUPERBLOCK], &names[..]].concat().join(", ") }
     })
 }
 
-fn explain(atlas: &Atlas<'_>, addr: u64) -> Result<Page, Trouble> {
+fn explain(atlas: &DiskMap<'_>, addr: u64) -> Result<Page, ReadError> {
     let block = atlas.reader.block(addr)?;
-    let place = atlas.place(addr);
+    let place = atlas.role(addr);
     // If the block's header is damaged, decode it as the kind that belongs at its address.
     let found = BlockKind::of(&block);
     let kind = found.or(place.kind());
     let mut page = Page::default();
     page.field("block", addr);
     page.field("kind", kind.map_or("data", BlockKind::name));
-    page.field("place", place.words());
+    page.field("place", place.describe());
     if let (Some(found), Some(expected)) = (found, place.kind())
         && found != expected
     {
@@ -79,27 +79,27 @@ fn explain(atlas: &Atlas<'_>, addr: u64) -> Result<Page, Trouble> {
         None => bytes::dump(&mut page, &block),
         Some(BlockKind::Superblock) => superblock(&mut page, atlas, &block),
         Some(BlockKind::ResourceGroup) => {
-            let entry = if let Place::Head(entry, 0) = &place { Some(entry) } else { None };
+            let entry = if let BlockRole::RgrpHeader(entry, 0) = &place { Some(entry) } else { None };
             group::header(&mut page, atlas, &block, entry);
         }
         Some(BlockKind::ResourceBitmap) => {
-            if let Place::Head(group, part) = &place {
+            if let BlockRole::RgrpHeader(group, part) = &place {
                 group::bitmap(&mut page, &block, group, *part, &atlas.reader.geometry);
             }
         }
         Some(BlockKind::Dinode) => inode::inode(&mut page, atlas, &block, addr, &place)?,
         Some(BlockKind::Indirect) => inode::indirect(&mut page, atlas, &block),
-        Some(BlockKind::Leaf) => names::leaf(&mut page, &block),
-        Some(BlockKind::JournaledData) => names::hash_table(&mut page, &block[HEADER_BYTES..], 0),
+        Some(BlockKind::Leaf) => directory::leaf(&mut page, &block),
+        Some(BlockKind::JournaledData) => directory::hash_table(&mut page, &block[HEADER_BYTES..], 0),
         Some(BlockKind::LogHeader) => {
-            let at = if let Place::Journal(_, at) = place { Some(at) } else { None };
+            let at = if let BlockRole::Journal(_, at) = place { Some(at) } else { None };
             log::header(&mut page, &block, at);
         }
         Some(BlockKind::LogDescriptor) => log::descriptor(&mut page, &block),
         Some(BlockKind::LogBlock) => log::revokes(&mut page, &block),
         Some(BlockKind::Attributes) => attributes::block(&mut page, &block),
         Some(BlockKind::AttributeData) => bytes::dump(&mut page, &block[HEADER_BYTES..]),
-        Some(BlockKind::QuotaChange) => own_file::changes(&mut page, &block),
+        Some(BlockKind::QuotaChange) => system_file::changes(&mut page, &block),
     }
     Ok(page)
 }
@@ -116,7 +116,7 @@ fn check_header(page: &mut Page, block: &[u8], kind: BlockKind) {
     }
 }
 
-fn superblock(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
+fn superblock(page: &mut Page, atlas: &DiskMap<'_>, block: &[u8]) {
     let Ok((superblock, _)) = Superblock::ref_from_prefix(block) else { return };
     page.check(Superblock::read(block));
     page.field("format", superblock.fs_format.get());
@@ -127,15 +127,12 @@ fn superblock(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
     page.field("lock table", superblock.lock_table());
     page.explained("resource groups", atlas.groups.len(), "listed by `rindex`");
     page.field("journals", atlas.journals().count());
-    if atlas.own_files.is_empty() {
-        page.fault(format!(
-            "the master directory, at block {}, is damaged",
-            superblock.master_dir.addr
-        ));
+    if atlas.system_files.is_empty() {
+        page.fault(format!("the master directory, at block {}, is damaged", superblock.master_dir.addr));
     } else if atlas.groups.is_empty() {
         page.fault("rindex is damaged");
     }
-    let rows = atlas.own_files.iter().map(|file| vec![json!(file.path), json!(file.addr)]);
+    let rows = atlas.system_files.iter().map(|file| vec![json!(file.path), json!(file.addr)]);
     page.table("own files", &["name", "block"], rows.collect());
 }
 

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::getopt::{self, flag, option, value};
-use crate::{lock_table, reason};
+use crate::{lock_table, strerror};
 
 const USAGE: &str =
     "Usage: tunegfs2 [-hlV] [-L <label>] [-U <UUID>] [-o <mount options>] [-r <version>] <device>\n";
@@ -31,7 +31,7 @@ const DEVICE: u8 = 74;
 const WRONG_UUID: u8 = 255;
 
 /// A failure: the text for standard error, and the exit status.
-type Refusal = (String, u8);
+type Failure = (String, u8);
 
 /// The command-line definition of `tunegfs2`.
 pub fn command_line() -> Command {
@@ -62,7 +62,7 @@ pub fn command_line() -> Command {
 
 /// Runs `tunegfs2` with the arguments after the program name.
 pub fn tunegfs2(args: Vec<OsString>) -> ExitCode {
-    let result = getopt::read(command_line(), args).map_err(|wrong| {
+    let result = getopt::parse(command_line(), args).map_err(|wrong| {
         let wrong = wrong.unwrap_or_default();
         (format!("{wrong}\nInvalid option: ?"), WRONG_USAGE)
     });
@@ -82,7 +82,7 @@ pub fn tunegfs2(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Executes the command and returns the text for standard output.
-fn run(matches: &ArgMatches) -> Result<String, Refusal> {
+fn run(matches: &ArgMatches) -> Result<String, Failure> {
     if matches.get_flag("h") {
         return Ok(USAGE.to_owned());
     }
@@ -94,7 +94,7 @@ fn run(matches: &ArgMatches) -> Result<String, Refusal> {
         return Err(("Incorrect number of arguments".to_owned(), WRONG_USAGE));
     };
     let changes = Changes::read(matches)?;
-    let failed = |error: std::io::Error| (format!("{}: {}", path.display(), reason(&error)), DEVICE);
+    let failed = |error: std::io::Error| (format!("{}: {}", path.display(), strerror(&error)), DEVICE);
     let device = open(path, changes != Changes::default())?;
     let mut superblock = Superblock::new_zeroed();
     // Treat a device that is too short like one without a superblock.
@@ -110,9 +110,9 @@ fn run(matches: &ArgMatches) -> Result<String, Refusal> {
     Ok(if matches.get_flag("l") { list(&superblock) } else { String::new() })
 }
 
-fn open(path: &Path, writes: bool) -> Result<FileDevice, Refusal> {
+fn open(path: &Path, writes: bool) -> Result<FileDevice, Failure> {
     FileDevice::open(path, writes)
-        .map_err(|error| (format!("Unable to open device {}: {}", path.display(), reason(&error)), DEVICE))
+        .map_err(|error| (format!("Unable to open device {}: {}", path.display(), strerror(&error)), DEVICE))
 }
 
 fn list(superblock: &Superblock) -> String {
@@ -148,7 +148,7 @@ struct Changes {
 }
 
 impl Changes {
-    fn read(matches: &ArgMatches) -> Result<Self, Refusal> {
+    fn read(matches: &ArgMatches) -> Result<Self, Failure> {
         let owned = |letter| value(matches, letter).map(str::to_owned);
         let mut changes =
             Self { uuid: owned("U"), lock_proto: None, lock_table: owned("L"), format: owned("r") };
@@ -170,10 +170,11 @@ impl Changes {
         Ok(changes)
     }
 
-    fn apply(&self, superblock: &mut Superblock) -> Result<(), Refusal> {
+    fn apply(&self, superblock: &mut Superblock) -> Result<(), Failure> {
         let wrong = |text: String| (text, WRONG_VALUE);
         if let Some(text) = &self.uuid {
-            let uuid = crate::uuid_of(text).ok_or_else(|| (format!("Invalid UUID: {text}"), WRONG_UUID))?;
+            let uuid =
+                crate::parse_uuid(text).ok_or_else(|| (format!("Invalid UUID: {text}"), WRONG_UUID))?;
             superblock.uuid = uuid.into_bytes();
         }
         if let Some(proto) = &self.lock_proto {

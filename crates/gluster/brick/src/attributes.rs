@@ -20,7 +20,7 @@ const BLOCK_BYTES: u64 = 512;
 
 /// Selects which set of time flags in the RPC header applies.
 #[derive(Clone, Copy, Debug)]
-pub enum Whose {
+pub enum TimeScope {
     /// The flags for the inode that the operation works on.
     Inode,
     /// The flags for its parent directory.
@@ -72,65 +72,67 @@ pub fn times(object: &Object) -> Result<Option<Times>> {
 }
 
 /// Reads an inode's `iatt`, preferring the times in `trusted.glusterfs.mdata`.
-pub fn of(object: &Object, gfid: Gfid) -> Result<Iatt> {
+pub fn read_iatt(object: &Object, gfid: Gfid) -> Result<Iatt> {
     Ok(iatt(Some(gfid), &object.stat()?, times(object)?.as_ref()))
 }
 
 /// A fixed set of mutexes, selected by hash, that serializes read-modify-write sequences on an inode or a
 /// name. Unrelated keys can share a mutex.
 #[derive(Debug)]
-pub struct Turns {
+pub struct StripedLocks {
     locks: [Mutex<()>; 64],
     hasher: RandomState,
 }
 
-impl Default for Turns {
+impl Default for StripedLocks {
     fn default() -> Self {
         Self { locks: [const { Mutex::new(()) }; 64], hasher: RandomState::new() }
     }
 }
 
-impl Turns {
+impl StripedLocks {
     /// Locks the stripe of one key.
-    pub fn take(&self, of: &impl Hash) -> MutexGuard<'_, ()> {
-        self.lock(self.place(of))
+    pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, ()> {
+        self.lock_stripe(self.stripe(key))
     }
 
     /// Locks the stripes of several keys in ascending order, which prevents deadlock.
-    pub fn take_all(&self, all: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
-        let mut places: Vec<usize> = all.map(|of| self.place(&of)).collect();
-        places.sort_unstable();
-        places.dedup();
-        places.into_iter().map(|place| self.lock(place)).collect()
+    pub fn lock_all(&self, keys: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
+        let mut stripes: Vec<usize> = keys.map(|key| self.stripe(&key)).collect();
+        stripes.sort_unstable();
+        stripes.dedup();
+        stripes.into_iter().map(|stripe| self.lock_stripe(stripe)).collect()
     }
 
-    fn place(&self, of: &impl Hash) -> usize {
-        self.hasher.hash_one(of) as usize % self.locks.len()
+    fn stripe(&self, key: &impl Hash) -> usize {
+        self.hasher.hash_one(key) as usize % self.locks.len()
     }
 
-    fn lock(&self, place: usize) -> MutexGuard<'_, ()> {
-        self.locks[place].lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_stripe(&self, stripe: usize) -> MutexGuard<'_, ()> {
+        self.locks[stripe].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Advances the times that the call's flags select and returns the new attributes. Times never move
 /// backwards, because calls from different clients can arrive in any order.
-pub fn touched(
+pub fn touch(
     object: &Object,
     gfid: Gfid,
     call: Option<CallTime>,
-    whose: Whose,
-    turns: &Turns,
+    scope: TimeScope,
+    inode_locks: &StripedLocks,
 ) -> Result<Iatt> {
-    let changes = call.map_or(0, |call| match whose {
-        Whose::Inode => call.changes,
-        Whose::Parent => call.changes >> 3,
+    let changes = call.map_or(0, |call| match scope {
+        TimeScope::Inode => call.changes,
+        TimeScope::Parent => call.changes >> 3,
     });
-    let Some(call) = call.filter(|_| changes & (CTIME | MTIME | ATIME) != 0) else { return of(object, gfid) };
+    let Some(call) = call.filter(|_| changes & (CTIME | MTIME | ATIME) != 0) else {
+        return read_iatt(object, gfid);
+    };
     let now = (call.s as i64, call.nsec);
-    let _turn = turns.take(&gfid);
+    let _guard = inode_locks.lock(&gfid);
     let old = times(object)?;
-    let mut new = old.clone().unwrap_or_else(|| all_at(now));
+    let mut new = old.clone().unwrap_or_else(|| times_at_creation(now));
     let later = |s: &mut i64, nsec: &mut u32| {
         if now > (*s, *nsec) {
             (*s, *nsec) = now;
@@ -152,6 +154,6 @@ pub fn touched(
 }
 
 /// The times of a new inode: atime, mtime and ctime are all the given instant.
-pub fn all_at((s, nsec): (i64, u32)) -> Times {
+pub fn times_at_creation((s, nsec): (i64, u32)) -> Times {
     Times { atime: s, mtime: s, ctime: s, atime_nsec: nsec, mtime_nsec: nsec, ctime_nsec: nsec }
 }

@@ -22,7 +22,7 @@ pub use local::Local;
 pub type Fd = Arc<dyn Descriptor>;
 
 /// The path that refers to the descriptor's own inode, as with `AT_EMPTY_PATH`.
-pub const ITSELF: &[u8] = b"";
+pub const EMPTY_PATH: &[u8] = b"";
 
 /// A directory entry as getdents64(2) returns it.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub struct DirEntry<'a> {
 
 /// Selects how much [`Descriptor::sync`] makes durable.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Flush {
+pub enum SyncScope {
     /// The file's data, as fdatasync(2).
     Data,
     /// The file's data and metadata, as fsync(2).
@@ -96,7 +96,7 @@ pub trait Descriptor: Any + Debug + Send + Sync {
     /// Finds the next data or hole, as lseek(2).
     fn seek(&self, to: SeekFrom) -> Result<u64>;
     /// Blocks until the selected state is on stable storage.
-    fn sync(&self, what: Flush) -> Result<()>;
+    fn sync(&self, what: SyncScope) -> Result<()>;
 }
 
 impl dyn Descriptor {
@@ -105,13 +105,13 @@ impl dyn Descriptor {
     }
 
     /// Lists up to `limit` names that pass the filter, without `.` and `..`.
-    pub fn names(&self, is_wanted: impl Fn(&[u8]) -> bool, most: usize) -> Result<Vec<Vec<u8>>> {
+    pub fn names(&self, is_wanted: impl Fn(&[u8]) -> bool, limit: usize) -> Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         self.list(0, &mut |entry| {
             if !matches!(entry.name, b"." | b"..") && is_wanted(entry.name) {
                 names.push(entry.name.to_vec());
             }
-            if names.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if names.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         Ok(names)
     }

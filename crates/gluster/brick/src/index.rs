@@ -16,24 +16,24 @@ use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
 use crate::disk::Fd;
-use crate::tree::{Tree, is_name};
+use crate::handle::{HandleTree, is_valid_name};
 
 /// The index directory, below `.glusterfs`.
-const FOLDER: &str = "indices";
+const INDEX_DIRECTORY: &str = "indices";
 
 /// How many virtual gfids of `entry-changes` subdirectories are cached between a self-heal daemon's LOOKUP
 /// and its READDIR.
-const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
+const LOOKED_UP_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
 /// The coarsest timestamp granularity among supported file systems (ext4 with small inodes).
-const TICK: Duration = Duration::from_secs(1);
+const MTIME_GRANULARITY: Duration = Duration::from_secs(1);
 
 /// The mode of base files, which only root accesses.
 const MODE_000: Mode = Mode::empty();
 
 /// One of the three subdirectories of the index.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Part {
+enum IndexKind {
     /// `xattrop`: inodes whose changelog blames another brick.
     Pending,
     /// `dirty`: inodes with a transaction that has started and not completed on all bricks.
@@ -43,10 +43,10 @@ enum Part {
     Entries,
 }
 
-const PARTS: [Part; 3] = [Part::Pending, Part::Dirty, Part::Entries];
+const INDEX_KINDS: [IndexKind; 3] = [IndexKind::Pending, IndexKind::Dirty, IndexKind::Entries];
 
-impl Part {
-    const fn folder(self) -> &'static str {
+impl IndexKind {
+    const fn directory_name(self) -> &'static str {
         match self {
             Self::Pending => "xattrop",
             Self::Dirty => "dirty",
@@ -77,26 +77,26 @@ pub struct Index {
     /// file replaces one that reaches the link limit.
     bases: Mutex<[Uuid; 3]>,
     /// Maps the virtual gfids given out by LOOKUP to paths in the index.
-    found: Mutex<LruCache<Gfid, String>>,
+    looked_up: Mutex<LruCache<Gfid, String>>,
     /// Caches whether `xattrop` has entries, together with the directory's mtime at that check.
     pending: Mutex<Option<(SystemTime, bool)>>,
 }
 
 impl Index {
     /// Opens a brick's index, creating missing subdirectories.
-    pub fn open(tree: &Tree, volume: &str) -> Result<Self> {
-        let path = format!("{}/{FOLDER}", brick::PRIVATE);
+    pub fn open(tree: &HandleTree, volume: &str) -> Result<Self> {
+        let path = format!("{}/{INDEX_DIRECTORY}", brick::INTERNAL_DIR);
         let root = tree.root.fd.open_directory(path.as_bytes())?;
-        for part in PARTS {
-            match root.mkdir(part.folder().as_bytes(), Mode::from_raw_mode(0o600)) {
+        for index_kind in INDEX_KINDS {
+            match root.mkdir(index_kind.directory_name().as_bytes(), Mode::from_raw_mode(0o600)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(error),
             }
         }
         let mut bases = [Uuid::nil(); 3];
-        for (part, base) in PARTS.into_iter().zip(&mut bases) {
-            let prefix = format!("{}-", part.folder());
-            let names = open(&root, part.folder())?.names(|_| true, usize::MAX)?;
+        for (index_kind, base) in INDEX_KINDS.into_iter().zip(&mut bases) {
+            let prefix = format!("{}-", index_kind.directory_name());
+            let names = open(&root, index_kind.directory_name())?.names(|_| true, usize::MAX)?;
             let old = names
                 .iter()
                 .find_map(|name| Uuid::try_parse_ascii(name.strip_prefix(prefix.as_bytes())?).ok());
@@ -104,56 +104,61 @@ impl Index {
         }
         Ok(Self {
             root,
-            gfids: PARTS.map(|_| Uuid::new_v4().into_bytes()),
+            gfids: INDEX_KINDS.map(|_| Uuid::new_v4().into_bytes()),
             pending_prefix: format!("trusted.afr.{volume}-"),
             bases: Mutex::new(bases),
-            found: Mutex::new(LruCache::sparse(FOUND_MAX)),
+            looked_up: Mutex::new(LruCache::sparse(LOOKED_UP_MAX)),
             pending: Mutex::new(None),
         })
     }
 
     /// Maps a virtual gfid to its path below the index root.
-    fn place(&self, gfid: &Gfid) -> Option<String> {
-        let part = self.gfids.iter().position(|own| own == gfid).map(|at| PARTS[at].folder().to_owned());
-        part.or_else(|| self.found.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).cloned())
+    fn path_of(&self, gfid: &Gfid) -> Option<String> {
+        let index_kind = self
+            .gfids
+            .iter()
+            .position(|own| own == gfid)
+            .map(|at| INDEX_KINDS[at].directory_name().to_owned());
+        index_kind
+            .or_else(|| self.looked_up.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).cloned())
     }
 
     /// Opens the index directory with this virtual gfid. Returns `None` for an ordinary gfid.
-    pub fn folder(&self, gfid: &Gfid) -> Result<Option<Fd>> {
-        self.place(gfid).map(|place| open(&self.root, &place)).transpose()
+    pub fn open_virtual_directory(&self, gfid: &Gfid) -> Result<Option<Fd>> {
+        self.path_of(gfid).map(|index_path| open(&self.root, &index_path)).transpose()
     }
 
     /// Answers GETXATTR for the index's virtual xattrs with a value and an `op_ret`. Returns `None` for other
     /// names.
-    pub fn answer(&self, name: &[u8]) -> Option<(Value<'static>, usize)> {
-        let part = PARTS.iter().position(|part| part.gfid_key() == name);
-        if let Some(at) = part {
+    pub fn virtual_xattr(&self, name: &[u8]) -> Option<(Value<'static>, usize)> {
+        let index_kind = INDEX_KINDS.iter().position(|index_kind| index_kind.gfid_key() == name);
+        if let Some(at) = index_kind {
             return Some((Value::Binary(self.gfids[at].to_vec().into()), 0));
         }
-        let part = match name {
-            b"glusterfs.xattrop_index_count" => Part::Pending,
-            b"glusterfs.xattrop_dirty_count" => Part::Dirty,
+        let index_kind = match name {
+            b"glusterfs.xattrop_index_count" => IndexKind::Pending,
+            b"glusterfs.xattrop_dirty_count" => IndexKind::Dirty,
             _ => return None,
         };
-        Some((Value::Uint(self.count(part, usize::MAX) as u64), 0))
+        Some((Value::Uint(self.count(index_kind, usize::MAX) as u64), 0))
     }
 
     /// Counts the entries of one index, up to `limit`.
-    fn count(&self, part: Part, most: usize) -> usize {
-        let names =
-            open(&self.root, part.folder()).and_then(|fd| fd.names(|name| !Self::is_base(name), most));
+    fn count(&self, index_kind: IndexKind, limit: usize) -> usize {
+        let names = open(&self.root, index_kind.directory_name())
+            .and_then(|fd| fd.names(|name| !Self::is_base(name), limit));
         names.map_or(0, |names| names.len())
     }
 
     /// Counts the inodes that need healing, up to `limit`.
-    pub fn pending_count(&self, most: usize) -> usize {
-        self.count(Part::Pending, most)
+    pub fn pending_count(&self, limit: usize) -> usize {
+        self.count(IndexKind::Pending, limit)
     }
 
     /// Whether any inode needs healing (the `link-count` key of LOOKUP). Rereads the directory only when its
     /// mtime has changed, which also catches changes by other processes.
     pub fn has_pending(&self) -> bool {
-        let stat = self.root.stat(Part::Pending.folder().as_bytes());
+        let stat = self.root.stat(IndexKind::Pending.directory_name().as_bytes());
         let changed = stat.ok().and_then(|stat| {
             let since = Duration::new(stat.st_mtime.try_into().ok()?, stat.st_mtime_nsec as u32);
             SystemTime::UNIX_EPOCH.checked_add(since)
@@ -163,107 +168,111 @@ impl Index {
             return has_entries;
         }
         // A recent mtime is not cached: another change within the same tick would not alter it.
-        let is_settled = |at: &SystemTime| at.elapsed().is_ok_and(|since| since > TICK);
+        let is_settled = |at: &SystemTime| at.elapsed().is_ok_and(|since| since > MTIME_GRANULARITY);
         let settled = changed.filter(is_settled);
-        let has_entries = self.count(Part::Pending, 1) > 0;
+        let has_entries = self.count(IndexKind::Pending, 1) > 0;
         *pending = settled.map(|at| (at, has_entries));
         has_entries
     }
 
     /// The index that tracks this xattr, if any.
-    fn part(&self, key: &[u8]) -> Option<Part> {
+    fn kind_of_xattr(&self, key: &[u8]) -> Option<IndexKind> {
         match key {
-            b"trusted.afr.dirty" => Some(Part::Dirty),
-            key if key.starts_with(self.pending_prefix.as_bytes()) => Some(Part::Pending),
+            b"trusted.afr.dirty" => Some(IndexKind::Dirty),
+            key if key.starts_with(self.pending_prefix.as_bytes()) => Some(IndexKind::Pending),
             _ => None,
         }
     }
 
     /// For the pending and dirty indices: whether all of their xattrs in `values` are zero, or `None` if
     /// `values` has none of them.
-    fn zeroes(&self, values: &Dict<'_>) -> [(Part, Option<bool>); 2] {
-        [Part::Pending, Part::Dirty].map(|part| {
-            let own = values.pairs.iter().filter(|(key, _)| self.part(key) == Some(part));
+    fn zeroes(&self, values: &Dict<'_>) -> [(IndexKind, Option<bool>); 2] {
+        [IndexKind::Pending, IndexKind::Dirty].map(|index_kind| {
+            let own = values.pairs.iter().filter(|(key, _)| self.kind_of_xattr(key) == Some(index_kind));
             let zeroes =
                 own.map(|(_, value)| value.as_bytes().is_none_or(|v| v.iter().all(|&byte| byte == 0)));
-            (part, zeroes.reduce(|a, b| a && b))
+            (index_kind, zeroes.reduce(|a, b| a && b))
         })
     }
 
     /// Runs before an xattrop. Adds the inode to each index whose changelog changes, and records the name for
     /// granular entry heal.
-    pub fn expect(&self, gfid: &Gfid, changes: &Dict<'_>, wishes: &Dict<'_>) -> Result<()> {
-        for (part, is_zero) in self.zeroes(changes) {
+    pub fn before_xattrop(&self, gfid: &Gfid, changes: &Dict<'_>, request_xdata: &Dict<'_>) -> Result<()> {
+        for (index_kind, is_zero) in self.zeroes(changes) {
             if is_zero == Some(false) {
-                self.enter(part, &format!("{}/{}", part.folder(), Uuid::from_bytes(*gfid)))?;
+                self.add_entry(
+                    index_kind,
+                    &format!("{}/{}", index_kind.directory_name(), Uuid::from_bytes(*gfid)),
+                )?;
             }
         }
-        let Some(name) = wishes.text("glusterfs.xattrop-entry-create") else { return Ok(()) };
+        let Some(name) = request_xdata.text("glusterfs.xattrop-entry-create") else { return Ok(()) };
         let path = entry_path(gfid, name)?;
-        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        match self.root.mkdir(folder.as_bytes(), Mode::from_raw_mode(0o600)) {
-            Ok(()) | Err(Errno::EXIST) => self.enter(Part::Entries, &path),
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        match self.root.mkdir(directory.as_bytes(), Mode::from_raw_mode(0o600)) {
+            Ok(()) | Err(Errno::EXIST) => self.add_entry(IndexKind::Entries, &path),
             Err(error) => Err(error),
         }
     }
 
     /// Runs after an xattrop. Removes the inode from each index whose changelog is zero again.
-    pub fn settle(
+    pub fn after_xattrop(
         &self,
         gfid: &Gfid,
         is_directory: bool,
         values: &Dict<'_>,
-        wishes: &Dict<'_>,
+        request_xdata: &Dict<'_>,
     ) -> Result<()> {
         let name = Uuid::from_bytes(*gfid);
         let mut is_healed = false;
-        for (part, is_zero) in self.zeroes(values) {
+        for (index_kind, is_zero) in self.zeroes(values) {
             if is_zero == Some(true) {
-                let path = format!("{}/{name}", part.folder());
+                let path = format!("{}/{name}", index_kind.directory_name());
                 // After a normal write there is no pending entry. `stat` avoids the directory lock that an
                 // unlink would take.
-                if part != Part::Pending || self.root.stat(path.as_bytes()).is_ok() {
+                if index_kind != IndexKind::Pending || self.root.stat(path.as_bytes()).is_ok() {
                     self.remove(&path, AtFlags::empty())?;
                 }
-                is_healed |= part == Part::Pending;
+                is_healed |= index_kind == IndexKind::Pending;
             }
         }
-        if let Some(entry) = wishes.text("glusterfs.xattrop-entry-delete") {
+        if let Some(entry) = request_xdata.text("glusterfs.xattrop-entry-delete") {
             self.remove(&entry_path(gfid, entry)?, AtFlags::empty())?;
         }
-        let purges = wishes.number("glusterfs.xattrop-purge-index").is_some_and(|number| number != 0);
+        let purges = request_xdata.number("glusterfs.xattrop-purge-index").is_some_and(|number| number != 0);
         if purges && is_healed && is_directory {
-            self.remove_folder(&format!("{}/{name}", Part::Entries.folder()))?;
+            self.remove_directory(&format!("{}/{name}", IndexKind::Entries.directory_name()))?;
         }
         Ok(())
     }
 
     /// Whether this xattrop raised a counter that blames another brick from zero.
-    pub fn is_first_lack(&self, changes: &Dict<'_>, values: &Dict<'_>) -> bool {
+    pub fn is_first_blame(&self, changes: &Dict<'_>, values: &Dict<'_>) -> bool {
         changes.pairs.iter().any(|(key, change)| {
             let change = change.as_bytes().unwrap_or_default();
             let value = values.get(key).and_then(Value::as_bytes).unwrap_or_default();
             let mut counts = change.chunks(4).zip(value.chunks(4));
-            self.part(key) == Some(Part::Pending)
+            self.kind_of_xattr(key) == Some(IndexKind::Pending)
                 && counts.any(|(change, value)| change != [0; 4] && change == value)
         })
     }
 
-    fn enter(&self, part: Part, path: &str) -> Result<()> {
-        let at = PARTS.iter().position(|other| *other == part).expect("every index kind is listed");
+    fn add_entry(&self, index_kind: IndexKind, path: &str) -> Result<()> {
+        let at =
+            INDEX_KINDS.iter().position(|other| *other == index_kind).expect("every index kind is listed");
         let mut bases = self.bases.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..2 {
-            let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
+            let base = format!("{0}/{0}-{1}", index_kind.directory_name(), bases[at]);
             match self.root.link(base.as_bytes(), &*self.root, path.as_bytes()) {
                 Ok(()) | Err(Errno::EXIST) => return Ok(()),
                 Err(Errno::MLINK) => bases[at] = Uuid::new_v4(),
                 Err(Errno::NOENT) => {}
                 Err(error) => return Err(error),
             }
-            let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
+            let base = format!("{0}/{0}-{1}", index_kind.directory_name(), bases[at]);
             self.root.open(base.as_bytes(), OFlags::CREATE | OFlags::WRONLY, MODE_000)?;
         }
-        let base = format!("{0}/{0}-{1}", part.folder(), bases[at]);
+        let base = format!("{0}/{0}-{1}", index_kind.directory_name(), bases[at]);
         self.root.link(base.as_bytes(), &*self.root, path.as_bytes())
     }
 
@@ -276,10 +285,10 @@ impl Index {
 
     /// Removes an `entry-changes` subdirectory. A non-empty one is renamed to a random gfid, which a
     /// self-heal daemon later finds stale and deletes.
-    fn remove_folder(&self, path: &str) -> Result<()> {
+    fn remove_directory(&self, path: &str) -> Result<()> {
         match self.remove(path, AtFlags::REMOVEDIR) {
             Err(Errno::NOTEMPTY | Errno::EXIST) => {
-                let aside = format!("{}/{}", Part::Entries.folder(), Uuid::new_v4());
+                let aside = format!("{}/{}", IndexKind::Entries.directory_name(), Uuid::new_v4());
                 self.root.rename(path.as_bytes(), &*self.root, aside.as_bytes())
             }
             other => other,
@@ -287,14 +296,14 @@ impl Index {
     }
 
     /// Removes an `entry-changes` subdirectory with its entries.
-    fn clear_folder(&self, path: &str) -> Result<()> {
+    fn remove_directory_recursively(&self, path: &str) -> Result<()> {
         while let Err(errno) = self.remove(path, AtFlags::REMOVEDIR) {
-            let folder = open(&self.root, path)?;
-            let names = folder.names(|_| true, FOUND_MAX.get())?;
+            let directory = open(&self.root, path)?;
+            let names = directory.names(|_| true, LOOKED_UP_MAX.get())?;
             if names.is_empty() {
                 return Err(errno);
             }
-            names.iter().try_for_each(|name| folder.unlink(name, AtFlags::empty()))?;
+            names.iter().try_for_each(|name| directory.unlink(name, AtFlags::empty()))?;
         }
         Ok(())
     }
@@ -308,52 +317,56 @@ impl Index {
         gfid: &Gfid,
     ) -> Option<Result<(Gfid, Stat, Option<u64>)>> {
         if !name.is_empty() {
-            let place = self.place(parent)?;
-            return Some(self.find(&place, name));
+            let index_path = self.path_of(parent)?;
+            return Some(self.lookup_name(&index_path, name));
         }
-        let place = self.place(gfid)?;
+        let index_path = self.path_of(gfid)?;
         // The `ia_type_t` of the entries: 2 is a directory, 1 a regular file.
-        let kind = if place == Part::Entries.folder() { 2 } else { 1 };
-        Some(self.root.stat(place.as_bytes()).map(|stat| (*gfid, stat, Some(kind))))
+        let kind = if index_path == IndexKind::Entries.directory_name() { 2 } else { 1 };
+        Some(self.root.stat(index_path.as_bytes()).map(|stat| (*gfid, stat, Some(kind))))
     }
 
-    fn find(&self, place: &str, name: &[u8]) -> Result<(Gfid, Stat, Option<u64>)> {
-        let name =
-            std::str::from_utf8(name).ok().filter(|name| is_name(name.as_bytes())).ok_or(Errno::INVAL)?;
-        let path = format!("{place}/{name}");
+    fn lookup_name(&self, index_path: &str, name: &[u8]) -> Result<(Gfid, Stat, Option<u64>)> {
+        let name = std::str::from_utf8(name)
+            .ok()
+            .filter(|name| is_valid_name(name.as_bytes()))
+            .ok_or(Errno::INVAL)?;
+        let path = format!("{index_path}/{name}");
         let stat = self.root.stat(path.as_bytes())?;
         let gfid = Uuid::new_v4().into_bytes();
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).put(gfid, path);
+        self.looked_up.lock().unwrap_or_else(PoisonError::into_inner).put(gfid, path);
         Ok((gfid, stat, None))
     }
 
     /// Handles UNLINK and RMDIR in the index and returns the parent's attributes. Returns `None` if the
     /// parent is an ordinary directory.
-    pub fn unlink(&self, parent: &Gfid, name: &[u8], is_folder: bool) -> Option<Result<Stat>> {
-        let place = self.place(parent)?;
+    pub fn unlink(&self, parent: &Gfid, name: &[u8], is_directory: bool) -> Option<Result<Stat>> {
+        let index_path = self.path_of(parent)?;
         Some((|| {
-            let name = std::str::from_utf8(name).ok().filter(|name| is_name(name.as_bytes()));
-            let path = format!("{place}/{}", name.ok_or(Errno::INVAL)?);
-            if is_folder {
-                self.clear_folder(&path)?
+            let name = std::str::from_utf8(name).ok().filter(|name| is_valid_name(name.as_bytes()));
+            let path = format!("{index_path}/{}", name.ok_or(Errno::INVAL)?);
+            if is_directory {
+                self.remove_directory_recursively(&path)?
             } else {
                 self.remove(&path, AtFlags::empty())?
             }
-            self.root.stat(place.as_bytes())
+            self.root.stat(index_path.as_bytes())
         })())
     }
 
     /// Whether a name is that of a base file, which listings must hide.
     pub fn is_base(name: &[u8]) -> bool {
-        PARTS.iter().any(|part| {
-            name.strip_prefix(part.folder().as_bytes()).is_some_and(|rest| rest.first() == Some(&b'-'))
+        INDEX_KINDS.iter().any(|index_kind| {
+            name.strip_prefix(index_kind.directory_name().as_bytes())
+                .is_some_and(|rest| rest.first() == Some(&b'-'))
         })
     }
 }
 
 fn entry_path(gfid: &Gfid, name: &[u8]) -> Result<String> {
-    let name = std::str::from_utf8(name).ok().filter(|name| is_name(name.as_bytes())).ok_or(Errno::INVAL)?;
-    Ok(format!("{}/{}/{name}", Part::Entries.folder(), Uuid::from_bytes(*gfid)))
+    let name =
+        std::str::from_utf8(name).ok().filter(|name| is_valid_name(name.as_bytes())).ok_or(Errno::INVAL)?;
+    Ok(format!("{}/{}/{name}", IndexKind::Entries.directory_name(), Uuid::from_bytes(*gfid)))
 }
 
 fn open(root: &Fd, path: &str) -> Result<Fd> {

@@ -8,39 +8,39 @@
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 
-mod acting;
-mod answer;
+mod admission;
 mod arbiter;
 mod attributes;
-mod contents;
-mod copying;
-mod creating;
+mod callback;
+mod create;
+mod credentials;
+mod data_ops;
 pub mod disk;
-mod gate;
+mod dispatch;
+mod entry_ops;
+mod fd_table;
+mod handle;
 mod health;
 mod index;
-mod interest;
 mod leases;
-mod listing;
 mod locks;
-mod naming;
-mod notice;
+mod migration;
 mod object;
-mod opened;
+mod outcome;
 mod parked;
-mod pending;
 mod policy;
+mod readdir;
 mod reclaim;
-mod requested;
-mod serve;
-mod setting;
+mod setattr;
 mod setup;
 mod space;
 mod statistics;
 mod subdirectory;
 #[cfg(test)]
 mod tests;
-mod tree;
+mod upcall;
+mod xattr_fill;
+mod xattrop;
 mod xattrs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,25 +51,25 @@ use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::{Gfid, brick};
 use rustix::io::{Errno, Result};
 
-use attributes::{Turns, Whose};
+use attributes::{StripedLocks, TimeScope};
 use disk::Fd;
+use fd_table::{FdTable, OpenInodes};
+use handle::{Directory, HandleTree};
 use index::Index;
-use interest::Interests;
-use leases::{Leases, Preludes};
+use leases::{Leases, PreludeSequencer};
 use object::Object;
-use opened::{Files, Opened};
 use statistics::Statistics;
-use tree::{Directory, Tree};
+use upcall::UpcallRegistry;
 
-pub use leases::{Broken, TICK};
-pub use locks::{ClientId, Locks, Ticket};
-pub use notice::Notice;
-pub use opened::OpenFiles;
+pub use callback::Upcall;
+pub use dispatch::Response;
+pub use fd_table::OpenFileCount;
+pub use leases::{CompoundError, TICK};
+pub use locks::{ClientId, Locks, PendingReply};
 pub use policy::{Modes, Policy};
-pub use serve::Answer;
-pub use setup::{Options, SetupError};
+pub use setup::{BrickConfig, SetupError};
 pub use space::Reserve;
-pub use statistics::{Busy, Busyness};
+pub use statistics::{TopOp, TopScore};
 
 /// An open brick: its gfid handles, heal index, open files, locks and leases. Shared by all threads that
 /// serve requests.
@@ -78,17 +78,17 @@ pub use statistics::{Busy, Busyness};
 /// symbolic link, so a client cannot reach anything outside the brick.
 #[derive(Debug)]
 pub struct Brick {
-    options: Options,
+    config: BrickConfig,
     policy: RwLock<Arc<Policy>>,
-    tree: Tree,
-    turns: Turns,
+    tree: HandleTree,
+    inode_locks: StripedLocks,
     /// Serializes writes to one inode when the client needs exact pre-op and post-op attributes.
-    writes: Turns,
-    opened: Opened,
+    write_locks: StripedLocks,
+    open_inodes: OpenInodes,
     index: Index,
     locks: Locks,
     leases: Leases,
-    interests: Interests,
+    upcall_registry: UpcallRegistry,
     statistics: Statistics,
     /// Free space has fallen to `storage.reserve`.
     is_full: AtomicBool,
@@ -100,9 +100,9 @@ pub struct Brick {
 pub struct Client {
     /// Identifies the connection in the lock and lease tables.
     pub id: ClientId,
-    files: Arc<Files>,
-    preludes: Arc<Preludes>,
-    is_gone: Arc<AtomicBool>,
+    fd_table: Arc<FdTable>,
+    preludes: Arc<PreludeSequencer>,
+    is_disconnected: Arc<AtomicBool>,
     /// The gfid of the mounted subdirectory, for a subdirectory mount.
     root: OnceLock<Gfid>,
 }
@@ -112,9 +112,9 @@ impl Client {
     pub fn new(id: ClientId) -> Self {
         Self {
             id,
-            files: Arc::default(),
+            fd_table: Arc::default(),
             preludes: Arc::default(),
-            is_gone: Arc::default(),
+            is_disconnected: Arc::default(),
             root: OnceLock::new(),
         }
     }
@@ -130,12 +130,12 @@ pub struct Call<'a> {
 
 impl Brick {
     /// The path of the brick's root directory.
-    pub fn folder(&self) -> &std::path::Path {
-        &self.options.directory
+    pub fn root_path(&self) -> &std::path::Path {
+        &self.config.directory
     }
 
     pub fn volume(&self) -> &str {
-        &self.options.volume
+        &self.config.volume
     }
 
     /// The number of granted and blocked locks of all kinds.
@@ -144,34 +144,34 @@ impl Brick {
     }
 
     /// Counts the inodes in the heal index, up to `limit`. Reads the index directory from disk.
-    pub fn pending_heals(&self, most: usize) -> usize {
-        self.index.pending_count(most)
+    pub fn pending_heals(&self, limit: usize) -> usize {
+        self.index.pending_count(limit)
     }
 
     /// Resolves a gfid, including an unlinked inode that is still open. Fails with ESTALE if the inode no
     /// longer exists, which makes the client repeat its lookup.
     fn inode(&self, gfid: &Gfid) -> Result<Object> {
         match self.tree.object(gfid) {
-            Err(Errno::NOENT) => self.opened.object(gfid).ok_or(Errno::STALE),
+            Err(Errno::NOENT) => self.open_inodes.object(gfid).ok_or(Errno::STALE),
             other => other,
         }
     }
 
     /// Resolves a client's file descriptor, or the gfid if the descriptor is anonymous.
-    fn inode_of(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<Object> {
+    fn inode_of_fd(&self, call: &Call<'_>, fd: i64, gfid: &Gfid) -> Result<Object> {
         if fd == gluster_format::fop::ANONYMOUS_FD {
             return self.inode(gfid);
         }
-        call.client.files.get(fd).map(|file| file.object())
+        call.client.fd_table.get(fd).map(|file| file.object())
     }
 
     /// Resolves the parent directory for an entry operation. Rejects invalid names (EINVAL) and `.glusterfs`
     /// in the root (EPERM).
     fn parent(&self, gfid: &Gfid, name: &[u8]) -> Result<Arc<Directory>> {
-        if !tree::is_name(name) {
+        if !handle::is_valid_name(name) {
             return Err(Errno::INVAL);
         }
-        if *gfid == gluster_format::ROOT && name == brick::PRIVATE.as_bytes() {
+        if *gfid == gluster_format::ROOT && name == brick::INTERNAL_DIR.as_bytes() {
             return Err(Errno::PERM);
         }
         self.directory(gfid)
@@ -189,7 +189,7 @@ impl Brick {
     /// The inode's times from `trusted.glusterfs.mdata`, or `None` if the xattr is missing or
     /// `features.ctime` is off.
     fn times(&self, object: &Object) -> Result<Option<Times>> {
-        if self.policy().keeps_times { attributes::times(object) } else { Ok(None) }
+        if self.policy().stores_times { attributes::times(object) } else { Ok(None) }
     }
 
     /// Builds the inode's `iatt` as clients see it.
@@ -199,26 +199,32 @@ impl Brick {
 
     /// Advances the inode's times as the call requests, registers the client for cache invalidation, and
     /// returns the new attributes.
-    fn touched(&self, call: &Call<'_>, object: &Object, gfid: Gfid, whose: Whose) -> Result<Iatt> {
-        self.seen(call.client.id, gfid);
-        self.touched_at(call.caller.time, object, gfid, whose)
+    fn touch(&self, call: &Call<'_>, object: &Object, gfid: Gfid, scope: TimeScope) -> Result<Iatt> {
+        self.record_access(call.client.id, gfid);
+        self.touch_at(call.caller.time, object, gfid, scope)
     }
 
-    fn touched_at(&self, time: Option<CallTime>, object: &Object, gfid: Gfid, whose: Whose) -> Result<Iatt> {
-        if !self.policy().keeps_times {
+    fn touch_at(
+        &self,
+        time: Option<CallTime>,
+        object: &Object,
+        gfid: Gfid,
+        scope: TimeScope,
+    ) -> Result<Iatt> {
+        if !self.policy().stores_times {
             return self.attributes(object, gfid);
         }
-        attributes::touched(object, gfid, time, whose, &self.turns)
+        attributes::touch(object, gfid, time, scope, &self.inode_locks)
     }
 
     /// Formats the brick's posix and locks sections of a statedump.
-    pub fn dump(&self) -> String {
-        let (volume, files) = (&self.options.volume, self.opened.files());
+    pub fn statedump(&self) -> String {
+        let (volume, files) = (&self.config.volume, self.open_inodes.file_count());
         let mut text = format!(
             "[xlator.storage.posix.{volume}-posix]\nbase_path={}\nopen_files={}\nmax_open_files={}\n\n",
-            self.options.directory.display(),
-            files.now,
-            files.most
+            self.config.directory.display(),
+            files.current,
+            files.peak
         );
         for (gfid, locks) in self.locks.dump() {
             let path = self.path(&gfid).unwrap_or_default();
@@ -230,17 +236,17 @@ impl Brick {
 
     /// Closes the files of a disconnected client and releases its locks and leases. Returns the replies for
     /// other clients' calls that this unblocks.
-    pub fn forget(&self, client: &Client) -> Vec<Ticket> {
-        client.is_gone.store(true, Ordering::SeqCst);
-        client.files.clear(&self.opened);
-        let mut turns = self.locks.forget(client.id);
-        turns.extend(self.end_leases(client));
-        turns
+    pub fn release_client(&self, client: &Client) -> Vec<PendingReply> {
+        client.is_disconnected.store(true, Ordering::SeqCst);
+        client.fd_table.clear(&self.open_inodes);
+        let mut unblocked = self.locks.remove_client(client.id);
+        unblocked.extend(self.release_leases(client));
+        unblocked
     }
 }
 
 /// A file that CREATE has opened, with its gfid.
-struct Opening {
+struct OpenedFile {
     fd: Fd,
     gfid: Gfid,
 }

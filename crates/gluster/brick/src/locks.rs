@@ -7,7 +7,7 @@
 mod dump;
 mod entry;
 mod owner;
-mod program;
+mod posix;
 mod queue;
 mod range;
 
@@ -19,15 +19,15 @@ use gluster_format::Gfid;
 use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange};
 use rustix::io::Errno;
 
-pub use owner::{ClientId, Owner, Ticket};
-pub use program::Held;
+pub use owner::{ClientId, Owner, PendingReply};
+pub use posix::PosixLock;
 
 use entry::EntryLock;
-use program::ProgramLocks;
+use posix::PosixLocks;
 use queue::Queue;
-use range::{Range, RangeLock};
+use range::{InodeLock, Range};
 
-use crate::notice::Notice;
+use crate::callback::Upcall;
 
 /// The maximum number of granted and blocked locks per client. A client that floods the table harms only
 /// itself.
@@ -35,18 +35,18 @@ const LOCKS_MAX: usize = 64 << 10;
 
 /// The result of a lock or unlock request.
 #[derive(Debug, Eq, PartialEq)]
-pub enum Verdict {
+pub enum LockResult {
     /// The lock was granted or released. Holds the replies to the requests that this unblocked.
-    Done(Vec<Ticket>),
+    Done(Vec<PendingReply>),
     /// The request is queued until the lock is free. Holds contention upcalls for the current holders.
-    Waits(Vec<Notice>),
+    Blocked(Vec<Upcall>),
     /// A non-blocking request conflicts. Holds contention upcalls for the current holders.
-    Taken(Vec<Notice>),
+    Busy(Vec<Upcall>),
 }
 
 /// The fields common to INODELK and ENTRYLK requests.
 #[derive(Debug)]
-pub struct Claim<'a> {
+pub struct LockRequest<'a> {
     pub gfid: Gfid,
     /// Locks in different domains never conflict.
     pub domain: &'a [u8],
@@ -54,30 +54,30 @@ pub struct Claim<'a> {
     /// The pid from the RPC header.
     pub pid: u32,
     /// The reply to send if the request blocks and is granted later.
-    pub ticket: Ticket,
+    pub pending_reply: PendingReply,
     /// The minimum interval between contention upcalls for one lock. `None` disables them.
-    pub pause: Option<Duration>,
+    pub contention_interval: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
-struct OfInode {
-    ranges: HashMap<Vec<u8>, Queue<RangeLock>>,
-    entries: HashMap<Vec<u8>, Queue<EntryLock>>,
-    program: ProgramLocks,
+struct InodeLocks {
+    inodelks: HashMap<Vec<u8>, Queue<InodeLock>>,
+    entrylks: HashMap<Vec<u8>, Queue<EntryLock>>,
+    posix: PosixLocks,
 }
 
-impl OfInode {
+impl InodeLocks {
     /// The number of granted and blocked locks of all kinds.
     fn len(&self) -> usize {
-        let ranges: usize = self.ranges.values().map(Queue::len).sum();
-        let entries: usize = self.entries.values().map(Queue::len).sum();
-        ranges + entries + self.program.all().count()
+        let ranges: usize = self.inodelks.values().map(Queue::len).sum();
+        let entries: usize = self.entrylks.values().map(Queue::len).sum();
+        ranges + entries + self.posix.all().count()
     }
 }
 
 #[derive(Debug, Default)]
-struct All {
-    inodes: HashMap<Gfid, OfInode>,
+struct LockTable {
+    inodes: HashMap<Gfid, InodeLocks>,
     /// The number of granted and blocked locks per client.
     counts: HashMap<ClientId, usize>,
     mounts: HashMap<ClientId, u64>,
@@ -85,33 +85,33 @@ struct All {
 
 /// The lock table of a brick. It has an entry only for inodes with granted or blocked locks.
 #[derive(Debug, Default)]
-pub struct Locks(Mutex<All>);
+pub struct Locks(Mutex<LockTable>);
 
 impl Locks {
-    fn all(&self) -> MutexGuard<'_, All> {
+    fn table(&self) -> MutexGuard<'_, LockTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if a client at
     /// its limit acquires another lock.
-    fn on<T>(
+    fn with_inode<T>(
         &self,
         gfid: Gfid,
         client: ClientId,
-        is_taken: bool,
-        run: impl FnOnce(&mut OfInode) -> Result<T, Errno>,
+        is_acquiring: bool,
+        run: impl FnOnce(&mut InodeLocks) -> Result<T, Errno>,
     ) -> Result<T, Errno> {
-        let mut all = self.all();
-        let All { inodes, counts, .. } = &mut *all;
+        let mut table = self.table();
+        let LockTable { inodes, counts, .. } = &mut *table;
         let count = counts.entry(client).or_default();
-        if is_taken && *count >= LOCKS_MAX {
+        if is_acquiring && *count >= LOCKS_MAX {
             return Err(Errno::NOLCK);
         }
         let inode = inodes.entry(gfid).or_default();
         let before = inode.len();
         let outcome = run(inode);
-        inode.ranges.retain(|_, queue| !queue.is_empty());
-        inode.entries.retain(|_, queue| !queue.is_empty());
+        inode.inodelks.retain(|_, queue| !queue.is_empty());
+        inode.entrylks.retain(|_, queue| !queue.is_empty());
         let after = inode.len();
         if after == 0 {
             inodes.remove(&gfid);
@@ -121,29 +121,34 @@ impl Locks {
     }
 
     /// Handles INODELK: locks or unlocks a byte range of an inode.
-    pub fn range(&self, claim: Claim<'_>, wanted: &LockRange<'_>, command: u32) -> Result<Verdict, Errno> {
+    pub fn inodelk(
+        &self,
+        claim: LockRequest<'_>,
+        requested: &LockRange<'_>,
+        command: u32,
+    ) -> Result<LockResult, Errno> {
         let command = LockCommand::of(command).ok_or(Errno::INVAL)?;
-        let kind = LockKind::of(wanted.kind).ok_or(Errno::INVAL)?;
-        let range = Range::of(wanted).ok_or(Errno::INVAL)?;
+        let kind = LockKind::of(requested.kind).ok_or(Errno::INVAL)?;
+        let range = Range::from_wire(requested).ok_or(Errno::INVAL)?;
         if command == LockCommand::Get {
             return Err(Errno::INVAL);
         }
-        let lock = RangeLock {
+        let lock = InodeLock {
             owner: claim.owner.clone(),
             range,
             is_write: kind == LockKind::Write,
-            pids: (wanted.pid, claim.pid),
+            pids: (requested.pid, claim.pid),
         };
-        let (gfid, client, is_taken) = (claim.gfid, claim.owner.client, kind != LockKind::Unlock);
+        let (gfid, client, is_acquiring) = (claim.gfid, claim.owner.client, kind != LockKind::Unlock);
         let mut domain = claim.domain.to_vec();
-        if (wanted.start, wanted.length) == (METADATA_START, 0) && !domain.ends_with(METADATA) {
+        if (requested.start, requested.length) == (METADATA_START, 0) && !domain.ends_with(METADATA) {
             domain.extend_from_slice(METADATA);
         }
-        let claim = Claim { domain: &domain, ..claim };
-        self.on(gfid, client, is_taken, |inode| {
-            let queue = inode.ranges.entry(domain.clone()).or_default();
-            if is_taken {
-                queue.take(lock, command == LockCommand::SetWait, claim)
+        let claim = LockRequest { domain: &domain, ..claim };
+        self.with_inode(gfid, client, is_acquiring, |inode| {
+            let queue = inode.inodelks.entry(domain.clone()).or_default();
+            if is_acquiring {
+                queue.acquire(lock, command == LockCommand::SetWait, claim)
             } else {
                 queue.release(|held| held.owner == lock.owner && held.range == lock.range)
             }
@@ -151,15 +156,16 @@ impl Locks {
     }
 
     /// Handles ENTRYLK: locks or unlocks one name in a directory, or all names if `name` is empty.
-    pub fn entry(&self, claim: Claim<'_>, name: &[u8], command: u32) -> Result<Verdict, Errno> {
+    pub fn entrylk(&self, claim: LockRequest<'_>, name: &[u8], command: u32) -> Result<LockResult, Errno> {
         let command = EntryLockCommand::of(command).ok_or(Errno::INVAL)?;
         let name = (!name.is_empty()).then(|| name.to_vec());
         let lock = EntryLock { owner: claim.owner.clone(), name };
-        let (gfid, client, is_taken) = (claim.gfid, claim.owner.client, command != EntryLockCommand::Unlock);
-        self.on(gfid, client, is_taken, |inode| {
-            let queue = inode.entries.entry(claim.domain.to_vec()).or_default();
-            if is_taken {
-                queue.take(lock, command == EntryLockCommand::Lock, claim)
+        let (gfid, client, is_acquiring) =
+            (claim.gfid, claim.owner.client, command != EntryLockCommand::Unlock);
+        self.with_inode(gfid, client, is_acquiring, |inode| {
+            let queue = inode.entrylks.entry(claim.domain.to_vec()).or_default();
+            if is_acquiring {
+                queue.acquire(lock, command == EntryLockCommand::Lock, claim)
             } else {
                 queue.release(|held| held.owner == lock.owner && held.name == lock.name)
             }
@@ -168,24 +174,26 @@ impl Locks {
 
     /// Handles LK, which carries applications' fcntl(2) and flock(2) locks. For `Get`, also returns the
     /// conflicting lock, if any.
-    pub fn program(
+    pub fn posix_lock(
         &self,
         gfid: Gfid,
         owner: Owner,
         fd: i64,
-        wanted: &LockRange<'_>,
+        requested: &LockRange<'_>,
         command: LockCommand,
-        ticket: Ticket,
-    ) -> Result<(Verdict, Option<Held>), Errno> {
-        let kind = LockKind::of(wanted.kind).ok_or(Errno::INVAL)?;
-        let range = Range::of(wanted).ok_or(Errno::INVAL)?;
-        let (client, is_taken) = (owner.client, kind != LockKind::Unlock);
-        let mount = self.all().mounts.get(&client).copied();
-        let wanted = Held { owner, range, kind, pid: wanted.pid, fd, mount };
-        self.on(gfid, client, is_taken, |inode| match command {
-            LockCommand::Get => Ok((Verdict::Done(Vec::new()), inode.program.in_the_way(&wanted).cloned())),
+        pending_reply: PendingReply,
+    ) -> Result<(LockResult, Option<PosixLock>), Errno> {
+        let kind = LockKind::of(requested.kind).ok_or(Errno::INVAL)?;
+        let range = Range::from_wire(requested).ok_or(Errno::INVAL)?;
+        let (client, is_acquiring) = (owner.client, kind != LockKind::Unlock);
+        let mount = self.table().mounts.get(&client).copied();
+        let requested = PosixLock { owner, range, kind, pid: requested.pid, fd, mount };
+        self.with_inode(gfid, client, is_acquiring, |inode| match command {
+            LockCommand::Get => {
+                Ok((LockResult::Done(Vec::new()), inode.posix.conflicting(&requested).cloned()))
+            }
             command => {
-                let verdict = inode.program.set(wanted, command == LockCommand::SetWait, ticket)?;
+                let verdict = inode.posix.set(requested, command == LockCommand::SetWait, pending_reply)?;
                 Ok((verdict, None))
             }
         })
@@ -193,90 +201,92 @@ impl Locks {
 
     /// Cancels an owner's blocked POSIX lock requests for exactly this range, and returns their pending
     /// replies.
-    pub fn interrupt(&self, gfid: Gfid, owner: &Owner, range: &LockRange<'_>) -> Vec<Ticket> {
-        let Some(range) = Range::of(range) else { return Vec::new() };
-        let is_meant = |lock: &Held| lock.owner == *owner && lock.range == range;
-        self.on(gfid, owner.client, false, |inode| Ok(inode.program.interrupt(is_meant))).unwrap_or_default()
+    pub fn interrupt(&self, gfid: Gfid, owner: &Owner, range: &LockRange<'_>) -> Vec<PendingReply> {
+        let Some(range) = Range::from_wire(range) else { return Vec::new() };
+        let is_selected = |lock: &PosixLock| lock.owner == *owner && lock.range == range;
+        self.with_inode(gfid, owner.client, false, |inode| Ok(inode.posix.interrupt(is_selected)))
+            .unwrap_or_default()
     }
 
     /// Handles FLUSH: closing a file releases all of the owner's POSIX locks on it (fcntl(2)).
-    pub fn flush(&self, gfid: &Gfid, owner: &Owner) -> Vec<Ticket> {
-        let is_meant = |lock: &Held| lock.owner == *owner;
-        self.on(*gfid, owner.client, false, |inode| Ok(inode.program.release(is_meant))).unwrap_or_default()
+    pub fn flush(&self, gfid: &Gfid, owner: &Owner) -> Vec<PendingReply> {
+        let is_selected = |lock: &PosixLock| lock.owner == *owner;
+        self.with_inode(*gfid, owner.client, false, |inode| Ok(inode.posix.release(is_selected)))
+            .unwrap_or_default()
     }
 
     /// Handles RELEASE: drops the POSIX locks that were requested through this descriptor (flock(2)).
-    pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<Ticket> {
-        let is_meant = |lock: &Held| lock.owner.client == client && lock.fd == fd;
-        self.on(*gfid, client, false, |inode| Ok(inode.program.forget(is_meant))).unwrap_or_default()
+    pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<PendingReply> {
+        let is_selected = |lock: &PosixLock| lock.owner.client == client && lock.fd == fd;
+        self.with_inode(*gfid, client, false, |inode| Ok(inode.posix.remove(is_selected))).unwrap_or_default()
     }
 
     /// Records which mount a connection belongs to.
     pub(crate) fn identify(&self, client: ClientId, mount: u64) {
-        self.all().mounts.insert(client, mount);
+        self.table().mounts.insert(client, mount);
     }
 
     /// Transfers a client's granted POSIX locks to another client. Returns their number, or `None` if `from`
     /// has not identified its mount.
-    pub(crate) fn hand_over(&self, from: ClientId, to: ClientId) -> Option<usize> {
-        let mut all = self.all();
-        all.mounts.get(&from)?;
-        Some(all.inodes.values_mut().map(|inode| inode.program.hand_over(from, to)).sum())
+    pub(crate) fn transfer_posix_locks(&self, from: ClientId, to: ClientId) -> Option<usize> {
+        let mut table = self.table();
+        table.mounts.get(&from)?;
+        Some(table.inodes.values_mut().map(|inode| inode.posix.transfer(from, to)).sum())
     }
 
     /// Drops all granted and blocked locks of a disconnected client. Returns the replies to the requests that
     /// this unblocks.
-    pub fn forget(&self, client: ClientId) -> Vec<Ticket> {
-        let mut turns = Vec::new();
+    pub fn remove_client(&self, client: ClientId) -> Vec<PendingReply> {
+        let mut unblocked = Vec::new();
         let is_gone = |owner: &Owner| owner.client == client;
-        let mut all = self.all();
-        all.counts.remove(&client);
-        all.mounts.remove(&client);
-        for inode in all.inodes.values_mut() {
-            for queue in inode.ranges.values_mut() {
-                turns.extend(queue.forget(|lock| is_gone(&lock.owner)));
+        let mut table = self.table();
+        table.counts.remove(&client);
+        table.mounts.remove(&client);
+        for inode in table.inodes.values_mut() {
+            for queue in inode.inodelks.values_mut() {
+                unblocked.extend(queue.remove(|lock| is_gone(&lock.owner)));
             }
-            for queue in inode.entries.values_mut() {
-                turns.extend(queue.forget(|lock| is_gone(&lock.owner)));
+            for queue in inode.entrylks.values_mut() {
+                unblocked.extend(queue.remove(|lock| is_gone(&lock.owner)));
             }
-            turns.extend(inode.program.forget(|lock| is_gone(&lock.owner)));
-            inode.ranges.retain(|_, queue| !queue.is_empty());
-            inode.entries.retain(|_, queue| !queue.is_empty());
+            unblocked.extend(inode.posix.remove(|lock| is_gone(&lock.owner)));
+            inode.inodelks.retain(|_, queue| !queue.is_empty());
+            inode.entrylks.retain(|_, queue| !queue.is_empty());
         }
-        all.inodes.retain(|_, inode| inode.len() > 0);
-        turns.retain(|ticket| ticket.client != client);
-        turns
+        table.inodes.retain(|_, inode| inode.len() > 0);
+        unblocked.retain(|pending_reply| pending_reply.client != client);
+        unblocked
     }
 
     /// Whether another client holds or waits for an INODELK or ENTRYLK on an inode.
-    pub fn has_others(&self, gfid: &Gfid, client: ClientId) -> bool {
-        self.all().inodes.get(gfid).is_some_and(|inode| {
-            inode.ranges.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
-                || inode.entries.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
+    pub fn has_other_clients(&self, gfid: &Gfid, client: ClientId) -> bool {
+        self.table().inodes.get(gfid).is_some_and(|inode| {
+            inode.inodelks.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
+                || inode.entrylks.values().any(|queue| queue.count(|lock| lock.owner.client != client) > 0)
         })
     }
 
     /// Counts granted and blocked INODELKs in one domain, or in the domain that has the most if `domain` is
     /// `None`.
-    pub fn ranges_count(&self, gfid: &Gfid, domain: Option<&[u8]>) -> usize {
-        let all = self.all();
-        let Some(inode) = all.inodes.get(gfid) else { return 0 };
+    pub fn inodelk_count(&self, gfid: &Gfid, domain: Option<&[u8]>) -> usize {
+        let table = self.table();
+        let Some(inode) = table.inodes.get(gfid) else { return 0 };
         match domain {
-            Some(domain) => inode.ranges.get(domain).map_or(0, Queue::len),
-            None => inode.ranges.values().map(Queue::len).max().unwrap_or(0),
+            Some(domain) => inode.inodelks.get(domain).map_or(0, Queue::len),
+            None => inode.inodelks.values().map(Queue::len).max().unwrap_or(0),
         }
     }
 
     /// Counts granted and blocked ENTRYLKs that cover `name` (any name if `None`), in the domain that has the
     /// most.
-    pub fn entries_count(&self, gfid: &Gfid, name: Option<&[u8]>) -> usize {
-        let all = self.all();
-        let Some(inode) = all.inodes.get(gfid) else { return 0 };
+    pub fn entrylk_count(&self, gfid: &Gfid, name: Option<&[u8]>) -> usize {
+        let table = self.table();
+        let Some(inode) = table.inodes.get(gfid) else { return 0 };
         let of_name = |lock: &EntryLock| match name {
             Some(name) => lock.name.as_deref().is_none_or(|own| own == name),
             None => true,
         };
-        inode.entries.values().map(|queue| queue.count(of_name)).max().unwrap_or(0)
+        inode.entrylks.values().map(|queue| queue.count(of_name)).max().unwrap_or(0)
     }
 }
 
@@ -293,23 +303,32 @@ mod tests {
 
     const PAUSE: Duration = Duration::from_secs(3600);
 
-    fn claim(client: u64) -> Claim<'static> {
+    fn claim(client: u64) -> LockRequest<'static> {
         let client = ClientId(client);
         let owner = Owner { client, name: b"owner--A".to_vec() };
-        let ticket = Ticket { client, xid: 1, answer: Vec::new() };
-        Claim { gfid: ROOT, domain: b"dom", owner, pid: 101, ticket, pause: Some(PAUSE) }
+        let pending_reply = PendingReply { client, xid: 1, reply: Vec::new() };
+        LockRequest {
+            gfid: ROOT,
+            domain: b"dom",
+            owner,
+            pid: 101,
+            pending_reply,
+            contention_interval: Some(PAUSE),
+        }
     }
 
     /// The expected bytes were captured from GlusterFS 10.3 for the same requests.
     #[test]
-    fn who_has_what_another_wants_is_told_once() {
+    fn a_holder_gets_one_contention_upcall_per_interval() {
         let (locks, kind) = (Locks::default(), LockKind::Write as u32);
         let whole = LockRange { kind, pid: 77, ..LockRange::default() };
         let part = LockRange { start: 5, length: 10, ..whole.clone() };
         let (now, waits) = (LockCommand::Set as u32, LockCommand::SetWait as u32);
-        assert_eq!(locks.range(claim(1), &whole, now), Ok(Verdict::Done(Vec::new())));
-        let Ok(Verdict::Waits(notices)) = locks.range(claim(2), &part, waits) else { panic!("the request should block") };
-        let [Notice { client: ClientId(1), arguments, .. }] = &notices[..] else { panic!("{notices:?}") };
+        assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
+        let Ok(LockResult::Blocked(notices)) = locks.inodelk(claim(2), &part, waits) else {
+            panic!("the request should block")
+        };
+        let [Upcall { client: ClientId(1), arguments, .. }] = &notices[..] else { panic!("{notices:?}") };
         let hex: String = arguments.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,
@@ -317,54 +336,58 @@ mod tests {
              0000000100000000000000000000000000000000000000000000004d000000086f776e65722d2d41\
              0000006500000003646f6d0000000000"
         );
-        assert_eq!(locks.range(claim(3), &part, now), Ok(Verdict::Taken(Vec::new())));
+        assert_eq!(locks.inodelk(claim(3), &part, now), Ok(LockResult::Busy(Vec::new())));
     }
 
     #[test]
-    fn attributes_change_while_contents_are_locked() {
+    fn metadata_locks_do_not_conflict_with_data_locks() {
         let (locks, now) = (Locks::default(), LockCommand::Set as u32);
         let whole = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
         let attributes = LockRange { start: METADATA_START, ..whole.clone() };
-        assert_eq!(locks.range(claim(1), &whole, now), Ok(Verdict::Done(Vec::new())));
-        assert_eq!(locks.range(claim(2), &attributes, now), Ok(Verdict::Done(Vec::new())));
-        assert!(matches!(locks.range(claim(3), &attributes, now), Ok(Verdict::Taken(_))));
-        let given_back = LockRange { kind: LockKind::Unlock as u32, ..attributes.clone() };
-        assert_eq!(locks.range(claim(2), &given_back, now), Ok(Verdict::Done(Vec::new())));
-        assert_eq!(locks.range(claim(3), &attributes, now), Ok(Verdict::Done(Vec::new())));
+        assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
+        assert_eq!(locks.inodelk(claim(2), &attributes, now), Ok(LockResult::Done(Vec::new())));
+        assert!(matches!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Busy(_))));
+        let unlock = LockRange { kind: LockKind::Unlock as u32, ..attributes.clone() };
+        assert_eq!(locks.inodelk(claim(2), &unlock, now), Ok(LockResult::Done(Vec::new())));
+        assert_eq!(locks.inodelk(claim(3), &attributes, now), Ok(LockResult::Done(Vec::new())));
     }
 
     #[test]
-    fn who_is_interrupted_waits_no_longer() {
+    fn an_interrupt_cancels_only_blocked_requests() {
         let locks = Locks::default();
         let range = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
         let ask = |client| {
-            let Claim { gfid, owner, ticket, .. } = claim(client);
-            locks.program(gfid, owner, 3, &range, LockCommand::SetWait, ticket)
+            let LockRequest { gfid, owner, pending_reply, .. } = claim(client);
+            locks.posix_lock(gfid, owner, 3, &range, LockCommand::SetWait, pending_reply)
         };
-        assert_eq!(ask(1), Ok((Verdict::Done(Vec::new()), None)));
-        assert_eq!(ask(2), Ok((Verdict::Waits(Vec::new()), None)));
-        assert_eq!(locks.interrupt(ROOT, &claim(1).owner, &range), [], "a granted lock cannot be interrupted");
-        assert_eq!(locks.interrupt(ROOT, &claim(2).owner, &range), [claim(2).ticket]);
-        assert_eq!(locks.forget(ClientId(1)), [], "no request is blocked");
+        assert_eq!(ask(1), Ok((LockResult::Done(Vec::new()), None)));
+        assert_eq!(ask(2), Ok((LockResult::Blocked(Vec::new()), None)));
+        assert_eq!(
+            locks.interrupt(ROOT, &claim(1).owner, &range),
+            [],
+            "a granted lock cannot be interrupted"
+        );
+        assert_eq!(locks.interrupt(ROOT, &claim(2).owner, &range), [claim(2).pending_reply]);
+        assert_eq!(locks.remove_client(ClientId(1)), [], "no request is blocked");
     }
 
     #[test]
-    fn who_has_too_many_gets_no_more_and_others_do() {
+    fn the_lock_limit_applies_per_client() {
         let (locks, now) = (Locks::default(), LockCommand::Set as u32);
         let take = |client, number: u64| {
-            let wanted =
+            let requested =
                 LockRange { kind: LockKind::Write as u32, start: number, length: 1, ..LockRange::default() };
             // One lock per inode. The inodes need not exist.
             let gfid = u128::from(number).to_be_bytes();
-            locks.range(Claim { gfid, ..claim(client) }, &wanted, now)
+            locks.inodelk(LockRequest { gfid, ..claim(client) }, &requested, now)
         };
         for number in 0..LOCKS_MAX as u64 {
-            assert_eq!(take(1, number), Ok(Verdict::Done(Vec::new())));
+            assert_eq!(take(1, number), Ok(LockResult::Done(Vec::new())));
         }
         assert_eq!(take(1, u64::MAX - 1), Err(Errno::NOLCK));
-        assert_eq!(take(2, u64::MAX - 1), Ok(Verdict::Done(Vec::new())));
-        locks.forget(ClientId(1));
-        assert_eq!(take(1, 7), Ok(Verdict::Done(Vec::new())));
-        assert_eq!(locks.all().inodes.len(), 2);
+        assert_eq!(take(2, u64::MAX - 1), Ok(LockResult::Done(Vec::new())));
+        locks.remove_client(ClientId(1));
+        assert_eq!(take(1, 7), Ok(LockResult::Done(Vec::new())));
+        assert_eq!(locks.table().inodes.len(), 2);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustix::fs::{FileType, Mode, OFlags, Stat, XattrFlags};
 use rustix::io::{Errno, Result};
 
-use crate::disk::{Descriptor, Fd, ITSELF};
+use crate::disk::{Descriptor, EMPTY_PATH, Fd};
 
 /// The kernel's limit on the size of an xattr value (`XATTR_SIZE_MAX`).
 const XATTR_BYTES_MAX: usize = 64 << 10;
@@ -29,21 +29,21 @@ impl Object {
         Self::At(Arc::clone(directory), name.to_vec())
     }
 
-    fn place(&self) -> (&Fd, &[u8]) {
+    fn fd_and_path(&self) -> (&Fd, &[u8]) {
         match self {
-            Self::Open(fd) => (fd, ITSELF),
+            Self::Open(fd) => (fd, EMPTY_PATH),
             Self::At(directory, path) => (directory, path),
         }
     }
 
     pub fn stat(&self) -> Result<Stat> {
-        let (fd, path) = self.place();
+        let (fd, path) = self.fd_and_path();
         fd.stat(path)
     }
 
     /// Reads an xattr. Returns `None` if it does not exist.
     pub fn xattr(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let (fd, path) = self.place();
+        let (fd, path) = self.fd_and_path();
         let read = |buffer: &mut [u8]| fd.get_xattr(path, name, buffer);
         let mut small = [0; XATTR_BYTES];
         match read(&mut small) {
@@ -61,7 +61,7 @@ impl Object {
 
     /// Lists all xattr names. Invalid UTF-8 is replaced.
     pub fn xattr_names(&self) -> Result<Vec<String>> {
-        let (fd, path) = self.place();
+        let (fd, path) = self.fd_and_path();
         let read = |buffer: &mut [u8]| fd.list_xattrs(path, buffer);
         let mut buffer = vec![0; 1024];
         let length = match read(&mut buffer) {
@@ -76,12 +76,12 @@ impl Object {
     }
 
     pub fn set_xattr(&self, name: &str, value: &[u8], flags: XattrFlags) -> Result<()> {
-        let (fd, path) = self.place();
+        let (fd, path) = self.fd_and_path();
         fd.set_xattr(path, name, value, flags)
     }
 
     pub fn remove_xattr(&self, name: &str) -> Result<()> {
-        let (fd, path) = self.place();
+        let (fd, path) = self.fd_and_path();
         fd.remove_xattr(path, name)
     }
 
@@ -109,21 +109,21 @@ impl Pinned {
     /// Opens a regular file or directory. Rejects other types: a symbolic link could lead out of the brick, a
     /// device would be the server's own, and opening a FIFO blocks.
     pub fn open(&self, flags: OFlags) -> Result<Fd> {
-        match FileType::from_raw_mode(self.0.stat(ITSELF)?.st_mode) {
+        match FileType::from_raw_mode(self.0.stat(EMPTY_PATH)?.st_mode) {
             FileType::RegularFile | FileType::Directory => {}
             FileType::Symlink => return Err(Errno::LOOP),
             _ => return Err(Errno::INVAL),
         }
-        self.0.open(ITSELF, flags, Mode::empty())
+        self.0.open(EMPTY_PATH, flags, Mode::empty())
     }
 
     /// The inode number in the local file system.
     pub fn inode(&self) -> Result<u64> {
-        Ok(self.0.stat(ITSELF)?.st_ino)
+        Ok(self.0.stat(EMPTY_PATH)?.st_ino)
     }
 
     /// Creates a hard link to the inode.
     pub fn link(&self, directory: &Fd, name: &[u8]) -> Result<()> {
-        self.0.link(ITSELF, &**directory, name)
+        self.0.link(EMPTY_PATH, &**directory, name)
     }
 }

@@ -14,22 +14,22 @@ use rustix::io::Result;
 use uuid::Uuid;
 
 use crate::Brick;
-use crate::copying::is_link_file;
 use crate::disk::Fd;
+use crate::handle::Directory;
+use crate::migration::is_link_file;
 use crate::object::Object;
-use crate::tree::Directory;
 
 /// The directory of parked links, relative to the brick's root.
-pub const FOLDER: &str = ".glusterfs/unlink";
+pub const UNLINK_DIRECTORY: &str = ".glusterfs/unlink";
 
 /// A link in `.glusterfs/unlink`, removed on drop.
 #[derive(Debug)]
-pub struct Parked {
+pub struct ParkedLink {
     root: Fd,
     path: String,
 }
 
-impl Drop for Parked {
+impl Drop for ParkedLink {
     fn drop(&mut self) {
         // A leftover link is removed at the next start.
         let _ = self.root.unlink(self.path.as_bytes(), AtFlags::empty());
@@ -38,20 +38,23 @@ impl Drop for Parked {
 
 /// Removes the links that an earlier brick process left behind.
 pub fn clear(root: &Fd) -> Result<()> {
-    let folder = root.open_directory(FOLDER.as_bytes())?;
-    folder.names(|_| true, usize::MAX)?.iter().try_for_each(|name| folder.unlink(name, AtFlags::empty()))
+    let directory = root.open_directory(UNLINK_DIRECTORY.as_bytes())?;
+    directory
+        .names(|_| true, usize::MAX)?
+        .iter()
+        .try_for_each(|name| directory.unlink(name, AtFlags::empty()))
 }
 
 impl Brick {
     /// Parks an inode that is about to lose its handle, if it is an open link file. `name_key` is the
     /// gfid2path xattr of its last name.
     pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
-        let Some(object) = self.opened.object(gfid) else { return Ok(()) };
+        let Some(object) = self.open_inodes.object(gfid) else { return Ok(()) };
         if is_link_file(&object)? {
             let (root, path) =
-                (Arc::clone(&self.tree.root.fd), format!("{FOLDER}/{}", Uuid::from_bytes(*gfid)));
+                (Arc::clone(&self.tree.root.fd), format!("{UNLINK_DIRECTORY}/{}", Uuid::from_bytes(*gfid)));
             object.pin()?.link(&root, path.as_bytes())?;
-            self.opened.park(*gfid, Parked { root, path });
+            self.open_inodes.park(*gfid, ParkedLink { root, path });
             object.remove_xattr(name_key)?;
         }
         Ok(())
@@ -67,7 +70,7 @@ impl Brick {
     ) -> Result<()> {
         let file = object.pin()?;
         file.link(&directory.fd, name)?;
-        self.opened.unpark(gfid);
+        self.open_inodes.unpark(gfid);
         self.tree.add_file(gfid, &file)
     }
 }

@@ -15,11 +15,11 @@ pub struct Policy {
     /// `read-only`: modifying requests fail with EROFS.
     pub is_read_only: bool,
     /// `worm`: existing files cannot be opened for writing, renamed or deleted.
-    pub is_write_once: bool,
+    pub is_worm: bool,
     /// `reserve`: the disk space that clients may not use.
     pub reserve: Reserve,
     /// `shared-brick-count`: the number of bricks on this file system. Each reports an equal share in STATFS.
-    pub shared_by: u64,
+    pub shared_brick_count: u64,
     /// `brick-uid` and `brick-gid`: the owner of the brick's root directory.
     pub owner: (Option<u32>, Option<u32>),
     /// `create-mask` and `force-create-mode`, applied to everything but directories.
@@ -27,22 +27,22 @@ pub struct Policy {
     /// `create-directory-mask` and `force-directory-mode`, applied to directories.
     pub directory_modes: Modes,
     /// `max-hardlinks`: the most names that a file may have. 0 leaves only the file system's limit.
-    pub names_max: u64,
+    pub max_hardlinks: u64,
     /// `health-check-interval`: how often the disk is checked. `None` disables the check.
     pub health_interval: Option<Duration>,
     /// `health-check-timeout`: how long one check may take.
     pub health_timeout: Duration,
     /// `notify-contention` and `notify-contention-delay`: the minimum interval between contention upcalls for
     /// one lock. `None` disables them.
-    pub contention_pause: Option<Duration>,
+    pub contention_interval: Option<Duration>,
     /// `cache-invalidation` and `cache-invalidation-timeout`: how long after an access a client receives
     /// invalidations for the inode. `None` disables them.
-    pub cached_for: Option<Duration>,
+    pub invalidation_timeout: Option<Duration>,
     /// `ctime`: times come from the clients and are stored in an xattr, so they are equal on all bricks.
-    pub keeps_times: bool,
+    pub stores_times: bool,
     /// `selinux`: clients' labels are stored in `trusted.glusterfs.selinux`, where the server's kernel
     /// ignores them.
-    pub keeps_labels: bool,
+    pub stores_selinux_labels: bool,
 }
 
 impl Default for Policy {
@@ -50,19 +50,19 @@ impl Default for Policy {
         Self {
             is_arbiter: false,
             is_read_only: false,
-            is_write_once: false,
+            is_worm: false,
             reserve: Reserve::Percent(1.0),
-            shared_by: 1,
+            shared_brick_count: 1,
             owner: (None, None),
             file_modes: Modes::default(),
             directory_modes: Modes::default(),
-            names_max: 100,
+            max_hardlinks: 100,
             health_interval: Some(Duration::from_secs(30)),
             health_timeout: Duration::from_secs(20),
-            contention_pause: Some(Duration::from_secs(5)),
-            cached_for: None,
-            keeps_times: true,
-            keeps_labels: false,
+            contention_interval: Some(Duration::from_secs(5)),
+            invalidation_timeout: None,
+            stores_times: true,
+            stores_selinux_labels: false,
         }
     }
 }
@@ -71,20 +71,20 @@ impl Default for Policy {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Modes {
     /// Bits outside this mask are cleared.
-    pub kept: u32,
+    pub mask: u32,
     /// These bits are always set.
     pub forced: u32,
 }
 
 impl Default for Modes {
     fn default() -> Self {
-        Self { kept: 0o777, forced: 0 }
+        Self { mask: 0o777, forced: 0 }
     }
 }
 
 impl Modes {
     pub(crate) const fn apply(self, mode: u32) -> u32 {
-        mode & !0o777 | mode & self.kept & 0o777 | self.forced & 0o777
+        mode & !0o777 | mode & self.mask & 0o777 | self.forced & 0o777
     }
 }
 
@@ -105,16 +105,16 @@ impl Brick {
     ///
     /// # Errors
     /// If the owner of the root directory cannot be changed.
-    pub fn change_policy(&self, policy: Policy) -> Result<(), SetupError> {
+    pub fn set_policy(&self, policy: Policy) -> Result<(), SetupError> {
         let (uid, gid) = policy.owner;
         if (uid, gid) != (None, None) {
             self.tree.root.fd.chown(uid, gid).map_err(|errno| {
-                let path = self.options.directory.clone();
+                let path = self.config.directory.clone();
                 SetupError::System("cannot change the owner of the brick directory", path, errno)
             })?;
         }
         *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
-        self.look_at_space();
+        self.check_reserve();
         Ok(())
     }
 }

@@ -4,7 +4,7 @@
 use crate::{Brick, Client, ClientId};
 
 /// Set in the id of a placeholder client. No connection has this bit.
-const KEEPER: u64 = 1 << 63;
+const PLACEHOLDER_BIT: u64 = 1 << 63;
 
 impl Brick {
     /// Records which mount the client belongs to. A lock owner is the same across all connections of one
@@ -16,11 +16,11 @@ impl Brick {
     /// Moves a disconnected client's reclaimable locks and files to a placeholder client, which holds them
     /// until [`Brick::release_client`]. Returns `None` if there is nothing to reclaim.
     pub fn keep_for_reclaim(&self, client: &Client) -> Option<Client> {
-        let keeper = Client::new(ClientId(client.id.0 | KEEPER));
-        let locks = self.locks.hand_over(client.id, keeper.id)?;
-        let files = client
-            .files
-            .hand_over(&keeper.files, |file| !file.is_directory && self.tree.object(&file.gfid).is_err());
-        (locks + files > 0).then_some(keeper)
+        let placeholder = Client::new(ClientId(client.id.0 | PLACEHOLDER_BIT));
+        let locks = self.locks.transfer_posix_locks(client.id, placeholder.id)?;
+        let files = client.fd_table.transfer(&placeholder.fd_table, |file| {
+            !file.is_directory && self.tree.object(&file.gfid).is_err()
+        });
+        (locks + files > 0).then_some(placeholder)
     }
 }

@@ -10,30 +10,30 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use crate::Brick;
-use crate::attributes::Turns;
+use crate::attributes::StripedLocks;
 use crate::disk::{Fd, Local};
+use crate::fd_table::OpenInodes;
+use crate::handle::HandleTree;
 use crate::index::Index;
-use crate::interest::Interests;
 use crate::locks::Locks;
 use crate::object::Object;
-use crate::opened::Opened;
 use crate::policy::Policy;
 use crate::statistics::Statistics;
-use crate::tree::Tree;
+use crate::upcall::UpcallRegistry;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
-const FOLDERS: [(&str, u32); 6] = [
-    (brick::PRIVATE, 0o600),
+const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
+    (brick::INTERNAL_DIR, 0o600),
     (".glusterfs/indices", 0o600),
     (".glusterfs/landfill", 0o755),
-    (crate::parked::FOLDER, 0o600),
+    (crate::parked::UNLINK_DIRECTORY, 0o600),
     (".glusterfs/changelogs", 0o600),
     (".glusterfs/changelogs/htime", 0o600),
 ];
 
 /// The settings that identify a brick. They are fixed while it is open.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct BrickConfig {
     /// The absolute path of the brick's root.
     pub directory: PathBuf,
     /// Must match the root's `trusted.glusterfs.volume-id` xattr.
@@ -60,7 +60,7 @@ impl std::error::Error for SetupError {}
 impl std::fmt::Display for SetupError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::System(what, path, error) => write!(f, "{}: {what}: {error}", path.display()),
+            Self::System(step, path, error) => write!(f, "{}: {step}: {error}", path.display()),
             Self::OtherVolume(path, id) => write!(
                 f,
                 "{} belongs to the volume with the id {id} (attribute {}); check that the right file system is mounted there",
@@ -77,9 +77,10 @@ impl Brick {
     ///
     /// # Errors
     /// If the directory is missing, does not support xattrs, or belongs to another volume.
-    pub fn open(options: Options, policy: Policy) -> Result<Self, SetupError> {
-        let root = Local::root(&options.directory)
-            .map_err(|error| SetupError::System("cannot open the brick directory", options.directory.clone(), error))?;
+    pub fn open(options: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
+        let root = Local::root(&options.directory).map_err(|error| {
+            SetupError::System("cannot open the brick directory", options.directory.clone(), error)
+        })?;
         Self::open_on(root, options, policy)
     }
 
@@ -87,17 +88,17 @@ impl Brick {
     ///
     /// # Errors
     /// As for [`Brick::open`].
-    pub fn open_on(root: Fd, options: Options, policy: Policy) -> Result<Self, SetupError> {
-        let path = options.directory.clone();
-        let system = |what| {
+    pub fn open_on(root: Fd, config: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
+        let path = config.directory.clone();
+        let system = |step| {
             let path = path.clone();
-            move |error| SetupError::System(what, path, error)
+            move |error| SetupError::System(step, path, error)
         };
-        let tree = Tree::new(root);
+        let tree = HandleTree::new(root);
         let root = tree.root.object();
-        Self::mark(&root, &options, &path)?;
-        for (folder, mode) in FOLDERS {
-            match tree.root.fd.mkdir(folder.as_bytes(), Mode::from_raw_mode(mode)) {
+        Self::claim_root(&root, &config, &path)?;
+        for (directory, mode) in PRIVATE_DIRECTORIES {
+            match tree.root.fd.mkdir(directory.as_bytes(), Mode::from_raw_mode(mode)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
             }
@@ -105,35 +106,36 @@ impl Brick {
         tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
         crate::parked::clear(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
         let handle = brick::handle(&ROOT);
-        for length in [brick::PRIVATE.len() + 3, brick::PRIVATE.len() + 6] {
+        for length in [brick::INTERNAL_DIR.len() + 3, brick::INTERNAL_DIR.len() + 6] {
             let _ = tree.root.fd.mkdir(&handle.as_bytes()[..length], Mode::RWXU);
         }
         match tree.root.fd.symlink(handle.as_bytes(), b"../../..") {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(system("cannot create the gfid handle of the root")(error)),
         }
-        let index = Index::open(&tree, &options.volume).map_err(system("cannot open the heal index"))?;
+        let index = Index::open(&tree, &config.volume).map_err(system("cannot open the heal index"))?;
         let brick = Self {
-            options,
+            config,
             policy: RwLock::default(),
             tree,
-            turns: Turns::default(),
-            writes: Turns::default(),
-            opened: Opened::default(),
+            inode_locks: StripedLocks::default(),
+            write_locks: StripedLocks::default(),
+            open_inodes: OpenInodes::default(),
             index,
             locks: Locks::default(),
             leases: crate::leases::Leases::default(),
-            interests: Interests::default(),
+            upcall_registry: UpcallRegistry::default(),
             statistics: Statistics::default(),
             is_full: AtomicBool::new(false),
         };
-        brick.change_policy(policy)?;
+        brick.set_policy(policy)?;
         Ok(brick)
     }
 
     /// Checks the root's volume id. Marks an unmarked root with the volume id and the root gfid.
-    fn mark(root: &Object, options: &Options, path: &Path) -> Result<(), SetupError> {
-        let system = |error| SetupError::System("cannot read or write extended attributes", path.to_owned(), error);
+    fn claim_root(root: &Object, options: &BrickConfig, path: &Path) -> Result<(), SetupError> {
+        let system =
+            |error| SetupError::System("cannot read or write extended attributes", path.to_owned(), error);
         let own = options.volume_id.as_bytes();
         match root.xattr(brick::VOLUME_ID).map_err(system)? {
             None => root.set_xattr(brick::VOLUME_ID, own, XattrFlags::CREATE).map_err(system)?,

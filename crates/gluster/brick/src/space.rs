@@ -7,7 +7,7 @@ use gluster_format::fop::StatFs;
 use rustix::fs::StatVfs;
 
 use crate::Brick;
-use crate::answer::Outcome;
+use crate::outcome::Outcome;
 
 /// The amount of disk space that clients may not use.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,11 +28,11 @@ impl Reserve {
 
 impl Brick {
     /// Rereads the free space and records whether it has fallen to the reserve.
-    pub fn look_at_space(&self) {
+    pub fn check_reserve(&self) {
         let reserve = self.policy().reserve;
         if let Ok(disk) = self.tree.root.fd.statvfs() {
-            let kept = reserve.blocks(&disk);
-            self.is_full.store(kept > 0 && disk.f_bfree <= kept, Ordering::Relaxed);
+            let reserved = reserve.blocks(&disk);
+            self.is_full.store(reserved > 0 && disk.f_bfree <= reserved, Ordering::Relaxed);
         }
     }
 
@@ -48,7 +48,7 @@ impl Brick {
     pub(crate) fn statfs(&self) -> Outcome<StatFs> {
         let disk = self.tree.root.fd.statvfs()?;
         let policy = self.policy();
-        let shared = policy.shared_by.max(1);
+        let shared = policy.shared_brick_count.max(1);
         let bfree = disk.f_bfree.saturating_sub(policy.reserve.blocks(&disk));
         Ok(StatFs {
             bsize: disk.f_bsize,

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant, SystemTime};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::program::Fop;
-use gluster_format::statistics::{Calls, OPERATIONS, Period, SIZES};
+use gluster_format::statistics::{FopStats, OPERATIONS, Period, SIZES};
 use lru::LruCache;
 
 use crate::Brick;
-use crate::serve::Answer;
+use crate::dispatch::Response;
 
 /// The number of files in each top list. The least recently used file is evicted first.
 const FILES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
 
 /// A ranking of `gluster volume top`, with upstream's numbers (`gf1_cli_top_op`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Busy {
+pub enum TopOp {
     /// Files by number of opens.
     Open = 1,
     /// Files by number of reads.
@@ -39,14 +39,14 @@ pub enum Busy {
 
 /// A file's score in one top list.
 #[derive(Clone, Copy, Debug)]
-pub struct Busyness {
+pub struct TopScore {
     /// A call count, or a throughput in MB/s.
     pub value: u64,
     /// When the value was last updated.
     pub at: SystemTime,
 }
 
-impl Busy {
+impl TopOp {
     const ALL: [Self; 7] = [
         Self::Open,
         Self::Read,
@@ -58,11 +58,11 @@ impl Busy {
     ];
 
     /// Converts a `gf1_cli_top_op` number.
-    pub fn of(number: i64) -> Option<Self> {
+    pub fn from_number(number: i64) -> Option<Self> {
         Self::ALL.into_iter().find(|busy| *busy as i64 == number)
     }
 
-    fn with(request: &Request<'_>) -> Option<(Self, Gfid)> {
+    fn for_request(request: &Request<'_>) -> Option<(Self, Gfid)> {
         Some(match request {
             Request::Open(r) => (Self::Open, r.gfid),
             Request::Read(r) => (Self::Read, r.gfid),
@@ -79,13 +79,13 @@ impl Busy {
 struct Latency {
     count: u64,
     total: Duration,
-    least: Duration,
-    most: Duration,
+    min: Duration,
+    max: Duration,
 }
 
 /// The counters of one profiling period.
 #[derive(Clone, Debug)]
-struct Counted {
+struct PeriodCounters {
     since: Instant,
     read_bytes: u64,
     written_bytes: u64,
@@ -94,7 +94,7 @@ struct Counted {
     calls: [Latency; OPERATIONS.len()],
 }
 
-impl Counted {
+impl PeriodCounters {
     fn new() -> Self {
         Self {
             since: Instant::now(),
@@ -106,7 +106,7 @@ impl Counted {
         }
     }
 
-    fn add(&mut self, procedure: Fop, took: Duration, bytes: u64) {
+    fn add(&mut self, procedure: Fop, latency_sample: Duration, bytes: u64) {
         let size = (bytes.checked_ilog2().unwrap_or(0) as usize).min(SIZES - 1);
         match procedure {
             Fop::Read => {
@@ -120,21 +120,21 @@ impl Counted {
             _ => {}
         }
         let latency = &mut self.calls[procedure.operation()];
-        latency.least = if latency.count == 0 { took } else { latency.least.min(took) };
-        latency.most = latency.most.max(took);
-        latency.total += took;
+        latency.min = if latency.count == 0 { latency_sample } else { latency.min.min(latency_sample) };
+        latency.max = latency.max.max(latency_sample);
+        latency.total += latency_sample;
         latency.count += 1;
     }
 
     fn period(&self, interval: Option<u32>) -> Period {
         let nanoseconds = |time: Duration| time.as_nanos() as f64;
         let calls = self.calls.iter().enumerate().filter(|(_, latency)| latency.count != 0);
-        let calls = calls.map(|(operation, latency)| Calls {
+        let calls = calls.map(|(operation, latency)| FopStats {
             operation,
             count: latency.count,
             mean_ns: nanoseconds(latency.total) / latency.count as f64,
-            least_ns: nanoseconds(latency.least),
-            most_ns: nanoseconds(latency.most),
+            min_ns: nanoseconds(latency.min),
+            max_ns: nanoseconds(latency.max),
         });
         Period {
             interval,
@@ -150,11 +150,11 @@ impl Counted {
 
 #[derive(Debug)]
 struct Counters {
-    whole: Counted,
+    cumulative: PeriodCounters,
     /// Counts since the last `profile info` that started a new interval.
-    interval: Counted,
+    interval: PeriodCounters,
     intervals: u32,
-    busy: [LruCache<Gfid, Busyness>; Busy::ALL.len()],
+    top: [LruCache<Gfid, TopScore>; TopOp::ALL.len()],
 }
 
 /// The profile counters and top lists of one brick.
@@ -163,9 +163,9 @@ pub struct Statistics(Mutex<Counters>);
 
 impl Default for Statistics {
     fn default() -> Self {
-        let whole = Counted::new();
-        let busy = array::from_fn(|_| LruCache::sparse(FILES_MAX));
-        Self(Mutex::new(Counters { interval: whole.clone(), whole, intervals: 0, busy }))
+        let cumulative = PeriodCounters::new();
+        let top = array::from_fn(|_| LruCache::sparse(FILES_MAX));
+        Self(Mutex::new(Counters { interval: cumulative.clone(), cumulative, intervals: 0, top }))
     }
 }
 
@@ -177,72 +177,72 @@ impl Statistics {
 
 impl Brick {
     /// Adds a served request to the profile and the top lists.
-    pub fn count(&self, request: &Request<'_>, answer: &Answer, took: Duration) {
+    pub fn record_call(&self, request: &Request<'_>, answer: &Response, latency_sample: Duration) {
         let procedure = request.procedure();
         let bytes = match request {
             Request::Write(write) => u64::from(write.size),
             _ => answer.payload.len() as u64,
         };
         let mut counters = self.statistics.counters();
-        counters.whole.add(procedure, took, bytes);
-        counters.interval.add(procedure, took, bytes);
-        let Some((busy, gfid)) = Busy::with(request) else { return };
-        let now = Busyness { value: 0, at: SystemTime::now() };
-        let used = counters.busy[busy as usize - 1].get_or_insert_mut(gfid, || now);
-        *used = Busyness { value: used.value + 1, ..now };
+        counters.cumulative.add(procedure, latency_sample, bytes);
+        counters.interval.add(procedure, latency_sample, bytes);
+        let Some((busy, gfid)) = TopOp::for_request(request) else { return };
+        let now = TopScore { value: 0, at: SystemTime::now() };
+        let used = counters.top[busy as usize - 1].get_or_insert_mut(gfid, || now);
+        *used = TopScore { value: used.value + 1, ..now };
         let speed = match busy {
-            Busy::Read => Busy::ReadSpeed,
-            Busy::Write => Busy::WriteSpeed,
+            TopOp::Read => TopOp::ReadSpeed,
+            TopOp::Write => TopOp::WriteSpeed,
             _ => return,
         };
         // Bytes per microsecond equal MB/s.
-        let value = u128::from(bytes) / took.as_micros().max(1);
-        let fastest = counters.busy[speed as usize - 1].get_or_insert_mut(gfid, || now);
+        let value = u128::from(bytes) / latency_sample.as_micros().max(1);
+        let fastest = counters.top[speed as usize - 1].get_or_insert_mut(gfid, || now);
         if value >= u128::from(fastest.value) {
-            *fastest = Busyness { value: value as u64, ..now };
+            *fastest = TopScore { value: value as u64, ..now };
         }
     }
 
     /// Returns the cumulative profile and that of the current interval. With `starts_interval`, also starts a
     /// new interval.
-    pub fn periods(&self, begins_anew: bool) -> [Period; 2] {
+    pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
         let mut counters = self.statistics.counters();
-        let both = [counters.whole.period(None), counters.interval.period(Some(counters.intervals))];
-        if begins_anew {
-            counters.interval = Counted::new();
+        let both = [counters.cumulative.period(None), counters.interval.period(Some(counters.intervals))];
+        if starts_interval {
+            counters.interval = PeriodCounters::new();
             counters.intervals += 1;
         }
         both
     }
 
     /// Resets both profile periods and the high-water mark of open files.
-    pub fn forget_periods(&self) {
+    pub fn clear_profile(&self) {
         let mut counters = self.statistics.counters();
-        counters.whole = Counted::new();
-        counters.interval = counters.whole.clone();
+        counters.cumulative = PeriodCounters::new();
+        counters.interval = counters.cumulative.clone();
         counters.intervals = 0;
-        self.opened.forget_most();
+        self.open_inodes.reset_peak();
     }
 
     /// Returns up to `files_max` files of one top list with their paths, highest score first. Omits deleted
     /// files.
-    pub fn busiest(&self, with: Busy, files_max: usize) -> Vec<(Busyness, Vec<u8>)> {
+    pub fn top_files(&self, ranking: TopOp, files_max: usize) -> Vec<(TopScore, Vec<u8>)> {
         let counters = self.statistics.counters();
-        let known = counters.busy[with as usize - 1].iter();
-        let mut files: Vec<(Busyness, Gfid)> = known.map(|(gfid, busy)| (*busy, *gfid)).collect();
+        let known = counters.top[ranking as usize - 1].iter();
+        let mut files: Vec<(TopScore, Gfid)> = known.map(|(gfid, busy)| (*busy, *gfid)).collect();
         drop(counters);
         files.sort_unstable_by_key(|(busy, gfid)| std::cmp::Reverse((busy.value, *gfid)));
-        let there = files.into_iter().filter_map(|(busy, gfid)| Some((busy, self.path(&gfid).ok()?)));
-        there.take(files_max).collect()
+        let existing = files.into_iter().filter_map(|(busy, gfid)| Some((busy, self.path(&gfid).ok()?)));
+        existing.take(files_max).collect()
     }
 
     /// Empties all top lists.
-    pub fn forget_busiest(&self) {
-        self.statistics.counters().busy.iter_mut().for_each(LruCache::clear);
+    pub fn clear_top(&self) {
+        self.statistics.counters().top.iter_mut().for_each(LruCache::clear);
     }
 
     /// The current and highest number of open files.
-    pub fn open_files(&self) -> crate::OpenFiles {
-        self.opened.files()
+    pub fn open_files(&self) -> crate::OpenFileCount {
+        self.open_inodes.file_count()
     }
 }

@@ -8,7 +8,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use rustix::io::{Errno, Result};
 
-use crate::answer::Outcome;
+use crate::outcome::Outcome;
 use crate::{Brick, Client};
 
 impl Brick {
@@ -28,7 +28,7 @@ impl Brick {
 impl Client {
     /// Replaces the root gfid in a request with that of the mounted subdirectory. Returns `None` if the
     /// client mounted the whole volume.
-    pub(crate) fn translate<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
+    pub(crate) fn translate_root<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
         let (root, mut request) = (self.root.get()?, request.clone());
         gfids(&mut request).into_iter().filter(|gfid| **gfid == ROOT).for_each(|gfid| *gfid = *root);
         Some(request)
@@ -36,7 +36,11 @@ impl Client {
 
     /// If a reply describes the mounted subdirectory, rewrites its gfid and inode number to those of a
     /// volume's root.
-    pub(crate) fn show<B>(&self, mut outcome: Outcome<B>, of: fn(&mut B) -> &mut Iatt) -> Outcome<B> {
+    pub(crate) fn present_as_root<B>(
+        &self,
+        mut outcome: Outcome<B>,
+        of: fn(&mut B) -> &mut Iatt,
+    ) -> Outcome<B> {
         if let Ok(attributes) = outcome.as_mut().map(|done| of(&mut done.body))
             && self.root.get() == Some(&attributes.gfid)
         {

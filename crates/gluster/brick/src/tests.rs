@@ -9,8 +9,8 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::copying::GIVES_WAY;
-use crate::{Brick, Call, Client, ClientId, Options, Policy};
+use crate::migration::AVOID_OVERWRITE;
+use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy};
 
 /// Creating entries needs root. Prints a skip message for any other user.
 fn is_root(test: &str) -> bool {
@@ -21,9 +21,9 @@ fn is_root(test: &str) -> bool {
     is_root
 }
 
-fn options(folder: &TempDir) -> Options {
-    Options {
-        directory: folder.path().to_owned(),
+fn options(brick_dir: &TempDir) -> BrickConfig {
+    BrickConfig {
+        directory: brick_dir.path().to_owned(),
         volume_id: Uuid::new_v4(),
         volume: "v".into(),
         host: "here".into(),
@@ -31,17 +31,17 @@ fn options(folder: &TempDir) -> Options {
     }
 }
 
-fn wishes(gfid: &Gfid) -> Dict<'static> {
+fn gfid_xdata(gfid: &Gfid) -> Dict<'static> {
     Dict::from_iter([(&b"gfid-req"[..], Value::Binary(gfid.to_vec().into()))])
 }
 
 #[test]
-fn a_directory_that_is_looked_up_while_it_is_made_is_the_makers() {
+fn a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid() {
     if !is_root("a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let served = Brick::open(options(&folder), Policy::default()).expect("a brick");
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
     let names: Vec<(String, Gfid)> =
         (0..300).map(|number| (number.to_string(), Uuid::new_v4().into_bytes())).collect();
     let caller = Caller::default();
@@ -51,7 +51,7 @@ fn a_directory_that_is_looked_up_while_it_is_made_is_the_makers() {
         scope.spawn(move || {
             let call = Call { caller, client: &other };
             for (name, gfid) in names {
-                let xdata = wishes(&Uuid::new_v4().into_bytes());
+                let xdata = gfid_xdata(&Uuid::new_v4().into_bytes());
                 let request =
                     Lookup { parent: ROOT, name: name.as_bytes().into(), xdata, ..Lookup::default() };
                 let found = loop {
@@ -68,7 +68,8 @@ fn a_directory_that_is_looked_up_while_it_is_made_is_the_makers() {
         let call = Call { caller, client: &client };
         for (name, gfid) in names {
             let name = name.as_bytes().into();
-            let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: wishes(gfid), ..MkDir::default() };
+            let request =
+                MkDir { parent: ROOT, mode: 0o755, name, xdata: gfid_xdata(gfid), ..MkDir::default() };
             let made = served.mkdir(&call, &request).map(drop).map_err(|failed| failed.errno);
             assert_eq!(made, Ok(()));
         }
@@ -80,8 +81,8 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     if !is_root("a_name_without_its_handle_gets_one_when_it_is_looked_up") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let options = options(&folder);
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let options = options(&brick_dir);
     let served = Brick::open(options.clone(), Policy::default()).expect("a brick");
     let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
     let call = Call { caller: &caller, client: &client };
@@ -89,16 +90,17 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     let [directory, file, link] = &gfids;
     let (parent, mode) = (ROOT, 0o755);
     let request =
-        MkDir { parent, mode, name: b"old"[..].into(), xdata: wishes(directory), ..MkDir::default() };
+        MkDir { parent, mode, name: b"old"[..].into(), xdata: gfid_xdata(directory), ..MkDir::default() };
     assert!(served.mkdir(&call, &request).is_ok());
     let mode = FileType::RegularFile.as_raw_mode() | 0o644;
-    let request = MkNod { parent, mode, name: b"file"[..].into(), xdata: wishes(file), ..MkNod::default() };
+    let request =
+        MkNod { parent, mode, name: b"file"[..].into(), xdata: gfid_xdata(file), ..MkNod::default() };
     assert!(served.mknod(&call, &request).is_ok());
     let (name, target) = (b"link"[..].into(), b"nowhere"[..].into());
-    let request = SymLink { parent, name, target, xdata: wishes(link), ..SymLink::default() };
+    let request = SymLink { parent, name, target, xdata: gfid_xdata(link), ..SymLink::default() };
     assert!(served.symlink(&call, &request).is_ok());
-    let handle = |gfid: &Gfid| folder.path().join(&*brick::handle(gfid));
-    let told = std::fs::read_link(handle(directory)).expect("a directory's handle");
+    let handle = |gfid: &Gfid| brick_dir.path().join(&*brick::handle(gfid));
+    let old_target = std::fs::read_link(handle(directory)).expect("a directory's handle");
     let (old_name, new_name) = (b"old"[..].into(), b"directory"[..].into());
     let request = Rename { old_parent: ROOT, old_name, new_parent: ROOT, new_name, ..Rename::default() };
     assert!(served.rename(&call, &request).is_ok());
@@ -106,7 +108,7 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
 
     // Leave the directory with a stale handle and the other inodes with none.
     gfids.iter().for_each(|gfid| std::fs::remove_file(handle(gfid)).expect("a handle"));
-    std::os::unix::fs::symlink(told, handle(directory)).expect("the old handle");
+    std::os::unix::fs::symlink(old_target, handle(directory)).expect("the old handle");
     let served = Brick::open(options, Policy::default()).expect("a brick");
     for (name, gfid) in ["directory", "file", "link"].into_iter().zip(&gfids) {
         let request = Lookup { parent: ROOT, name: name.as_bytes().into(), ..Lookup::default() };
@@ -117,31 +119,31 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
 }
 
 #[test]
-fn who_copies_a_file_covers_nothing_that_others_have_written() {
+fn migration_does_not_overwrite_client_writes() {
     if !is_root("migration_does_not_overwrite_client_writes") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let served = Brick::open(options(&folder), Policy::default()).expect("a brick");
+    let brick_dir = tempfile::tempdir().expect("a temporary directory");
+    let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
     let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
     let call = Call { caller: &caller, client: &client };
     let gfid = Uuid::new_v4().into_bytes();
     let mode = FileType::RegularFile.as_raw_mode() | 0o644;
-    let (parent, xdata) = (ROOT, wishes(&gfid));
+    let (parent, xdata) = (ROOT, gfid_xdata(&gfid));
     let request = MkNod { parent, mode, name: b"file"[..].into(), xdata, ..MkNod::default() };
     assert!(served.mknod(&call, &request).is_ok());
-    let asking = |wish: &'static str| Dict::from_iter([(wish.as_bytes(), Value::text("1"))]);
-    let write = |wish, bytes: &[u8]| {
-        let (fd, size, xdata) = (ANONYMOUS_FD, bytes.len() as u32, asking(wish));
+    let xdata_with = |key: &'static str| Dict::from_iter([(key.as_bytes(), Value::text("1"))]);
+    let write = |key, bytes: &[u8]| {
+        let (fd, size, xdata) = (ANONYMOUS_FD, bytes.len() as u32, xdata_with(key));
         let written = served.write(&call, &Write { gfid, fd, size, xdata, ..Write::default() }, bytes);
         written.map(drop).map_err(|failed| failed.errno)
     };
-    assert_eq!(write(GIVES_WAY, b"old"), Ok(()));
-    assert_eq!(write(brick::CHANGED, b"new"), Ok(()));
-    assert_eq!(write(GIVES_WAY, b"old"), Err(Errno::BUSY));
-    assert_eq!(std::fs::read(folder.path().join("file")).expect("the file"), b"new");
+    assert_eq!(write(AVOID_OVERWRITE, b"old"), Ok(()));
+    assert_eq!(write(brick::PROTECT_WRITES, b"new"), Ok(()));
+    assert_eq!(write(AVOID_OVERWRITE, b"old"), Err(Errno::BUSY));
+    assert_eq!(std::fs::read(brick_dir.path().join("file")).expect("the file"), b"new");
     // The rebalance process restarts the copy.
-    let request = Lookup { gfid, xdata: asking("glusterfs.clean.writexattr"), ..Lookup::default() };
+    let request = Lookup { gfid, xdata: xdata_with("glusterfs.clean.writexattr"), ..Lookup::default() };
     assert!(served.lookup(&call, &request).is_ok());
-    assert_eq!(write(GIVES_WAY, b"now"), Ok(()));
+    assert_eq!(write(AVOID_OVERWRITE, b"now"), Ok(()));
 }

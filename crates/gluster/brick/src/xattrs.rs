@@ -8,12 +8,12 @@ use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
-use crate::acting::Acting;
-use crate::answer::{Done, Outcome};
-use crate::attributes::Whose;
-use crate::disk::ITSELF;
-use crate::interest::SET;
+use crate::attributes::TimeScope;
+use crate::credentials::CredentialsGuard;
+use crate::disk::EMPTY_PATH;
 use crate::object::Object;
+use crate::outcome::{Outcome, Success};
+use crate::upcall::UP_ATTR_FLAGS;
 use crate::{Brick, Call};
 
 /// The xdata key that requests the pre-op and post-op attributes.
@@ -34,28 +34,28 @@ const PATH: [&[u8]; 2] = [b"glusterfs.gfid2path", b"glusterfs.gfidtopath"];
 
 /// A client's SELinux label is stored under another name, because the server's kernel would interpret
 /// `security.selinux` itself.
-const LABEL: &str = "security.selinux";
-const KEPT_LABEL: &str = "trusted.glusterfs.selinux";
+const SELINUX_LABEL: &str = "security.selinux";
+const STORED_SELINUX_LABEL: &str = "trusted.glusterfs.selinux";
 
 impl Brick {
-    pub(crate) fn set_xattrs(&self, call: &Call<'_>, request: &SetXattr<'_>) -> Outcome<()> {
+    pub(crate) fn setxattr(&self, call: &Call<'_>, request: &SetXattr<'_>) -> Outcome<()> {
         let object = self.inode(&request.gfid)?;
-        self.set_all(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
+        self.set_xattrs_on(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
     }
 
-    pub(crate) fn set_xattrs_of_fd(&self, call: &Call<'_>, request: &FSetXattr<'_>) -> Outcome<()> {
-        let object = self.inode_of(call, request.fd, &request.gfid)?;
-        self.set_all(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
+    pub(crate) fn fsetxattr(&self, call: &Call<'_>, request: &FSetXattr<'_>) -> Outcome<()> {
+        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+        self.set_xattrs_on(call, &object, request.gfid, &request.values, request.flags, &request.xdata)
     }
 
-    fn set_all(
+    fn set_xattrs_on(
         &self,
         call: &Call<'_>,
         object: &Object,
         gfid: Gfid,
         values: &Dict<'_>,
         flags: u32,
-        wishes: &Dict<'_>,
+        request_xdata: &Dict<'_>,
     ) -> Outcome<()> {
         if let Some(Value::Times(times)) = values.get("set-ctime-mdata") {
             self.merge_times(object, gfid, times)?;
@@ -65,15 +65,15 @@ impl Brick {
         for (key, value) in &values.pairs {
             let key = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
             let value = value.as_bytes().ok_or(Errno::INVAL)?;
-            self.set_one(call, object, gfid, key, value, XattrFlags::from_bits_retain(flags))?;
+            self.set_xattr_on(call, object, gfid, key, value, XattrFlags::from_bits_retain(flags))?;
         }
-        let post = self.touched(call, object, gfid, Whose::Inode)?;
+        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Setting an ACL can change the mode.
-        self.changed_by(call.client.id, gfid, SET, &post, &[]);
-        Ok(Done::with((), beside(wishes, pre, post)))
+        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        Ok(Success::with_xdata((), iatt_xdata(request_xdata, pre, post)))
     }
 
-    fn set_one(
+    fn set_xattr_on(
         &self,
         call: &Call<'_>,
         object: &Object,
@@ -91,15 +91,17 @@ impl Brick {
             },
             // Clients repeat this on the destination of a migration, which would lose the mode that marks it
             // as incomplete.
-            "system.posix_acl_access" if crate::copying::is_link_file(object)? => Ok(()),
-            LABEL if self.policy().keeps_labels => object.set_xattr(KEPT_LABEL, value, flags),
+            "system.posix_acl_access" if crate::migration::is_link_file(object)? => Ok(()),
+            SELINUX_LABEL if self.policy().stores_selinux_labels => {
+                object.set_xattr(STORED_SELINUX_LABEL, value, flags)
+            }
             key if PATHINFO.contains(&key.as_bytes()) => Err(Errno::ACCESS),
             key if key.starts_with(brick::GFID2PATH) => Err(Errno::OPNOTSUPP),
             key if key.starts_with("trusted.") => object.set_xattr(key, value, flags),
             key => {
                 let inode = object.pin()?;
-                let _acting = Acting::begin(call.caller);
-                inode.fd().set_xattr(ITSELF, key, value, flags)
+                let _credentials = CredentialsGuard::assume(call.caller);
+                inode.fd().set_xattr(EMPTY_PATH, key, value, flags)
             }
         }
     }
@@ -107,7 +109,7 @@ impl Brick {
     /// Merges times from a client or from self-heal into `trusted.glusterfs.mdata`. The later value of each
     /// wins.
     fn merge_times(&self, object: &Object, gfid: Gfid, new: &Times) -> Result<()> {
-        let _turn = self.turns.take(&gfid);
+        let _guard = self.inode_locks.lock(&gfid);
         let mut times = self.times(object)?.unwrap_or_else(|| new.clone());
         (times.atime, times.atime_nsec) = (times.atime, times.atime_nsec).max((new.atime, new.atime_nsec));
         (times.mtime, times.mtime_nsec) = (times.mtime, times.mtime_nsec).max((new.mtime, new.mtime_nsec));
@@ -115,28 +117,28 @@ impl Brick {
         object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
-    pub(crate) fn remove_xattr(&self, call: &Call<'_>, request: &RemoveXattr<'_>) -> Outcome<()> {
+    pub(crate) fn removexattr(&self, call: &Call<'_>, request: &RemoveXattr<'_>) -> Outcome<()> {
         let object = self.inode(&request.gfid)?;
-        self.remove_one(call, &object, request.gfid, &request.name, &request.xdata)
+        self.remove_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    pub(crate) fn remove_xattr_of_fd(&self, call: &Call<'_>, request: &FRemoveXattr<'_>) -> Outcome<()> {
-        let object = self.inode_of(call, request.fd, &request.gfid)?;
-        self.remove_one(call, &object, request.gfid, &request.name, &request.xdata)
+    pub(crate) fn fremovexattr(&self, call: &Call<'_>, request: &FRemoveXattr<'_>) -> Outcome<()> {
+        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+        self.remove_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    fn remove_one(
+    fn remove_xattrs_on(
         &self,
         call: &Call<'_>,
         object: &Object,
         gfid: Gfid,
         name: &[u8],
-        wishes: &Dict<'_>,
+        request_xdata: &Dict<'_>,
     ) -> Outcome<()> {
         // Metadata self-heal removes in bulk: the name is empty and xdata lists the xattrs.
-        let is_bulk = name.is_empty() && !wishes.is_absent;
+        let is_bulk = name.is_empty() && !request_xdata.is_absent;
         let names: Vec<&[u8]> =
-            if is_bulk { wishes.pairs.iter().map(|(key, _)| &key[..]).collect() } else { vec![name] };
+            if is_bulk { request_xdata.pairs.iter().map(|(key, _)| &key[..]).collect() } else { vec![name] };
         let names = names.into_iter().map(|name| std::str::from_utf8(name).map_err(|_| Errno::INVAL));
         let names = names.collect::<Result<Vec<&str>>>()?;
         if names.iter().any(|name| brick::is_identity(name)) {
@@ -148,45 +150,41 @@ impl Brick {
                 object.remove_xattr(name)
             } else {
                 let inode = object.pin()?;
-                let _acting = Acting::begin(call.caller);
-                inode.fd().remove_xattr(ITSELF, name)
+                let _credentials = CredentialsGuard::assume(call.caller);
+                inode.fd().remove_xattr(EMPTY_PATH, name)
             };
             // Removing one xattr can remove another, as with the two forms of an ACL.
             if !(is_bulk && removed == Err(Errno::NODATA)) {
                 removed?;
             }
         }
-        let post = self.touched(call, object, gfid, Whose::Inode)?;
+        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
         // Removing an ACL can change the mode.
-        self.changed_by(call.client.id, gfid, SET, &post, &[]);
-        Ok(Done::with((), beside(wishes, pre, post)))
+        self.invalidate_others(call.client.id, gfid, UP_ATTR_FLAGS, &post, &[]);
+        Ok(Success::with_xdata((), iatt_xdata(request_xdata, pre, post)))
     }
 
-    pub(crate) fn get_xattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
-        if let Some((value, result)) = self.index.answer(&request.name) {
+    pub(crate) fn getxattr(&self, call: &Call<'_>, request: &GetXattr<'_>) -> Outcome<Values<'static>> {
+        if let Some((value, result)) = self.index.virtual_xattr(&request.name) {
             let values = Dict::from_iter([(request.name.to_vec(), value)]);
-            return Ok(Done::from(Values { values, ..Values::default() }).counting(result));
+            return Ok(Success::from(Values { values, ..Values::default() }).with_op_ret(result));
         }
         let object = self.inode(&request.gfid)?;
-        self.get(call, &object, request.gfid, &request.name, &request.xdata)
+        self.get_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    pub(crate) fn get_xattr_of_fd(
-        &self,
-        call: &Call<'_>,
-        request: &FGetXattr<'_>,
-    ) -> Outcome<Values<'static>> {
-        let object = self.inode_of(call, request.fd, &request.gfid)?;
-        self.get(call, &object, request.gfid, &request.name, &request.xdata)
+    pub(crate) fn fgetxattr(&self, call: &Call<'_>, request: &FGetXattr<'_>) -> Outcome<Values<'static>> {
+        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+        self.get_xattrs_on(call, &object, request.gfid, &request.name, &request.xdata)
     }
 
-    fn get(
+    fn get_xattrs_on(
         &self,
         call: &Call<'_>,
         object: &Object,
         gfid: Gfid,
         name: &[u8],
-        wishes: &Dict<'_>,
+        request_xdata: &Dict<'_>,
     ) -> Outcome<Values<'static>> {
         let mut values = Dict::default();
         let mut size = 0;
@@ -198,24 +196,30 @@ impl Brick {
                 }
             }
         } else {
-            let value = self.one(call, object, gfid, name)?;
+            let value = self.xattr_value(call, object, gfid, name)?;
             size = value
                 .as_bytes()
                 .map_or(0, |bytes| bytes.len() - usize::from(matches!(value, Value::Text(_))));
             values.push(name.to_vec(), value);
         }
-        let xdata = match wishes.is_absent {
+        let xdata = match request_xdata.is_absent {
             true => Dict::ABSENT,
-            false => self.requested(object, gfid, &object.stat()?, wishes),
+            false => self.xattr_fill(object, gfid, &object.stat()?, request_xdata),
         };
-        Ok(Done::with(Values { values, ..Values::default() }, xdata).counting(size))
+        Ok(Success::with_xdata(Values { values, ..Values::default() }, xdata).with_op_ret(size))
     }
 
-    fn one(&self, call: &Call<'_>, object: &Object, gfid: Gfid, name: &[u8]) -> Result<Value<'static>> {
+    fn xattr_value(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        name: &[u8],
+    ) -> Result<Value<'static>> {
         if PATHINFO.contains(&name) {
-            let base = self.options.directory.display();
+            let base = self.config.directory.display();
             let path = String::from_utf8_lossy(&self.paths(object, gfid)?).into_owned();
-            return Ok(Value::text(format!("<POSIX({base}):{}:{base}{path}>", self.options.host)));
+            return Ok(Value::text(format!("<POSIX({base}):{}:{base}{path}>", self.config.host)));
         }
         if PATH.contains(&name) {
             return Ok(Value::text(self.paths(object, gfid)?));
@@ -224,10 +228,14 @@ impl Brick {
             return self.real_name(call, gfid, sought);
         }
         if name == NODE_UUID {
-            return self.options.server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
+            return self.config.server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
         }
         let name = std::str::from_utf8(name).map_err(|_| Errno::NODATA)?;
-        let name = if name == LABEL && self.policy().keeps_labels { KEPT_LABEL } else { name };
+        let name = if name == SELINUX_LABEL && self.policy().stores_selinux_labels {
+            STORED_SELINUX_LABEL
+        } else {
+            name
+        };
         let value = if is_private(call, name) { None } else { object.xattr(name)? };
         value.map(|value| Value::Binary(value.into())).ok_or(Errno::NODATA)
     }
@@ -236,7 +244,7 @@ impl Brick {
     fn real_name(&self, call: &Call<'_>, gfid: Gfid, sought: &[u8]) -> Result<Value<'static>> {
         let directory = self.tree.directory(&gfid)?.object().pin()?;
         let directory = {
-            let _acting = Acting::begin(call.caller);
+            let _credentials = CredentialsGuard::assume(call.caller);
             directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
         };
         let mut found = directory.names(|name| name.eq_ignore_ascii_case(sought), 1)?;
@@ -278,8 +286,8 @@ fn is_private(call: &Call<'_>, name: &str) -> bool {
 }
 
 /// Builds the reply's xdata: the pre-op and post-op attributes, if the request asked for them.
-fn beside(wishes: &Dict<'_>, pre: Iatt, post: Iatt) -> Dict<'static> {
-    if !wishes.contains(IATT_KEY) {
+fn iatt_xdata(request_xdata: &Dict<'_>, pre: Iatt, post: Iatt) -> Dict<'static> {
+    if !request_xdata.contains(IATT_KEY) {
         return Dict::ABSENT;
     }
     let iatt = |iatt: &Iatt| Value::Iatt(Box::new(iatt.clone()));

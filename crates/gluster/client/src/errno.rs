@@ -32,11 +32,11 @@ errors! {
 impl Errno {
     /// Picks the more informative of two bricks' errors (`afr_higher_errno`).
     #[must_use]
-    pub(crate) fn or(self, later: Self) -> Self {
+    pub(crate) fn higher(self, later: Self) -> Self {
         if later == Self::NOTCONN {
             return self;
         }
-        let telling = [Self::NODATA, Self::NOENT, Self::STALE, Self::NOSPC];
-        telling.into_iter().find(|errno| [self, later].contains(errno)).unwrap_or(later)
+        let by_priority = [Self::NODATA, Self::NOENT, Self::STALE, Self::NOSPC];
+        by_priority.into_iter().find(|errno| [self, later].contains(errno)).unwrap_or(later)
     }
 }

@@ -8,7 +8,7 @@ use crate::hash::NameHash;
 
 /// Type prefixes of translators that do not affect data placement, and are skipped wherever they appear.
 /// `snapview-client` only adds a snapshot directory from its second subvolume.
-const PASSED: [&str; 6] =
+const PASS_THROUGH: [&str; 6] =
     ["performance/", "debug/", "features/utime", "meta", "features/read-only", "features/snapview-client"];
 
 /// Translator types that are treated as DHT. `nufa` and `switch` only place new files differently, and leave
@@ -84,7 +84,7 @@ impl<'a> Node<'a> {
         all.split_last().map(|(volume, earlier)| Self { volume, earlier })
     }
 
-    fn below(self) -> Result<Vec<Self>, Unsupported> {
+    fn children(self) -> Result<Vec<Self>, Unsupported> {
         let find = |name: &String| {
             let at: usize = self.earlier.iter().position(|volume| volume.name == *name)?;
             Self::last(&self.earlier[..=at])
@@ -93,16 +93,16 @@ impl<'a> Node<'a> {
         found.filter(|found| !found.is_empty()).ok_or_else(|| Unsupported::Below(self.volume.name.clone()))
     }
 
-    fn is_passed(self) -> bool {
-        PASSED.iter().any(|prefix| self.volume.kind.starts_with(prefix))
+    fn is_pass_through(self) -> bool {
+        PASS_THROUGH.iter().any(|prefix| self.volume.kind.starts_with(prefix))
     }
 
     /// Descends through pass-through translators to the first one that matters.
     fn effective(mut self) -> Result<Self, Unsupported> {
-        while self.is_passed()
+        while self.is_pass_through()
             && (self.volume.subvolumes.len() < 2 || self.volume.kind == "features/snapview-client")
         {
-            self = self.below()?[0];
+            self = self.children()?[0];
         }
         Ok(self)
     }
@@ -130,10 +130,10 @@ impl Graph {
         let top =
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
         let mut graph = Self::default();
-        if DISTRIBUTING.contains(&&*top.volume.kind) || top.is_passed() {
+        if DISTRIBUTING.contains(&&*top.volume.kind) || top.is_pass_through() {
             graph.hash = Arc::new(NameHash::new(top.volume).map_err(Unsupported::Option)?);
             graph.distribute = top.volume.clone();
-            top.below()?.into_iter().try_for_each(|subvolume| graph.add(subvolume))?;
+            top.children()?.into_iter().try_for_each(|subvolume| graph.add(subvolume))?;
         } else {
             graph.add(top)?;
         }
@@ -151,7 +151,7 @@ impl Graph {
             }
             "cluster/replicate" if node.volume.subvolumes.len() <= REPLICAS_MAX => {
                 subvolume.replicate = node.volume.clone();
-                node.below()?
+                node.children()?
             }
             _ => return Err(node.unsupported()),
         };
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn tuning_is_passed_over_at_any_position() {
+    fn performance_translators_are_skipped_at_any_position() {
         let graph = read(&[
             "threads performance/io-threads subvolumes b",
             "afr cluster/replicate subvolumes a threads",

@@ -105,7 +105,7 @@ mod tests {
 
     /// The expected placement is that of GlusterFS 10.3 on two subvolumes, split at hash 0x7fffffff.
     #[test]
-    fn names_belong_where_upstream_has_them() {
+    fn names_hash_as_upstream_does() {
         for name in ["g10", "g12", "g3", "g5", "g6", "g7", "g9", "hard", "plain"] {
             assert!(of_name(name.as_bytes()) < 0x7fff_ffff, "{name}");
         }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rsync_writes_belongs_where_it_will_be() {
+    fn rsync_temporary_names_hash_like_their_final_names() {
         assert_eq!(final_name(b".index.php.Xa4z9Q"), Some(&b"index.php"[..]));
         for name in ["index.php", ".htaccess", "..", ".a.", ".."] {
             assert_eq!(final_name(name.as_bytes()), None, "{name}");

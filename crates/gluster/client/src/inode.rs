@@ -9,9 +9,9 @@ use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use rustc_hash::FxHashMap;
 
-use crate::connected::Connected;
+use crate::connection_snapshot::ConnectionSnapshot;
 use crate::layout::Layout;
-use crate::replicate::{Readable, Writing};
+use crate::replicate::{EagerLock, Readable};
 
 /// The file type `S_IFDIR`. `FILE` and `SYMBOLIC_LINK` are `S_IFREG` and `S_IFLNK`.
 pub(crate) const DIRECTORY: u32 = 0o040_000;
@@ -29,16 +29,16 @@ pub struct Inode {
     pub gfid: Gfid,
     /// The file type: the `S_IFMT` bits of the mode.
     pub kind: u32,
-    place: Mutex<Place>,
+    ctx: Mutex<InodeCtx>,
     /// This client has removed the inode's last link.
-    is_nameless: AtomicBool,
+    is_unlinked: AtomicBool,
     /// This client's open files on the inode.
     handles: Mutex<Vec<Weak<Handle>>>,
 }
 
 /// The mutable per-inode state of DHT and AFR (upstream's inode context).
 #[derive(Debug, Default)]
-struct Place {
+struct InodeCtx {
     /// The cached subvolume: the one that holds a file's data. Directories exist on all subvolumes.
     subvolume: usize,
     layout: Option<Arc<Layout>>,
@@ -49,7 +49,7 @@ struct Place {
     /// The bricks with good copies, for each subvolume that has been queried.
     readable: Vec<(usize, Readable)>,
     /// The eager lock on each subvolume. A file under migration is written on two.
-    writing: Vec<(usize, Arc<Writing>)>,
+    eager_locks: Vec<(usize, Arc<EagerLock>)>,
 }
 
 impl Inode {
@@ -57,25 +57,25 @@ impl Inode {
         self.kind == DIRECTORY
     }
 
-    fn place(&self) -> MutexGuard<'_, Place> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn ctx(&self) -> MutexGuard<'_, InodeCtx> {
+        self.ctx.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For an unlinked inode, open descriptors through which it can still be reached.
-    pub(crate) fn nameless_fds(&self) -> Option<Fds> {
-        if !self.is_nameless() {
+    pub(crate) fn unlinked_fds(&self) -> Option<Fds> {
+        if !self.is_unlinked() {
             return None;
         }
         self.handles().into_iter().map(|handle| handle.fds()).find(Fds::is_open)
     }
 
     /// Records that a link was removed. `names` is the link count before the removal.
-    pub(crate) fn lose_name(&self, names: u32) {
-        self.is_nameless.fetch_or(names <= 1, AcqRel);
+    pub(crate) fn note_unlink(&self, names: u32) {
+        self.is_unlinked.fetch_or(names <= 1, AcqRel);
     }
 
-    pub(crate) fn regain_name(&self) {
-        self.is_nameless.fetch_and(false, AcqRel);
+    pub(crate) fn note_link(&self) {
+        self.is_unlinked.fetch_and(false, AcqRel);
     }
 
     /// The files that this client currently has open on the inode.
@@ -85,31 +85,31 @@ impl Inode {
     }
 
     pub(crate) fn subvolume(&self) -> usize {
-        self.place().subvolume
+        self.ctx().subvolume
     }
 
-    pub(crate) fn move_to(&self, subvolume: usize) {
-        self.place().subvolume = subvolume;
+    pub(crate) fn set_subvolume(&self, subvolume: usize) {
+        self.ctx().subvolume = subvolume;
     }
 
     pub(crate) fn name(&self) -> Option<(Gfid, Vec<u8>)> {
-        self.place().name.clone()
+        self.ctx().name.clone()
     }
 
     pub(crate) fn set_name(&self, parent: Gfid, name: &[u8]) {
-        self.place().name = Some((parent, name.to_vec()));
+        self.ctx().name = Some((parent, name.to_vec()));
     }
 
     pub(crate) fn layout(&self) -> Option<Arc<Layout>> {
-        self.place().layout.clone()
+        self.ctx().layout.clone()
     }
 
     pub(crate) fn layout_read_s(&self) -> u64 {
-        self.place().layout_read_s
+        self.ctx().layout_read_s
     }
 
     pub(crate) fn set_layout(&self, layout: Layout, read_s: u64) {
-        let mut place = self.place();
+        let mut place = self.ctx();
         place.layout_read_s = read_s;
         if place.layout.as_deref() != Some(&layout) {
             place.layout = Some(Arc::new(layout));
@@ -117,38 +117,38 @@ impl Inode {
     }
 
     pub(crate) fn readable(&self, subvolume: usize) -> Option<Readable> {
-        self.place().readable.iter().find(|(at, _)| *at == subvolume).map(|(_, readable)| *readable)
+        self.ctx().readable.iter().find(|(at, _)| *at == subvolume).map(|(_, readable)| *readable)
     }
 
     pub(crate) fn set_readable(&self, subvolume: usize, readable: Option<Readable>) {
-        let known = &mut self.place().readable;
+        let known = &mut self.ctx().readable;
         known.retain(|(at, _)| *at != subvolume);
         known.extend(readable.map(|readable| (subvolume, readable)));
     }
 
-    pub(crate) fn writing(&self, subvolume: usize) -> Arc<Writing> {
-        let all = &mut self.place().writing;
-        if let Some((_, writing)) = all.iter().find(|(at, _)| *at == subvolume) {
-            return Arc::clone(writing);
+    pub(crate) fn eager_lock(&self, subvolume: usize) -> Arc<EagerLock> {
+        let all = &mut self.ctx().eager_locks;
+        if let Some((_, eager_lock)) = all.iter().find(|(at, _)| *at == subvolume) {
+            return Arc::clone(eager_lock);
         }
-        let writing = Arc::default();
-        all.push((subvolume, Arc::clone(&writing)));
-        writing
+        let eager_lock = Arc::default();
+        all.push((subvolume, Arc::clone(&eager_lock)));
+        eager_lock
     }
 
-    pub(crate) fn is_nameless(&self) -> bool {
-        self.is_nameless.load(Acquire)
+    pub(crate) fn is_unlinked(&self) -> bool {
+        self.is_unlinked.load(Acquire)
     }
 }
 
 /// Maps gfids to the inodes in use, so that all hard links of a file share one [`Inode`].
 #[derive(Debug, Default)]
-pub(crate) struct Inodes(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
+pub(crate) struct InodeTable(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
 
 /// The table drops entries of unused inodes whenever its size reaches a multiple of this.
-const SWEEP: usize = 4096;
+const PRUNE_INTERVAL: usize = 4096;
 
-impl Inodes {
+impl InodeTable {
     /// The open files of all inodes in the table.
     pub fn handles(&self) -> Vec<Arc<Handle>> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,35 +158,35 @@ impl Inodes {
     }
 
     /// The inode with this gfid, if it is still in use.
-    pub fn known(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
+    pub fn find(&self, gfid: &Gfid) -> Option<Arc<Inode>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(gfid).and_then(Weak::upgrade)
     }
 
     /// Copies an inode from another graph's table into this one, with `subvolume` as its cached subvolume.
     pub fn adopt(&self, inode: &Inode, subvolume: usize) -> Arc<Inode> {
-        let adopted = self.get(inode.gfid, inode.kind, subvolume);
-        adopted.is_nameless.fetch_or(inode.is_nameless.load(Acquire), AcqRel);
-        adopted.place().name = inode.name();
+        let adopted = self.get_or_insert(inode.gfid, inode.kind, subvolume);
+        adopted.is_unlinked.fetch_or(inode.is_unlinked.load(Acquire), AcqRel);
+        adopted.ctx().name = inode.name();
         adopted
     }
 
     /// Finds or creates the inode `gfid`, and records that it was just seen on `subvolume`. An entry of
     /// another file type is replaced.
-    pub fn get(&self, gfid: Gfid, mode: u32, subvolume: usize) -> Arc<Inode> {
+    pub fn get_or_insert(&self, gfid: Gfid, mode: u32, subvolume: usize) -> Arc<Inode> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.get(&gfid).and_then(Weak::upgrade).filter(|known| known.kind == kind(mode)) {
-            known.move_to(subvolume);
+            known.set_subvolume(subvolume);
             return known;
         }
-        if all.len() % SWEEP == SWEEP - 1 {
+        if all.len() % PRUNE_INTERVAL == PRUNE_INTERVAL - 1 {
             all.retain(|_, inode| inode.strong_count() > 0);
         }
-        let place = Mutex::new(Place { subvolume, ..Place::default() });
+        let ctx = Mutex::new(InodeCtx { subvolume, ..InodeCtx::default() });
         let inode = Arc::new(Inode {
             gfid,
             kind: kind(mode),
-            place,
-            is_nameless: AtomicBool::new(false),
+            ctx,
+            is_unlinked: AtomicBool::new(false),
             handles: Mutex::default(),
         });
         all.insert(gfid, Arc::downgrade(&inode));
@@ -202,7 +202,7 @@ pub(crate) struct Fds {
     pub subvolume: usize,
     numbers: Arc<[i64]>,
     /// The connections on which the descriptors were obtained.
-    connected: Option<Arc<Connected>>,
+    connected: Option<Arc<ConnectionSnapshot>>,
     /// An identity token, shared by all descriptor sets of one open file across reopens.
     file: Arc<()>,
 }
@@ -214,7 +214,7 @@ impl Fds {
     }
 
     /// Ties each descriptor to its brick's current connection, so that it becomes invalid after a reconnect.
-    pub fn on(self, connected: &Connected) -> Self {
+    pub fn bound_to(self, connected: &ConnectionSnapshot) -> Self {
         Self { connected: Some(Arc::new(connected.clone())), ..self }
     }
 
@@ -242,7 +242,7 @@ impl Index<usize> for Fds {
     type Output = i64;
 
     fn index(&self, place: usize) -> &i64 {
-        let is_valid = self.connected.as_ref().is_none_or(|connected| connected.lasts(place));
+        let is_valid = self.connected.as_ref().is_none_or(|connected| connected.is_still_connected(place));
         if is_valid { &self.numbers[place] } else { &ANONYMOUS_FD }
     }
 }
@@ -253,16 +253,16 @@ pub struct Handle {
     pub inode: Arc<Inode>,
     /// The flags passed to open(2).
     pub flags: u32,
-    opened: Mutex<Opened>,
+    opened: Mutex<HandleState>,
     /// Serializes reopening the file on reconnected bricks.
-    pub(crate) turn: futures_util::lock::Mutex<()>,
+    pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
 }
 
 /// The mutable state of a [`Handle`].
 #[derive(Debug)]
-struct Opened {
+struct HandleState {
     fds: Fds,
-    connected: Connected,
+    connected: ConnectionSnapshot,
     /// The POSIX locks held through this file. Ranges of one owner never overlap.
     locks: Vec<LockRange<'static>>,
     /// A lock could not be reacquired after a brick was disconnected.
@@ -271,15 +271,15 @@ struct Opened {
 }
 
 impl Handle {
-    pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: Connected) -> Arc<Self> {
-        let opened = Opened {
-            fds: fds.on(&connected),
+    pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
+        let opened = HandleState {
+            fds: fds.bound_to(&connected),
             connected,
             locks: Vec::new(),
             has_lost_locks: false,
             is_closed: false,
         };
-        let handle = Arc::new(Self { inode, flags, opened: opened.into(), turn: ().into() });
+        let handle = Arc::new(Self { inode, flags, opened: opened.into(), reopen_lock: ().into() });
         let mut handles = handle.inode.handles.lock().unwrap_or_else(PoisonError::into_inner);
         handles.retain(|known| known.strong_count() > 0);
         handles.push(Arc::downgrade(&handle));
@@ -288,7 +288,7 @@ impl Handle {
     }
 
     /// Creates this open file's counterpart in another graph, with new descriptors and the same locks.
-    pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: Connected) -> Arc<Self> {
+    pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();
         (handle.opened().locks, handle.opened().has_lost_locks) = (old.locks.clone(), old.has_lost_locks);
@@ -296,7 +296,7 @@ impl Handle {
         handle
     }
 
-    fn opened(&self) -> MutexGuard<'_, Opened> {
+    fn opened(&self) -> MutexGuard<'_, HandleState> {
         self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -306,9 +306,14 @@ impl Handle {
 
     /// Replaces the descriptors. Returns the old ones if they belong to another subvolume, so that the caller
     /// can close them.
-    pub(crate) fn set_fds(&self, subvolume: usize, numbers: Vec<i64>, connected: Connected) -> Option<Fds> {
+    pub(crate) fn set_fds(
+        &self,
+        subvolume: usize,
+        numbers: Vec<i64>,
+        connected: ConnectionSnapshot,
+    ) -> Option<Fds> {
         let mut opened = self.opened();
-        let fds = Fds::new(subvolume, numbers).on(&connected);
+        let fds = Fds::new(subvolume, numbers).bound_to(&connected);
         opened.connected = connected;
         if opened.fds.subvolume == subvolume {
             opened.fds = Fds { file: Arc::clone(&opened.fds.file), ..fds };
@@ -318,7 +323,7 @@ impl Handle {
     }
 
     /// The connections on which the file was last opened.
-    pub(crate) fn connected(&self) -> Connected {
+    pub(crate) fn connected(&self) -> ConnectionSnapshot {
         self.opened().connected.clone()
     }
 

@@ -8,7 +8,7 @@ use crate::hash::NameHash;
 pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
 /// The xattr that marks a directory's metadata subvolume (MDS), whose owner, mode and xattrs are
 /// authoritative.
-pub(crate) const METADATA: &str = "trusted.glusterfs.dht.mds";
+pub(crate) const MDS: &str = "trusted.glusterfs.dht.mds";
 /// The xattr that records a directory's old and new name during a rename. Upstream ignores it.
 pub(crate) const RENAME: &str = "trusted.glusterfs.dht.rename";
 /// The xattr on a link file that names the subvolume with the data.
@@ -27,7 +27,7 @@ const SET_BY_USER: u32 = 1;
 
 /// The inclusive range of name hashes that one subvolume holds in a directory (`dht_layout_t.list[]`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Part {
+pub(crate) struct HashRange {
     /// The commit hash. If it equals the volume's, a name that is missing on its hashed subvolume does not
     /// exist.
     pub commit: u32,
@@ -37,7 +37,7 @@ pub(crate) struct Part {
     pub stop: u32,
 }
 
-impl Part {
+impl HashRange {
     /// Encodes the value of the layout xattr: four big-endian words.
     pub fn encode(self) -> [u8; 16] {
         let mut bytes = [0; 16];
@@ -70,15 +70,15 @@ impl Part {
 /// or its layout xattr.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
-    pub parts: Vec<Option<Part>>,
+    pub ranges: Vec<Option<HashRange>>,
     /// The metadata subvolume (MDS), whose owner, mode and xattrs are authoritative.
-    pub metadata: Option<usize>,
+    pub mds: Option<usize>,
     pub hash: Arc<NameHash>,
 }
 
 impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
-        self.parts == other.parts && self.metadata == other.metadata
+        self.ranges == other.ranges && self.mds == other.mds
     }
 }
 
@@ -86,17 +86,17 @@ impl Layout {
     /// Divides the hash space among `shares`, pairs of subvolume and weight, in that order
     /// (`dht_selfheal_layout_new_directory`). Other subvolumes get empty ranges.
     pub fn divided(&self, shares: &[(usize, u64)], commit: u32) -> Self {
-        let empty = Part { commit, ..Part::default() };
-        let mut parts = vec![Some(empty); self.parts.len()];
+        let empty = HashRange { commit, ..HashRange::default() };
+        let mut ranges = vec![Some(empty); self.ranges.len()];
         let chunk = f64::from(u32::MAX) / shares.iter().map(|(_, weight)| *weight as f64).sum::<f64>();
         let mut start = 0_u32;
         for (place, &(at, weight)) in shares.iter().enumerate() {
             let size = ((chunk * weight as f64) as u32).max(2);
             let stop = if place + 1 == shares.len() { u32::MAX } else { start.saturating_add(size - 1) };
-            parts[at] = Some(Part { start, stop, ..empty });
+            ranges[at] = Some(HashRange { start, stop, ..empty });
             start = stop.wrapping_add(1);
         }
-        Self { parts, ..self.clone() }
+        Self { ranges, ..self.clone() }
     }
 
     /// Computes the new layout of an existing directory. Keeps the layout if its ranges already have the
@@ -107,69 +107,70 @@ impl Layout {
         /// capacity.
         const TOLERANCE_DIVISOR: i64 = 100;
         let mut new = self.divided(shares, commit);
-        let size = |part: Part| part.overlap(part);
-        let fits =
-            |at| (size(self.part(at)) - size(new.part(at))).abs() <= size(new.part(at)) / TOLERANCE_DIVISOR;
-        if self.is_whole() && (0..self.parts.len()).all(fits) {
+        let size = |part: HashRange| part.overlap(part);
+        let fits = |at| {
+            (size(self.range(at)) - size(new.range(at))).abs() <= size(new.range(at)) / TOLERANCE_DIVISOR
+        };
+        if self.is_complete() && (0..self.ranges.len()).all(fits) {
             return self.clone();
         }
         if shares.iter().any(|(_, weight)| *weight != shares[0].1) {
             return new;
         }
-        let holders: Vec<usize> = (0..new.parts.len()).filter(|at| new.part(*at).has_range()).collect();
+        let holders: Vec<usize> = (0..new.ranges.len()).filter(|at| new.range(*at).has_range()).collect();
         for (place, &one) in holders.iter().enumerate() {
-            let kept = |range, holder| new.part(range).overlap(self.part(holder));
+            let kept = |range, holder| new.range(range).overlap(self.range(holder));
             let gain =
                 |other: usize| kept(one, other) + kept(other, one) - kept(one, one) - kept(other, other);
             let best = holders[place..].iter().copied().min_by_key(|other| -gain(*other));
-            new.parts.swap(one, best.unwrap_or(one));
+            new.ranges.swap(one, best.unwrap_or(one));
         }
         new
     }
 
-    fn part(&self, at: usize) -> Part {
-        self.parts[at].unwrap_or_default()
+    fn range(&self, at: usize) -> HashRange {
+        self.ranges[at].unwrap_or_default()
     }
 
     pub fn has_ranges_of(&self, other: &Self) -> bool {
-        let range = |part: Part| (part.start, part.stop);
-        (0..self.parts.len()).all(|at| range(self.part(at)) == range(other.part(at)))
+        let range = |part: HashRange| (part.start, part.stop);
+        (0..self.ranges.len()).all(|at| range(self.range(at)) == range(other.range(at)))
     }
 
     /// The layout's commit hash, if all ranges carry the same valid one.
     pub fn commit(&self) -> Option<u32> {
-        let mut commits = self.parts.iter().flatten().map(|part| part.commit);
+        let mut commits = self.ranges.iter().flatten().map(|part| part.commit);
         commits
             .next()
             .filter(|first| ![UNCOMMITTED, MIGRATING].contains(first) && commits.all(|other| other == *first))
     }
 
     pub fn is_migrating(&self) -> bool {
-        self.parts.iter().flatten().any(|part| part.commit == MIGRATING)
+        self.ranges.iter().flatten().any(|part| part.commit == MIGRATING)
     }
 
     /// Whether an administrator has set the ranges. A rebalance keeps such a layout.
     pub fn is_set_by_user(&self) -> bool {
-        self.is_whole() && self.parts.iter().flatten().any(|part| part.kind == SET_BY_USER)
+        self.is_complete() && self.ranges.iter().flatten().any(|part| part.kind == SET_BY_USER)
     }
 
     /// The subvolume to heal the directory's other copies from: the MDS, or else the first one with a range.
-    pub fn model(&self) -> Option<usize> {
-        self.metadata.or_else(|| (0..self.parts.len()).find(|at| self.part(*at).has_range()))
+    pub fn heal_source(&self) -> Option<usize> {
+        self.mds.or_else(|| (0..self.ranges.len()).find(|at| self.range(*at).has_range()))
     }
 
     /// The hashed subvolume of `name`; `None` if its hash falls in a hole.
-    pub fn subvolume(&self, name: &[u8]) -> Option<usize> {
+    pub fn hashed_subvolume(&self, name: &[u8]) -> Option<usize> {
         let hash = self.hash.of(name);
-        self.parts.iter().position(|part| {
+        self.ranges.iter().position(|part| {
             part.is_some_and(|part| part.has_range() && (part.start..=part.stop).contains(&hash))
         })
     }
 
     /// Whether the ranges cover the hash space with no holes or overlaps.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         let mut ranges: Vec<_> = self
-            .parts
+            .ranges
             .iter()
             .flatten()
             .filter(|part| part.has_range())
@@ -188,7 +189,7 @@ mod tests {
     use super::*;
 
     fn empty(subvolumes: usize) -> Layout {
-        Layout { parts: vec![None; subvolumes], ..Layout::default() }
+        Layout { ranges: vec![None; subvolumes], ..Layout::default() }
     }
 
     fn equal(subvolumes: usize, first: usize) -> Vec<(usize, u64)> {
@@ -198,36 +199,36 @@ mod tests {
     #[test]
     fn ranges_follow_weights() {
         let layout = empty(3).divided(&[(2, 100), (0, 300)], 0);
-        let ranges = [0, 1, 2].map(|at| (layout.part(at).start, layout.part(at).stop));
+        let ranges = [0, 1, 2].map(|at| (layout.range(at).start, layout.range(at).stop));
         assert_eq!(ranges, [(0x3fff_ffff, u32::MAX), (0, 0), (0, 0x3fff_fffe)]);
     }
 
     #[test]
     fn a_third_subvolume_takes_the_middle_and_a_second_fix_changes_nothing() {
         let fixed = empty(3).divided(&equal(2, 0), 0).rebalanced(&equal(3, 0), 0);
-        assert_eq!([0, 1, 2].map(|at| fixed.part(at).start), [0, 0xaaaa_aaaa, 0x5555_5555]);
+        assert_eq!([0, 1, 2].map(|at| fixed.range(at).start), [0, 0xaaaa_aaaa, 0x5555_5555]);
         assert_eq!(fixed.rebalanced(&equal(3, 1), 9), fixed);
     }
 
     #[test]
-    fn a_new_directory_has_a_place_for_every_name() {
+    fn a_new_layout_covers_all_hashes() {
         for subvolumes in 1..9 {
             for first in [0, 1, 0x8000_0001] {
                 let layout = empty(subvolumes).divided(&equal(subvolumes, first), 0);
-                assert!(layout.is_whole(), "{layout:x?}");
-                assert!(layout.subvolume(b"index.php").is_some());
+                assert!(layout.is_complete(), "{layout:x?}");
+                assert!(layout.hashed_subvolume(b"index.php").is_some());
             }
         }
-        let hole = Layout { parts: vec![Some(Part { stop: 9, ..Part::default() })], ..empty(1) };
-        assert!(!hole.is_whole());
+        let hole = Layout { ranges: vec![Some(HashRange { stop: 9, ..HashRange::default() })], ..empty(1) };
+        assert!(!hole.is_complete());
     }
 
     #[test]
-    fn as_upstream_has_it_on_the_disk() {
+    fn encoding_matches_upstream() {
         let on_disk = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xfe];
-        let part = Part { commit: 1, kind: 0, start: 0, stop: 0x7fff_fffe };
-        assert_eq!(Part::decode(&on_disk), Some(part));
+        let part = HashRange { commit: 1, kind: 0, start: 0, stop: 0x7fff_fffe };
+        assert_eq!(HashRange::decode(&on_disk), Some(part));
         assert_eq!(part.encode(), on_disk);
-        assert_eq!(empty(2).divided(&equal(2, 0), 0).parts[0].map(|part| part.stop), Some(0x7fff_fffe));
+        assert_eq!(empty(2).divided(&equal(2, 0), 0).ranges[0].map(|part| part.stop), Some(0x7fff_fffe));
     }
 }

@@ -8,26 +8,28 @@
 //! *Invariant:* the client takes the same locks and writes the same changelogs and xattrs as upstream's, so
 //! both can use a volume at the same time.
 
-mod connected;
-mod distribution;
+mod brick_set;
+mod connection_snapshot;
+mod dht_options;
 mod errno;
 mod graph;
 mod hash;
 mod inode;
 mod layout;
-mod members;
-mod port;
 mod quorum;
 mod replicate;
 mod session;
+mod transport;
 mod volume;
 
 pub use errno::Errno;
 pub use graph::{Graph, Unsupported};
 pub use inode::{Handle, Inode};
-pub use port::{Answer, Port, Task};
 pub use quorum::Quorum;
-pub use replicate::{HealEntry, HealStatus, Resolution, Sweep, Unresolved};
-pub use session::{Cover, Errand, Listed, Moment, Sent, Session};
+pub use replicate::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
+pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};
+pub use transport::{RawReply, Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
-pub use volume::{Allocation, BrickPlace, FileName, Listing, Named, ReadBytes, SetAttributes, Volume};
+pub use volume::{
+    Allocation, BrickPosition, DirEntry, DirStream, FileName, ReadBytes, SetAttributes, Volume,
+};

@@ -5,13 +5,13 @@
 //!
 //! *Invariant:* the session gives only replies that the brick would give now.
 
+mod activity;
 mod cache;
 mod locks;
 mod names;
 mod replies;
 #[cfg(test)]
 mod tests;
-mod traffic;
 
 use std::time::Duration;
 
@@ -21,16 +21,16 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, Malformed};
 
+pub use activity::LogicalTime;
 use cache::Cache;
-pub use cache::Listed;
+pub use cache::CachedDirEntry;
 use locks::Locks;
-pub use traffic::Moment;
 
-use crate::port::Answer;
 use crate::replicate::BEFORE_POST_OP;
+use crate::transport::RawReply;
 
 /// The mask `O_ACCMODE`. Its bits are zero for a read-only open.
-const WRITES: u32 = 3;
+const O_ACCMODE: u32 = 3;
 
 /// The most deferred requests that one call carries, not counting locks that must be announced.
 const DEFERRED_MAX: usize = 256;
@@ -40,7 +40,7 @@ const RETURNED_MAX: usize = 64 << 10;
 
 /// The main content of a compound call, apart from its prelude.
 #[derive(Clone, Copy, Debug)]
-pub enum Errand<'a> {
+pub enum CompoundPurpose<'a> {
     /// A file operation. The caller appends its payload after the arguments.
     Request(&'a Request<'a>),
     /// A prefetch of one page of a directory.
@@ -51,21 +51,21 @@ pub enum Errand<'a> {
 
 /// A compound call in flight. Pass it to [`Session::receive`] with the reply.
 #[derive(Debug)]
-pub struct Sent {
+pub struct InFlightCall {
     time: Duration,
-    moment: Moment,
+    moment: LogicalTime,
     is_change: bool,
     inodes: Vec<Gfid>,
     /// The directory entries that the call changes.
     names: Vec<(Gfid, Vec<u8>)>,
-    lock: Option<locks::Asked>,
+    lock: Option<locks::LockRequest>,
 }
 
 /// Whether leases guarantee the results that a session has given for an inode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Cover {
+pub enum LeaseCoverage {
     /// The session has not dealt with the inode.
-    Unconcerned,
+    NotInvolved,
     /// The results hold until this time, unless the lease is recalled.
     Until(Duration),
     /// A lease was missing or has ended, so the results must not be cached.
@@ -91,19 +91,24 @@ pub struct Session {
 impl Session {
     /// How often the transport should check [`Session::is_idle`], and send a [`CompoundPurpose::Renewal`] if
     /// it is false.
-    pub const RENEWAL: Duration = Duration::from_secs(2);
+    pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
     /// How long deferred requests may wait for another call to carry them.
     pub const LINGER: Duration = Duration::from_millis(20);
 
     /// Limits the memory used for cached names and attributes.
-    pub fn limit(&mut self, bytes: usize) {
+    pub fn set_cache_limit(&mut self, bytes: usize) {
         self.cache.bytes_max = bytes;
     }
 
     /// Answers a request from the cache, or defers it and predicts the reply. Returns `None` if the brick
     /// must be called now.
-    pub fn answer(&mut self, now: Duration, caller: &Caller<'_>, request: &Request<'_>) -> Option<Answer> {
+    pub fn try_reply_locally(
+        &mut self,
+        now: Duration,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+    ) -> Option<RawReply> {
         if self.locks.release(caller, request) {
             return Some(replies::success(()));
         }
@@ -121,15 +126,15 @@ impl Session {
         {
             return self.defer(caller, request, None).map(|()| replies::success(PrePost::default()));
         }
-        let reach = request.reach().filter(|_| now < self.valid_until)?;
-        let gfid = reach.inodes().next()?;
-        match (reach.effect, request) {
+        let footprint = request.footprint().filter(|_| now < self.valid_until)?;
+        let gfid = footprint.inodes().next()?;
+        match (footprint.effect, request) {
             (Effect::Inspects, _) => replies::from_cache(&mut self.cache, caller, request),
             (Effect::Locks, _) if self.cache.is_delegated(&gfid) => {
-                self.locks.take(caller, request).then(|| replies::success(()))
+                self.locks.try_grant_locally(caller, request).then(|| replies::success(()))
             }
             (Effect::Reads, Request::Open(open))
-                if open.flags & WRITES == 0 || self.cache.is_delegated(&gfid) =>
+                if open.flags & O_ACCMODE == 0 || self.cache.is_delegated(&gfid) =>
             {
                 self.cache.facts_for(caller, &gfid)?;
                 self.opened += 1;
@@ -152,19 +157,25 @@ impl Session {
 
     /// Appends the arguments of a compound call to `to`. Calls must go on the wire in the order in which they
     /// were encoded.
-    pub fn send(&mut self, now: Duration, caller: &Caller<'_>, errand: Errand<'_>, to: &mut Vec<u8>) -> Sent {
-        let (request, survey) = match errand {
-            Errand::Request(request @ Request::Lookup(lookup)) => {
-                (Some(request), self.cache.missed_in(&lookup.parent))
+    pub fn send(
+        &mut self,
+        now: Duration,
+        caller: &Caller<'_>,
+        purpose: CompoundPurpose<'_>,
+        to: &mut Vec<u8>,
+    ) -> InFlightCall {
+        let (request, survey) = match purpose {
+            CompoundPurpose::Request(request @ Request::Lookup(lookup)) => {
+                (Some(request), self.cache.note_miss(&lookup.parent))
             }
-            Errand::Request(request) => (Some(request), None),
-            Errand::Survey(survey) => (None, Some(survey.clone())),
-            Errand::Renewal => {
-                self.cache.spent(now, RETURNED_MAX).into_iter().for_each(|gfid| self.give_back(gfid));
+            CompoundPurpose::Request(request) => (Some(request), None),
+            CompoundPurpose::Survey(survey) => (None, Some(survey.clone())),
+            CompoundPurpose::Renewal => {
+                self.cache.returnable(now, RETURNED_MAX).into_iter().for_each(|gfid| self.return_lease(gfid));
                 (None, None)
             }
         };
-        let lock = request.and_then(|request| self.locks.ask(caller, request, &mut self.deferred));
+        let lock = request.and_then(|request| self.locks.note_request(caller, request, &mut self.deferred));
         let compound = Compound {
             preludes_before: self.preludes,
             deferred: Listing(std::mem::take(&mut self.deferred)),
@@ -175,18 +186,18 @@ impl Session {
         self.preludes += u64::from(compound.has_prelude());
         compound.write(to);
         request.inspect(|request| request.write(to));
-        let reach = request.and_then(Request::reach);
-        let changed = reach.filter(|reach| reach.effect == Effect::Changes);
-        let names = changed.iter().flat_map(|reach| reach.names());
-        let mut sent = Sent {
+        let footprint = request.and_then(Request::footprint);
+        let changed = footprint.filter(|footprint| footprint.effect == Effect::Changes);
+        let names = changed.iter().flat_map(|footprint| footprint.names());
+        let mut sent = InFlightCall {
             time: now,
-            moment: Moment::now(),
+            moment: LogicalTime::now(),
             is_change: changed.is_some(),
-            inodes: reach.iter().flat_map(|reach| reach.inodes()).collect(),
+            inodes: footprint.iter().flat_map(|footprint| footprint.inodes()).collect(),
             names: names.map(|(directory, name)| (directory, name.to_vec())).collect(),
             lock,
         };
-        self.cache.expect(&mut sent);
+        self.cache.note_call(&mut sent);
         sent
     }
 
@@ -194,14 +205,19 @@ impl Session {
     ///
     /// # Errors
     /// If the reply is malformed. The connection must then be closed.
-    pub fn receive(&mut self, now: Duration, sent: Sent, mut answer: Answer) -> Result<Answer, Malformed> {
+    pub fn receive(
+        &mut self,
+        now: Duration,
+        sent: InFlightCall,
+        mut answer: RawReply,
+    ) -> Result<RawReply, Malformed> {
         let mut from = Reader::new(&answer.record[answer.results..]);
-        self.cache.learn(now, &sent, &Statement::take(&mut from)?);
+        self.cache.apply_statement(now, &sent, &Statement::take(&mut from)?);
         answer.results = answer.record.len() - from.rest().len();
         // Any recall that the brick sent before this call has arrived ahead of the reply.
         self.valid_until = self.valid_until.max(sent.time + TERM);
         if let Some(lock) = sent.lock {
-            self.locks.answered(&lock, answer.outcome().is_ok());
+            self.locks.note_reply(&lock, answer.status().is_ok());
         }
         Ok(answer)
     }
@@ -213,8 +229,8 @@ impl Session {
     }
 
     /// Queues a lease for return with the next call, after the locks that were granted locally under it.
-    pub fn give_back(&mut self, gfid: Gfid) {
-        self.cache.give_back(gfid);
+    pub fn return_lease(&mut self, gfid: Gfid) {
+        self.cache.note_returned(gfid);
         self.locks.announce(&gfid, &mut self.deferred);
         self.returned.push(gfid);
     }
@@ -236,13 +252,18 @@ impl Session {
     }
 
     /// All entries of a directory, if the cache has them all and the lease term has not expired.
-    pub fn listing(&mut self, now: Duration, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<Listed>> {
+    pub fn listing(
+        &mut self,
+        now: Duration,
+        caller: &Caller<'_>,
+        directory: &Gfid,
+    ) -> Option<Vec<CachedDirEntry>> {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
     }
 
     /// Whether leases guarantee the results given since `since` for an inode and its entries. This client's
     /// own changes do not end the guarantee.
-    pub fn cover(&self, gfid: &Gfid, since: Moment) -> Cover {
-        self.cache.cover(gfid, since, self.valid_until)
+    pub fn coverage(&self, gfid: &Gfid, since: LogicalTime) -> LeaseCoverage {
+        self.cache.coverage(gfid, since, self.valid_until)
     }
 }

@@ -2,29 +2,29 @@
 //! mount.
 
 mod attributes;
-mod changing;
-mod contents;
 mod directories;
 mod directory_renames;
+mod disk_usage;
+mod entry_ops;
+mod file_io;
+mod graph_switch;
 mod healing;
 mod health;
-mod instance;
 mod layouts;
 mod link_files;
-mod listed_once;
 mod listing;
-mod locking;
+mod listing_dedup;
 mod lookup;
-mod moving;
-mod names;
+mod migration;
+mod posix_locks;
 pub(crate) mod rebalance;
-mod renaming;
-mod reopening;
-mod resuming;
+mod rename;
+mod reopen;
 mod rmdir;
-mod space;
 mod split_brain;
 mod statfs;
+mod subvolume_inode;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod xattrs;
@@ -37,18 +37,18 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 
 use crate::Errno;
-use crate::distribution::Distribution;
+use crate::brick_set::BrickSet;
+use crate::dht_options::DhtOptions;
 use crate::graph::{Graph, Subvolume};
-use crate::inode::{Inode, Inodes};
+use crate::inode::{Inode, InodeTable};
 use crate::layout::Layout;
-use crate::members::Members;
-use crate::port::Port;
-use crate::replicate::{Found, Place, Replicate};
+use crate::replicate::{Loc, LookupResult, Replicate};
+use crate::transport::Transport;
 
 pub use attributes::SetAttributes;
-pub use contents::{Allocation, ReadBytes};
-pub use healing::BrickPlace;
-pub use listing::{Listing, Named};
+pub use file_io::{Allocation, ReadBytes};
+pub use healing::BrickPosition;
+pub use listing::{DirEntry, DirStream};
 pub use split_brain::FileName;
 
 /// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
@@ -56,7 +56,7 @@ pub(crate) const CTIME: u32 = 1;
 pub(crate) const MTIME: u32 = 2;
 pub(crate) const ATIME: u32 = 4;
 /// The `MDATA_*` bits that update the parent directory's ctime and mtime.
-pub(crate) const PARENT: u32 = 8 | 16;
+pub(crate) const PARENT_TIMES: u32 = 8 | 16;
 
 /// The size that every directory reports, whatever it occupies on the bricks (`DHT_DIR_STAT_SIZE`,
 /// `DHT_DIR_STAT_BLOCKS`).
@@ -69,30 +69,32 @@ const DIRECTORY_BLOCKS: u64 = 8;
 /// directory exists on every subvolume. A file's data is on one (its cached subvolume), and its name's hashed
 /// subvolume holds either the file or a link file that points to it.
 pub struct Volume {
-    port: Arc<dyn Port>,
+    transport: Arc<dyn Transport>,
     subvolumes: Vec<Arc<Replicate>>,
-    inodes: Inodes,
-    distribution: Distribution,
-    usage: space::UsageCache,
+    inodes: InodeTable,
+    options: DhtOptions,
+    usage: disk_usage::UsageCache,
     /// The volume's commit hash, as last read from the root directory.
-    commit: AtomicU32,
+    commit_hash: AtomicU32,
 }
 
 impl Volume {
     /// Creates the volume that `graph` describes. `bricks` maps each brick of the graph to its transport
     /// number.
-    pub fn new(graph: &Graph, bricks: &[usize], port: Arc<dyn Port>) -> Self {
+    pub fn new(graph: &Graph, bricks: &[usize], transport: Arc<dyn Transport>) -> Self {
         let replicate = |(at, subvolume): (usize, &Subvolume)| {
-            Arc::new_cyclic(|this| Replicate::new(at, subvolume, bricks, Arc::clone(&port), this.clone()))
+            Arc::new_cyclic(|this| {
+                Replicate::new(at, subvolume, bricks, Arc::clone(&transport), this.clone())
+            })
         };
         let subvolumes = graph.subvolumes.iter().enumerate().map(replicate).collect();
         Self {
-            port,
+            transport,
             subvolumes,
-            inodes: Inodes::default(),
-            distribution: Distribution::new(graph),
-            usage: space::UsageCache::default(),
-            commit: AtomicU32::new(0),
+            inodes: InodeTable::default(),
+            options: DhtOptions::new(graph),
+            usage: disk_usage::UsageCache::default(),
+            commit_hash: AtomicU32::new(0),
         }
     }
 
@@ -107,27 +109,27 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if too few bricks are connected.
     pub async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt), Errno> {
-        self.find_directory(caller, Place::Inode(ROOT), ROOT).await
+        self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }
 
     /// Adds the current time to the credentials, with the mask of timestamps that the operation updates.
-    fn at_this_time<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
-        let (s, nsec) = self.port.now();
+    fn with_timestamp<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
+        let (s, nsec) = self.transport.now();
         Caller { time: Some(CallTime { s, nsec, changes }), ..caller.clone() }
     }
 
     /// Enters the result of a lookup on subvolume `at` in the inode table.
-    fn know(&self, at: usize, found: &Found) -> Arc<Inode> {
-        let inode = self.inodes.get(found.attributes.gfid, found.attributes.mode, at);
+    fn register_inode(&self, at: usize, found: &LookupResult) -> Arc<Inode> {
+        let inode = self.inodes.get_or_insert(found.attributes.gfid, found.attributes.mode, at);
         inode.set_readable(at, Some(found.readable));
         inode
     }
 
     /// Enters a new inode in the inode table. `made` are the bricks that created it; if empty, the first read
     /// looks it up.
-    fn know_new(&self, at: usize, attributes: &Iatt, made: Members) -> Arc<Inode> {
-        let inode = self.inodes.get(attributes.gfid, attributes.mode, at);
-        inode.set_readable(at, (!made.is_empty()).then(|| self.subvolumes[at].fresh(made)));
+    fn register_new_inode(&self, at: usize, attributes: &Iatt, made: BrickSet) -> Arc<Inode> {
+        let inode = self.inodes.get_or_insert(attributes.gfid, attributes.mode, at);
+        inode.set_readable(at, (!made.is_empty()).then(|| self.subvolumes[at].readable_after_create(made)));
         inode
     }
 
@@ -137,11 +139,11 @@ impl Volume {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
-        let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.port.now().0;
+        let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.transport.now().0;
         if let Some(layout) = directory.layout().filter(|_| is_fresh) {
             return Ok(layout);
         }
-        self.find_directory(caller, Place::Inode(directory.gfid), directory.gfid).await?;
+        self.lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid).await?;
         directory.layout().ok_or(Errno::STALE)
     }
 
@@ -153,12 +155,12 @@ impl Volume {
         directory: &Inode,
         outdated: &Layout,
     ) -> Result<Arc<Layout>, Errno> {
-        Box::pin(self.find_directory(caller, Place::Inode(directory.gfid), directory.gfid)).await?;
+        Box::pin(self.lookup_directory(caller, Loc::Inode(directory.gfid), directory.gfid)).await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 
     /// The index of the subvolume that a link file's `linkto` value names.
-    fn linked(&self, name: &str) -> Option<usize> {
+    fn subvolume_named(&self, name: &str) -> Option<usize> {
         self.subvolumes.iter().position(|subvolume| subvolume.is_named(name))
     }
 }

@@ -3,21 +3,21 @@
 
 mod status;
 
-use gluster_format::crawl::Crawl;
+use gluster_format::crawl::CrawlEvent;
 use gluster_format::management::InfoOp;
 use gluster_format::statistics::Period;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
-use crate::pool::{Brick, Healing, Volume};
-use crate::rebalance::{Mode, NodeReport, RemovalStep};
+use crate::pool::{Brick, HealFeature, Volume};
+use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
 
-pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessStatus, Role};
+pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus};
 
 /// Which implementation of `glusterfsd` serves a brick.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Maker {
+pub enum Implementation {
     Lockstep,
     GlusterFs,
 }
@@ -27,9 +27,7 @@ pub enum Maker {
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
     /// `peer probe`: adds a server to the pool.
-    Probe {
-        host: String,
-    },
+    Probe { host: String },
     /// `peer detach`: removes a server from the pool.
     Detach {
         host: String,
@@ -44,9 +42,10 @@ pub enum Request {
     /// `hand-back`: freezes the configuration so that GlusterFS's `glusterd` can take over the store.
     HandBack,
     /// `adopt` or `hand-back` for one brick: restarts it with the other implementation.
-    Exchange {
-        brick: Place,
-        maker: Maker,
+    #[serde(rename = "exchange")]
+    SwitchBrick {
+        brick: BrickSpec,
+        maker: Implementation,
         /// Proceed even if clients lose access to files during the restart.
         force: bool,
     },
@@ -59,7 +58,7 @@ pub enum Request {
         replicas: u32,
         /// The last brick of each replica set is an arbiter.
         has_arbiter: bool,
-        bricks: Vec<Place>,
+        bricks: Vec<BrickSpec>,
         /// Skip the safety checks on brick placement.
         force: bool,
     },
@@ -76,9 +75,7 @@ pub enum Request {
         force: bool,
     },
     /// `volume delete`.
-    Delete {
-        volume: String,
-    },
+    Delete { volume: String },
     /// `volume set`.
     Set {
         /// A volume name, or `all` for the pool-wide options.
@@ -100,23 +97,20 @@ pub enum Request {
         replicas: Option<u32>,
         /// `arbiter 1` was given.
         has_arbiter: bool,
-        bricks: Vec<Place>,
+        bricks: Vec<BrickSpec>,
         /// Skip the safety checks on brick placement.
         force: bool,
     },
     /// `volume remove-brick`.
     RemoveBricks {
         volume: String,
-        bricks: Vec<Place>,
+        bricks: Vec<BrickSpec>,
         /// The count after `replica`, if given.
         replicas: Option<u32>,
         step: RemovalStep,
     },
     /// `volume rebalance … start`.
-    StartRebalance {
-        volume: String,
-        mode: Mode,
-    },
+    StartRebalance { volume: String, mode: RebalanceMode },
     /// `volume rebalance … status` and `stop`.
     RebalanceStatus {
         volume: String,
@@ -124,26 +118,17 @@ pub enum Request {
         stops: bool,
     },
     /// `volume status … tasks`.
-    Task {
-        volume: String,
-    },
+    Task { volume: String },
     /// `volume replace-brick … commit force`.
-    ReplaceBrick {
-        volume: String,
-        old: Place,
-        new: Place,
-    },
+    ReplaceBrick { volume: String, old: BrickSpec, new: BrickSpec },
     /// `volume reset-brick … start`: stops the brick's process so that its disk can be replaced.
-    ResetBrick {
-        volume: String,
-        brick: Place,
-    },
+    ResetBrick { volume: String, brick: BrickSpec },
     /// `volume reset-brick … commit`: puts the same directory back into service.
     CommitBrick {
         volume: String,
-        old: Place,
+        old: BrickSpec,
         /// Must name the same brick as `old`.
-        new: Place,
+        new: BrickSpec,
         /// Proceed even if the directory still has a volume id.
         force: bool,
     },
@@ -157,11 +142,7 @@ pub enum Request {
     /// `--accept-data-loss`: runs the inner request even if it removes the only up-to-date copy of a file.
     AcceptingLoss(Box<Self>),
     /// `volume heal … enable` and `disable`.
-    SetHealing {
-        volume: String,
-        what: Healing,
-        is_on: bool,
-    },
+    SetHealing { volume: String, what: HealFeature, is_on: bool },
     /// `volume heal`: triggers a crawl of the self-heal daemons.
     Heal {
         volume: String,
@@ -169,31 +150,24 @@ pub enum Request {
         is_full: bool,
     },
     /// `volume heal … statistics`.
-    Crawls {
-        volume: String,
-    },
+    Crawls { volume: String },
     /// `volume profile … start` and `stop`.
-    Profile {
-        volume: String,
-        is_on: bool,
-    },
+    Profile { volume: String, is_on: bool },
     /// `volume profile … info`, `volume top`.
     Statistics {
         volume: String,
         /// Limits the query to one brick.
-        brick: Option<Place>,
-        wanted: Wanted,
+        brick: Option<BrickSpec>,
+        wanted: StatisticsQuery,
     },
     /// `volume log … rotate`.
     RotateLogs {
         volume: String,
         /// Limits the rotation to one brick.
-        brick: Option<Place>,
+        brick: Option<BrickSpec>,
     },
     /// `volume statedump`.
-    Statedump {
-        volume: String,
-    },
+    Statedump { volume: String },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
         /// The output directory. The default is the run directory.
@@ -204,9 +178,7 @@ pub enum Request {
     /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,
     /// `system:: getspec`: returns a volume's client volfile.
-    Volfile {
-        volume: String,
-    },
+    Volfile { volume: String },
     /// Returns all volumes, for `volume info`, `volume list` and `volume get`.
     Volumes,
     /// Returns the pool-wide options.
@@ -222,7 +194,7 @@ pub enum Request {
 /// Selects the statistics that bricks report.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Wanted {
+pub enum StatisticsQuery {
     /// Call counts and latencies, for `volume profile … info`.
     Periods {
         /// Selects the cumulative or the incremental period, or clears both.
@@ -244,7 +216,7 @@ pub enum Wanted {
 /// One brick's reply to a [`StatisticsQuery`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct BrickStatistics {
-    pub brick: Place,
+    pub brick: BrickSpec,
     /// The counters were reset.
     pub is_cleared: bool,
     /// The profile periods that were requested.
@@ -252,14 +224,14 @@ pub struct BrickStatistics {
     /// The current number of open files, the maximum, and the time of the maximum.
     pub open_files: Option<(u64, u64, String)>,
     /// The ranked files, highest first.
-    pub busiest: Vec<BusyFile>,
+    pub busiest: Vec<TopFile>,
     /// The throughput in MB/s and the duration in microseconds, if the disk was measured.
     pub speed: Option<(f64, f64)>,
 }
 
 /// One row of `volume top`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct BusyFile {
+pub struct TopFile {
     /// A call count, or a throughput in MB/s.
     pub value: u64,
     /// The file's path in the volume.
@@ -270,20 +242,20 @@ pub struct BusyFile {
 
 /// A brick as the user names it: `HOST:PATH`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Place {
+pub struct BrickSpec {
     /// A host name or IP address.
     pub host: String,
     /// The brick's directory on that host.
     pub path: String,
 }
 
-impl From<&Brick> for Place {
+impl From<&Brick> for BrickSpec {
     fn from(brick: &Brick) -> Self {
         Self { host: brick.host.clone(), path: brick.path.clone() }
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for BrickSpec {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.host, self.path)
     }
@@ -292,7 +264,7 @@ impl std::fmt::Display for Place {
 /// The reply of `glusterd` to a [`Request`].
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Answer {
+pub enum Response {
     /// The command succeeded.
     Done {
         /// Additional text for the CLI to print.
@@ -312,7 +284,7 @@ pub enum Answer {
     /// The statistics of each running brick.
     Statistics(Vec<BrickStatistics>),
     /// The recent self-heal crawls of each brick, in volume order.
-    Crawls(Vec<(Place, Vec<Crawl>)>),
+    Crawls(Vec<(BrickSpec, Vec<CrawlEvent>)>),
 }
 
 /// The path of glusterd's control socket, derived from that of its GlusterFS-compatible Unix socket.

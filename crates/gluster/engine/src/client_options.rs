@@ -11,15 +11,15 @@ use support::Unsupported;
 use crate::options::translators::{base, generated_option};
 use crate::options::{self, VolumeOption, translator_option, translator_support};
 
-const BRICK: &str = "protocol/client";
+const PROTOCOL_CLIENT: &str = "protocol/client";
 const REPLICATE: &str = "cluster/replicate";
 const DISTRIBUTE: &str = "cluster/distribute";
 
 /// The translators that decide where data is stored. An unknown option on one of them is unsafe.
-const STORING: [&str; 3] = [BRICK, REPLICATE, DISTRIBUTE];
+const STORAGE_TRANSLATORS: [&str; 3] = [PROTOCOL_CLIENT, REPLICATE, DISTRIBUTE];
 
 /// The other translators that `glusterd` puts into the volfile of a volume that Lockstep serves.
-const OTHERS: [&str; 11] = [
+const OTHER_TRANSLATORS: [&str; 11] = [
     "features/utime",
     "debug/io-stats",
     "performance/io-cache",
@@ -35,8 +35,8 @@ const OTHERS: [&str; 11] = [
 
 /// Options that are implemented only for some values: translator, option, supported values, and the reason
 /// for the limit.
-const LIMITED: [(&str, &str, &[&str], &str); 3] = [
-    (BRICK, "transport-type", &["tcp", "socket", "tcp/client"], "the only transport is tcp"),
+const PARTLY_SUPPORTED: [(&str, &str, &[&str], &str); 3] = [
+    (PROTOCOL_CLIENT, "transport-type", &["tcp", "socket", "tcp/client"], "the only transport is tcp"),
     (REPLICATE, "afr-dirty-xattr", &["trusted.afr.dirty"], "the dirty mark has a fixed name"),
     (REPLICATE, "arbiter-count", &["0", "1"], "a replica set has one arbiter at most"),
 ];
@@ -48,7 +48,7 @@ fn settable(kind: &str, name: &str) -> Option<&'static VolumeOption> {
 /// The support class of `option NAME VALUE` in a client translator of this type, or `None` if the option is
 /// unknown.
 pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
-    match LIMITED.iter().find(|row| (row.0, row.1) == (kind, name)) {
+    match PARTLY_SUPPORTED.iter().find(|row| (row.0, row.1) == (kind, name)) {
         Some((.., values, reason)) if !values.contains(&value) => Some(Support::Unsupported(Unsafe, reason)),
         _ => translator_option(kind, name, value)
             .map(|(_, class)| class)
@@ -57,8 +57,8 @@ pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
 }
 
 /// Returns the reason if the value is invalid for an option that the client implements.
-fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
-    if (kind, name) == (BRICK, "remote-port") {
+fn validation_error(kind: &str, name: &str, value: &str) -> Option<String> {
+    if (kind, name) == (PROTOCOL_CLIENT, "remote-port") {
         return value.parse::<u16>().is_err().then(|| "a port".to_owned());
     }
     let option = settable(kind, name).filter(|option| option.support == Implemented)?;
@@ -66,7 +66,7 @@ fn invalid(kind: &str, name: &str, value: &str) -> Option<String> {
 }
 
 /// The volume option that enables an unsupported translator, which the administrator must reset.
-fn switch_of(kind: &str) -> Option<&'static str> {
+fn enabling_option(kind: &str) -> Option<&'static str> {
     let is_switch =
         |it: &&VolumeOption| it.translator == kind && matches!(it.support, Support::Unsupported(..));
     options::all().find(is_switch).map(|option| option.key)
@@ -74,8 +74,8 @@ fn switch_of(kind: &str) -> Option<&'static str> {
 
 /// Lists the settings of one translator in a client volfile that Lockstep does not support.
 pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
-    if !STORING.contains(&base(&node.kind)) {
-        let name = |found: Unsupported| match switch_of(&found.setting) {
+    if !STORAGE_TRANSLATORS.contains(&base(&node.kind)) {
+        let name = |found: Unsupported| match enabling_option(&found.setting) {
             Some(key) => Unsupported { setting: format!("{key} ({})", found.setting), ..found },
             None => found,
         };
@@ -91,10 +91,10 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
             Some(option) => format!("{}={value}", option.key),
             None => format!("option {name} of {}", node.kind),
         };
-        if let Some(why) = invalid(kind, name, value) {
+        if let Some(problem) = validation_error(kind, name, value) {
             // The default applies instead, and a default quorum setting can allow a split brain.
             let risk: Risk = if name.starts_with("quorum-") { Unsafe } else { Degraded };
-            return Some(Unsupported { setting, reason: format!("its value is invalid: {why}"), risk });
+            return Some(Unsupported { setting, reason: format!("its value is invalid: {problem}"), risk });
         }
         support(&node.kind, name, value).unwrap_or(unknown).check(setting)
     };
@@ -103,7 +103,7 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
 
 /// Why an `xlator-option=` is rejected.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Objection {
+pub enum OverrideError {
     /// No translator has the option.
     Unknown,
     /// Lockstep does not implement the option. Holds the risk of ignoring it and the reason.
@@ -116,17 +116,19 @@ pub enum Objection {
 ///
 /// # Errors
 /// If the option is unknown or unsupported, or its value is invalid.
-pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), Objection> {
+pub fn check_override(pattern: &str, name: &str, value: &str) -> Result<(), OverrideError> {
     // The performance translators accept any option, so an unknown option counts as theirs only if the
     // pattern names one of them.
     let has_option = |kind: &&str| {
         let is_named: bool = kind.split_once('/').is_some_and(|(_, suffix)| pattern.contains(suffix));
         !kind.starts_with("performance/") || is_named || settable(kind, name).is_some()
     };
-    let mut kinds = STORING.into_iter().chain(OTHERS).filter(has_option);
-    match kinds.find_map(|kind| Some((kind, support(kind, name, value)?))).ok_or(Objection::Unknown)? {
-        (_, Support::Unsupported(risk, reason)) => Err(Objection::Unsupported(risk, reason)),
-        (kind, _) => invalid(kind, name, value).map_or(Ok(()), |why| Err(Objection::Invalid(why))),
+    let mut kinds = STORAGE_TRANSLATORS.into_iter().chain(OTHER_TRANSLATORS).filter(has_option);
+    match kinds.find_map(|kind| Some((kind, support(kind, name, value)?))).ok_or(OverrideError::Unknown)? {
+        (_, Support::Unsupported(risk, reason)) => Err(OverrideError::Unsupported(risk, reason)),
+        (kind, _) => {
+            validation_error(kind, name, value).map_or(Ok(()), |problem| Err(OverrideError::Invalid(problem)))
+        }
     }
 }
 
@@ -150,8 +152,8 @@ mod tests {
             (REPLICATE, "quorum-type", "most", "cluster.quorum-type=most"),
             (DISTRIBUTE, "novelty", "secret", "option novelty of cluster/distribute"),
             (DISTRIBUTE, "xattr-name", "trusted.other", "cluster.dht-xattr-name=trusted.other"),
-            (BRICK, "transport-type", "rdma", "option transport-type of protocol/client"),
-            (BRICK, "transport.socket.ssl-enabled", "on", "client.ssl=on"),
+            (PROTOCOL_CLIENT, "transport-type", "rdma", "option transport-type of protocol/client"),
+            (PROTOCOL_CLIENT, "transport.socket.ssl-enabled", "on", "client.ssl=on"),
         ] {
             assert_eq!(found(kind, name, value), [(setting.to_owned(), Unsafe)]);
         }
@@ -163,9 +165,9 @@ mod tests {
             ("performance/readdir-ahead", "performance.readdir-ahead", "on"),
             (REPLICATE, "consistent-io", "no"),
             (REPLICATE, "arbiter-count", "1"),
-            (BRICK, "transport-type", "tcp"),
-            (BRICK, "remote-port", "49152"),
-            (BRICK, "transport.socket.nodelay", "on"),
+            (PROTOCOL_CLIENT, "transport-type", "tcp"),
+            (PROTOCOL_CLIENT, "remote-port", "49152"),
+            (PROTOCOL_CLIENT, "transport.socket.nodelay", "on"),
         ] {
             assert_eq!(found(kind, name, value), [], "{name}");
         }

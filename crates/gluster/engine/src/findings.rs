@@ -9,11 +9,11 @@ use support::{Risk, Support, Unsupported};
 use crate::Refusal;
 use crate::options;
 use crate::pool::{Pool, Volume};
-use crate::store::File;
+use crate::store::FileKind;
 
 /// The Lockstep component that would ignore a setting. Later variants include the earlier ones' processes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Part {
+pub enum Component {
     /// `glusterd` itself.
     Management,
     /// Mounts only. Bricks, self-heal and rebalance work below the feature.
@@ -30,20 +30,20 @@ pub struct Finding {
     /// The setting, its risk and the reason why it is unsupported.
     pub setting: Unsupported,
     /// The component that would ignore the setting.
-    pub part: Part,
+    pub component: Component,
 }
 
 impl Finding {
     /// Returns a finding if this key of a store file is unsupported with this value.
-    pub fn of(file: File, key: &str, value: &str) -> Option<Self> {
+    pub fn of(file: FileKind, key: &str, value: &str) -> Option<Self> {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
-        let part: Part = match (file, key) {
-            (File::Daemon | File::Options, _) => Part::Management,
-            (_, "features.shard") => Part::Mounts,
-            (_, "client.ssl" | "cluster.dht-xattr-name" | "thin_arbiter_count") => Part::Clients,
-            _ => Part::Bricks,
+        let component: Component = match (file, key) {
+            (FileKind::Daemon | FileKind::Options, _) => Component::Management,
+            (_, "features.shard") => Component::Mounts,
+            (_, "client.ssl" | "cluster.dht-xattr-name" | "thin_arbiter_count") => Component::Clients,
+            _ => Component::Bricks,
         };
-        Some(Self { setting, part })
+        Some(Self { setting, component })
     }
 }
 
@@ -52,13 +52,13 @@ pub fn lines(findings: &[Finding]) -> String {
     findings.iter().map(|finding| finding.setting.to_string()).collect::<Vec<String>>().join("\n")
 }
 
-fn find<'a>(file: File, pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<Finding> {
+fn find<'a>(file: FileKind, pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<Finding> {
     pairs.into_iter().filter_map(|(key, value)| Finding::of(file, key, value)).collect()
 }
 
 /// Lists the keys that neither GlusterFS 10.3 nor 11.1 knows. Both ignore such keys, so Lockstep preserves
 /// them and blocks nothing.
-fn unknown(file: File, pairs: &[(String, String)]) -> Vec<Unsupported> {
+fn unknown(file: FileKind, pairs: &[(String, String)]) -> Vec<Unsupported> {
     const UNKNOWN: Support =
         Support::Unsupported(Risk::Degraded, "Lockstep does not know this key, and only keeps it");
     let keys = pairs.iter().filter(|(key, value)| file.support(key, value).is_none());
@@ -68,41 +68,41 @@ fn unknown(file: File, pairs: &[(String, String)]) -> Vec<Unsupported> {
 impl Volume {
     /// The volume's settings that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
-        find(File::Info, self.preserved.iter().chain(&self.options))
+        find(FileKind::Info, self.preserved.iter().chain(&self.options))
     }
 
     /// The unsafe findings that prevent this component from serving the volume.
-    pub fn holds(&self, part: Part) -> Vec<Finding> {
+    pub fn blocking_findings(&self, component: Component) -> Vec<Finding> {
         let mut findings: Vec<Finding> = self.findings();
-        findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.part >= part);
+        findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.component >= component);
         findings
     }
 
     /// Whether an unsafe setting prevents this component from serving the volume.
-    pub fn is_held(&self, part: Part) -> bool {
-        !self.holds(part).is_empty()
+    pub fn is_held(&self, component: Component) -> bool {
+        !self.blocking_findings(component).is_empty()
     }
 
     /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as dispersed.
     pub fn has_foreign_layout(&self) -> bool {
-        find(File::Info, &self.preserved).iter().any(|finding| finding.setting.risk == Risk::Unsafe)
+        find(FileKind::Info, &self.preserved).iter().any(|finding| finding.setting.risk == Risk::Unsafe)
     }
 
     /// The volume's stored option keys that Lockstep does not know.
     pub fn unknown_keys(&self) -> Vec<Unsupported> {
-        unknown(File::Info, &self.options)
+        unknown(FileKind::Info, &self.options)
     }
 }
 
 impl Pool {
     /// The pool-wide options that Lockstep does not support.
     pub fn findings(&self) -> Vec<Finding> {
-        find(File::Options, &self.options)
+        find(FileKind::Options, &self.options)
     }
 
     /// The stored pool-wide option keys that Lockstep does not know.
     pub fn unknown_keys(&self) -> Vec<Unsupported> {
-        unknown(File::Options, &self.options)
+        unknown(FileKind::Options, &self.options)
     }
 }
 
@@ -115,7 +115,7 @@ pub fn check_set(typed: &[(String, String)]) -> Result<(), Refusal> {
     let check = |(typed, value): &(String, String)| {
         let key: &str = options::key(typed).ok()?;
         let is_valid: bool = options::all().all(|option| option.key != key || option.check(value).is_ok());
-        Finding::of(File::Info, key, value).filter(|_| is_valid)
+        Finding::of(FileKind::Info, key, value).filter(|_| is_valid)
     };
     let found: Vec<Finding> = typed.iter().filter_map(check).collect();
     if found.is_empty() { Ok(()) } else { Refusal::new(lines(&found)) }

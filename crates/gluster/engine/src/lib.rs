@@ -8,11 +8,11 @@
 pub mod admin;
 pub mod client_options;
 pub mod findings;
-pub mod graph;
 pub mod options;
 pub mod pool;
 pub mod rebalance;
 pub mod store;
+pub mod volgen;
 
 /// The reason for rejecting a command, as the CLI prints it. Uses upstream's wording where there is one,
 /// because scripts match it.

@@ -10,7 +10,7 @@ use support::Support;
 
 pub use check::{boolean, seconds, size_bytes};
 pub use table::{SINCE_11, TABLE};
-pub(crate) use translators::fits;
+pub(crate) use translators::matches_pattern;
 pub use translators::{translator_option, translator_support, unsupported_in};
 
 use crate::Refusal;
@@ -30,7 +30,7 @@ pub struct VolumeOption {
     pub name: &'static str,
     pub default: Default,
     /// The values that `volume set` accepts.
-    pub check: Check,
+    pub value_type: ValueType,
     /// The op-version that introduced the option.
     pub since: Since,
     /// The support class. [`Self::support_of`] also takes the value into account.
@@ -43,9 +43,9 @@ pub(crate) const NEUTRAL: Support = Support::NoEffect("this value asks for nothi
 impl VolumeOption {
     /// The one value that is accepted although the option is unsupported: its default, or `off`.
     pub fn neutral_value(&self) -> Option<&'static str> {
-        match (self.default, self.check) {
-            (Default::Graph(value) | Default::Own(value), _) => Some(value),
-            (_, Check::Boolean) => Some("off"),
+        match (self.default, self.value_type) {
+            (Default::Volfile(value) | Default::Translator(value), _) => Some(value),
+            (_, ValueType::Boolean) => Some("off"),
             _ => (self.key == "config.transport").then_some("tcp"),
         }
     }
@@ -79,9 +79,9 @@ pub fn support(key: &str, value: &str) -> Option<Support> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Default {
     /// glusterd's default, which is written into every volfile.
-    Graph(&'static str),
+    Volfile(&'static str),
     /// The translator's built-in default, which is not written into volfiles.
-    Own(&'static str),
+    Translator(&'static str),
     /// No default. `volume get` shows `(null)`.
     Absent,
     /// No default, and `volume get VOLUME all` omits the option.
@@ -90,7 +90,7 @@ pub enum Default {
 
 /// The type and range of an option's values.
 #[derive(Clone, Copy, Debug)]
-pub enum Check {
+pub enum ValueType {
     /// Any string.
     Any,
     /// `on`, `off` or one of their synonyms.
@@ -127,11 +127,11 @@ const fn row(
     translator: &'static str,
     name: &'static str,
     default: Default,
-    check: Check,
+    value_type: ValueType,
     since: Since,
     support: Support,
 ) -> VolumeOption {
-    VolumeOption { key, translator, name, default, check, since, support }
+    VolumeOption { key, translator, name, default, value_type, since, support }
 }
 
 /// Resolves a typed key to its full form. The domain can be omitted if the name is unambiguous. Any key that
@@ -165,7 +165,7 @@ pub fn value<'a>(set: &'a [(String, String)], key: &str) -> Option<&'a str> {
     let own = set.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
     own.or_else(|| {
         TABLE.iter().filter(|option| option.key == key).find_map(|option| match option.default {
-            Default::Graph(value) => Some(value),
+            Default::Volfile(value) => Some(value),
             _ => None,
         })
     })
@@ -180,7 +180,7 @@ pub fn is_on(set: &[(String, String)], key: &str) -> bool {
 ///
 /// # Errors
 /// If there is no such option.
-pub fn listed(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
+pub fn list(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
     if typed != "all" {
         let key = key(typed)?;
         if let Some((_, value)) = set.iter().find(|(own, _)| own == key) {
@@ -200,15 +200,15 @@ pub fn listed(set: &[(String, String)], typed: &str) -> Result<Vec<(String, Stri
 
 fn default(option: &VolumeOption) -> Option<String> {
     match option.default {
-        Default::Graph(value) => Some(value.to_owned()),
-        Default::Own(value) => Some(format!("{value} (DEFAULT)")),
+        Default::Volfile(value) => Some(value.to_owned()),
+        Default::Translator(value) => Some(format!("{value} (DEFAULT)")),
         Default::Absent => Some("(null) (DEFAULT)".to_owned()),
         Default::Unlisted => None,
     }
 }
 
 /// The pool-wide options and their defaults, in upstream's order (`valid_all_vol_opts`).
-pub const OF_ALL: [(&str, &str); 10] = [
+pub const GLOBAL_OPTIONS: [(&str, &str); 10] = [
     ("cluster.server-quorum-ratio", "51 (DEFAULT)"),
     ("cluster.enable-shared-storage", "disable (DEFAULT)"),
     ("cluster.op-version", OP_VERSION),
@@ -231,9 +231,10 @@ const OP_VERSION: &str = "100000";
 ///
 /// # Errors
 /// If there is no such pool-wide option.
-pub fn listed_of_all(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
+pub fn list_global(set: &[(String, String)], typed: &str) -> Result<Vec<(String, String)>, Refusal> {
     let only = if typed == "all" { None } else { Some(key(typed)?) };
-    let wanted: Vec<_> = OF_ALL.into_iter().filter(|(key, _)| only.is_none_or(|only| only == *key)).collect();
+    let wanted: Vec<_> =
+        GLOBAL_OPTIONS.into_iter().filter(|(key, _)| only.is_none_or(|only| only == *key)).collect();
     if wanted.is_empty() {
         return Refusal::new("Not a valid option for all volumes");
     }
@@ -244,7 +245,7 @@ pub fn listed_of_all(set: &[(String, String)], typed: &str) -> Result<Vec<(Strin
 }
 
 /// Computes the `op-version` and `client-op-version` of a volume with these options.
-pub fn versions(set: &[(String, String)]) -> (u32, u32) {
+pub fn op_versions(set: &[(String, String)]) -> (u32, u32) {
     // Every volume has open-behind, which needs version 2.
     let mut versions = (2, 2);
     for (key, _) in set {
@@ -259,7 +260,7 @@ pub fn versions(set: &[(String, String)]) -> (u32, u32) {
 
 #[cfg(test)]
 mod tests {
-    use super::{TABLE, is_on, key, listed};
+    use super::{TABLE, is_on, key, list};
 
     #[test]
     fn keys_with_and_without_their_domain() {
@@ -271,9 +272,9 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_what_they_may_be() {
+    fn defaults_pass_validation() {
         for option in TABLE {
-            if let super::Default::Graph(value) | super::Default::Own(value) = option.default
+            if let super::Default::Volfile(value) | super::Default::Translator(value) = option.default
                 && !value.is_empty()
                 // Upstream would reject its own defaults for these keys.
                 && !["cluster.server-quorum-type", "changelog.changelog-dir"].contains(&option.key)
@@ -284,11 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_counts_more() {
+    fn a_set_value_overrides_the_default() {
         let set = [("performance.write-behind".to_owned(), "off".to_owned())];
         assert!(!is_on(&set, "performance.write-behind") && is_on(&[], "performance.write-behind"));
-        let row =
-            |typed: &str| listed(&set, typed).expect("options").into_iter().find(|row| row.0 == set[0].0);
+        let row = |typed: &str| list(&set, typed).expect("options").into_iter().find(|row| row.0 == set[0].0);
         assert_eq!((row("all"), row("write-behind")), (Some(set[0].clone()), Some(set[0].clone())));
     }
 }

@@ -12,8 +12,8 @@ use uuid::Uuid;
 use crate::rebalance::Task;
 use crate::{Refusal, options};
 
-pub use change::{Change, Healing};
-pub use create::{NewBrick, NewVolume, standard_options};
+pub use change::{Change, HealFeature};
+pub use create::{NewBrick, NewVolume, default_options};
 
 /// The replicated configuration of a pool. It changes only through [`Pool::apply`], and is equal on all
 /// servers that have applied the same log.
@@ -56,7 +56,7 @@ impl Peer {
 /// A volume's life cycle state, with the numbers of `glusterd_volume_status`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum State {
+pub enum VolumeState {
     /// The volume has never been started.
     #[default]
     Created = 0,
@@ -65,7 +65,7 @@ pub enum State {
 }
 
 /// Prints the state as `volume info` does.
-impl std::fmt::Display for State {
+impl std::fmt::Display for VolumeState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{self:?}")
     }
@@ -89,7 +89,7 @@ pub struct Volume {
     pub user: String,
     /// The password for `user`.
     pub password: String,
-    pub state: State,
+    pub state: VolumeState,
     /// Incremented with each change of the volume.
     pub version: u32,
     /// The latest rebalance, or an uncommitted `remove-brick`.
@@ -123,7 +123,7 @@ impl std::fmt::Display for Brick {
 
 impl Volume {
     /// The number of DHT subvolumes: replica sets, or single bricks in a plain distributed volume.
-    pub fn sets(&self) -> usize {
+    pub fn subvolume_count(&self) -> usize {
         self.bricks.len() / self.replicas.max(1) as usize
     }
 
@@ -138,18 +138,18 @@ impl Volume {
     }
 
     /// Looks up a key in `preserved`.
-    pub fn field(&self, key: &str) -> Option<&str> {
+    pub fn preserved_field(&self, key: &str) -> Option<&str> {
         self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
     }
 
     /// The volume type as `volume info` prints it, such as `Distributed-Replicate`.
-    pub fn kind(&self) -> &'static str {
+    pub fn type_name(&self) -> &'static str {
         if let Some(set) =
-            self.field("disperse_count").and_then(|count| count.parse().ok()).filter(|set| *set > 0)
+            self.preserved_field("disperse_count").and_then(|count| count.parse().ok()).filter(|set| *set > 0)
         {
             return if self.bricks.len() > set { "Distributed-Disperse" } else { "Disperse" };
         }
-        match (self.is_replicated(), self.sets() > 1) {
+        match (self.is_replicated(), self.subvolume_count() > 1) {
             (false, _) => "Distribute",
             (true, false) => "Replicate",
             (true, true) => "Distributed-Replicate",
@@ -176,7 +176,7 @@ impl Volume {
             .options
             .iter()
             .any(|(key, value)| key == "cluster.self-heal-daemon" && options::boolean(value) == Some(false));
-        self.is_replicated() && self.state == State::Started && !is_off
+        self.is_replicated() && self.state == VolumeState::Started && !is_off
     }
 }
 

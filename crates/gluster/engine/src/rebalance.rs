@@ -14,7 +14,7 @@ const OP_REBALANCE: u32 = 19;
 /// Whether a task migrates files, with the numbers of `gf_cli_defrag_type`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode {
+pub enum RebalanceMode {
     /// Migrates files, except to a brick that has less free space.
     Migrate = 1,
     /// Rewrites directory layouts and migrates nothing.
@@ -44,7 +44,7 @@ pub enum RemovalStep {
 pub struct Task {
     /// The `rebalance-id`.
     pub id: Uuid,
-    pub mode: Mode,
+    pub mode: RebalanceMode,
     /// The `brick-id`s of the decommissioned bricks; empty for a rebalance.
     pub leaving: Vec<String>,
     /// The servers that appear in the task's status.
@@ -58,7 +58,7 @@ pub struct Task {
 impl Task {
     /// Plans a task. Each subvolume is assigned to one of its own servers if possible. As in upstream, only
     /// the servers of the leaving bricks take part in a removal.
-    pub fn new(volume: &Volume, id: Uuid, mode: Mode, leaving: Vec<String>) -> Self {
+    pub fn new(volume: &Volume, id: Uuid, mode: RebalanceMode, leaving: Vec<String>) -> Self {
         let mut servers = Vec::new();
         for brick in volume.bricks.iter().filter(|brick| leaving.is_empty() || leaving.contains(&brick.id)) {
             if !servers.contains(&brick.server) {
@@ -69,7 +69,7 @@ impl Task {
         for set in volume.bricks.chunks(volume.replicas as usize) {
             let with_data = &set[..set.len() - usize::from(volume.has_arbiter)];
             let is_remote = |server| with_data.iter().all(|brick| brick.server != server);
-            let load = |server| movers.iter().filter(|mover| **mover == server).count();
+            let load = |server| movers.iter().filter(|migrator| **migrator == server).count();
             movers.extend(servers.iter().copied().min_by_key(|server| (is_remote(*server), load(*server))));
         }
         Self { id, mode, leaving, servers, movers, is_stopped: false }
@@ -107,7 +107,7 @@ impl Volume {
 /// A server's status in a task, with the numbers of `gf_defrag_status_t`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Status {
+pub enum TaskStatus {
     /// The server does not take part.
     #[default]
     NotStarted = 0,
@@ -121,7 +121,7 @@ pub enum Status {
     Failed = 4,
 }
 
-impl Status {
+impl TaskStatus {
     /// Upstream numbers the four `fix-layout` statuses after the ordinary ones.
     const FIX_LAYOUT_OFFSET: u32 = 4;
     /// The overall status of a task is the first of these that any server has.
@@ -145,10 +145,10 @@ pub struct NodeState {
     /// The task's id, or nil if there is no task.
     pub id: Uuid,
     /// The task's mode, or `None` if there is no task.
-    pub mode: Option<Mode>,
+    pub mode: Option<RebalanceMode>,
     /// HOST:PATH of the decommissioned bricks.
     pub leaving: Vec<String>,
-    pub status: Status,
+    pub status: TaskStatus,
     /// The number of files migrated.
     pub files: u64,
     /// The total size of the migrated files.
@@ -168,14 +168,14 @@ pub struct NodeState {
 impl NodeState {
     /// Returns a server's state in the volume's current task: `stored` if it belongs to that task, otherwise
     /// an initial state.
-    pub fn of(volume: &Volume, server: Uuid, stored: Self) -> Self {
+    pub fn current(volume: &Volume, server: Uuid, stored: Self) -> Self {
         let Some(task) = &volume.task else { return Self::default() };
         let mut state = stored;
         if state.id != task.id {
             let status = match (task.servers.contains(&server), task.movers.contains(&server)) {
-                (false, _) => Status::NotStarted,
-                (true, false) => Status::Completed,
-                (true, true) => Status::InProgress,
+                (false, _) => TaskStatus::NotStarted,
+                (true, false) => TaskStatus::Completed,
+                (true, true) => TaskStatus::InProgress,
             };
             let leaving = volume
                 .bricks
@@ -193,14 +193,14 @@ impl NodeState {
 
     /// Marks unfinished work as stopped.
     pub fn stop(&mut self) {
-        if self.status == Status::InProgress {
-            (self.status, self.time_left_s) = (Status::Stopped, None);
+        if self.status == TaskStatus::InProgress {
+            (self.status, self.time_left_s) = (TaskStatus::Stopped, None);
         }
     }
 
     /// Returns upstream's number and text for the status.
     pub fn describe(&self) -> (u32, String) {
-        self.status.describe(self.mode == Some(Mode::FixLayout))
+        self.status.describe(self.mode == Some(RebalanceMode::FixLayout))
     }
 
     /// Serializes the state with upstream's keys (`glusterd_store_node_state_write`). `time-left` is
@@ -235,18 +235,19 @@ impl NodeState {
         let file = StoreFile::parse(text).unwrap_or_default();
         let given = |key| file.get(key)?.split('.').next()?.parse::<u64>().ok();
         let number = |key| given(key).unwrap_or(0);
-        let mode = [Mode::Migrate, Mode::FixLayout, Mode::Force]
+        let mode = [RebalanceMode::Migrate, RebalanceMode::FixLayout, RebalanceMode::Force]
             .into_iter()
             .find(|mode| *mode as u64 == number("rebalance_status"));
-        let is_stored =
-            |status: &Status| u64::from(status.describe(mode == Some(Mode::FixLayout)).0) == number("status");
+        let is_stored = |status: &TaskStatus| {
+            u64::from(status.describe(mode == Some(RebalanceMode::FixLayout)).0) == number("status")
+        };
         Self {
             id: file.get("rebalance-id").and_then(|id| id.parse().ok()).unwrap_or_default(),
             mode,
             leaving: (1..)
                 .map_while(|number| file.get(&format!("brick{number}")).map(str::to_owned))
                 .collect(),
-            status: Status::BY_RANK.into_iter().find(is_stored).unwrap_or_default(),
+            status: TaskStatus::BY_RANK.into_iter().find(is_stored).unwrap_or_default(),
             files: number("rebalanced-files"),
             bytes: number("size"),
             scanned: number("scanned"),
@@ -271,7 +272,7 @@ pub struct NodeReport {
 pub fn aggregate(nodes: &[NodeReport]) -> NodeState {
     let states = || nodes.iter().map(|node| &node.state);
     NodeState {
-        status: Status::BY_RANK
+        status: TaskStatus::BY_RANK
             .into_iter()
             .find(|status| states().any(|state| state.status == *status))
             .unwrap_or_default(),

@@ -9,11 +9,11 @@ use uuid::Uuid;
 
 use crate::Refusal;
 use crate::options;
-use crate::pool::{Brick, Peer, Pool, State, Volume};
-use crate::rebalance::{Mode, Task};
+use crate::pool::{Brick, Peer, Pool, Volume, VolumeState};
+use crate::rebalance::{RebalanceMode, Task};
 
 pub use companions::{COMPANIONS, Companion};
-pub use keys::{File, Row};
+pub use keys::{FileKind, KeyRow};
 
 /// The op-version that Lockstep reports: `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;
@@ -97,7 +97,9 @@ pub fn volume(volume: &Volume) -> StoreFile {
 
 /// Replaces the fields that Lockstep does not derive with those that the volume was adopted with.
 fn restore_fields(file: &mut StoreFile, volume: &Volume) {
-    file.0.retain(|(key, _)| key == "type" || File::Info.is_written(key) || volume.field(key).is_some());
+    file.0.retain(|(key, _)| {
+        key == "type" || FileKind::Info.is_written(key) || volume.preserved_field(key).is_some()
+    });
     for (key, kept) in &volume.preserved {
         let Some((_, value)) = file.0.iter_mut().find(|(own, _)| own == key) else {
             file.push(key, kept);
@@ -115,7 +117,7 @@ fn restore_fields(file: &mut StoreFile, volume: &Volume) {
 fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
     let is_preserved = |(key, value): &&(String, String)| match key.as_str() {
         "type" => !["0", "2"].contains(&value.as_str()),
-        key => File::Info.has_field(key) && !File::Info.is_written(key),
+        key => FileKind::Info.has_field(key) && !FileKind::Info.is_written(key),
     };
     file.0.iter().filter(is_preserved).cloned().collect()
 }
@@ -124,7 +126,7 @@ fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
 fn standard_fields(volume: &Volume) -> StoreFile {
     let mut file = StoreFile::default();
     let sub_count = if volume.is_replicated() { volume.replicas } else { 0 };
-    let (op_version, client_op_version) = options::versions(&volume.options);
+    let (op_version, client_op_version) = options::op_versions(&volume.options);
     file.push("type", if volume.is_replicated() { 2 } else { 0 });
     file.push("count", volume.bricks.len());
     file.push("status", volume.state as u32);
@@ -152,10 +154,10 @@ fn standard_fields(volume: &Volume) -> StoreFile {
 
 /// Updates a server-specific store file: takes the keys that Lockstep writes from `new`, and keeps all others
 /// from `old`.
-pub fn merged(kind: File, old: &StoreFile, new: &StoreFile) -> StoreFile {
+pub fn merged(kind: FileKind, old: &StoreFile, new: &StoreFile) -> StoreFile {
     let mut file: StoreFile = old.clone();
     // The keys of a finished task must disappear.
-    file.0.retain(|(key, _)| kind != File::NodeState || !kind.is_written(key) || new.get(key).is_some());
+    file.0.retain(|(key, _)| kind != FileKind::NodeState || !kind.is_written(key) || new.get(key).is_some());
     for (key, value) in new.0.iter().filter(|(key, _)| old.0.is_empty() || kind.is_written(key)) {
         match file.0.iter_mut().find(|(own, _)| own == key) {
             Some((_, own)) => value.clone_into(own),
@@ -167,7 +169,7 @@ pub fn merged(kind: File, old: &StoreFile, new: &StoreFile) -> StoreFile {
 
 /// The fields of a brick's store file that are not part of the replicated configuration.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct BrickFacts {
+pub struct LocalBrickInfo {
     /// The port of the brick process, or 0 if it has none or runs on another server.
     pub port: u16,
     /// The brick's path with symbolic links resolved.
@@ -179,19 +181,19 @@ pub struct BrickFacts {
 }
 
 /// Generates `vols/VOLUME/bricks/HOST:-PATH`.
-pub fn brick(volume: &Volume, brick: &Brick, facts: &BrickFacts) -> StoreFile {
+pub fn brick(volume: &Volume, brick: &Brick, local: &LocalBrickInfo) -> StoreFile {
     let mut file = StoreFile::default();
     file.push("uuid", brick.server);
     file.push("hostname", &brick.host);
     file.push("path", &brick.path);
-    file.push("real_path", &facts.real_path);
-    file.push("listen-port", facts.port);
+    file.push("real_path", &local.real_path);
+    file.push("listen-port", local.port);
     file.push("rdma.listen-port", 0);
     file.push("decommissioned", u8::from(volume.is_decommissioned(brick)));
     file.push("brick-id", &brick.id);
-    file.push("mount_dir", &facts.mount_directory);
+    file.push("mount_dir", &local.mount_directory);
     file.push("snap-status", 0);
-    file.push("brick-fsid", facts.file_system);
+    file.push("brick-fsid", local.file_system);
     file
 }
 
@@ -215,8 +217,8 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     let (mut found, mut leaving) = (Vec::new(), Vec::new());
     for index in 0..number("count")? {
         let line = text(&format!("brick-{index}"))?;
-        let file =
-            find(&line).ok_or_else(|| Refusal(format!("vols/{name}/bricks: no file describes the brick {line}")))?;
+        let file = find(&line)
+            .ok_or_else(|| Refusal(format!("vols/{name}/bricks: no file describes the brick {line}")))?;
         let value = |key: &str| {
             file.get(key)
                 .map(str::to_owned)
@@ -227,7 +229,8 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
             leaving.push(value("brick-id")?);
         }
         found.push(Brick {
-            server: server.map_err(|_| Refusal(format!("vols/{name}/bricks: {line}: `uuid=` is not a UUID")))?,
+            server: server
+                .map_err(|_| Refusal(format!("vols/{name}/bricks: {line}: `uuid=` is not a UUID")))?,
             host: value("hostname")?,
             path: value("path")?,
             id: value("brick-id")?,
@@ -239,13 +242,13 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
         replicas: number("replica_count")?.max(1),
         has_arbiter: info.get("arbiter_count").is_some_and(|count| count != "0"),
         bricks: found,
-        options: info.0.iter().filter(|(key, _)| !File::Info.has_field(key)).cloned().collect(),
+        options: info.0.iter().filter(|(key, _)| !FileKind::Info.has_field(key)).cloned().collect(),
         user: text("username")?,
         password: text("password")?,
         state: match number("status")? {
-            0 => State::Created,
-            1 => State::Started,
-            _ => State::Stopped,
+            0 => VolumeState::Created,
+            1 => VolumeState::Started,
+            _ => VolumeState::Stopped,
         },
         version: number("version")?,
         task: None,
@@ -257,7 +260,8 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     if !leaving.is_empty() {
         // GlusterFS's removal can be committed or stopped, but not continued, because its rebalance process
         // may still be running.
-        volume.task = Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, Mode::Force, leaving) });
+        volume.task =
+            Some(Task { is_stopped: true, ..Task::new(&volume, volume.id, RebalanceMode::Force, leaving) });
     }
     Ok(volume)
 }

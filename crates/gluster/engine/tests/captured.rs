@@ -3,9 +3,9 @@
 
 mod capture;
 
-use gluster_engine::graph::{self, BrickPlace, Reader};
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Peer, Pool, Volume};
-use gluster_engine::store::{self, BrickFacts};
+use gluster_engine::store::{self, LocalBrickInfo};
+use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
@@ -59,37 +59,37 @@ fn web_data() -> (Pool, Volume) {
 }
 
 #[track_caller]
-fn refused(pool: &mut Pool, change: &Change, why: &str) {
+fn refused(pool: &mut Pool, change: &Change, reason: &str) {
     let before = pool.clone();
-    assert_eq!(pool.apply(change).expect_err("the change should be refused").0, why);
+    assert_eq!(pool.apply(change).expect_err("the change should be refused").0, reason);
     assert_eq!(*pool, before, "a refused change must leave the pool unchanged");
 }
 
 #[test]
 fn volfiles_of_clients() {
     let (_, volume) = web_data();
-    assert_eq!(graph::client(&volume, Reader::Anybody), captured!("webData.tcp-fuse.vol"));
-    assert_eq!(graph::client(&volume, Reader::Trusted), captured!("trusted-webData.tcp-fuse.vol"));
-    assert_eq!(graph::self_heal(&volume), captured!("webData-shd.vol"));
+    assert_eq!(volgen::client(&volume, Trust::Untrusted), captured!("webData.tcp-fuse.vol"));
+    assert_eq!(volgen::client(&volume, Trust::Trusted), captured!("trusted-webData.tcp-fuse.vol"));
+    assert_eq!(volgen::self_heal(&volume), captured!("webData-shd.vol"));
 }
 
 #[test]
 fn volfile_of_a_brick() {
     let (_, volume) = web_data();
-    let place = BrickPlace {
+    let place = BrickContext {
         directory: "/var/lib/glusterd",
         shared_bricks: 1,
-        listens_at: None,
+        bind_address: None,
         has_simple_quota: false,
     };
     assert_eq!(
-        graph::brick(&volume, &volume.bricks[0], &place),
+        volgen::brick(&volume, &volume.bricks[0], &place),
         captured!("webData.gluster-00-servers.exports-glusterlv00.vol")
     );
 }
 
 #[test]
-fn store_files_and_back() {
+fn store_files_round_trip() {
     let (_, volume) = web_data();
     let info = store::volume(&volume);
     assert_eq!(info.to_string(), captured!("info"));
@@ -98,7 +98,7 @@ fn store_files_and_back() {
         captured!("node_state.info")
     );
     assert_eq!(store::identity(id(SERVERS[0])).to_string(), captured!("glusterd.info"));
-    let facts = BrickFacts {
+    let facts = LocalBrickInfo {
         port: 57723,
         real_path: PATH.into(),
         mount_directory: "/".into(),
@@ -113,7 +113,7 @@ fn store_files_and_back() {
 }
 
 #[test]
-fn a_pool_in_files_of_upstream() {
+fn peer_and_option_files_round_trip() {
     let (mut pool, _) = web_data();
     let peer = &pool.peers[1];
     assert_eq!(store::read_peer(&store::peer(peer)).as_ref(), Ok(peer));
@@ -132,7 +132,9 @@ fn a_pool_in_files_of_upstream() {
     assert_eq!(read, (pool.options.clone(), 1));
     pool.apply(&Change::HandBack).expect("handed back");
     assert!(pool.clone().apply(&set("70")).is_err(), "a pool that was handed back must refuse changes");
-    pool.apply(&Change::Adopt).and_then(|()| pool.apply(&set("70"))).expect("an adopted pool accepts changes");
+    pool.apply(&Change::Adopt)
+        .and_then(|()| pool.apply(&set("70")))
+        .expect("an adopted pool accepts changes");
 }
 
 #[test]
@@ -170,7 +172,7 @@ fn refusals() {
 }
 
 #[test]
-fn bricks_come_and_go() {
+fn add_brick_and_replace_brick_keep_brick_ids() {
     let (mut pool, _) = web_data();
     let add = |replicas, bricks| Change::AddBricks {
         volume: "webData".into(),
@@ -193,11 +195,15 @@ fn bricks_come_and_go() {
     };
     pool.apply(&replace).expect("replaced");
     assert_eq!(pool.volumes[0].bricks[1].to_string(), "gluster-03-servers:/new");
-    assert_eq!(ids(&pool), ["0", "1", "6", "2", "3", "7", "4", "5", "8"], "the replacement keeps the brick id");
+    assert_eq!(
+        ids(&pool),
+        ["0", "1", "6", "2", "3", "7", "4", "5", "8"],
+        "the replacement keeps the brick id"
+    );
 }
 
 #[test]
-fn only_translators_that_are_there_refuse_values() {
+fn values_are_validated_only_for_translators_in_the_graph() {
     let (mut pool, _) = web_data();
     pool.apply(&set("cluster.heal-timeout", "5")).expect("the disperse translator would want 60 at least");
     pool.apply(&set("performance.nl-cache-timeout", "x")).expect("the translator is not in the graph");
@@ -219,16 +225,16 @@ fn only_translators_that_are_there_refuse_values() {
 }
 
 #[test]
-fn options_come_and_go() {
+fn set_and_reset_change_the_volfile() {
     let (mut pool, volume) = web_data();
     pool.apply(&set("eager-lock", "off")).expect_err("the short key is ambiguous");
     pool.apply(&set("network.ping-timeout", "10")).expect("set");
-    let text = graph::client(&pool.volumes[0], Reader::Anybody);
+    let text = volgen::client(&pool.volumes[0], Trust::Untrusted);
     assert!(text.contains("option ping-timeout 10\n") && !text.contains("option ping-timeout 42\n"));
     pool.apply(&Change::Reset { volume: "webData".into(), key: Some("ping-timeout".into()) }).expect("reset");
     assert_eq!(pool.volumes[0].options, volume.options);
     pool.apply(&set("performance.quick-read", "off")).expect("set");
-    assert!(!graph::client(&pool.volumes[0], Reader::Anybody).contains("quick-read"));
+    assert!(!volgen::client(&pool.volumes[0], Trust::Untrusted).contains("quick-read"));
     pool.apply(&Change::Reset { volume: "webData".into(), key: None }).expect("reset");
     let keys: Vec<&str> = pool.volumes[0].options.iter().map(|(key, _)| key.as_str()).collect();
     assert_eq!(keys, ["storage.fips-mode-rchecksum", "transport.address-family", "nfs.disable"]);

@@ -1,11 +1,11 @@
 //! Tests that every GlusterFS key has a support class, and that the classes decide what is refused, held and
 //! preserved.
 
-use gluster_engine::findings::{self, Finding, Part};
-use gluster_engine::graph::{self, BrickPlace, Reader};
+use gluster_engine::findings::{self, Component, Finding};
 use gluster_engine::options;
 use gluster_engine::pool::{Change, Peer, Pool, Volume};
-use gluster_engine::store::{self, COMPANIONS, File};
+use gluster_engine::store::{self, COMPANIONS, FileKind};
+use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
 use gluster_format::volfile;
 use support::{Risk, Support};
@@ -31,8 +31,8 @@ fn with(line: &str) -> Volume {
 }
 
 fn brick_volfile(volume: &Volume, has_simple_quota: bool) -> String {
-    let place = BrickPlace { directory: "/d", shared_bricks: 1, listens_at: None, has_simple_quota };
-    graph::brick(volume, &volume.bricks[0], &place)
+    let place = BrickContext { directory: "/d", shared_bricks: 1, bind_address: None, has_simple_quota };
+    volgen::brick(volume, &volume.bricks[0], &place)
 }
 
 fn check_set(pairs: &[(&str, &str)]) -> Result<(), String> {
@@ -41,7 +41,7 @@ fn check_set(pairs: &[(&str, &str)]) -> Result<(), String> {
 }
 
 #[test]
-fn every_option_of_the_originals_has_a_class() {
+fn every_upstream_option_has_a_class() {
     for list in [include_str!("keys/options-10.3.txt"), include_str!("keys/options-11.1.txt")] {
         assert!(list.lines().count() > 300);
         let unclassified: Vec<&str> =
@@ -51,16 +51,16 @@ fn every_option_of_the_originals_has_a_class() {
 }
 
 #[test]
-fn every_key_in_the_originals_files_has_a_class() {
+fn every_key_in_upstream_files_has_a_class() {
     for line in include_str!("keys/files-10.3.txt").lines().chain(include_str!("keys/files-11.1.txt").lines())
     {
         let (place, key) = line.split_once(' ').expect("two words");
         let file = match place {
-            "info" => File::Info,
-            "brick" => File::Brick,
-            "node_state.info" => File::NodeState,
-            "glusterd.info" => File::Identity,
-            "options" => File::Options,
+            "info" => FileKind::Info,
+            "brick" => FileKind::Brick,
+            "node_state.info" => FileKind::NodeState,
+            "glusterd.info" => FileKind::Identity,
+            "options" => FileKind::Options,
             translator => {
                 let found = options::unsupported_in(&volfile::Volume::new("v", translator).option(key, "x"));
                 assert!(found.iter().all(|found| !found.reason.contains("not know")), "{found:?}");
@@ -86,7 +86,7 @@ fn a_plain_volume_and_its_volfiles_use_nothing_unsupported() {
     let volume = with("performance.parallel-readdir=on");
     assert_eq!((volume.findings(), volume.unknown_keys(), &volume.preserved[..]), (vec![], vec![], &[][..]));
     for text in
-        [brick_volfile(&volume, true), graph::client(&volume, Reader::Trusted), graph::self_heal(&volume)]
+        [brick_volfile(&volume, true), volgen::client(&volume, Trust::Trusted), volgen::self_heal(&volume)]
     {
         for node in volfile::parse(&text).expect("a volfile") {
             assert_eq!(options::unsupported_in(&node), []);
@@ -101,8 +101,8 @@ fn what_holds_a_brick_also_shows_in_its_volfile() {
     for option in options::all().filter(is_unsafe) {
         let value = if option.neutral_value() == Some("true") { "false" } else { "on" };
         let volume = with(&format!("{}={value}", option.key));
-        assert!(volume.is_held(Part::Mounts), "{}", option.key);
-        let text = brick_volfile(&volume, true) + "\n" + &graph::client(&volume, Reader::Anybody);
+        assert!(volume.is_held(Component::Mounts), "{}", option.key);
+        let text = brick_volfile(&volume, true) + "\n" + &volgen::client(&volume, Trust::Untrusted);
         let nodes = volfile::parse(&text).expect("volfiles");
         assert!(
             nodes.iter().flat_map(options::unsupported_in).any(|found| found.risk == Risk::Unsafe),
@@ -148,7 +148,9 @@ fn tuning_and_switching_off_are_accepted() {
 
 #[test]
 fn a_hold_reaches_only_what_would_ignore_the_setting() {
-    let held = |volume: Volume| [Part::Mounts, Part::Clients, Part::Bricks].map(|part| volume.is_held(part));
+    let held = |volume: Volume| {
+        [Component::Mounts, Component::Clients, Component::Bricks].map(|part| volume.is_held(part))
+    };
     assert_eq!(held(with("nfs.disable=off\nfeatures.trash=on")), [false; 3]);
     assert_eq!(held(with("features.shard=on")), [true, false, false]);
     assert_eq!(held(with("thin_arbiter_count=1")), [true, true, false]);
@@ -162,7 +164,7 @@ fn an_older_log_with_an_unsupported_option_replays_and_can_be_repaired() {
     let options = vec![("server.ssl".to_owned(), "on".to_owned())];
     pool.apply(&Change::Set { volume: "webData".into(), options })
         .expect("as the earlier release applied it");
-    assert!(pool.volumes[0].is_held(Part::Bricks) && pool.volumes[0].unknown_keys().len() == 1);
+    assert!(pool.volumes[0].is_held(Component::Bricks) && pool.volumes[0].unknown_keys().len() == 1);
     for key in ["server.ssl", "future.option"] {
         pool.apply(&Change::Reset { volume: "webData".into(), key: Some(key.into()) }).expect(key);
     }
@@ -192,10 +194,10 @@ fn fields_that_lockstep_does_not_derive_survive() {
 #[test]
 fn options_for_glusterfs_reach_its_volfiles() {
     let volume = with("auth.ssl-allow=web\nssl.cipher-list=HIGH\ncluster.rmdir-optimize=off");
-    assert!(graph::client(&volume, Reader::Anybody).contains("option rmdir-optimize off\n"));
+    assert!(volgen::client(&volume, Trust::Untrusted).contains("option rmdir-optimize off\n"));
     assert!(brick_volfile(&volume, false).contains("option auth.login./exports/glusterlv00.ssl-allow web\n"));
     assert!(
-        graph::client(&volume, Reader::Anybody).contains("option transport.socket.ssl-cipher-list HIGH\n")
+        volgen::client(&volume, Trust::Untrusted).contains("option transport.socket.ssl-cipher-list HIGH\n")
     );
 }
 
@@ -209,7 +211,7 @@ fn saved_forms_read_like_the_clean_file() {
 
 #[test]
 fn glusterd_vol_and_the_files_beside_the_store() {
-    let risk = |key, value| Finding::of(File::Daemon, key, value).map(|finding| finding.setting.risk);
+    let risk = |key, value| Finding::of(FileKind::Daemon, key, value).map(|finding| finding.setting.risk);
     assert_eq!([risk("transport-type", "socket,rdma"), risk("rpc-auth-allow-insecure", "yes")], [None; 2]);
     assert_eq!(risk("rpc-auth-allow-insecure", "off"), Some(Risk::Unsafe));
     assert_eq!(risk("no-such-option", "1"), Some(Risk::Degraded));

@@ -22,14 +22,14 @@ pub fn is_identity(name: &str) -> bool {
 
 /// `GF_PROTECT_FROM_EXTERNAL_WRITES`: marks the destination of a file migration that another client has
 /// modified, so that the rebalance process abandons the migration.
-pub const CHANGED: &str = "trusted.glusterfs.protect.writes";
+pub const PROTECT_WRITES: &str = "trusted.glusterfs.protect.writes";
 
 /// The directory in a brick's root that holds GlusterFS's internal files.
-pub const PRIVATE: &str = ".glusterfs";
+pub const INTERNAL_DIR: &str = ".glusterfs";
 
 /// `AFR_ANON_DIR_PREFIX`: prefix of the directory where entry self-heal parks an inode that has lost its name
 /// on this brick but has another name on the source.
-pub const RESCUED: &str = ".glusterfs-anonymous-inode-";
+pub const ANONYMOUS_INODE_DIR_PREFIX: &str = ".glusterfs-anonymous-inode-";
 
 /// Name of the xattr that points to another subvolume: on a link file, the one with the data; on a file under
 /// migration, the destination.
@@ -39,7 +39,7 @@ pub const LINK_TO: &str = "trusted.glusterfs.dht.linkto";
 /// symbolic link for a directory.
 pub fn handle(gfid: &Gfid) -> String {
     let name = Uuid::from_bytes(*gfid).hyphenated().to_string();
-    format!("{PRIVATE}/{}/{}/{name}", &name[..2], &name[2..4])
+    format!("{INTERNAL_DIR}/{}/{}/{name}", &name[..2], &name[2..4])
 }
 
 /// Target of the symbolic link that is a directory's gfid handle: the directory's name under its parent's

@@ -26,7 +26,7 @@ impl HealOp {
 
 /// Statistics of one self-heal crawl of a brick (`crawl_event_t`).
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Crawl {
+pub struct CrawlEvent {
     /// `INDEX` or `FULL`.
     pub kind: String,
     /// Start time in ctime(3) format, including the newline.
@@ -45,7 +45,7 @@ fn key(field: &str, (set, member): (usize, usize), number: usize) -> Vec<u8> {
     format!("statistics_{field}-{set}-{member}-{number}").into_bytes()
 }
 
-impl Crawl {
+impl CrawlEvent {
     /// Adds a brick's crawls to a reply. `brick` is the index of the replica set and the brick's index within
     /// it.
     pub fn write_all(crawls: &[Self], brick: (usize, usize), to: &mut Dict<'_>) {

@@ -66,7 +66,7 @@ impl<'a> Value<'a> {
     }
 
     /// The value as a floating-point number. Integers are converted and decimal text is parsed.
-    pub fn as_fraction(&self) -> Option<f64> {
+    pub fn as_float(&self) -> Option<f64> {
         match self {
             Self::Double(number) => Some(*number),
             Self::Int(number) => Some(*number as f64),

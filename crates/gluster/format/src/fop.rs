@@ -1,14 +1,14 @@
 //! Requests and replies of the file operations (fops): RPC program 1298437, version 400.
 
+mod footprint;
 mod listing;
 mod locks;
-mod reach;
 mod reply;
 mod request;
 
+pub use footprint::{Effect, Footprint};
 pub use listing::{Entry, EntryPlus, Listing};
 pub use locks::{ActiveLock, EntryLockCommand, LeaseOf, LockCommand, LockKind, LockRange};
-pub use reach::{Effect, Reach};
 pub use reply::{
     Attributes, Checksum, Created, Linked, OpenedFd, PrePost, ReadReply, Renamed, Reply, SeekOffset, StatFs,
     Target, Values,

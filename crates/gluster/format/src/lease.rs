@@ -14,7 +14,7 @@ use crate::xdr::{Bytes, Reader, Xdr, structures};
 use crate::{Gfid, Malformed};
 
 /// The key in SETVOLUME and its reply that negotiates leases.
-pub const AGREEMENT: &str = "lockstep.leases.v1";
+pub const FEATURE_KEY: &str = "lockstep.leases.v1";
 
 /// Program (from RFC 5531's range for local use), version and procedure of a [`Compound`].
 pub const COMPOUND: (u32, u32, u32) = (0x2c4b_5350, 1, 1);
@@ -24,16 +24,16 @@ pub const TERM: Duration = Duration::from_secs(6);
 
 /// A brick disconnects a client that has not returned a lease this long after the recall. The margin over
 /// [`TERM`] covers clock drift and the brick's coarse timer.
-pub const PATIENCE: Duration = Duration::from_secs(8);
+pub const RECALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The longest time for which the kernel may cache a result that was served from a lease.
-pub const HANDED_ON_MAX: Duration = Duration::from_secs(1);
+pub const KERNEL_CACHE_MAX: Duration = Duration::from_secs(1);
 
 /// The lowest descriptor number that a client may choose itself, for a deferred OPEN.
 pub const FIRST_CHOSEN_FD: i64 = 1 << 32;
 
 /// Whether [`Facts::xattrs`] includes the xattr of this name. It includes those of AFR and DHT.
-pub fn is_stated(xattr: &[u8]) -> bool {
+pub fn is_in_facts(xattr: &[u8]) -> bool {
     xattr.starts_with(b"trusted.afr.") || xattr.starts_with(b"trusted.glusterfs.dht")
 }
 
@@ -89,13 +89,13 @@ impl Compound<'_> {
 
 /// Marks a reply that starts with a [`Statement`]. It takes the position of `op_ret`, which is never below
 /// -1.
-const STATED: i32 = i32::MIN;
+const STATEMENT_MARKER: i32 = i32::MIN;
 
 impl<'a> Statement<'a> {
     /// Encodes the results of a compound call: this statement, followed by `reply`.
-    pub fn before(&self, reply: &[u8]) -> Vec<u8> {
+    pub fn encode_with_reply(&self, reply: &[u8]) -> Vec<u8> {
         let mut results = Vec::with_capacity(1024);
-        STATED.write(&mut results);
+        STATEMENT_MARKER.write(&mut results);
         self.write(&mut results);
         results.extend_from_slice(reply);
         results
@@ -107,7 +107,7 @@ impl<'a> Statement<'a> {
     /// # Errors
     /// If the statement is truncated or invalid.
     pub fn take(from: &mut Reader<'a>) -> Result<Self, Malformed> {
-        if i32::read(&mut from.clone())? != STATED {
+        if i32::read(&mut from.clone())? != STATEMENT_MARKER {
             return Ok(Self::default());
         }
         i32::read(from)?;

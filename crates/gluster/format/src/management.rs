@@ -11,9 +11,9 @@ pub const GLUSTERD_SOCKET: &str = "/var/run/glusterd.socket";
 
 /// A UUID declared as `unsigned char uuid[16]`, which XDR encodes with four bytes per element.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct SpreadUuid(pub Gfid);
+pub struct WideUuid(pub Gfid);
 
-impl<'a> Xdr<'a> for SpreadUuid {
+impl<'a> Xdr<'a> for WideUuid {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         let mut uuid = [0; 16];
         for byte in &mut uuid {
@@ -82,7 +82,7 @@ structures! {
     VersionsReply<'a> { result: i32, errno: i32, dict: Bytes<'a>, }
 
     /// Invites a node into the pool (`gd1_mgmt_probe_req`).
-    Probe<'a> { uuid: SpreadUuid, host: Bytes<'a>, port: i32, }
+    Probe<'a> { uuid: WideUuid, host: Bytes<'a>, port: i32, }
     /// A node's acceptance or refusal of a [`Probe`] (`gd1_mgmt_probe_rsp`).
-    ProbeReply<'a> { uuid: SpreadUuid, host: Bytes<'a>, port: i32, result: i32, errno: i32, error: Bytes<'a>, }
+    ProbeReply<'a> { uuid: WideUuid, host: Bytes<'a>, port: i32, result: i32, errno: i32, error: Bytes<'a>, }
 }

@@ -16,7 +16,7 @@ const LAST: u32 = 1 << 31;
 ///
 /// # Errors
 /// If the fragment and the `so_far` bytes before it exceed [`RECORD_BYTES_MAX`].
-pub fn unmark(mark: [u8; MARK_BYTES], so_far: usize) -> Result<(usize, bool), Malformed> {
+pub fn decode_mark(mark: [u8; MARK_BYTES], so_far: usize) -> Result<(usize, bool), Malformed> {
     let mark = u32::from_be_bytes(mark);
     let length = (mark & !LAST) as usize;
     if so_far + length > RECORD_BYTES_MAX {

@@ -78,7 +78,7 @@ pub struct Call<'a> {
 
 /// Why the server did not execute a call (`accept_stat`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Unserved {
+pub enum AcceptError {
     /// `PROG_UNAVAIL`: the server does not offer the program.
     Program,
     /// `PROG_MISMATCH`, with the lowest and highest supported version.
@@ -97,7 +97,7 @@ pub struct Reply {
     /// The transaction ID of the call.
     pub xid: u32,
     /// `Ok` if the server executed the call, whatever the operation's own result.
-    pub outcome: Result<(), Unserved>,
+    pub outcome: Result<(), AcceptError>,
 }
 
 /// The header at the start of an RPC record.
@@ -135,7 +135,9 @@ impl<'a> Call<'a> {
         let procedure = (u32::read(from)?, u32::read(from)?, u32::read(from)?);
         from.at("call_body", "cred");
         let flavor = u32::read(from)?;
-        let Cow::Borrowed(credential) = Bytes::read(from)? else { unreachable!("a reader always borrows from its input") };
+        let Cow::Borrowed(credential) = Bytes::read(from)? else {
+            unreachable!("a reader always borrows from its input")
+        };
         let caller = Caller::read(flavor, credential)?;
         from.at("call_body", "verf");
         u32::read(from)?;
@@ -213,7 +215,7 @@ impl<'a> Caller<'a> {
 
 impl Reply {
     /// The header of a reply to a call that was executed.
-    pub const fn served(xid: u32) -> Self {
+    pub const fn success(xid: u32) -> Self {
         Self { xid, outcome: Ok(()) }
     }
 
@@ -229,11 +231,11 @@ impl Reply {
         from.at("accepted_reply", "stat");
         let outcome = match u32::read(from)? {
             0 => Ok(()),
-            1 => Err(Unserved::Program),
-            2 => Err(Unserved::Version(u32::read(from)?, u32::read(from)?)),
-            3 => Err(Unserved::Procedure),
-            4 => Err(Unserved::Arguments),
-            5 => Err(Unserved::System),
+            1 => Err(AcceptError::Program),
+            2 => Err(AcceptError::Version(u32::read(from)?, u32::read(from)?)),
+            3 => Err(AcceptError::Procedure),
+            4 => Err(AcceptError::Arguments),
+            5 => Err(AcceptError::System),
             other => return Err(from.malformed(other, "a status from 0 to 5")),
         };
         Ok(Self { xid, outcome })
@@ -243,16 +245,16 @@ impl Reply {
     pub fn write(&self, to: &mut Vec<u8>) {
         let status = match self.outcome {
             Ok(()) => 0,
-            Err(Unserved::Program) => 1,
-            Err(Unserved::Version(..)) => 2,
-            Err(Unserved::Procedure) => 3,
-            Err(Unserved::Arguments) => 4,
-            Err(Unserved::System) => 5,
+            Err(AcceptError::Program) => 1,
+            Err(AcceptError::Version(..)) => 2,
+            Err(AcceptError::Procedure) => 3,
+            Err(AcceptError::Arguments) => 4,
+            Err(AcceptError::System) => 5,
         };
         for word in [self.xid, 1, 0, 0, 0, status] {
             word.write(to);
         }
-        if let Err(Unserved::Version(low, high)) = self.outcome {
+        if let Err(AcceptError::Version(low, high)) = self.outcome {
             low.write(to);
             high.write(to);
         }

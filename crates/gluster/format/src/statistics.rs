@@ -83,19 +83,21 @@ pub struct Period {
     /// Histogram of write sizes, in power-of-two buckets.
     pub writes: [u64; SIZES],
     /// One entry for each operation that was called at least once.
-    pub calls: Vec<Calls>,
+    pub calls: Vec<FopStats>,
 }
 
 /// The call count and latency of one file operation.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
-pub struct Calls {
+pub struct FopStats {
     /// The operation's index in [`OPERATIONS`].
     pub operation: usize,
     pub count: u64,
     /// Mean latency; 0 if latency was not measured.
     pub mean_ns: f64,
-    pub least_ns: f64,
-    pub most_ns: f64,
+    #[serde(rename = "least_ns")]
+    pub min_ns: f64,
+    #[serde(rename = "most_ns")]
+    pub max_ns: f64,
 }
 
 impl Period {
@@ -116,8 +118,8 @@ impl Period {
             let of = |what: &str| format!("{number}-{}-{what}", calls.operation);
             add(of("hits"), Value::Uint(calls.count));
             add(of("avglatency"), Value::Double(calls.mean_ns));
-            add(of("minlatency"), Value::Double(calls.least_ns));
-            add(of("maxlatency"), Value::Double(calls.most_ns));
+            add(of("minlatency"), Value::Double(calls.min_ns));
+            add(of("maxlatency"), Value::Double(calls.max_ns));
         }
     }
 
@@ -133,15 +135,15 @@ impl Period {
         let calls = (0..OPERATIONS.len()).filter_map(|operation| {
             let time = |what: &str| {
                 let value = from.get(format!("{number}-{operation}-{what}"));
-                value.and_then(Value::as_fraction).unwrap_or_default()
+                value.and_then(Value::as_float).unwrap_or_default()
             };
             let hits = count(format!("{operation}-hits"));
-            (hits != 0).then(|| Calls {
+            (hits != 0).then(|| FopStats {
                 operation,
                 count: hits,
                 mean_ns: time("avglatency"),
-                least_ns: time("minlatency"),
-                most_ns: time("maxlatency"),
+                min_ns: time("minlatency"),
+                max_ns: time("maxlatency"),
             })
         });
         Self {
@@ -161,11 +163,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_understood() {
+    fn statistics_round_trip() {
         let mut whole = Period { duration_s: 7, read_bytes: 5000, ..Period::default() };
         whole.reads[12] = 1;
         whole.calls =
-            vec![Calls { operation: 12, count: 1, mean_ns: 1500.5, least_ns: 1500.5, most_ns: 1500.5 }];
+            vec![FopStats { operation: 12, count: 1, mean_ns: 1500.5, min_ns: 1500.5, max_ns: 1500.5 }];
         let since = Period { interval: Some(3), ..whole.clone() };
         let mut dict = Dict::default();
         whole.write(&mut dict);

@@ -42,7 +42,7 @@ impl Volume {
 
     /// Appends a child to the `subvolumes` line.
     #[must_use]
-    pub fn on(mut self, below: impl Into<String>) -> Self {
+    pub fn with_subvolume(mut self, below: impl Into<String>) -> Self {
         self.subvolumes.push(below.into());
         self
     }
@@ -61,12 +61,12 @@ impl Volume {
 /// Formats the block exactly as upstream's `glusterd` writes it.
 impl fmt::Display for Volume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "volume {}\n    type {}", word(&self.name), word(&self.kind))?;
+        writeln!(f, "volume {}\n    type {}", quote(&self.name), quote(&self.kind))?;
         for (key, value) in &self.options {
-            writeln!(f, "    option {} {}", word(key), word(value))?;
+            writeln!(f, "    option {} {}", quote(key), quote(value))?;
         }
         if !self.subvolumes.is_empty() {
-            let words: Vec<_> = self.subvolumes.iter().map(|name| word(name)).collect();
+            let words: Vec<_> = self.subvolumes.iter().map(|name| quote(name)).collect();
             writeln!(f, "    subvolumes {}", words.join(" "))?;
         }
         writeln!(f, "end-volume\n")
@@ -74,7 +74,7 @@ impl fmt::Display for Volume {
 }
 
 /// Quotes `value` if the parser would not otherwise read it back as one plain word.
-fn word(value: &str) -> String {
+fn quote(value: &str) -> String {
     let is_plain = !value.is_empty()
         && !value.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '\\' | '#'))
         && !KEYWORDS.iter().any(|keyword| value.eq_ignore_ascii_case(keyword));
@@ -91,7 +91,7 @@ fn word(value: &str) -> String {
 /// # Errors
 /// On a syntax error. The error gives the line.
 pub fn parse(text: &str) -> Result<Vec<Volume>, Malformed> {
-    let mut words = words(text)?.into_iter().peekable();
+    let mut words = tokenize(text)?.into_iter().peekable();
     let mut volumes = Vec::new();
     while let Some(first) = words.next() {
         if !first.is("volume") {
@@ -102,8 +102,8 @@ pub fn parse(text: &str) -> Result<Vec<Volume>, Malformed> {
     Ok(volumes)
 }
 
-fn volume(words: &mut std::iter::Peekable<impl Iterator<Item = Word>>) -> Result<Volume, Malformed> {
-    let value = |words: &mut std::iter::Peekable<_>| -> Result<Word, Malformed> {
+fn volume(words: &mut std::iter::Peekable<impl Iterator<Item = Token>>) -> Result<Volume, Malformed> {
+    let value = |words: &mut std::iter::Peekable<_>| -> Result<Token, Malformed> {
         words.next().ok_or_else(|| malformed("the end of the file", "`end-volume` after each volume"))
     };
     let mut volume = Volume { name: value(words)?.text, ..Volume::default() };
@@ -136,13 +136,13 @@ fn malformed(found: impl ToString, expected: &'static str) -> Malformed {
 }
 
 /// A token of a volfile, with its line number for error messages.
-struct Word {
+struct Token {
     text: String,
     line: usize,
     is_quoted: bool,
 }
 
-impl Word {
+impl Token {
     fn is(&self, keyword: &str) -> bool {
         !self.is_quoted && self.text.eq_ignore_ascii_case(keyword)
     }
@@ -152,7 +152,7 @@ impl Word {
     }
 }
 
-fn words(text: &str) -> Result<Vec<Word>, Malformed> {
+fn tokenize(text: &str) -> Result<Vec<Token>, Malformed> {
     let mut words = Vec::new();
     let mut line = 1;
     let mut rest = text.chars().peekable();
@@ -172,7 +172,7 @@ fn words(text: &str) -> Result<Vec<Word>, Malformed> {
                         Some(c) => quoted.push(c),
                     }
                 }
-                words.push(Word { text: quoted, line, is_quoted: true });
+                words.push(Token { text: quoted, line, is_quoted: true });
             }
             c if c.is_whitespace() => {}
             c => {
@@ -180,7 +180,7 @@ fn words(text: &str) -> Result<Vec<Word>, Malformed> {
                 while let Some(c) = rest.next_if(|c| !c.is_whitespace() && !matches!(c, '"' | '\\')) {
                     text.push(c);
                 }
-                words.push(Word { text, line, is_quoted: false });
+                words.push(Token { text, line, is_quoted: false });
             }
         }
     }

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use clap::{CommandFactory, Parser};
 use cli::{Keyword, Keywords};
 use futures_executor::block_on;
-use gluster_client::{BrickPlace, Errno, Resolution, Volume};
+use gluster_client::{BrickPosition, Errno, Resolution, Volume};
 use gluster_format::management::GLUSTERD_SOCKET;
 
-use crate::links::Links;
-use crate::management::{PATIENCE, fetch_volfile};
+use crate::connections::BrickConnections;
+use crate::management::{IO_TIMEOUT, fetch_volfile};
 use crate::volfile::{Overrides, Volfile, load};
 use info::Listing;
 
@@ -116,7 +116,7 @@ impl<'a> Arguments<'a> {
 
 /// A brick of a replica set, with the names by which commands refer to it.
 struct Brick {
-    place: BrickPlace,
+    position: BrickPosition,
     /// The brick as `HOST:PATH`.
     name: String,
     /// The name of the brick's `protocol/client` translator.
@@ -134,7 +134,7 @@ impl Failure {
 }
 
 /// Prints a line and ignores write errors, so that a closed pipe cannot interrupt a heal.
-fn say(line: impl AsRef<[u8]>) {
+fn print_line(line: impl AsRef<[u8]>) {
     let _ = io::stdout().write_all(&[line.as_ref(), b"\n"].concat());
 }
 
@@ -148,20 +148,20 @@ fn strerror(errno: Errno) -> String {
 pub fn glfsheal(args: Vec<OsString>) -> ExitCode {
     let line = cli::parse(args, u8::MAX);
     let Some(arguments) = Arguments::parse(&line) else {
-        say(command_line().render_long_help().to_string());
+        print_line(command_line().render_long_help().to_string());
         return ExitCode::from(u8::MAX);
     };
     let (volume, bricks) = match connect(&arguments) {
         Ok(connected) => connected,
         Err(Failure(errno, message)) => {
-            say(if arguments.is_xml { info::xml_failure(errno, &message) } else { message });
+            print_line(if arguments.is_xml { info::xml_failure(errno, &message) } else { message });
             return ExitCode::from(errno.0.wrapping_neg() as u8);
         }
     };
     match run(&arguments, &volume, &bricks) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure(errno, message)) => {
-            say(message);
+            print_line(message);
             ExitCode::from(errno.0 as u8)
         }
     }
@@ -183,7 +183,7 @@ fn run(arguments: &Arguments<'_>, volume: &Volume, bricks: &[Brick]) -> Result<(
         Operation::SourceBrick(brick, None) => resolve::all(volume, find(brick)?)?,
         Operation::CheckHealed => info::check_healed(volume, bricks)?,
         Operation::MarkEmpty(brick) => {
-            block_on(volume.mark_empty(find(brick)?.place))
+            block_on(volume.mark_empty(find(brick)?.position))
                 .map_err(|errno| Failure(errno, strerror(errno)))?;
         }
     }
@@ -204,7 +204,7 @@ fn volfile(source: Source<'_>, name: &str) -> Result<String, Failure> {
         io::ErrorKind::PermissionDenied => Failure(Errno::PERM, format!("{name}: permission denied: only root may read the bricks; `gluster volume heal {name} statistics heal-count` needs the view role only")),
         _ => unreachable(why),
     })?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(unreachable)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT)).map_err(unreachable)?;
     let mut fetch = |key: &str| fetch_volfile(&mut stream, "glusterd", key);
     // Prefer the self-heal daemon's volfile: it has nothing above the replica sets, so it works for sharded
     // volumes too.
@@ -221,18 +221,22 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
         |why: String| Failure(Errno::INVAL, format!("{name}: Not able to mount the volume, {why}"));
     let volfile = Volfile::read(&text, &Overrides::default()).map_err(|why| unusable(why.into()))?;
     let graph = volfile.graph();
-    let links = Links::new(name).map_err(|why| unusable(why.to_string()))?;
-    let (volume, _) = volfile.build(&links).map_err(unusable)?;
+    let connections = BrickConnections::new(name).map_err(|why| unusable(why.to_string()))?;
+    let (volume, _) = volfile.build(&connections).map_err(unusable)?;
     if block_on(volume.bricks_of(None)).is_empty() {
         let message = format!("Volume {name} is not started (Or) All the bricks are not running.");
         return Err(Failure(Errno::NOTCONN, message));
     }
     let mut bricks = Vec::new();
     for (subvolume, set) in graph.subvolumes.iter().enumerate().filter(|(_, set)| set.bricks.len() > 1) {
-        for (member, client) in set.bricks.iter().map(|brick| &graph.bricks[*brick]).enumerate() {
+        for (replica, client) in set.bricks.iter().map(|brick| &graph.bricks[*brick]).enumerate() {
             let name =
                 ["remote-host", "remote-subvolume"].map(|key| client.get(key).unwrap_or("-")).join(":");
-            bricks.push(Brick { place: BrickPlace { subvolume, member }, name, child: client.name.clone() });
+            bricks.push(Brick {
+                position: BrickPosition { subvolume, replica },
+                name,
+                child: client.name.clone(),
+            });
         }
     }
     if bricks.is_empty() {

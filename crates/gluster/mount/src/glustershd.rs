@@ -16,12 +16,12 @@ use signal_hook::consts::{SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
-use crate::links::Links;
+use crate::connections::BrickConnections;
 use crate::management::{Server as Glusterd, watch};
 use crate::volfile::{self, Findings, Overrides, Volfile};
 
 /// The directory in which upstream's programs write statedumps.
-const STATEDUMPS: &str = "/var/run/gluster";
+const STATEDUMP_DIR: &str = "/var/run/gluster";
 
 /// Run the self-heal daemon of a volume
 ///
@@ -90,7 +90,8 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         log = log.instance(id.trim_start_matches("shd/"));
     }
     log.start().map_err(|why| why.to_string())?;
-    let mut signals = Signals::new([SIGUSR1]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
+    let mut signals =
+        Signals::new([SIGUSR1]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
     // This is not a client's volfile: it has the credentials for full access to the bricks.
     let name = arguments.volfile_id.as_deref().unwrap_or_default();
     let server = (&*arguments.volfile_server, arguments.volfile_server_port);
@@ -100,10 +101,10 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             .and_then(|mut glusterd| glusterd.volfile(name))
             .map_err(|why| format!("cannot fetch the volfile from {}: {why}", server.0))?,
     };
-    let links = Links::new(name).map_err(|why| format!("cannot start threads: {why}"))?;
-    let _ = links.retry.set(healer::RECONNECT);
+    let connections = BrickConnections::new(name).map_err(|why| format!("cannot start threads: {why}"))?;
+    let _ = connections.retry.set(healer::RECONNECT_DELAY);
     let volfile = Volfile::read(&text, &Overrides::default())?;
-    let volume = volfile.build(&links)?.0;
+    let volume = volfile.build(&connections)?.0;
     let refusal: Arc<Mutex<Findings>> = Arc::default();
     let mut listeners = Vec::new();
     if let Some(path) = &arguments.socket_file {
@@ -111,34 +112,34 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         let _ = std::fs::remove_file(path);
         listeners.push(Listener::Unix(control::bind_private(path).map_err(at(path))?));
     }
-    let orders = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
+    let rpc_server = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
         .map_err(|why| format!("cannot start threads: {why}"))?;
-    let orders = Arc::new(orders);
+    let rpc_server = Arc::new(rpc_server);
     signals.add_signal(SIGTERM).map_err(|why| format!("cannot install signal handlers: {why}"))?;
     let instance = arguments
         .volfile
         .as_ref()
         .map_or(name.trim_start_matches("shd/").into(), |path| path.to_string_lossy());
-    let (observed, volume_name) = (Arc::clone(&orders), instance.to_string());
+    let (observed, volume_name) = (Arc::clone(&rpc_server), instance.to_string());
     let refused = Arc::clone(&refusal);
     let report = move || {
         let mut subject = observed.service.report(&volume_name);
-        held(&refused).raise(&mut subject);
+        locked(&refused).raise(&mut subject);
         vec![subject]
     };
     let _registration = observe::serve(observe::Program::Glustershd, &instance, report);
     tracing::info!("self-heal daemon started for {name}");
     std::thread::scope(|scope| {
-        scope.spawn(|| orders.run(1));
+        scope.spawn(|| rpc_server.run(1));
         scope.spawn(|| {
             for signal in signals.forever() {
                 if signal == SIGTERM {
                     observe::stop();
                     std::process::exit(0);
                 }
-                let now = orders.service.volume();
-                if let Err(why) = write_statedump(&now, Path::new(STATEDUMPS)) {
-                    tracing::warn!("cannot write a statedump to {STATEDUMPS}: {why}");
+                let now = rpc_server.service.volume();
+                if let Err(why) = write_statedump(&now, Path::new(STATEDUMP_DIR)) {
+                    tracing::warn!("cannot write a statedump to {STATEDUMP_DIR}: {why}");
                 }
             }
         });
@@ -148,22 +149,23 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             }
             let changed = |text: &str| {
                 let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
-                *held(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
+                *locked(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
                 // If the new volfile is unusable, disconnect, so that nothing is healed under outdated
                 // settings.
-                let (now, bricks) = read.inspect_err(|_| links.end_others(&[]))?.build(&links)?;
-                orders.service.change_volume(now);
-                links.end_others(&bricks);
+                let (now, bricks) =
+                    read.inspect_err(|_| connections.disconnect_all_except(&[]))?.build(&connections)?;
+                rpc_server.service.change_volume(now);
+                connections.disconnect_all_except(&bricks);
                 Ok(())
             };
             watch(&[server.0.to_owned()], (server.1, None), name, text, changed);
         });
-        orders.service.run(&*links);
+        rpc_server.service.run(&*connections);
     });
     Ok(())
 }
 
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

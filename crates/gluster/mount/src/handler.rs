@@ -23,14 +23,14 @@ use async_lock::{RwLock, RwLockReadGuard};
 use front::holder::mount::Traffic;
 use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
-use gluster_client::{Handle, Inode, Listing, Volume};
+use gluster_client::{DirStream, Handle, Inode, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use crate::kept::Store;
-use crate::kernel::{Kernel, Promise};
-use crate::links::Links;
-use crate::nodes::{Nodes, Opened, held};
+use crate::connections::BrickConnections;
+use crate::handover::HandoverStore;
+use crate::kernel_cache::{KernelCache, PendingReply};
+use crate::nodes::{HandleTable, Nodes, locked};
 use crate::pruning::Pruning;
 use hold::Hold;
 use locks::{LockRecords, Waiters};
@@ -43,13 +43,13 @@ type Outcome = Result<Answer, Errno>;
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// `attribute-timeout`: how long the kernel may cache attributes that are not leased.
-    pub attributes: Duration,
+    pub attribute_timeout: Duration,
     /// `entry-timeout`: how long the kernel may cache names that are not leased.
-    pub names: Duration,
+    pub entry_timeout: Duration,
     /// `negative-timeout`: how long the kernel may cache the absence of a name that is not leased.
-    pub missing: Duration,
+    pub negative_timeout: Duration,
     /// `gid-timeout`: how long a process's groups are cached.
-    pub groups: Duration,
+    pub gid_timeout: Duration,
     /// `acl`: POSIX ACLs are enforced, and can be read and set.
     pub has_acl: bool,
     /// `selinux`: files have SELinux labels.
@@ -60,7 +60,7 @@ pub struct Options {
     /// `enable-ino32`: inode numbers are folded to 32 bits.
     pub has_32_bit_inodes: bool,
     /// `direct-io-mode`: reads and writes bypass the page cache.
-    pub past_cache: bool,
+    pub direct_io: bool,
     /// `lru-limit`: the number of unused inodes that the kernel may cache; 0 for no limit.
     pub inodes_max: usize,
 }
@@ -68,7 +68,7 @@ pub struct Options {
 /// An open file or directory, and the graph in which it is open.
 struct Open<T> {
     volume: Arc<Volume>,
-    what: T,
+    handle: T,
 }
 
 /// The FUSE file system of one mount. The reactor runs [`Self::serve`] as a task for each request.
@@ -81,13 +81,13 @@ pub struct Handler {
     current: RwLock<Arc<Volume>>,
     is_distributed: AtomicBool,
     hold: Hold,
-    links: Arc<Links>,
+    connections: Arc<BrickConnections>,
     nodes: Arc<Nodes>,
-    kernel: Arc<Kernel>,
+    kernel: Arc<KernelCache>,
     /// Counts the kernel's requests.
     pub traffic: Traffic,
-    files: Opened<Open<Arc<Handle>>>,
-    directories: Opened<Open<Listing>>,
+    files: HandleTable<Open<Arc<Handle>>>,
+    directories: HandleTable<Open<DirStream>>,
     positions: Mutex<Positions>,
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
@@ -106,7 +106,7 @@ pub struct Handler {
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
 }
 
-fn refusal(errno: gluster_client::Errno) -> Errno {
+fn to_fuse_errno(errno: gluster_client::Errno) -> Errno {
     Errno::from_raw_os_error(errno.0)
 }
 
@@ -114,39 +114,39 @@ impl Handler {
     /// Creates the handler. `root` is the mount's root directory; a successor passes `None` and restores it
     /// from `store`.
     pub fn new(
-        links: &Arc<Links>,
+        connections: &Arc<BrickConnections>,
         volume: Arc<Volume>,
         root: Option<Arc<Inode>>,
         options: Options,
         server: &Server,
-        store: &mut Store,
+        store: &mut HandoverStore,
     ) -> std::io::Result<Self> {
         let nodes = Arc::new(Nodes::new(
             store.table("nodes")?,
             Pruning::start(options.inodes_max, server.notifier())?,
         ));
-        let kernel = Arc::new(Kernel::new(server, Arc::clone(&nodes)));
-        links.recall_through(&kernel);
+        let kernel = Arc::new(KernelCache::new(server, Arc::clone(&nodes)));
+        connections.set_kernel_cache(&kernel);
         if let Some(root) = root {
-            nodes.introduce(root);
+            nodes.register(root);
         }
         Ok(Self {
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
-            links: Arc::clone(links),
+            connections: Arc::clone(connections),
             nodes,
             kernel,
             traffic: Traffic::default(),
-            files: Opened::new(store.table("files")?),
-            directories: Opened::new(store.table("directories")?),
+            files: HandleTable::new(store.table("files")?),
+            directories: HandleTable::new(store.table("directories")?),
             positions: Positions::new(store.table("positions")?).into(),
             locks: LockRecords::new(store.table("locks")?).into(),
             waiters: Mutex::default(),
             reclaiming: async_lock::Mutex::default(),
             serving: RwLock::default(),
-            can_restart: server.agreed().flags.contains(InitFlags::HAS_RESEND),
-            can_map_uncached: server.agreed().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
+            can_restart: server.negotiated().flags.contains(InitFlags::HAS_RESEND),
+            can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             options,
             groups: Mutex::default(),
@@ -158,23 +158,26 @@ impl Handler {
     }
 
     /// Switches to a new graph, and carries over the inodes and files that the kernel has open.
-    pub async fn change(&self, volume: &Arc<Volume>) {
+    pub async fn switch_graph(&self, volume: &Arc<Volume>) {
         let mut current = self.current.write().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
-        self.nodes.change(|inode| volume.adopt(&before, inode));
+        self.nodes.switch_graph(|inode| volume.adopt(&before, inode));
         drop(current);
-        for (number, file) in self.files.each() {
+        for (number, file) in self.files.entries() {
             if Arc::ptr_eq(&file.volume, volume) {
                 continue;
             }
-            match volume.adopt_open(&file.volume, &file.what).await {
-                Ok(what) => {
-                    self.files.replace(number, Open { volume: Arc::clone(volume), what });
+            match volume.adopt_open(&file.volume, &file.handle).await {
+                Ok(handle) => {
+                    self.files.replace(number, Open { volume: Arc::clone(volume), handle });
                     // No new write starts in the old graph, so release its eager lock.
-                    file.volume.end_writing(&file.what).await;
+                    file.volume.release_eager_lock(&file.handle).await;
                 }
-                Err(why) => tracing::warn!(?why, "cannot move an open file to the new graph; it keeps using its old bricks"),
+                Err(why) => tracing::warn!(
+                    ?why,
+                    "cannot move an open file to the new graph; it keeps using its old bricks"
+                ),
             }
         }
     }
@@ -187,11 +190,12 @@ impl Handler {
 
     fn groups(&self, pid: u32) -> Vec<u32> {
         let mut known = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, groups)) = known.get(&pid).filter(|(since, _)| since.elapsed() < self.options.groups)
+        if let Some((_, groups)) =
+            known.get(&pid).filter(|(since, _)| since.elapsed() < self.options.gid_timeout)
         {
             return groups.clone();
         }
-        known.retain(|_, (since, _)| since.elapsed() < self.options.groups);
+        known.retain(|_, (since, _)| since.elapsed() < self.options.gid_timeout);
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix("Groups:")).unwrap_or_default();
         let groups: Vec<u32> = line.split_whitespace().filter_map(|group| group.parse().ok()).collect();
@@ -200,27 +204,27 @@ impl Handler {
     }
 
     async fn inode(&self, volume: &Volume, node: u64) -> Result<Arc<Inode>, Errno> {
-        self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(refusal)).await
+        self.nodes.get(node, async |gfid| Box::pin(volume.resolve(gfid)).await.map_err(to_fuse_errno)).await
     }
 
     /// Executes one FUSE request and sends its reply.
     pub async fn serve(self: Arc<Self>, call: Call) {
         let request = call.request();
         match request.operation {
-            Operation::Interrupt(unique) => return held(&self.waiters).interrupt(unique),
-            Operation::Ioctl(asked, _) if asked.cmd == UPGRADE => return Box::pin(self.upgrade(call)).await,
+            Operation::Interrupt(unique) => return locked(&self.waiters).interrupt(unique),
+            Operation::Ioctl(args, _) if args.cmd == UPGRADE => return Box::pin(self.upgrade(call)).await,
             _ => {}
         }
         self.traffic.count(&request.operation);
-        if self.is_barred(&request) {
+        if self.is_refused_by_hold(&request) {
             return call.answer(Err(Errno::IO));
         }
-        let (serving, promise) = (self.serving.read().await, Promise::new());
+        let (serving, pending) = (self.serving.read().await, PendingReply::new());
         let mut outcome = match request.operation {
-            Operation::Read(&read) => return self.read(call, &read, &promise).await,
-            Operation::Setlkw(asked) => Box::pin(self.lock_or_wait(&request, asked, serving)).await,
-            _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &promise)).await,
-            _ => self.answer(&request, &promise).await,
+            Operation::Read(&read) => return self.read(call, &read, &pending).await,
+            Operation::Setlkw(args) => Box::pin(self.lock_or_wait(&request, args, serving)).await,
+            _ if request.unique.is_resent() => Box::pin(self.answer_resent(&request, &pending)).await,
+            _ => self.dispatch(&request, &pending).await,
         };
         if let (Err(Errno::NOENT), Operation::Open(_) | Operation::Readlink | Operation::Getattr(_)) =
             (&outcome, request.operation)
@@ -229,12 +233,12 @@ impl Handler {
             // again.
             outcome = Err(Errno::STALE);
         }
-        self.check_pages(&promise, &request, &mut outcome).await;
-        let outcome = self.with_timeouts(&promise, &request, outcome);
+        self.check_pages(&pending, &request, &mut outcome).await;
+        let outcome = self.with_timeouts(&pending, &request, outcome);
         call.answer(outcome);
     }
 
-    async fn answer(&self, request: &Request<'_>, promise: &Promise) -> Outcome {
+    async fn dispatch(&self, request: &Request<'_>, pending: &PendingReply) -> Outcome {
         match request.operation {
             Operation::Forget(times) => {
                 self.forget(request.node, times);
@@ -248,7 +252,7 @@ impl Handler {
             _ => {}
         }
         let caller = &self.caller(request);
-        if let Some(answer) = self.answer_open(caller, request).await? {
+        if let Some(answer) = self.dispatch_file_request(caller, request).await? {
             return Ok(answer);
         }
         let volume = &*self.volume().await;
@@ -256,30 +260,31 @@ impl Handler {
         let made = |(inode, found): (Arc<Inode>, Iatt)| Ok(Answer::Entry(self.entry(inode, &found)));
         match request.operation {
             Operation::Lookup(name) => {
-                made(volume.lookup(caller, &inode, name.as_bytes()).await.map_err(refusal)?)
+                made(volume.lookup(caller, &inode, name.as_bytes()).await.map_err(to_fuse_errno)?)
             }
             Operation::Getattr(_) => {
-                Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(refusal)?))
+                Ok(self.attributes(&volume.attributes(caller, &inode).await.map_err(to_fuse_errno)?))
             }
-            Operation::Setattr(asked) => self.set_attributes(caller, volume, &inode, asked).await,
+            Operation::Setattr(args) => self.set_attributes(caller, volume, &inode, args).await,
             Operation::Readlink => {
-                Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(refusal)?))
+                Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(to_fuse_errno)?))
             }
-            Operation::Mknod(asked, name) => {
-                let (mode, dev) = ((asked.mode, asked.umask), u64::from(asked.rdev));
-                made(volume.mknod(caller, &inode, name.as_bytes(), dev, mode).await.map_err(refusal)?)
+            Operation::Mknod(args, name) => {
+                let (mode, dev) = ((args.mode, args.umask), u64::from(args.rdev));
+                made(volume.mknod(caller, &inode, name.as_bytes(), dev, mode).await.map_err(to_fuse_errno)?)
             }
-            Operation::Mkdir(asked, name) => {
-                let mode = (asked.mode, asked.umask);
-                made(volume.mkdir(caller, &inode, name.as_bytes(), mode).await.map_err(refusal)?)
+            Operation::Mkdir(args, name) => {
+                let mode = (args.mode, args.umask);
+                made(volume.mkdir(caller, &inode, name.as_bytes(), mode).await.map_err(to_fuse_errno)?)
             }
             Operation::Symlink { name, target } => {
                 let (name, target) = (name.as_bytes(), target.as_bytes());
-                made(volume.symlink(caller, &inode, name, target, 0).await.map_err(refusal)?)
+                made(volume.symlink(caller, &inode, name, target, 0).await.map_err(to_fuse_errno)?)
             }
             Operation::Link { old_node, name } => {
                 let file = self.inode(volume, old_node).await?;
-                let found = volume.link(caller, &file, &inode, name.as_bytes()).await.map_err(refusal)?;
+                let found =
+                    volume.link(caller, &file, &inode, name.as_bytes()).await.map_err(to_fuse_errno)?;
                 made((file, found))
             }
             Operation::Unlink(name) => done(volume.unlink(caller, &inode, name.as_bytes()).await),
@@ -292,26 +297,29 @@ impl Handler {
                 let (old, new) = ((&*inode, name.as_bytes()), (&*to, new_name.as_bytes()));
                 done(volume.rename(caller, old, new).await)
             }
-            Operation::Create(asked, name) => {
-                let mode = (asked.mode, asked.umask);
-                let created = volume.create(caller, &inode, name.as_bytes(), asked.flags, mode);
-                let (handle, found) = created.await.map_err(refusal)?;
+            Operation::Create(args, name) => {
+                let mode = (args.mode, args.umask);
+                let created = volume.create(caller, &inode, name.as_bytes(), args.flags, mode);
+                let (handle, found) = created.await.map_err(to_fuse_errno)?;
                 Ok(self.created(volume, request, handle, &found))
             }
-            Operation::Open(asked) => {
-                let handle = volume.open(caller, inode, asked.flags).await.map_err(refusal)?;
+            Operation::Open(args) => {
+                let handle = volume.open(caller, inode, args.flags).await.map_err(to_fuse_errno)?;
                 Ok(Answer::Opened(self.open_file(volume, request.unique, request.node, handle)))
             }
-            Operation::Opendir(asked) => {
-                let opened = Open { volume: Arc::clone(volume), what: volume.list(inode).map_err(refusal)? };
-                let fh = self.directories.add(request.unique, request.node, asked.flags, opened);
+            Operation::Opendir(args) => {
+                let opened = Open {
+                    volume: Arc::clone(volume),
+                    handle: volume.open_dir(inode).map_err(to_fuse_errno)?,
+                };
+                let fh = self.directories.add(request.unique, request.node, args.flags, opened);
                 Ok(Answer::Opened(OpenOut { fh, ..OpenOut::default() }))
             }
             Operation::Readdir(read) => self.list(caller, volume, read, None).await,
             Operation::Readdirplus(read) => {
-                self.list(caller, volume, read, Some((promise, request.node, &inode))).await
+                self.list(caller, volume, read, Some((pending, request.node, &inode))).await
             }
-            Operation::Statfs => self.room(caller, volume, inode).await,
+            Operation::Statfs => self.statfs(caller, volume, inode).await,
             Operation::Getxattr(..)
             | Operation::Listxattr(_)
             | Operation::Setxattr { .. }
@@ -323,5 +331,5 @@ impl Handler {
 }
 
 fn done(outcome: Result<(), gluster_client::Errno>) -> Outcome {
-    outcome.map(|()| Answer::Done).map_err(refusal)
+    outcome.map(|()| Answer::Done).map_err(to_fuse_errno)
 }

@@ -92,7 +92,7 @@ pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
 /// Queries the mount from a single thread, so that a hung mount blocks only that thread, however often it is
 /// checked.
 struct Probe {
-    questions: SyncSender<()>,
+    queries: SyncSender<()>,
     answers: Receiver<String>,
     /// When the outstanding query was sent.
     pending: Option<Instant>,
@@ -100,10 +100,10 @@ struct Probe {
 
 impl Probe {
     fn start(directory: PathBuf) -> Self {
-        let (questions, asked) = mpsc::sync_channel(1);
+        let (queries, asked) = mpsc::sync_channel(1);
         let (answer, answers) = mpsc::sync_channel(1);
-        std::thread::spawn(move || asked.iter().try_for_each(|()| answer.send(ask(&directory))));
-        Self { questions, answers, pending: None }
+        std::thread::spawn(move || asked.iter().try_for_each(|()| answer.send(query(&directory))));
+        Self { queries, answers, pending: None }
     }
 
     fn verdict(&mut self) -> String {
@@ -112,7 +112,7 @@ impl Probe {
             self.pending = None;
         }
         let asked = *self.pending.get_or_insert_with(|| {
-            let _ = self.questions.send(());
+            let _ = self.queries.send(());
             Instant::now()
         });
         let answer = self.answers.recv_timeout(ANSWER_TIME_MAX.saturating_sub(asked.elapsed()));
@@ -122,7 +122,7 @@ impl Probe {
     }
 }
 
-fn ask(directory: &Path) -> String {
+fn query(directory: &Path) -> String {
     let mut value = vec![0; VALUE_BYTES_MAX];
     match rustix::fs::getxattr(directory, XATTR, &mut value[..]) {
         Ok(bytes) => String::from_utf8_lossy(&value[..bytes]).into_owned(),

@@ -26,7 +26,7 @@ thread_local! {
 
 /// Adds the mount ID to a SETVOLUME request. Our bricks then grant a grace period for its locks after a
 /// disconnect.
-pub fn introduce(handshake: &mut Dict<'_>) {
+pub fn add_mount_id(handshake: &mut Dict<'_>) {
     if let Some(id) = MOUNT_ID.get() {
         handshake.set(MOUNT_ID_KEY.as_bytes(), Value::Int(*id as i64));
     }

@@ -9,14 +9,14 @@
 //!
 //! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
+mod connections;
 mod glfsheal;
 mod glustershd;
 mod handler;
+mod handover;
 mod health;
 mod identity;
-mod kept;
-mod kernel;
-mod links;
+mod kernel_cache;
 mod management;
 mod nodes;
 mod options;

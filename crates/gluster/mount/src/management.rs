@@ -10,7 +10,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_rpc::caller::{broken, call, receive};
+use gluster_rpc::client::{call, protocol_error, receive};
 use mount_options::glusterfs::Family;
 use xxhash_rust::xxh64::xxh64;
 
@@ -18,13 +18,13 @@ use xxhash_rust::xxh64::xxh64;
 pub const PORT: u16 = 24007;
 
 /// The range of op-versions that this client supports (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
-const VERSIONS: (i64, i64) = (1, 100_000);
+const OP_VERSIONS: (i64, i64) = (1, 100_000);
 
 /// The timeout for connecting, and for each blocking read or write.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The volfile is fetched again after this long without a notification, because a silent server may be dead.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The delay between attempts to reach a volfile server.
 const RETRY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// # Errors
 /// If the name cannot be resolved or no address accepts.
 pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
-    connect_with(host, port, family, |address| TcpStream::connect_timeout(&address, PATIENCE))
+    connect_with(host, port, family, |address| TcpStream::connect_timeout(&address, IO_TIMEOUT))
 }
 
 /// Like [`connect`], but from a port below 1024, which proves to a brick that the client is root
@@ -43,7 +43,9 @@ pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpS
 /// # Errors
 /// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
 pub fn connect_privileged(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
-    connect_with(host, port, family, |address| capabilities::connect_from_privileged_port(address, PATIENCE))
+    connect_with(host, port, family, |address| {
+        capabilities::connect_from_privileged_port(address, IO_TIMEOUT)
+    })
 }
 
 fn connect_with(
@@ -60,8 +62,8 @@ fn connect_with(
         match open(address) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(PATIENCE))?;
-                stream.set_write_timeout(Some(PATIENCE))?;
+                stream.set_read_timeout(Some(IO_TIMEOUT))?;
+                stream.set_write_timeout(Some(IO_TIMEOUT))?;
                 return Ok(stream);
             }
             Err(why) => last = why,
@@ -99,10 +101,10 @@ impl Server {
     /// # Errors
     /// If the connection closes.
     pub fn wait(&mut self) -> io::Result<()> {
-        self.stream.set_read_timeout(Some(LOOK_AGAIN))?;
-        let said = receive(&mut self.stream);
-        self.stream.set_read_timeout(Some(PATIENCE))?;
-        match said {
+        self.stream.set_read_timeout(Some(REFETCH_INTERVAL))?;
+        let notification = receive(&mut self.stream);
+        self.stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        match notification {
             Err(why) if matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => Ok(()),
             Err(why) => Err(why),
             // The content does not matter: `glusterd` sends nothing unprompted except volfile changes.
@@ -121,15 +123,15 @@ pub fn fetch_volfile(
     volume: &str,
 ) -> io::Result<String> {
     let versions = Dict::from_iter([
-        (&b"min-op-version"[..], Value::Int(VERSIONS.0)),
-        (&b"max-op-version"[..], Value::Int(VERSIONS.1)),
+        (&b"min-op-version"[..], Value::Int(OP_VERSIONS.0)),
+        (&b"max-op-version"[..], Value::Int(OP_VERSIONS.1)),
     ]);
     let mut arguments = Vec::new();
     GetSpec { flags: 0, key: volume.as_bytes().into(), xdata: versions.serialize().into() }
         .write(&mut arguments);
     let procedure = (HANDSHAKE.0, HANDSHAKE.1, Handshake::GetSpec as u32);
     let answer = call(stream, 1, procedure, &arguments)?;
-    let reply = GetSpecReply::read(&mut Reader::new(&answer)).map_err(broken)?;
+    let reply = GetSpecReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     if reply.result < 0 {
         let why = io::Error::from_raw_os_error(reply.errno.max(1));
         return Err(io::Error::new(
@@ -149,7 +151,7 @@ pub fn watch(
     mut text: String,
     changed: impl Fn(&str) -> Result<(), String>,
 ) {
-    let mut look = |server: &str| -> io::Result<()> {
+    let mut watch_server = |server: &str| -> io::Result<()> {
         let mut server = Server::connect(server, port, family)?;
         loop {
             let now = server.volfile(volume)?;
@@ -164,7 +166,7 @@ pub fn watch(
         }
     };
     for server in servers.iter().cycle() {
-        if let Err(why) = look(server) {
+        if let Err(why) = watch_server(server) {
             tracing::debug!("{server}: {why}");
         }
         std::thread::sleep(RETRY);
@@ -181,11 +183,11 @@ pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
 /// # Errors
 /// If `glusterd` is unreachable and no port is known, or the brick is not running.
 pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
-    let asked = ask_port_map(host, path, family);
-    let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::held) else { return asked };
+    let queried = ask_port_map(host, path, family);
+    let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::locked) else { return queried };
     let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
     let known = ports.iter().find(|(_, record)| record[0] == brick);
-    match (&asked, known) {
+    match (&queried, known) {
         (Ok(port), Some((slot, _))) => ports.set(slot, 1, (*port).into()),
         (Ok(port), None) => _ = ports.insert([brick, (*port).into()]),
         (Err(why), Some((_, [_, port]))) if why.kind() == io::ErrorKind::ConnectionRefused => {
@@ -193,7 +195,7 @@ pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<
         }
         (Err(_), _) => {}
     }
-    asked
+    queried
 }
 
 fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
@@ -202,7 +204,7 @@ fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u1
     PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
     let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
     let answer = call(&mut stream, 1, procedure, &arguments)?;
-    let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(broken)?;
+    let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
     port.ok_or_else(|| {
         io::Error::new(io::ErrorKind::NotConnected, format!("the brick {host}:{path} does not run"))

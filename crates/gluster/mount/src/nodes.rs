@@ -13,12 +13,12 @@ use uuid::Uuid;
 use crate::pruning::Pruning;
 
 /// Locks a mutex. A panic ends the process, so none is ever seen poisoned.
-pub fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The inode number that stat(2) shows for a gfid (`gfid_to_ino`).
-pub fn number(gfid: &Gfid) -> u64 {
+pub fn inode_number(gfid: &Gfid) -> u64 {
     if *gfid == ROOT { ROOT_ID } else { u64::from_be_bytes(gfid[8..].try_into().expect("eight bytes")) }
 }
 
@@ -75,7 +75,7 @@ impl Mirrored<Inode, 4> {
         if self.gfid(ROOT_ID).is_none_or(|root| root == *gfid) {
             return ROOT_ID;
         }
-        let mut node = number(gfid);
+        let mut node = inode_number(gfid);
         // Probe linearly: two gfids may have the same inode number, and 0 is not a valid ID.
         while node == 0 || self.gfid(node).is_some_and(|other| other != *gfid) {
             node = node.wrapping_add(1);
@@ -90,13 +90,13 @@ impl Nodes {
     }
 
     /// Registers an inode and increments its lookup count. Returns its node ID.
-    pub fn introduce(&self, inode: Arc<Inode>) -> u64 {
-        let mut all = held(&self.all);
+    pub fn register(&self, inode: Arc<Inode>) -> u64 {
+        let mut all = locked(&self.all);
         let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
         let slot = all.put([node, high, low, 0], inode);
         let lookups = all.records.get(slot)[LOOKUPS];
         all.records.set(slot, LOOKUPS, lookups + 1);
-        held(&self.pruning).looked_up(node);
+        locked(&self.pruning).looked_up(node);
         node
     }
 
@@ -110,44 +110,44 @@ impl Nodes {
         node: u64,
         resolve: impl AsyncFnOnce(Gfid) -> Result<Arc<Inode>, Errno>,
     ) -> Result<Arc<Inode>, Errno> {
-        if let Some(inode) = held(&self.all).get(node) {
+        if let Some(inode) = locked(&self.all).get(node) {
             return Ok(inode);
         }
         let inode = resolve(self.gfid(node).ok_or(Errno::STALE)?).await?;
-        held(&self.all).replace(node, Arc::clone(&inode));
+        locked(&self.all).replace(node, Arc::clone(&inode));
         Ok(inode)
     }
 
     pub fn gfid(&self, node: u64) -> Option<Gfid> {
-        held(&self.all).gfid(node)
+        locked(&self.all).gfid(node)
     }
 
     /// The node id of a gfid, if the kernel knows it.
     pub fn find(&self, gfid: &Gfid) -> Option<u64> {
-        let all = held(&self.all);
+        let all = locked(&self.all);
         Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
     }
 
     /// The IDs of all nodes that the kernel knows.
     pub fn ids(&self) -> Vec<u64> {
-        held(&self.all).objects.keys().copied().collect()
+        locked(&self.all).objects.keys().copied().collect()
     }
 
     /// Replaces every inode with its counterpart in a new graph.
-    pub fn change(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
-        for (_, inode) in held(&self.all).objects.values_mut() {
+    pub fn switch_graph(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
+        for (_, inode) in locked(&self.all).objects.values_mut() {
             *inode = inode.take().and_then(|inode| adopt(&inode));
         }
     }
 
     /// Subtracts `times` from a node's lookup count, and drops the node at zero.
     pub fn forget(&self, node: u64, times: u64) {
-        let mut all = held(&self.all);
+        let mut all = locked(&self.all);
         let Some(&(slot, _)) = all.objects.get(&node) else { return };
         match all.records.get(slot)[LOOKUPS].saturating_sub(times) {
             0 if node != ROOT_ID => {
                 all.remove(node);
-                held(&self.pruning).forgotten(node);
+                locked(&self.pruning).forgotten(node);
             }
             lookups => all.records.set(slot, LOOKUPS, lookups),
         }
@@ -155,9 +155,9 @@ impl Nodes {
 }
 
 /// Open files or directories. A record is the file handle, the node id, and the flags of open(2).
-pub struct Opened<T>(Mutex<Mirrored<T, 3>>);
+pub struct HandleTable<T>(Mutex<Mirrored<T, 3>>);
 
-impl<T> Opened<T> {
+impl<T> HandleTable<T> {
     pub fn new(records: Table<3>) -> Self {
         Self(Mirrored::new(records).into())
     }
@@ -165,7 +165,7 @@ impl<T> Opened<T> {
     /// Registers an open file or directory, and returns its handle. That is the request's number, which is
     /// never reused and stays the same if the request is resent.
     pub fn add(&self, request: Unique, node: u64, flags: u32, opened: T) -> u64 {
-        held(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
+        locked(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
         request.number()
     }
 
@@ -174,12 +174,12 @@ impl<T> Opened<T> {
     /// # Errors
     /// EBADF if the handle is unknown or not restored yet.
     pub fn get(&self, fh: u64) -> Result<Arc<T>, Errno> {
-        held(&self.0).get(fh).ok_or(Errno::BADF)
+        locked(&self.0).get(fh).ok_or(Errno::BADF)
     }
 
     /// The node id and flags of a predecessor's handle that is not restored yet.
     pub fn inherited(&self, fh: u64) -> Option<(u64, u32)> {
-        let all = held(&self.0);
+        let all = locked(&self.0);
         let (slot, None) = all.objects.get(&fh)? else { return None };
         let [_, node, flags] = all.records.get(*slot);
         Some((node, flags as u32))
@@ -187,21 +187,21 @@ impl<T> Opened<T> {
 
     /// All file handles, including inherited ones that are not restored yet.
     pub fn handles(&self) -> Vec<u64> {
-        held(&self.0).objects.keys().copied().collect()
+        locked(&self.0).objects.keys().copied().collect()
     }
 
     /// All open objects with their handles, except inherited ones that are not restored yet.
-    pub fn each(&self) -> Vec<(u64, Arc<T>)> {
-        held(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
+    pub fn entries(&self) -> Vec<(u64, Arc<T>)> {
+        locked(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
     }
 
     /// Replaces the object of a handle, unless the handle has been closed meanwhile.
     pub fn replace(&self, fh: u64, opened: T) {
-        held(&self.0).replace(fh, Arc::new(opened));
+        locked(&self.0).replace(fh, Arc::new(opened));
     }
 
     /// Unregisters a handle, and returns its object if it had been restored.
     pub fn remove(&self, fh: u64) -> Option<Arc<T>> {
-        held(&self.0).remove(fh)
+        locked(&self.0).remove(fh)
     }
 }

@@ -29,7 +29,7 @@ pub fn command_line() -> clap::Command {
 
 /// The parsed command line of `mount.glusterfs`.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct MountRequest {
     /// The source argument, as the mount table shows it.
     pub source: String,
     /// The volfile servers, tried in order. Empty if the source is a volfile's path.
@@ -40,7 +40,7 @@ pub struct Request {
     pub family: Option<Family>,
     pub volume: String,
     /// The directory of the volume to mount as the root; empty for the whole volume.
-    pub below: String,
+    pub subdirectory: String,
     /// The mount point.
     pub directory: PathBuf,
     pub flags: MountFlags,
@@ -63,7 +63,7 @@ pub struct Request {
     pub mistakes: Vec<Mistake>,
 }
 
-impl Request {
+impl MountRequest {
     /// Interprets the matches of [`command_line`].
     ///
     /// # Errors
@@ -85,20 +85,20 @@ impl Request {
             port: PORT,
             family: None,
             volume: volume.to_owned(),
-            below: String::new(),
+            subdirectory: String::new(),
             directory: PathBuf::from(directory),
             flags: MountFlags::empty(),
             labels: Vec::new(),
             options: Options {
-                attributes: Duration::from_secs(1),
-                names: Duration::from_secs(1),
-                missing: Duration::ZERO,
-                groups: Duration::from_secs(5),
+                attribute_timeout: Duration::from_secs(1),
+                entry_timeout: Duration::from_secs(1),
+                negative_timeout: Duration::ZERO,
+                gid_timeout: Duration::from_secs(5),
                 has_acl: false,
                 has_labels: false,
                 has_capabilities: false,
                 has_32_bit_inodes: false,
-                past_cache: false,
+                direct_io: false,
                 inodes_max: 64 << 10,
             },
             overrides: Overrides::default(),
@@ -115,12 +115,12 @@ impl Request {
             match effect {
                 Ok(Effect::Flag(flag, sets)) => request.flags.set(flag, sets),
                 Ok(Effect::Label(label)) => request.labels.push(label),
-                Ok(Effect::Own(setting)) => request.take(setting),
+                Ok(Effect::Own(setting)) => request.apply(setting),
                 Err(mistake) => request.mistakes.push(mistake),
             }
         }
         if !subdirectory.is_empty() {
-            subdirectory.clone_into(&mut request.below);
+            subdirectory.clone_into(&mut request.subdirectory);
         }
         request.options.has_capabilities |= request.options.has_labels;
         Ok(request)
@@ -135,10 +135,10 @@ impl Request {
         }
     }
 
-    fn take(&mut self, setting: Setting) {
+    fn apply(&mut self, setting: Setting) {
         match setting {
             Setting::Acl(is_on) => self.options.has_acl = is_on,
-            Setting::AttributeTimeout(time) => self.options.attributes = time,
+            Setting::AttributeTimeout(time) => self.options.attribute_timeout = time,
             Setting::BackgroundRequests(count) => self.background_requests = count,
             // Like upstream, never fetch a volfile instead of the one that the source names.
             Setting::BackupServers(_) if self.servers.is_empty() => {}
@@ -146,19 +146,19 @@ impl Request {
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
-            Setting::DirectIo(is_on) => self.options.past_cache = is_on,
-            Setting::EntryTimeout(time) => self.options.names = time,
-            Setting::GroupTimeout(time) => self.options.groups = time,
+            Setting::DirectIo(is_on) => self.options.direct_io = is_on,
+            Setting::EntryTimeout(time) => self.options.entry_timeout = time,
+            Setting::GroupTimeout(time) => self.options.gid_timeout = time,
             Setting::Ino32 => self.options.has_32_bit_inodes = true,
             Setting::InodesMax(count) => self.options.inodes_max = count,
             Setting::LogFile(path) => self.log_file = Some(path.into()),
             Setting::LogLevel(name) => self.log_level = logging::parse_level(&name).unwrap_or(self.log_level),
-            Setting::NegativeTimeout(time) => self.options.missing = time,
+            Setting::NegativeTimeout(time) => self.options.negative_timeout = time,
             Setting::OomScore(score) => self.oom_score = Some(score),
             Setting::Port(port) => self.port = port,
             Setting::SeLinux(is_on) => self.options.has_labels = is_on,
             Setting::ServerFamily(family) => self.family = Some(family),
-            Setting::Subdirectory(path) => self.below = path,
+            Setting::Subdirectory(path) => self.subdirectory = path,
             Setting::TopTranslator(name) => self.overrides.top = Some(name),
             Setting::Translator(option) => self.overrides.options.push(option),
         }
@@ -169,8 +169,8 @@ impl Request {
 mod tests {
     use super::*;
 
-    fn read(words: &[&str]) -> Result<Request, String> {
-        Request::read(&cli::matches(command_line(), words, 1))
+    fn read(words: &[&str]) -> Result<MountRequest, String> {
+        MountRequest::read(&cli::matches(command_line(), words, 1))
     }
 
     #[test]
@@ -178,24 +178,24 @@ mod tests {
         let request =
             read(&["gluster-00:/webData", "/srv", "-o", "rw,_netdev,backup-volfile-servers=b:c"]).unwrap();
         assert_eq!(request.servers, ["gluster-00", "b", "c"]);
-        assert_eq!((&*request.volume, &*request.below), ("webData", ""));
+        assert_eq!((&*request.volume, &*request.subdirectory), ("webData", ""));
         let request =
             read(&["a,b:vol/some/where", "/srv", "-o", "ro,noatime,attribute-timeout=0.5"]).unwrap();
-        assert_eq!((&*request.volume, &*request.below), ("vol", "some/where"));
+        assert_eq!((&*request.volume, &*request.subdirectory), ("vol", "some/where"));
         assert_eq!(read(&["/etc/glusterfs/v.vol", "/srv"]).unwrap().servers, [""; 0]);
         assert!(request.flags.contains(MountFlags::RDONLY | MountFlags::NOATIME));
-        assert_eq!(request.options.attributes, Duration::from_millis(500));
+        assert_eq!(request.options.attribute_timeout, Duration::from_millis(500));
     }
 
     #[test]
     fn the_source_wins_over_options() {
-        let below = |source| read(&[source, "/srv", "-o", "subdir-mount=/option"]).unwrap().below;
+        let below = |source| read(&[source, "/srv", "-o", "subdir-mount=/option"]).unwrap().subdirectory;
         assert_eq!([below("a:/v"), below("a:/v/source")], ["/option", "source"]);
         assert_eq!(read(&["/v.vol", "/srv", "-o", "backup-volfile-servers=b"]).unwrap().servers, [""; 0]);
     }
 
     #[test]
-    fn mistakes_are_told() {
+    fn invalid_arguments_are_reported() {
         assert!(read(&["webData", "/srv"]).unwrap_err().starts_with("`webData`: a volume is written"));
         let request = read(&["a:/v", "/srv", "-o", "wrom,worm,server-port=x,acl"]).unwrap();
         assert!(matches!(

@@ -22,9 +22,9 @@ pub struct Pruning {
 impl Pruning {
     /// Starts the thread that limits the kernel to `limit` unused inodes; 0 means no limit.
     pub fn start(limit: usize, notifier: Notifier<Arc<Device>>) -> std::io::Result<Self> {
-        let (batches, asked) = sync_channel::<Vec<u64>>(64);
+        let (batches, queued) = sync_channel::<Vec<u64>>(64);
         std::thread::Builder::new().name("pruning".to_owned()).spawn(move || {
-            if let Err(why) = asked.into_iter().try_for_each(|batch| notifier.prune(&batch)) {
+            if let Err(why) = queued.into_iter().try_for_each(|batch| notifier.prune(&batch)) {
                 tracing::info!(%why, "lru-limit needs Linux 6.18: this kernel forgets inodes when it needs their memory");
             }
         })?;

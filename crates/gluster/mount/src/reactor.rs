@@ -21,7 +21,7 @@ use rustc_hash::FxHashMap;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 
-use crate::nodes::held;
+use crate::nodes::locked;
 
 /// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
 /// arrives faster than a sleeping CPU wakes up.
@@ -47,7 +47,7 @@ pub trait Source: AsFd + Send + Sync {
 
 /// The sources, tasks and timers that any thread may register with the reactor.
 #[derive(Default)]
-struct Orders {
+struct Registrations {
     sources: FxHashMap<u64, Arc<dyn Source>>,
     to_flush: Vec<Arc<dyn Source>>,
     spawned: Vec<Task>,
@@ -59,16 +59,16 @@ struct Orders {
 pub struct Reactor {
     epoll: OwnedFd,
     /// An eventfd that wakes the reactor from `epoll_wait`.
-    bell: OwnedFd,
+    wakeup: OwnedFd,
     has_work: AtomicBool,
     is_asleep: AtomicBool,
     has_ended: AtomicBool,
-    orders: Mutex<Orders>,
+    registrations: Mutex<Registrations>,
 }
 
 impl Wake for Reactor {
     fn wake(self: Arc<Self>) {
-        self.ring();
+        self.notify();
     }
 }
 
@@ -82,10 +82,10 @@ impl Reactor {
     /// # Errors
     /// If epoll, the eventfd or the thread cannot be created.
     pub fn start() -> io::Result<Arc<Self>> {
-        let (epoll, bell) = (epoll::create(CreateFlags::CLOEXEC)?, eventfd(0, EventfdFlags::CLOEXEC)?);
-        epoll::add(&epoll, &bell, key(&bell), EventFlags::IN | EventFlags::ET)?;
-        let (has_work, is_asleep, has_ended, orders) = Default::default();
-        let reactor = Arc::new(Self { epoll, bell, has_work, is_asleep, has_ended, orders });
+        let (epoll, wakeup) = (epoll::create(CreateFlags::CLOEXEC)?, eventfd(0, EventfdFlags::CLOEXEC)?);
+        epoll::add(&epoll, &wakeup, key(&wakeup), EventFlags::IN | EventFlags::ET)?;
+        let (has_work, is_asleep, has_ended, registrations) = Default::default();
+        let reactor = Arc::new(Self { epoll, wakeup, has_work, is_asleep, has_ended, registrations });
         let running = Arc::clone(&reactor);
         std::thread::Builder::new()
             .name("reactor".to_owned())
@@ -95,14 +95,14 @@ impl Reactor {
     }
 
     /// Makes the reactor thread exit, which drops all tasks.
-    pub fn end(&self) {
+    pub fn shutdown(&self) {
         self.has_ended.store(true, SeqCst);
-        self.ring();
+        self.notify();
     }
 
-    fn ring(&self) {
+    fn notify(&self) {
         if !self.has_work.swap(true, SeqCst) && self.is_asleep.load(SeqCst) {
-            let _ = rustix::io::write(&self.bell, &1u64.to_ne_bytes());
+            let _ = rustix::io::write(&self.wakeup, &1u64.to_ne_bytes());
         }
     }
 
@@ -111,14 +111,14 @@ impl Reactor {
     /// # Errors
     /// If epoll refuses the descriptor.
     pub fn watch(&self, source: Arc<dyn Source>) -> io::Result<()> {
-        let mut orders = held(&self.orders);
+        let mut registrations = locked(&self.registrations);
         epoll::add(&self.epoll, source.as_fd(), key(&*source), EventFlags::IN)?;
-        orders.sources.insert(key(&*source).u64(), source);
+        registrations.sources.insert(key(&*source).u64(), source);
         Ok(())
     }
 
     /// Sets whether a watched source is also called when it is writable.
-    pub fn watch_room(&self, source: &impl Source, is_wanted: bool) {
+    pub fn watch_writable(&self, source: &impl Source, is_wanted: bool) {
         let flags = if is_wanted { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
         // This fails only if the source is no longer watched.
         let _ = epoll::modify(&self.epoll, source, key(source), flags);
@@ -126,26 +126,26 @@ impl Reactor {
 
     pub fn unwatch(&self, source: &impl Source) {
         let _ = epoll::delete(&self.epoll, source);
-        let removed = held(&self.orders).sources.remove(&key(source).u64());
+        let removed = locked(&self.registrations).sources.remove(&key(source).u64());
         drop(removed);
     }
 
     /// Schedules one call of [`Source::flush`].
     pub fn flush_soon(&self, source: Arc<dyn Source>) {
-        held(&self.orders).to_flush.push(source);
-        self.ring();
+        locked(&self.registrations).to_flush.push(source);
+        self.notify();
     }
 
     pub fn spawn(&self, task: Task) {
-        held(&self.orders).spawned.push(task);
-        self.ring();
+        locked(&self.registrations).spawned.push(task);
+        self.notify();
     }
 
     /// Returns a receiver that completes after `duration`.
     pub fn after(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        held(&self.orders).timers.entry(Instant::now() + duration).or_default().push(sender);
-        self.ring();
+        locked(&self.registrations).timers.entry(Instant::now() + duration).or_default().push(sender);
+        self.notify();
         receiver
     }
 
@@ -155,20 +155,20 @@ impl Reactor {
         let mut spins_from = Instant::now();
         while !self.has_ended.load(SeqCst) {
             self.has_work.store(false, SeqCst);
-            let mut orders = held(&self.orders);
+            let mut registrations = locked(&self.registrations);
             let now = Instant::now();
-            while let Some(due) = orders.timers.first_entry().filter(|first| *first.key() <= now) {
+            while let Some(due) = registrations.timers.first_entry().filter(|first| *first.key() <= now) {
                 due.remove().into_iter().for_each(|timer| _ = timer.send(()));
             }
-            tasks.extend(orders.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
-            let next_timer = orders.timers.first_key_value().map(|(due, _)| *due);
-            drop(orders);
+            tasks.extend(registrations.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
+            let next_timer = registrations.timers.first_key_value().map(|(due, _)| *due);
+            drop(registrations);
             while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
-            let to_flush = std::mem::take(&mut held(&self.orders).to_flush);
+            let to_flush = std::mem::take(&mut locked(&self.registrations).to_flush);
             to_flush.iter().for_each(|source| source.flush());
             self.wait(&mut events, next_timer, &mut spins_from);
             for event in events.drain(..) {
-                let source = held(&self.orders).sources.get(&{ event.data }.u64()).cloned();
+                let source = locked(&self.registrations).sources.get(&{ event.data }.u64()).cloned();
                 source.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
             }
         }

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use futures_executor::block_on;
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
-use gluster_engine::rebalance::{Mode, NodeState, Status};
+use gluster_engine::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use observe::{Kind, Program, Progress, Subject};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::links::Links;
-use crate::nodes::held;
+use crate::connections::BrickConnections;
+use crate::nodes::locked;
 use crate::volfile::{self, Overrides, Volfile};
 
 /// The interval between updates of the state file.
@@ -76,24 +76,33 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     };
     state.status = run(&arguments, &mut state).unwrap_or_else(|why| {
         tracing::error!("{why}");
-        Status::Failed
+        TaskStatus::Failed
     });
     state.time_left_s = None;
     save(&arguments.state_file, &state);
-    tracing::info!(state.files, state.bytes, state.failures, state.skipped, "rebalance process exiting: {}", state.describe().1);
-    if state.status == Status::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    tracing::info!(
+        state.files,
+        state.bytes,
+        state.failures,
+        state.skipped,
+        "rebalance process exiting: {}",
+        state.describe().1
+    );
+    if state.status == TaskStatus::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
-    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
+fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, String> {
+    let mut signals =
+        Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
     let text =
         volfile::load(&arguments.volfile).map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
-    let links = Links::new("rebalance").map_err(|why| format!("cannot start threads: {why}"))?;
-    let (volume, _) = Volfile::read(&text, &Overrides::default())?.build(&links)?;
+    let connections =
+        BrickConnections::new("rebalance").map_err(|why| format!("cannot start threads: {why}"))?;
+    let (volume, _) = Volfile::read(&text, &Overrides::default())?.build(&connections)?;
     let plan = RebalancePlan {
         commit_hash: arguments.commit_hash,
-        moves_data: state.mode != Some(Mode::FixLayout),
-        is_forced: state.mode == Some(Mode::Force),
+        moves_data: state.mode != Some(RebalanceMode::FixLayout),
+        is_forced: state.mode == Some(RebalanceMode::Force),
         subvolumes: arguments.subvolumes.clone(),
         parallelism: arguments.parallelism,
     };
@@ -105,16 +114,16 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
     let subject = Arc::new(Mutex::new(Subject::new(Kind::Volume, name, "")));
     let observed = Arc::clone(&subject);
     let _registration =
-        observe::serve(Program::GlusterRebalance, name, move || vec![held(&observed).clone()]);
+        observe::serve(Program::GlusterRebalance, name, move || vec![locked(&observed).clone()]);
     std::thread::scope(|scope| {
         let (sender, receiver) = channel();
         let (plan, progress) = (&plan, &progress);
-        scope.spawn(move || sender.send(persevere(&volume, plan, progress)));
+        scope.spawn(move || sender.send(run_with_retries(&volume, plan, progress)));
         loop {
             let ended = receiver.recv_timeout(REPORT_PERIOD);
             progress.stop.fetch_or(signals.pending().next().is_some(), Relaxed);
             *state = meter.read(progress);
-            held(&subject).progress = Some(shown(state, progress));
+            locked(&subject).progress = Some(status_progress(state, progress));
             match ended {
                 Ok(outcome) => return outcome,
                 Err(RecvTimeoutError::Timeout) => save(&arguments.state_file, state),
@@ -126,7 +135,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<Status, String> {
 
 /// The progress to show in `lockstep status`. The counters come from `glusterd` instead, which still has them
 /// after this process exits.
-fn shown(state: &NodeState, progress: &RebalanceProgress) -> Progress {
+fn status_progress(state: &NodeState, progress: &RebalanceProgress) -> Progress {
     let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
     Progress {
         activity: "rebalance".to_owned(),
@@ -136,18 +145,25 @@ fn shown(state: &NodeState, progress: &RebalanceProgress) -> Progress {
     }
 }
 
-fn persevere(volume: &Volume, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<Status, String> {
+fn run_with_retries(
+    volume: &Volume,
+    plan: &RebalancePlan,
+    progress: &RebalanceProgress,
+) -> Result<TaskStatus, String> {
     let (mut attempts, mut logged) = (0, None);
     loop {
         let errno = match block_on(volume.rebalance(plan, progress)) {
-            Ok(()) => return Ok(Status::Completed),
+            Ok(()) => return Ok(TaskStatus::Completed),
             // Only `glusterd` knows whether the rebalance is stopped for good.
-            Err(Errno::INTR) => return Ok(Status::InProgress),
+            Err(Errno::INTR) => return Ok(TaskStatus::InProgress),
             Err(errno) => errno,
         };
         attempts += u32::from(errno != Errno::NOTCONN);
         if attempts == ATTEMPTS_MAX {
-            return Err(format!("cannot rebalance the root directory: {}", std::io::Error::from_raw_os_error(errno.0)));
+            return Err(format!(
+                "cannot rebalance the root directory: {}",
+                std::io::Error::from_raw_os_error(errno.0)
+            ));
         }
         let situation = Some((errno, progress.scanned.load(Relaxed)));
         if std::mem::replace(&mut logged, situation) != situation {
@@ -196,7 +212,7 @@ fn save(path: &Path, state: &NodeState) {
     let new = path.with_extension("mover");
     let saved = std::fs::File::create(&new).and_then(|mut file| {
         file.write_all(state.store().to_string().as_bytes())?;
-        if state.status != Status::InProgress {
+        if state.status != TaskStatus::InProgress {
             file.sync_all()?;
         }
         std::fs::rename(&new, path)

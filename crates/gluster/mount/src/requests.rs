@@ -10,7 +10,7 @@ use fuse::Server;
 
 use crate::handler::Handler;
 use crate::identity;
-use crate::nodes::held;
+use crate::nodes::locked;
 use crate::reactor::{Reactor, Source, Start};
 
 /// The most requests to read before running any, so that their calls go to the bricks together.
@@ -29,7 +29,7 @@ pub fn serve(server: Server, handler: Arc<Handler>, reactor: &Arc<Reactor>) -> i
     server.stop_blocking()?;
     let device = server.descriptors().next().expect("a session has a descriptor").try_clone_to_owned()?;
     let (ended, end) = channel();
-    let device = fuse::raise(device);
+    let device = fuse::raise_descriptor(device);
     reactor.watch(Arc::new(Requests {
         device,
         server: server.into(),
@@ -48,7 +48,7 @@ impl AsFd for Requests {
 
 impl Source for Requests {
     fn ready(self: Arc<Self>, start: Start<'_>) {
-        let mut server = held(&self.server);
+        let mut server = locked(&self.server);
         for _ in 0..BATCH_MAX {
             match server.try_next() {
                 Ok(Poll::Ready(Some(call))) => {

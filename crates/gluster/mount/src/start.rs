@@ -5,13 +5,15 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use front::holder::mount::{FAILED, USAGE_ERROR, daemon_command, exit_code, launch, not_started, say};
+use front::holder::mount::{
+    FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, start_failure,
+};
 use front::holder::supervise;
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
 
 use crate::handler::UPGRADE;
-use crate::options::{Request, command_line};
+use crate::options::{MountRequest, command_line};
 use crate::worker;
 
 const PROGRAM: &str = "mount.glusterfs";
@@ -40,16 +42,16 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
     let parse = |words| cli::matches(command_line(), words, USAGE_ERROR);
     let usage = |mistake: String| (USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."));
     let read =
-        |words, base: &Path| Request::read(&parse(words)).map(|it| it.relative_to(base)).map_err(usage);
+        |words, base: &Path| MountRequest::read(&parse(words)).map(|it| it.relative_to(base)).map_err(usage);
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        Some((DAEMON, rest)) => return hold(&read(rest, &here)?, &here, rest),
+        Some((DAEMON, rest)) => return run_supervisor(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
             capabilities::restrict(capabilities::Daemon::GlusterMount);
             let request = read(rest, Path::new(base))?;
             start_log(&request);
             if let Err(why) = worker::serve(&request) {
                 tracing::error!("{why}");
-                say(&why);
+                notify_helper(&why);
                 return Ok(ExitCode::from(FAILED));
             }
         }
@@ -68,7 +70,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
 }
 
 /// Runs the supervisor, which keeps the FUSE connection open and restarts the worker.
-fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
+fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Result<ExitCode, Failure> {
     // Lowering the score needs a capability that the daemon does not keep. Workers inherit it.
     let scored = request.oom_score.map(|score| std::fs::write("/proc/self/oom_score_adj", score.to_string()));
     capabilities::restrict(capabilities::Daemon::GlusterMount);
@@ -76,12 +78,12 @@ fn hold(request: &Request, base: &Path, words: &[String]) -> Result<ExitCode, Fa
     if let Some(Err(why)) = scored {
         tracing::warn!(%why, "oom-score-adj cannot be applied");
     }
-    let program = std::env::current_exe().map_err(not_started)?;
+    let program = std::env::current_exe().map_err(start_failure)?;
     // The working directory would keep its file system busy.
-    std::env::set_current_dir("/").map_err(not_started)?;
+    std::env::set_current_dir("/").map_err(start_failure)?;
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
     arguments.extend(words.iter().map(OsString::from));
-    Ok(exit_code(supervise(&program, &arguments, &|_| front::holder::Stuck::GoOn)))
+    Ok(exit_code(supervise(&program, &arguments, &|_| front::holder::StuckPolicy::Restart)))
 }
 
 /// Replaces the worker of the mount at `directory` with the currently installed program.
@@ -99,7 +101,7 @@ fn upgrade(directory: &Path) -> Result<(), String> {
 }
 
 /// Starts the daemon and waits until it has mounted the volume.
-fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
+fn start(request: &MountRequest, words: &[String]) -> Result<(), Failure> {
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}
         Ok(_) => return Err((FAILED, format!("{} is not a directory", request.directory.display()))),
@@ -113,7 +115,7 @@ fn start(request: &Request, words: &[String]) -> Result<(), Failure> {
     if request.is_dry {
         return Ok(());
     }
-    let mut command = daemon_command(&request.directory).map_err(not_started)?;
+    let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args([PROGRAM, DAEMON]).args(words);
     launch(command, |_| ())
 }
@@ -135,7 +137,7 @@ fn log_file(directory: &Path) -> PathBuf {
     Path::new("/var/log/glusterfs").join(format!("{name}.log"))
 }
 
-fn start_log(request: &Request) {
+fn start_log(request: &MountRequest) {
     let path = request.log_file.clone().unwrap_or_else(|| log_file(&request.directory));
     let log = logging::Log::new(PROGRAM).instance(request.directory.display());
     // A volume is mounted even if its log cannot be opened.

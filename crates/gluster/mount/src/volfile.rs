@@ -12,7 +12,7 @@ use mount_options::glusterfs::TranslatorOption;
 use observe::{Subject, condition};
 use support::{Risk, Unsupported};
 
-use crate::links::{Links, Times};
+use crate::connections::{BrickConnections, TimestampMode};
 
 /// The changes that mount options make to every volfile of a mount.
 #[derive(Clone, Debug, Default)]
@@ -114,7 +114,7 @@ impl From<client::Unsupported> for Findings {
 pub struct Volfile {
     graph: Graph,
     findings: Findings,
-    times: Times,
+    times: TimestampMode,
     is_read_only: bool,
 }
 
@@ -143,10 +143,10 @@ impl Volfile {
             Err(why) => return Err(why.into()),
         };
         let of_kind = |kind: &'static str| translators.iter().filter(move |node| node.kind == kind);
-        let times: Times = match of_kind("features/utime").next().map(|node| node.flag("noatime")) {
-            None => Times::None,
-            Some(Some(false)) => Times::OfChangesAndReads,
-            Some(_) => Times::OfChanges,
+        let times: TimestampMode = match of_kind("features/utime").next().map(|node| node.flag("noatime")) {
+            None => TimestampMode::None,
+            Some(Some(false)) => TimestampMode::OfChangesAndReads,
+            Some(_) => TimestampMode::OfChanges,
         };
         let is_read_only: bool =
             of_kind("features/read-only").any(|node| node.flag("read-only") == Some(true));
@@ -161,7 +161,7 @@ impl Volfile {
         &self.findings
     }
 
-    pub const fn times(&self) -> Times {
+    pub const fn times(&self) -> TimestampMode {
         self.times
     }
 
@@ -174,19 +174,20 @@ impl Volfile {
     ///
     /// # Errors
     /// If a connection thread cannot be started.
-    pub fn build(&self, links: &Arc<Links>) -> Result<(Arc<Volume>, Vec<usize>), String> {
+    pub fn build(&self, connections: &Arc<BrickConnections>) -> Result<(Arc<Volume>, Vec<usize>), String> {
         for found in self.findings.0.iter().filter(|found| found.risk == Risk::Degraded) {
             tracing::warn!("the volume is served without a setting: {found}");
         }
         let mut graph: Graph = self.graph.clone();
-        for subvolume in graph.subvolumes.iter_mut().filter(|_| links.subdirectory.get().is_some()) {
+        for subvolume in graph.subvolumes.iter_mut().filter(|_| connections.subdirectory.get().is_some()) {
             // The anonymous inode directory belongs in the volume's real root, which a subdirectory mount
             // cannot reach.
             subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
         }
-        let bricks = links.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;
-        let volume = Arc::new(Volume::new(&graph, &bricks, Arc::clone(links) as Arc<dyn client::Port>));
-        links.carry(&volume);
+        let bricks = connections.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;
+        let volume =
+            Arc::new(Volume::new(&graph, &bricks, Arc::clone(connections) as Arc<dyn client::Transport>));
+        connections.set_volume(&volume);
         Ok((volume, bricks))
     }
 }
@@ -234,8 +235,8 @@ mod tests {
             (PAIR.replace("ping-timeout 42", "novelty 1"), "option novelty of protocol/client"),
             (PAIR.replace("end-volume", ""), "the volfile"),
         ] {
-            let said = objection(&text);
-            assert!(said.starts_with(&format!("{start} is unsupported: ")), "{said}");
+            let message = objection(&text);
+            assert!(message.starts_with(&format!("{start} is unsupported: ")), "{message}");
         }
     }
 

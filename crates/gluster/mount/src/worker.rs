@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::holder::mount::{READY, say};
+use front::holder::mount::{READY, notify_helper};
 use fuse::abi::InitFlags;
-use fuse::{Mount, MountFlags, Server, Wishes};
+use fuse::{InitOptions, Mount, MountFlags, Server};
 use futures_executor::block_on;
 use gluster_client::{Inode, Volume};
 use gluster_format::rpc::Caller;
@@ -17,12 +17,12 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::connections::BrickConnections;
 use crate::handler::Handler;
+use crate::handover::HandoverStore;
 use crate::identity::MOUNT_ID;
-use crate::kept::Store;
-use crate::links::Links;
 use crate::management::{BRICK_PORTS, Server as Glusterd, watch};
-use crate::options::Request;
+use crate::options::MountRequest;
 use crate::volfile::{self, Findings, Volfile};
 
 /// The largest READ or WRITE. The kernel's own read limit is in pages, and with 64 KiB pages would exceed
@@ -41,51 +41,51 @@ fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
 }
 
 /// Mounts the volume or takes it over from a predecessor, and serves it until it is unmounted.
-pub fn serve(request: &Request) -> Result<(), String> {
+pub fn serve(request: &MountRequest) -> Result<(), String> {
     let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed("signals"))?;
-    let mut store = Store::open().map_err(failed("holder"))?;
+    let mut store = HandoverStore::open().map_err(failed("holder"))?;
     let _ = MOUNT_ID.set(store.mount_id().map_err(failed("holder"))?);
     let _ = BRICK_PORTS.set(store.table("ports").map_err(failed("holder"))?.into());
-    let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| describe(request), Ok)?;
+    let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| fetch_volfile(request), Ok)?;
     let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
     let volfile: Volfile = read(&text, &request.overrides)?;
-    store.keep_volfile(&text).map_err(failed("holder"))?;
+    store.save_volfile(&text).map_err(failed("holder"))?;
     let held_text: Option<String> = store.held_volfile().map_err(failed("holder"))?;
-    let links = Links::new(&request.volume).map_err(failed("threads"))?;
-    links.send_times(volfile.times());
+    let connections = BrickConnections::new(&request.volume).map_err(failed("threads"))?;
+    connections.set_timestamp_mode(volfile.times());
     if request.cache_bytes > 0 {
-        links.ask_for_leases(request.cache_bytes);
+        connections.enable_leases(request.cache_bytes);
     }
-    let (volume, below) = connect(&request.below, &volfile, &links, &store)?;
+    let (volume, below) = connect(&request.subdirectory, &volfile, &connections, &store)?;
     let (server, root) = match store.session().map_err(failed("resume"))? {
         Some(server) => (server, None),
         None => {
-            let root = root(&volume, below).map_err(|why| match links.missing() {
+            let root = root(&volume, below).map_err(|why| match connections.describe_disconnected() {
                 missing if missing.is_empty() => why,
                 missing => format!("{why} ({missing})"),
             })?;
             (attach(request, volfile.is_read_only())?, Some(root))
         }
     };
-    let handler = Handler::new(&links, volume, root, request.options, &server, &mut store);
+    let handler = Handler::new(&connections, volume, root, request.options, &server, &mut store);
     let (handler, store) = (Arc::new(handler.map_err(failed("holder"))?), Arc::new(store));
     if store.is_successor {
         block_on(handler.take_over());
     } else {
-        store.keep_session(&server).map_err(failed("holder"))?;
+        store.save_session(&server).map_err(failed("holder"))?;
     }
     handler.set_findings(volfile.findings().clone());
-    let follower = Follower {
+    let follower = VolfileFollower {
         request: request.clone(),
         is_read_only: volfile.is_read_only() || request.flags.contains(MountFlags::RDONLY),
         handler: Arc::clone(&handler),
-        links: Arc::clone(&links),
+        connections: Arc::clone(&connections),
         store: Arc::clone(&store),
     };
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
     let _ = held_text.as_deref().map(|text| follower.apply(text));
-    let registration = observed(request, &handler, &links);
-    say(READY);
+    let registration = register_status(request, &handler, &connections);
+    notify_helper(READY);
     tracing::info!(
         pid = std::process::id(),
         "{} is mounted on {}",
@@ -96,26 +96,32 @@ pub fn serve(request: &Request) -> Result<(), String> {
         std::thread::spawn(move || follower.follow(held_text.unwrap_or(text)));
     }
     let directory = request.directory.clone();
-    std::thread::spawn(move || unmount_when_told(signals, &directory, &store));
-    let served = crate::requests::serve(server, Arc::clone(&handler), &links.reactor).map_err(failed("FUSE"));
+    std::thread::spawn(move || unmount_on_signal(signals, &directory, &store));
+    let served =
+        crate::requests::serve(server, Arc::clone(&handler), &connections.reactor).map_err(failed("FUSE"));
     drop(registration);
     block_on(handler.close_all());
-    block_on(links.settle());
-    links.end_others(&[]);
+    block_on(connections.flush_deferred());
+    connections.disconnect_all_except(&[]);
     served
 }
 
 /// Registers the daemon with `lockstep status`.
-fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> observe::Registration {
+fn register_status(
+    request: &MountRequest,
+    handler: &Arc<Handler>,
+    connections: &Arc<BrickConnections>,
+) -> observe::Registration {
     // Report the path as the mount table has it. Resolve only the parent, because the mount itself is not
     // served yet.
     let resolved = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let directory = resolved(&request.directory).unwrap_or_else(|| request.directory.clone());
     let instance = directory.to_string_lossy().into_owned();
-    let (handler, links, source) = (Arc::clone(handler), Arc::clone(links), request.source.clone());
+    let (handler, connections, source) =
+        (Arc::clone(handler), Arc::clone(connections), request.source.clone());
     let mistakes: Vec<Mistake> = request.mistakes.clone();
     let report = move || {
-        let mut subject = links.describe(handler.traffic.subject(&directory, "glusterfs", &source));
+        let mut subject = connections.describe(handler.traffic.subject(&directory, "glusterfs", &source));
         handler.findings().raise(&mut subject);
         for mistake in &mistakes {
             subject.raise_for(&condition::SETTING_UNSUPPORTED, mistake.option(), mistake.to_string());
@@ -132,24 +138,24 @@ fn observed(request: &Request, handler: &Arc<Handler>, links: &Arc<Links>) -> ob
 fn connect<'a>(
     below: &'a str,
     volfile: &Volfile,
-    links: &Arc<Links>,
-    store: &Store,
+    connections: &Arc<BrickConnections>,
+    store: &HandoverStore,
 ) -> Result<(Arc<Volume>, &'a str), String> {
     let path: String =
         below.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
     if !store.is_confined() {
-        let (volume, _) = volfile.build(links)?;
-        if path.is_empty() || store.is_successor || !links.is_refused() {
+        let (volume, _) = volfile.build(connections)?;
+        if path.is_empty() || store.is_successor || !connections.is_refused() {
             return Ok((volume, below));
         }
-        links.end_others(&[]);
-        store.keep_confined().map_err(failed("holder"))?;
+        connections.disconnect_all_except(&[]);
+        store.save_confined().map_err(failed("holder"))?;
     }
-    let _ = links.subdirectory.set(path);
-    Ok((volfile.build(links)?.0, ""))
+    let _ = connections.subdirectory.set(path);
+    Ok((volfile.build(connections)?.0, ""))
 }
 
-fn attach(request: &Request, is_read_only: bool) -> Result<Server, String> {
+fn attach(request: &MountRequest, is_read_only: bool) -> Result<Server, String> {
     let place = Mount {
         source: &request.source,
         subtype: "glusterfs",
@@ -163,7 +169,7 @@ fn attach(request: &Request, is_read_only: bool) -> Result<Server, String> {
         max_read_bytes: Some(TRANSFER_BYTES_MAX),
     };
     let device = place.attach_labelled(&request.directory, &request.labels).map_err(failed("mount(2)"))?;
-    let server = Server::start(device, &wishes(request)).map_err(failed("FUSE"))?;
+    let server = Server::start(device, &init_options(request)).map_err(failed("FUSE"))?;
     if let Err(why) = widen_read_ahead(&request.directory) {
         tracing::info!(%why, "cannot raise the kernel's read-ahead above 128 KiB");
     }
@@ -179,19 +185,19 @@ fn widen_read_ahead(directory: &Path) -> io::Result<()> {
 }
 
 /// Applies volfile changes to a running mount.
-struct Follower {
-    request: Request,
+struct VolfileFollower {
+    request: MountRequest,
     /// The file system is mounted read-only.
     is_read_only: bool,
     handler: Arc<Handler>,
-    links: Arc<Links>,
-    store: Arc<Store>,
+    connections: Arc<BrickConnections>,
+    store: Arc<HandoverStore>,
 }
 
-impl Follower {
+impl VolfileFollower {
     /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
     fn follow(&self, text: String) {
-        let Request { servers, port, family, volume, .. } = &self.request;
+        let MountRequest { servers, port, family, volume, .. } = &self.request;
         watch(servers, (*port, *family), volume, text, |text| self.apply(text));
     }
 
@@ -199,7 +205,7 @@ impl Follower {
     fn apply(&self, text: &str) -> Result<(), String> {
         let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
         let objection: Option<String> = findings.objection();
-        if let Err(why) = self.store.keep_held_volfile(objection.is_some().then_some(text)) {
+        if let Err(why) = self.store.save_held_volfile(objection.is_some().then_some(text)) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
         self.handler.set_findings(findings);
@@ -216,19 +222,19 @@ impl Follower {
             ));
         }
         let (volume, bricks) =
-            volfile.build(&self.links).map_err(|why| Findings::refusal("the volfile", why))?;
-        if let Err(why) = self.store.keep_volfile(text) {
+            volfile.build(&self.connections).map_err(|why| Findings::refusal("the volfile", why))?;
+        if let Err(why) = self.store.save_volfile(text) {
             tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
         }
-        self.links.send_times(volfile.times());
-        block_on(self.handler.change(&volume));
-        self.links.end_others(&bricks);
+        self.connections.set_timestamp_mode(volfile.times());
+        block_on(self.handler.switch_graph(&volume));
+        self.connections.disconnect_all_except(&bricks);
         Ok(volfile.findings().clone())
     }
 }
 
 /// Fetches the volfile from the first server that provides it, or reads it from the source path.
-fn describe(request: &Request) -> Result<String, String> {
+fn fetch_volfile(request: &MountRequest) -> Result<String, String> {
     if request.servers.is_empty() {
         return volfile::load(Path::new(&request.source)).map_err(|why| why.to_string());
     }
@@ -248,8 +254,8 @@ fn describe(request: &Request) -> Result<String, String> {
 fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
     let caller = Caller::default();
     let failed = |errno: gluster_client::Errno| std::io::Error::from_raw_os_error(errno.0).to_string();
-    let (mut inode, _) =
-        block_on(volume.root(&caller)).map_err(|errno| format!("cannot look up the volume's root on its bricks: {}", failed(errno)))?;
+    let (mut inode, _) = block_on(volume.root(&caller))
+        .map_err(|errno| format!("cannot look up the volume's root on its bricks: {}", failed(errno)))?;
     for name in below.split('/').filter(|name| !name.is_empty()) {
         let found = block_on(volume.lookup(&caller, &inode, name.as_bytes()));
         inode = found.map_err(|errno| format!("/{below}: {}", failed(errno)))?.0;
@@ -257,7 +263,7 @@ fn root(volume: &Volume, below: &str) -> Result<Arc<Inode>, String> {
     if inode.is_directory() { Ok(inode) } else { Err(format!("/{below} is not a directory")) }
 }
 
-fn wishes(request: &Request) -> Wishes {
+fn init_options(request: &MountRequest) -> InitOptions {
     let (options, background) = (&request.options, request.background_requests);
     // Otherwise the kernel asks for a file's capabilities before each write.
     let privileges =
@@ -280,7 +286,7 @@ fn wishes(request: &Request) -> Wishes {
         acl,
         privileges,
     ];
-    Wishes {
+    InitOptions {
         flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),
         max_write_bytes: TRANSFER_BYTES_MAX,
         max_readahead_bytes: 1 << 20,
@@ -293,7 +299,7 @@ fn wishes(request: &Request) -> Wishes {
 }
 
 /// Unmounts the volume on SIGTERM or SIGINT, which ends this process. A mount that is in use keeps running.
-fn unmount_when_told(mut signals: Signals, directory: &Path, store: &Store) {
+fn unmount_on_signal(mut signals: Signals, directory: &Path, store: &HandoverStore) {
     for _ in signals.forever() {
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
         if let Err(why) = fuse::unmount(&directory) {

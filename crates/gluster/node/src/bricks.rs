@@ -2,14 +2,14 @@
 //! [`Brick`].
 
 mod access;
-mod care;
+mod brick_ops;
 mod grace;
 mod groups;
 #[cfg(test)]
 mod hostile;
-mod orders;
+mod monitor;
 mod report;
-mod speed;
+mod throughput;
 mod volfile;
 
 use std::io::{self, Write};
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
-use gluster_brick::{Brick, Client, ClientId, Notice, Ticket};
+use gluster_brick::{Brick, Client, ClientId, PendingReply, Upcall};
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
@@ -28,17 +28,17 @@ use gluster_format::handshake::{
 };
 use gluster_format::lease;
 use gluster_format::program::{self, Fop};
-use gluster_format::rpc::{Call, Caller, Unserved};
+use gluster_format::rpc::{AcceptError, Call, Caller};
 use gluster_format::xdr::{Reader, Xdr};
 use jiff::Timestamp;
 
-use gluster_rpc::{Connection, Offer, Outcome, Server, Service};
+use gluster_rpc::{Connection, Outcome, ProgramTable, Server, Service};
 
 pub use access::{Access, Squash};
-pub use volfile::Served;
+pub use volfile::Export;
 
 /// The RPC programs that DUMP lists, under upstream's names.
-const OFFER: Offer = Offer(&[
+const OFFER: ProgramTable = ProgramTable(&[
     ("GlusterFS 4.x v1", program::FOP),
     ("GF-DUMP", program::DUMP),
     ("GlusterFS Handshake", program::HANDSHAKE),
@@ -46,21 +46,21 @@ const OFFER: Offer = Offer(&[
 
 /// Serves one or more bricks on one port. A connection selects its brick with SETVOLUME, and may send file
 /// operations only afterwards.
-pub struct Bricks {
-    bricks: Vec<Entry>,
+pub struct BrickService {
+    bricks: Vec<BrickSlot>,
     /// The `process-uuid`, by which clients notice that the brick has restarted.
     process: String,
     server: OnceLock<Weak<Server<Self>>>,
 }
 
 /// One served brick with its export settings.
-struct Entry {
-    served: Served,
+struct BrickSlot {
+    export: Export,
     /// `None` once the brick has been detached.
     brick: Mutex<Option<Arc<Brick>>>,
 }
 
-impl Entry {
+impl BrickSlot {
     fn brick(&self) -> Option<Arc<Brick>> {
         self.brick.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -70,13 +70,13 @@ impl Entry {
 pub struct Session {
     client: Client,
     /// Set by a successful SETVOLUME.
-    choice: OnceLock<Choice>,
+    binding: OnceLock<Binding>,
     /// The highest op-version that the client supports.
     op_version: OnceLock<i64>,
 }
 
 /// The brick that a client selected, and the terms on which it was admitted.
-struct Choice {
+struct Binding {
     number: usize,
     brick: Arc<Brick>,
     /// The client logged in with the volume's password, so it runs on a server of the pool.
@@ -89,19 +89,19 @@ struct Choice {
 
 impl Session {
     fn uses(&self, number: usize) -> bool {
-        self.choice.get().is_some_and(|choice| choice.number == number)
+        self.binding.get().is_some_and(|binding| binding.number == number)
     }
 }
 
-impl Bricks {
+impl BrickService {
     /// `process` is the `process-uuid` to report to clients.
-    pub fn new(bricks: Vec<(Served, Brick)>, process: String) -> Self {
-        let entry = |(served, brick)| Entry { served, brick: Mutex::new(Some(Arc::new(brick))) };
+    pub fn new(bricks: Vec<(Export, Brick)>, process: String) -> Self {
+        let entry = |(export, brick)| BrickSlot { export, brick: Mutex::new(Some(Arc::new(brick))) };
         Self { bricks: bricks.into_iter().map(entry).collect(), process, server: OnceLock::new() }
     }
 
     /// The connections that have selected brick `number`.
-    fn users(&self, number: usize) -> Vec<Arc<Connection<Session>>> {
+    fn connections_to(&self, number: usize) -> Vec<Arc<Connection<Session>>> {
         let server = self.server.get().and_then(Weak::upgrade);
         let mut all = server.map(|server| server.connections()).unwrap_or_default();
         all.retain(|connection| connection.session().uses(number));
@@ -113,22 +113,22 @@ impl Bricks {
     /// # Errors
     /// If the volfile is invalid or describes a different brick.
     pub fn reload(&self, number: usize, text: &str, host: &str) -> anyhow::Result<()> {
-        let (new, options, policy) = Served::of(text, host)?;
-        let Entry { served, .. } = &self.bricks[number];
+        let (new, options, policy) = Export::from_volfile(text, host)?;
+        let BrickSlot { export, .. } = &self.bricks[number];
         anyhow::ensure!(
-            (&new.name, new.volume_id) == (&served.name, served.volume_id),
+            (&new.name, new.volume_id) == (&export.name, export.volume_id),
             "the volfile now describes brick {}, but this process serves {}",
             options.directory.display(),
-            served.name
+            export.name
         );
         if let Some(brick) = self.bricks[number].brick() {
-            brick.change_policy(policy)?;
+            brick.set_policy(policy)?;
         }
-        let terms = new.terms();
-        served.set_terms(Arc::clone(&terms));
-        for connection in self.users(number) {
-            let Some(choice) = connection.session().choice.get() else { continue };
-            if choice.has_leases && terms.maps_callers() {
+        let terms = new.access_policy();
+        export.set_access_policy(Arc::clone(&terms));
+        for connection in self.connections_to(number) {
+            let Some(binding) = connection.session().binding.get() else { continue };
+            if binding.has_leases && terms.maps_callers() {
                 tracing::info!(
                     "disconnecting client {} at {:?}: leases are unavailable while credentials are mapped",
                     connection.id,
@@ -136,8 +136,12 @@ impl Bricks {
                 );
                 connection.close();
             }
-            if !choice.is_trusted && !terms.access.admits_from(connection.peer, &choice.directory) {
-                tracing::info!("disconnecting client {} at {:?}: the access rules no longer admit it", connection.id, connection.peer);
+            if !binding.is_trusted && !terms.access.admits_from(connection.peer, &binding.directory) {
+                tracing::info!(
+                    "disconnecting client {} at {:?}: the access rules no longer admit it",
+                    connection.id,
+                    connection.peer
+                );
                 connection.close();
             }
         }
@@ -145,18 +149,18 @@ impl Bricks {
     }
 
     /// Stops serving a brick and disconnects its clients. The server ends with the last brick.
-    fn give_up(&self, number: usize) {
+    fn detach(&self, number: usize) {
         self.bricks[number].brick.lock().unwrap_or_else(PoisonError::into_inner).take();
-        self.users(number).iter().for_each(|connection| connection.close());
+        self.connections_to(number).iter().for_each(|connection| connection.close());
         if self.bricks.iter().all(|entry| entry.brick().is_none())
             && let Some(server) = self.server.get().and_then(Weak::upgrade)
         {
-            server.end();
+            server.shutdown();
         }
     }
 
     /// Registers the server through which replies to blocked calls and upcalls are sent.
-    pub fn answers_through(&self, server: &Arc<Server<Self>>) {
+    pub fn set_server(&self, server: &Arc<Server<Self>>) {
         let _ = self.server.set(Arc::downgrade(server));
     }
 
@@ -168,13 +172,13 @@ impl Bricks {
         let now = Timestamp::now();
         let time = now.strftime("%F %T.%6f +0000");
         for (number, entry) in self.bricks.iter().enumerate() {
-            let (served, Some(brick)) = (&entry.served, entry.brick()) else { continue };
+            let (served, Some(brick)) = (&entry.export, entry.brick()) else { continue };
             let mut text = format!("DUMP-START-TIME: {time}\n\n[xlator.protocol.server.{}]\n", served.name);
-            for connection in self.users(number) {
+            for connection in self.connections_to(number) {
                 let peer = connection.peer.map(|peer| peer.to_string()).unwrap_or_default();
                 text += &format!("conn.{}.identifier={peer}\n", connection.id);
             }
-            text += &format!("\n{}DUMP-END-TIME: {time}\n", brick.dump());
+            text += &format!("\n{}DUMP-END-TIME: {time}\n", brick.statedump());
             let name = served.name.trim_start_matches('/').replace('/', "-");
             let name = format!("{name}.{}.dump.{}", std::process::id(), now.as_second());
             // The process's umask is 0, so the mode must be explicit.
@@ -185,18 +189,18 @@ impl Bricks {
         Ok(())
     }
 
-    fn take_turns(&self, turns: Vec<Ticket>) {
+    fn send_unblocked(&self, unblocked: Vec<PendingReply>) {
         if let Some(server) = self.server.get().and_then(Weak::upgrade) {
-            for Ticket { client, xid, answer } in turns {
-                server.reply(client.0, xid, &answer);
+            for PendingReply { client, xid, reply } in unblocked {
+                server.reply(client.0, xid, &reply);
             }
         }
     }
 
     /// Sends upcalls, which have no reply. Drops those for disconnected clients.
-    fn tell(&self, notices: Vec<Notice>) {
+    fn send_upcalls(&self, upcalls: Vec<Upcall>) {
         let Some(server) = self.server.get().and_then(Weak::upgrade) else { return };
-        for Notice { client, procedure, arguments } in notices {
+        for Upcall { client, procedure, arguments } in upcalls {
             if let Some(connection) = server.connection(client.0) {
                 connection.notify(procedure, &arguments);
             }
@@ -209,18 +213,18 @@ impl Bricks {
         connection: &Connection<Session>,
         request: &SetVolume<'_>,
     ) -> Result<Vec<u8>, Malformed> {
-        let asked = Dict::deserialize(&request.dict)?;
-        let (result, errno, answer) = match self.admit(connection, &asked) {
-            Ok(choice) => {
+        let handshake = Dict::deserialize(&request.dict)?;
+        let (result, errno, answer) = match self.admit(connection, &handshake) {
+            Ok(binding) => {
                 let session = connection.session();
-                if let Some(mount) = asked.number(MOUNT_ID_KEY) {
-                    choice.brick.identify(&session.client, mount as u64);
+                if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
+                    binding.brick.identify(&session.client, mount as u64);
                 }
-                let id = self.bricks[choice.number].served.volume_id.to_string();
-                let agreed = choice.has_leases.then_some((lease::AGREEMENT, Value::Int(1)));
-                let _ = session.choice.set(choice);
-                let _ = session.op_version.set(asked.number("opversion").unwrap_or_default());
-                connection.is_known.store(true, Ordering::Release);
+                let id = self.bricks[binding.number].export.volume_id.to_string();
+                let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(1)));
+                let _ = session.binding.set(binding);
+                let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
+                connection.is_identified.store(true, Ordering::Release);
                 let pairs = [
                     ("child_up", Value::Int(1)),
                     ("volume-id", Value::text(id)),
@@ -231,40 +235,45 @@ impl Bricks {
                 ];
                 (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
             }
-            Err((errno, why)) => {
-                tracing::warn!("client at {:?} was denied access: {why}", connection.peer);
-                (-1, errno, Dict::from_iter([(&b"ERROR"[..], Value::text(why))]))
+            Err((errno, reason)) => {
+                tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
+                (-1, errno, Dict::from_iter([(&b"ERROR"[..], Value::text(reason))]))
             }
         };
-        Ok(written(&SetVolumeReply { result, errno, dict: answer.serialize().into() }))
+        Ok(encode(&SetVolumeReply { result, errno, dict: answer.serialize().into() }))
     }
 
-    fn admit(&self, connection: &Connection<Session>, asked: &Dict<'_>) -> Result<Choice, (i32, String)> {
+    fn admit(
+        &self,
+        connection: &Connection<Session>,
+        handshake: &Dict<'_>,
+    ) -> Result<Binding, (i32, String)> {
         const ENOENT: i32 = 2;
         const EACCES: i32 = 13;
         const EINVAL: i32 = 22;
-        let name =
-            asked.text("remote-subvolume").ok_or((EINVAL, "No remote-subvolume option specified".into()))?;
+        let name = handshake
+            .text("remote-subvolume")
+            .ok_or((EINVAL, "No remote-subvolume option specified".into()))?;
         let name = String::from_utf8_lossy(name).into_owned();
-        let number = self.bricks.iter().position(|entry| entry.served.name == name);
+        let number = self.bricks.iter().position(|entry| entry.export.name == name);
         let found = number.and_then(|number| Some((number, self.bricks[number].brick()?)));
         let (number, brick) =
             found.ok_or_else(|| (ENOENT, format!("remote-subvolume \"{name}\" is not found")))?;
-        let served = &self.bricks[number].served;
-        if asked.text("process-uuid").is_none() {
+        let served = &self.bricks[number].export;
+        if handshake.text("process-uuid").is_none() {
             return Err((EINVAL, "UUID not specified".into()));
         }
         let id = served.volume_id.to_string();
-        if asked.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
+        if handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
             return Err((
                 EINVAL,
                 "Volume-ID different, possible case of same brick re-used in another volume".into(),
             ));
         }
-        if !served.terms().access.admits(connection.peer, asked) {
+        if !served.access_policy().access.admits(connection.peer, handshake) {
             return Err((EACCES, "Authentication failed".into()));
         }
-        let directory = access::subdirectory(asked).to_vec();
+        let directory = access::subdirectory(handshake).to_vec();
         let is_whole = directory == b"/";
         if !is_whole && brick.confine(&connection.session().client, &directory).is_err() {
             return Err((
@@ -274,68 +283,71 @@ impl Bricks {
         }
         // With mapped credentials only the brick can check permissions, so the client must not cache under
         // leases.
-        let has_leases = asked.contains(lease::AGREEMENT) && !served.terms().maps_callers() && is_whole;
-        Ok(Choice { number, brick, is_trusted: asked.text("username").is_some(), has_leases, directory })
+        let has_leases =
+            handshake.contains(lease::FEATURE_KEY) && !served.access_policy().maps_callers() && is_whole;
+        Ok(Binding { number, brick, is_trusted: handshake.text("username").is_some(), has_leases, directory })
     }
 
-    fn operate(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
+    fn serve_fop(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let session = connection.session();
-        let choice = session.choice.get().filter(|_| connection.is_known.load(Ordering::Acquire));
-        let Some(Choice { number, brick, is_trusted, .. }) = choice else {
-            return Outcome::Hostile("sent a file operation before SETVOLUME".into());
+        let binding = session.binding.get().filter(|_| connection.is_identified.load(Ordering::Acquire));
+        let Some(Binding { number, brick, is_trusted, .. }) = binding else {
+            return Outcome::ProtocolViolation("sent a file operation before SETVOLUME".into());
         };
         let Some(procedure) = Fop::of(call.procedure.2) else {
-            return Outcome::Unserved(Unserved::Procedure);
+            return Outcome::Rejected(AcceptError::Procedure);
         };
         let request = match Request::read(procedure, &mut from) {
             Ok(request) => request,
             Err(error) => {
                 tracing::warn!("client {} at {:?}: {error}", connection.id, connection.peer);
-                return Outcome::Unserved(Unserved::Arguments);
+                return Outcome::Rejected(AcceptError::Arguments);
             }
         };
-        let nobody = Caller::default();
-        let caller = call.caller.as_ref().unwrap_or(&nobody);
-        let mapped: Option<Caller<'_>> = self.bricks[*number].served.terms().map(caller, *is_trusted);
+        let default_caller = Caller::default();
+        let caller = call.caller.as_ref().unwrap_or(&default_caller);
+        let mapped: Option<Caller<'_>> = self.bricks[*number].export.access_policy().map(caller, *is_trusted);
         let caller = mapped.as_ref().unwrap_or(caller);
-        let asked = gluster_brick::Call { caller, client: &session.client };
-        let begun = Instant::now();
-        let answer = brick.serve(&asked, call.xid, &request, from.rest());
-        brick.count(&request, &answer, begun.elapsed());
+        let handshake = gluster_brick::Call { caller, client: &session.client };
+        let started = Instant::now();
+        let answer = brick.serve(&handshake, call.xid, &request, from.rest());
+        brick.record_call(&request, &answer, started.elapsed());
         tracing::trace!("{request:?}: {answer:?}");
         self.deliver(answer)
     }
 
-    fn compound(&self, connection: &Connection<Session>, call: &Call<'_>, arguments: &[u8]) -> Outcome {
+    fn serve_compound(&self, connection: &Connection<Session>, call: &Call<'_>, arguments: &[u8]) -> Outcome {
         let session = connection.session();
-        let Some(Choice { brick, has_leases: true, .. }) = session.choice.get() else {
-            return Outcome::Hostile("sent a compound call without negotiating leases".into());
+        let Some(Binding { brick, has_leases: true, .. }) = session.binding.get() else {
+            return Outcome::ProtocolViolation("sent a compound call without negotiating leases".into());
         };
-        let nobody = Caller::default();
-        let asked =
-            gluster_brick::Call { caller: call.caller.as_ref().unwrap_or(&nobody), client: &session.client };
-        let (answer, broken) = brick.serve_compound(&asked, call.xid, arguments);
+        let default_caller = Caller::default();
+        let handshake = gluster_brick::Call {
+            caller: call.caller.as_ref().unwrap_or(&default_caller),
+            client: &session.client,
+        };
+        let (answer, failure) = brick.serve_compound(&handshake, call.xid, arguments);
         let outcome = self.deliver(answer);
-        broken.map_or(outcome, |why| Outcome::Hostile(why.to_string()))
+        failure.map_or(outcome, |reason| Outcome::ProtocolViolation(reason.to_string()))
     }
 
-    fn deliver(&self, answer: gluster_brick::Answer) -> Outcome {
-        self.take_turns(answer.turns);
-        self.tell(answer.notices);
+    fn deliver(&self, answer: gluster_brick::Response) -> Outcome {
+        self.send_unblocked(answer.unblocked);
+        self.send_upcalls(answer.upcalls);
         answer.reply.map_or(Outcome::Later, |reply| Outcome::Reply(reply, answer.payload))
     }
 }
 
-impl Service for Bricks {
+impl Service for BrickService {
     type Session = Session;
 
     /// Enough for SETVOLUME, whose dictionary has about twenty pairs.
-    const STRANGERS_BYTES_MAX: usize = 16 << 10;
+    const UNIDENTIFIED_RECORD_BYTES_MAX: usize = 16 << 10;
 
     fn connected(&self, connection: &Connection<Session>) -> Session {
         Session {
             client: Client::new(ClientId(connection.id)),
-            choice: OnceLock::new(),
+            binding: OnceLock::new(),
             op_version: OnceLock::new(),
         }
     }
@@ -343,35 +355,39 @@ impl Service for Bricks {
     fn call(&self, connection: &Arc<Connection<Session>>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let (program, version, procedure) = call.procedure;
         let served = match ((program, version), procedure) {
-            (program::FOP, _) => return self.operate(connection, call, from),
-            _ if call.procedure == lease::COMPOUND => return self.compound(connection, call, from.rest()),
-            (program::BRICK, procedure) if connection.peer.is_none() => return self.obey(procedure, from),
+            (program::FOP, _) => return self.serve_fop(connection, call, from),
+            _ if call.procedure == lease::COMPOUND => {
+                return self.serve_compound(connection, call, from.rest());
+            }
+            (program::BRICK, procedure) if connection.peer.is_none() => {
+                return self.serve_brick_op(procedure, from);
+            }
             (program::DUMP, 1) => Ok(OFFER.dump()),
-            (program::DUMP, 2) | (program::HANDSHAKE, 3) => Ok(written(&Done::default())),
+            (program::DUMP, 2) | (program::HANDSHAKE, 3) => Ok(encode(&Done::default())),
             (program::HANDSHAKE, 1) => {
                 SetVolume::read(&mut from).and_then(|request| self.set_volume(connection, &request))
             }
             (program::HANDSHAKE, 4) => SetLockVersion::read(&mut from).map(|request| {
-                written(&SetLockVersionReply { version: request.version, ..Default::default() })
+                encode(&SetLockVersionReply { version: request.version, ..Default::default() })
             }),
-            _ => return Outcome::Unserved(OFFER.unserved(program, version)),
+            _ => return Outcome::Rejected(OFFER.rejection(program, version)),
         };
         match served {
             Ok(results) => Outcome::Reply(results, Vec::new()),
-            Err(error) => Outcome::Hostile(error.to_string()),
+            Err(error) => Outcome::ProtocolViolation(error.to_string()),
         }
     }
 
     fn disconnected(&self, connection: &Connection<Session>) {
         let session = connection.session();
-        if let Some(choice) = session.choice.get() {
-            self.begin_grace(&choice.brick, &session.client);
-            self.take_turns(choice.brick.forget(&session.client));
+        if let Some(binding) = session.binding.get() {
+            self.begin_grace(&binding.brick, &session.client);
+            self.send_unblocked(binding.brick.release_client(&session.client));
         }
     }
 }
 
-fn written<'a>(value: &impl Xdr<'a>) -> Vec<u8> {
+fn encode<'a>(value: &impl Xdr<'a>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(256);
     value.write(&mut bytes);
     bytes

@@ -6,28 +6,29 @@
 //! daemon.
 
 mod adoption;
-mod answers;
 mod brick_ops;
+mod brick_path;
+mod commands;
 mod consensus;
 mod disks;
-mod folders;
 mod healing;
 mod holding;
-mod keeper;
 mod local_user;
 mod membership;
-mod movers;
-mod names;
-mod newcomers;
+mod new_bricks;
 mod option_changes;
-mod orders;
+mod peer_monitor;
+mod peer_requests;
 mod peers;
 mod processes;
+mod rebalance_processes;
 mod rebalancing;
+mod reconciler;
 mod rejoining;
 mod replacing;
 mod replicas;
 mod report;
+mod resolve;
 mod roles;
 mod server;
 mod server_quorum;
@@ -37,7 +38,6 @@ mod signals;
 mod state_file;
 mod statistics;
 mod store_files;
-mod survey;
 mod takeover;
 mod volfiles;
 mod watchers;
@@ -58,12 +58,12 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tracing::level_filters::LevelFilter;
 
-use consensus::{Consensus, Kept};
+use consensus::{Consensus, RaftStorage};
 use gluster_rpc::{Listener, Server};
 use peers::Secret;
 use processes::Processes;
-use server::{Ear, Glusterd};
-use service::Programs;
+use server::{DaemonHost, Glusterd};
+use service::ManagementService;
 use settings::Settings;
 
 /// The threads that serve clients and peers. Requests are rare, but some wait for disks.
@@ -106,7 +106,7 @@ pub fn command_line() -> clap::Command {
 
 /// The entry point of `glusterd`. `args` excludes the program name.
 pub fn glusterd(args: Vec<OsString>) -> ExitCode {
-    crate::be_known_as(c"glusterd");
+    crate::set_process_name(c"glusterd");
     capabilities::restrict(capabilities::Daemon::Glusterd);
     let arguments = match Arguments::try_parse_from(std::iter::once("glusterd".into()).chain(args.clone())) {
         Ok(arguments) => arguments,
@@ -116,7 +116,7 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
         }
     };
     let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|settings| {
-        if arguments.no_daemon { serve(&arguments, settings) } else { background(&args, &settings) }
+        if arguments.no_daemon { serve(&arguments, settings) } else { daemonize(&args, &settings) }
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -129,7 +129,7 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
 
 /// Restarts this program in the foreground in a new session, and waits until its control socket accepts
 /// connections.
-fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
+fn daemonize(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     let socket = settings.control_socket();
     if control::Client::connect(&socket, START_TIMEOUT).is_ok() {
         bail!("another glusterd is already running on {}", socket.display());
@@ -147,8 +147,8 @@ fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     let until = Instant::now() + START_TIMEOUT;
     while control::Client::connect(&socket, START_TIMEOUT).is_err() {
         if let Some(status) = child.try_wait()? {
-            let words = std::fs::read_to_string(&errors).unwrap_or_default();
-            bail!("the daemon exited during startup with {status}\n{}", words.trim_end());
+            let stderr = std::fs::read_to_string(&errors).unwrap_or_default();
+            bail!("the daemon exited during startup with {status}\n{}", stderr.trim_end());
         }
         if Instant::now() > until {
             bail!("the daemon did not open {} in time; see its log", socket.display());
@@ -159,7 +159,7 @@ fn background(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// The file that holds the Raft log.
-fn state_path(settings: &Settings) -> PathBuf {
+fn raft_log_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/pool")
 }
 
@@ -171,7 +171,7 @@ fn secret_path(settings: &Settings) -> PathBuf {
 fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
     logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
-    crate::end_if_a_thread_does();
+    crate::abort_on_panic();
     for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     }
@@ -184,46 +184,53 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
         control::bind_private(&settings.socket).with_context(|| settings.socket.display().to_string())?;
 
     let id = takeover::identity(&settings)?;
-    let state = state_path(&settings);
-    let kept = Kept::read(&state, id).with_context(|| state.display().to_string())?;
+    let state = raft_log_path(&settings);
+    let storage = RaftStorage::read(&state, id).with_context(|| state.display().to_string())?;
     let secret = Secret::read(&secret_path(&settings)).with_context(|| "cannot read the pool's secret")?;
-    let (kept, secret) = match (kept, secret) {
-        (Some(kept), Some(secret)) if kept.is_member() && !kept.is_handed_back() => {
-            (if arguments.force_new_pool { kept.alone_with_everything() } else { kept }, secret)
+    let (storage, secret) = match (storage, secret) {
+        (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
+            (if arguments.force_new_pool { storage.into_new_pool() } else { storage }, secret)
         }
-        (Some(_), None) => bail!("{} exists, but the file `secret` beside it is missing; copy it from another server", state.display()),
+        (Some(_), None) => bail!(
+            "{} exists, but the file `secret` beside it is missing; copy it from another server",
+            state.display()
+        ),
         _ => {
             let secret = Secret::new();
             secret.write(&secret_path(&settings))?;
-            let kept = match takeover::pool(&settings, id)? {
+            let storage = match takeover::pool(&settings, id)? {
                 Some(pool) => {
                     tracing::info!(
                         "serving the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
                     );
-                    Kept::waiting(&state, id, pool)
+                    RaftStorage::non_voter(&state, id, pool)
                 }
-                None => Kept::alone(&state, id),
+                None => RaftStorage::alone(&state, id),
             };
-            (kept, secret)
+            (storage, secret)
         }
     };
-    kept.write().with_context(|| state.display().to_string())?;
+    storage.write().with_context(|| state.display().to_string())?;
 
-    let (news, follows) = channel();
+    let (committed, committed_receiver) = channel();
     let processes = Processes::new(settings.clone())?;
-    let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, news));
-    glusterd.set_consensus(Consensus::start(kept, Ear(Arc::clone(&glusterd)))?);
-    let follower = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("reconciler".into()).spawn(move || keeper::follow(&follower, &follows))?;
+    let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, committed));
+    glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
+    let reconciled = Arc::clone(&glusterd);
+    std::thread::Builder::new()
+        .name("reconciler".into())
+        .spawn(move || reconciler::run(&reconciled, &committed_receiver))?;
     let supervisor = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("rebalance".into()).spawn(move || movers::supervise(&supervisor))?;
+    std::thread::Builder::new()
+        .name("rebalance".into())
+        .spawn(move || rebalance_processes::supervise(&supervisor))?;
     let (observed, surveyor) = (Arc::clone(&glusterd), Arc::clone(&glusterd));
     let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
-    std::thread::Builder::new().name("survey".into()).spawn(move || survey::run(&surveyor))?;
+    std::thread::Builder::new().name("survey".into()).spawn(move || peer_monitor::run(&surveyor))?;
     let counter = Arc::clone(&glusterd);
     std::thread::Builder::new().name("server-quorum".into()).spawn(move || server_quorum::run(&counter))?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
-    let server = Arc::new(Server::new(Programs(Arc::clone(&glusterd)), listeners)?);
+    let server = Arc::new(Server::new(ManagementService(Arc::clone(&glusterd)), listeners)?);
     if let Some(path) = &arguments.pid_file {
         std::fs::write(path, format!("{}\n", std::process::id()))
             .with_context(|| path.display().to_string())?;
@@ -237,12 +244,12 @@ fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let (stopper, stopped) = (control.stopper(), Arc::clone(&server));
     std::thread::spawn(move || {
         signals.forever().next();
-        stopped.end();
+        stopped.shutdown();
         stopper.stop();
     });
     std::thread::scope(|scope| {
         scope.spawn(|| server.run(THREADS));
-        control.serve_with_roles(roles::required, |_peer, request| glusterd.order(request))
+        control.serve_with_roles(roles::required, |_peer, request| glusterd.handle_command(request))
     })?;
     glusterd.consensus().end();
     tracing::info!("exiting; bricks keep running");

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser};
-use gluster_brick::{Brick, Options};
+use gluster_brick::{Brick, BrickConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
-use crate::bricks::{Bricks, Served};
+use crate::bricks::{BrickService, Export};
 use gluster_rpc::{Listener, Server};
 
 /// The number of threads that serve clients, equal to upstream's default `io-thread-count`. A call that waits
@@ -22,7 +22,7 @@ use gluster_rpc::{Listener, Server};
 const THREADS: usize = 16;
 
 /// The statedump directory if there is no management socket (`DEFAULT_VAR_RUN_DIRECTORY`).
-const RUN: &str = "/var/run/gluster";
+const DEFAULT_RUN_DIRECTORY: &str = "/var/run/gluster";
 
 /// Serve bricks of GlusterFS volumes.
 ///
@@ -59,7 +59,7 @@ pub fn command_line() -> clap::Command {
 /// The entry point of `glusterfsd`. `args` excludes the program name.
 pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::Brick);
-    crate::be_known_as(c"glusterfsd");
+    crate::set_process_name(c"glusterfsd");
     let arguments = match Arguments::try_parse_from(std::iter::once("glusterfsd".into()).chain(args)) {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -80,31 +80,31 @@ pub fn glusterfsd(args: Vec<OsString>) -> ExitCode {
 const FILES_MAX: u64 = 1 << 20;
 
 /// Raises `RLIMIT_NOFILE`, because the inherited limit is usually too low for all clients' open files.
-fn raise_files_max() {
+fn raise_file_limit() {
     let own = getrlimit(Resource::Nofile);
-    let wishes = [Some(FILES_MAX), own.maximum].map(|most| Rlimit { current: most, maximum: most });
-    if !wishes.into_iter().any(|wish| setrlimit(Resource::Nofile, wish).is_ok()) {
+    let limits = [Some(FILES_MAX), own.maximum].map(|most| Rlimit { current: most, maximum: most });
+    if !limits.into_iter().any(|limit| setrlimit(Resource::Nofile, limit).is_ok()) {
         tracing::warn!("cannot raise the limit on open files above {:?}; raise LimitNOFILE", own.current);
     }
 }
 
 fn serve(arguments: &Arguments) -> anyhow::Result<()> {
     logging::Log::new("glusterfsd").file(arguments.log_file.as_deref()).start()?;
-    crate::end_if_a_thread_does();
-    raise_files_max();
+    crate::abort_on_panic();
+    raise_file_limit();
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let hostname = arguments.hostname.clone().unwrap_or(hostname);
-    let orders = arguments.socket_file.as_deref().map(own_socket).transpose()?;
+    let management = arguments.socket_file.as_deref().map(bind_management_socket).transpose()?;
     // Clients send the mode and umask of each new file.
     rustix::process::umask(rustix::fs::Mode::empty());
     let mut bricks = Vec::new();
     for path in &arguments.volfiles {
         let text: String = read_volfile(path)?;
-        let (served, options, policy) =
-            Served::of(&text, &hostname).with_context(|| path.display().to_string())?;
-        let options = Options { server: arguments.server_id, ..options };
-        tracing::info!("brick {} of volume {}", served.name, options.volume);
-        bricks.push((served, Brick::open(options, policy)?));
+        let (export, options, policy) =
+            Export::from_volfile(&text, &hostname).with_context(|| path.display().to_string())?;
+        let options = BrickConfig { server: arguments.server_id, ..options };
+        tracing::info!("brick {} of volume {}", export.name, options.volume);
+        bricks.push((export, Brick::open(options, policy)?));
     }
     // Install the handlers first: glusterd may send SIGHUP as soon as the port is open.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1])?;
@@ -115,21 +115,26 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
         Uuid::new_v4(),
         std::process::id()
     );
-    let listeners = std::iter::once(Listener::Tcp(listener)).chain(orders).collect();
-    let server = Arc::new(Server::new(Bricks::new(bricks, process), listeners)?);
-    server.service.answers_through(&server);
-    Bricks::look_after(&server);
-    let _registration = Bricks::observed(&server, hostname.clone());
+    let listeners = std::iter::once(Listener::Tcp(listener)).chain(management).collect();
+    let server = Arc::new(Server::new(BrickService::new(bricks, process), listeners)?);
+    server.service.set_server(&server);
+    BrickService::start_monitors(&server);
+    let _registration = BrickService::register_observer(&server, hostname.clone());
     let stopped = Arc::clone(&server);
     let volfiles = arguments.volfiles.clone();
     // The socket lies in glusterd's run directory.
-    let run = arguments.socket_file.as_deref().and_then(Path::parent).unwrap_or(Path::new(RUN)).to_owned();
+    let run = arguments
+        .socket_file
+        .as_deref()
+        .and_then(Path::parent)
+        .unwrap_or(Path::new(DEFAULT_RUN_DIRECTORY))
+        .to_owned();
     std::thread::spawn(move || {
         for signal in signals.forever() {
             let outcome = match signal {
                 SIGHUP => reload(&stopped.service, &volfiles, &hostname),
                 SIGUSR1 => stopped.service.write_statedumps(&run).context("statedump"),
-                _ => return stopped.end(),
+                _ => return stopped.shutdown(),
             };
             if let Err(error) = outcome {
                 tracing::warn!("{error:#}");
@@ -146,7 +151,7 @@ fn read_volfile(path: &Path) -> anyhow::Result<String> {
 }
 
 /// Rereads all volfiles and applies them to the running bricks.
-fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Result<()> {
+fn reload(bricks: &BrickService, volfiles: &[PathBuf], hostname: &str) -> anyhow::Result<()> {
     volfiles.iter().enumerate().try_for_each(|(number, path)| {
         let text: String = read_volfile(path)?;
         bricks.reload(number, &text, hostname).with_context(|| path.display().to_string())
@@ -154,7 +159,7 @@ fn reload(bricks: &Bricks, volfiles: &[PathBuf], hostname: &str) -> anyhow::Resu
 }
 
 /// Binds the management socket, accessible only to this user. Replaces a stale one.
-fn own_socket(path: &Path) -> anyhow::Result<Listener> {
+fn bind_management_socket(path: &Path) -> anyhow::Result<Listener> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).context(path.display().to_string());

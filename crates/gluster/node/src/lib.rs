@@ -13,7 +13,7 @@ pub use glusterfsd::{command_line as glusterfsd_command_line, glusterfsd};
 
 /// Makes a panic on any thread abort the process. With one thread dead, clients would hang on its work. After
 /// an abort they fail over to other replicas, and the service manager can restart the daemon.
-fn end_if_a_thread_does() {
+fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!("{panic}");
         logging::flush();
@@ -23,7 +23,7 @@ fn end_if_a_thread_does() {
 
 /// Sets the name under which `ps`, `pgrep` and `killall` see this process, regardless of the executable's
 /// name.
-fn be_known_as(name: &std::ffi::CStr) {
+fn set_process_name(name: &std::ffi::CStr) {
     // The name is only cosmetic.
     let _ = rustix::thread::set_name(name);
 }

@@ -39,7 +39,7 @@ pub struct Connection<S> {
     /// The client's address; `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
     /// Set by the service once the client has identified itself. This lifts the lower limit on record size.
-    pub is_known: AtomicBool,
+    pub is_identified: AtomicBool,
     /// The service's state for this client, set before the first call.
     pub session: std::sync::OnceLock<S>,
     socket: OwnedFd,
@@ -53,7 +53,7 @@ pub struct Connection<S> {
     received: AtomicU64,
     sent: AtomicU64,
     /// A reference count: one for each running call, and one while the connection is open.
-    pub(super) users: AtomicU32,
+    pub(super) refs: AtomicU32,
 }
 
 impl<S> AsFd for Connection<S> {
@@ -62,7 +62,7 @@ impl<S> AsFd for Connection<S> {
     }
 }
 
-fn held<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -71,7 +71,7 @@ impl<S> Connection<S> {
         Self {
             id,
             peer,
-            is_known: AtomicBool::new(false),
+            is_identified: AtomicBool::new(false),
             session: std::sync::OnceLock::new(),
             socket,
             inbox: Mutex::default(),
@@ -80,7 +80,7 @@ impl<S> Connection<S> {
             is_closed: AtomicBool::new(false),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
-            users: AtomicU32::new(1),
+            refs: AtomicU32::new(1),
         }
     }
 
@@ -100,16 +100,16 @@ impl<S> Connection<S> {
         &self,
         spare: &mut Vec<u8>,
         has_ended: bool,
-        strangers_bytes_max: usize,
+        unidentified_bytes_max: usize,
     ) -> Received {
         if self.events.fetch_add(1, Ordering::AcqRel) != 0 {
             return Received::Nothing;
         }
-        let mut inbox = held(&self.inbox);
+        let mut inbox = lock(&self.inbox);
         let mut is_read_empty = has_ended;
         loop {
             let seen = self.events.load(Ordering::Acquire);
-            match self.fill(&mut inbox, spare, is_read_empty, strangers_bytes_max) {
+            match self.fill(&mut inbox, spare, is_read_empty, unidentified_bytes_max) {
                 Received::Nothing => {
                     if self.events.compare_exchange(seen, 0, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
                         return Received::Nothing;
@@ -118,8 +118,8 @@ impl<S> Connection<S> {
                     is_read_empty = true;
                 }
                 Received::Record(record, has_more) => {
-                    let has_news = self.events.swap(0, Ordering::AcqRel) != seen;
-                    return Received::Record(record, has_more || has_news);
+                    let has_new_events = self.events.swap(0, Ordering::AcqRel) != seen;
+                    return Received::Record(record, has_more || has_new_events);
                 }
                 end => return end,
             }
@@ -133,7 +133,7 @@ impl<S> Connection<S> {
         inbox: &mut Inbox,
         spare: &mut Vec<u8>,
         is_read_empty: bool,
-        strangers_bytes_max: usize,
+        unidentified_bytes_max: usize,
     ) -> Received {
         let mut is_drained = false;
         loop {
@@ -143,7 +143,8 @@ impl<S> Connection<S> {
                     return Received::Record(record, !is_drained || inbox.has_record());
                 }
                 Ok(None)
-                    if inbox.announced() > strangers_bytes_max && !self.is_known.load(Ordering::Relaxed) =>
+                    if inbox.announced() > unidentified_bytes_max
+                        && !self.is_identified.load(Ordering::Relaxed) =>
                 {
                     let why =
                         format!("sent a record of {} bytes before identifying itself", inbox.announced());
@@ -168,7 +169,7 @@ impl<S> Connection<S> {
     pub fn send(&self, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.sent.fetch_add((MARK_BYTES + length) as u64, Ordering::Relaxed);
-        let mut outbox = held(&self.outbox);
+        let mut outbox = lock(&self.outbox);
         if !outbox.is_empty() {
             // The next writability event flushes the queue and resumes reading calls.
             outbox.queue(parts);
@@ -191,7 +192,7 @@ impl<S> Connection<S> {
 
     /// Sends queued replies. Returns whether the backlog is still too large to accept further calls.
     pub(super) fn flush(&self) -> bool {
-        let mut outbox = held(&self.outbox);
+        let mut outbox = lock(&self.outbox);
         if outbox.flush(&self.socket).is_err() {
             self.close();
             return false;

@@ -5,20 +5,20 @@
 //! records that follow. The calls of one client therefore run concurrently, and no call is handed between
 //! threads.
 
-pub mod caller;
+pub mod client;
 mod connection;
-mod offer;
+mod programs;
 mod server;
 mod stream;
 
 use std::sync::Arc;
 
 use gluster_format::record::RECORD_BYTES_MAX;
-use gluster_format::rpc::{Call, Reply, Unserved};
+use gluster_format::rpc::{AcceptError, Call, Reply};
 use gluster_format::xdr::Reader;
 
 pub use connection::Connection;
-pub use offer::Offer;
+pub use programs::ProgramTable;
 pub use server::{Listener, Server};
 pub use stream::{Inbox, Outbox};
 
@@ -29,7 +29,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// The longest record accepted from a client that has not identified itself yet
     /// (`Connection::is_identified`).
-    const STRANGERS_BYTES_MAX: usize = RECORD_BYTES_MAX;
+    const UNIDENTIFIED_RECORD_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
     /// Creates the state for a new connection, before its first call.
     fn connected(&self, connection: &Connection<Self::Session>) -> Self::Session;
@@ -54,13 +54,13 @@ pub enum Outcome {
     /// Send nothing now: the service replies later.
     Later,
     /// Reply with an RPC-level error.
-    Unserved(Unserved),
+    Rejected(AcceptError),
     /// Log this reason and close the connection: no correct client sends such a call.
-    Hostile(String),
+    ProtocolViolation(String),
 }
 
 /// Encodes the RPC reply header for the call `xid`.
-pub(crate) fn header(xid: u32, outcome: Result<(), Unserved>) -> Vec<u8> {
+pub(crate) fn header(xid: u32, outcome: Result<(), AcceptError>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(40);
     Reply { xid, outcome }.write(&mut bytes);
     bytes

@@ -23,20 +23,20 @@ const CONNECTIONS_MAX: usize = 8 << 10;
 
 /// How long sent data may stay unacknowledged before the connection is dropped and the client's locks are
 /// released (`transport.tcp-user-timeout`).
-const UNHEARD_MS: u32 = 42_000;
+const TCP_USER_TIMEOUT_MS: u32 = 42_000;
 
 /// The largest receive buffer that a thread keeps for reuse between calls.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
 /// The epoll token of the first listener. Lower tokens are connection IDs.
-const LISTENERS: u64 = 1 << 63;
+const FIRST_LISTENER_TOKEN: u64 = 1 << 63;
 
 /// The epoll token of the shutdown eventfd.
-const END: u64 = u64::MAX;
+const SHUTDOWN_TOKEN: u64 = u64::MAX;
 
 /// The epoll flags of a connection. Edge triggering needs no re-arming, so a call costs only the system calls
 /// that wait, receive and send.
-const ARRIVALS: EventFlags =
+const CONNECTION_EVENTS: EventFlags =
     EventFlags::IN.union(EventFlags::OUT).union(EventFlags::RDHUP).union(EventFlags::ET);
 
 /// A listening socket that a [`Server`] accepts clients from.
@@ -69,7 +69,7 @@ impl Listener {
                 socket.set_tcp_keepalive(&keepalive)?;
                 // TCP sends no keepalive probes while data is unacknowledged, so that case needs its own
                 // timeout.
-                rustix::net::sockopt::set_tcp_user_timeout(&stream, UNHEARD_MS)?;
+                rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
                 Ok((stream.into(), Some(peer)))
             }
             Self::Unix(listener) => Ok((listener.accept()?.0.into(), None)),
@@ -84,9 +84,9 @@ pub struct Server<S: Service> {
     listeners: Vec<Listener>,
     connections: Mutex<HashMap<u64, Arc<Connection<S::Session>>>>,
     next: AtomicU64,
-    ends: AtomicBool,
+    is_stopping: AtomicBool,
     /// An eventfd that wakes the waiting threads for shutdown.
-    end: OwnedFd,
+    shutdown: OwnedFd,
 }
 
 impl<S: Service> Server<S> {
@@ -97,12 +97,12 @@ impl<S: Service> Server<S> {
     pub fn new(service: S, listeners: Vec<Listener>) -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         for (number, listener) in listeners.iter().enumerate() {
-            let data = EventData::new_u64(LISTENERS + number as u64);
+            let data = EventData::new_u64(FIRST_LISTENER_TOKEN + number as u64);
             epoll::add(&epoll, listener, data, EventFlags::IN | EventFlags::EXCLUSIVE)?;
             rustix::io::ioctl_fionbio(listener, true)?;
         }
-        let end = eventfd(0, EventfdFlags::CLOEXEC)?;
-        epoll::add(&epoll, &end, EventData::new_u64(END), EventFlags::IN)?;
+        let shutdown = eventfd(0, EventfdFlags::CLOEXEC)?;
+        epoll::add(&epoll, &shutdown, EventData::new_u64(SHUTDOWN_TOKEN), EventFlags::IN)?;
         let connections = Mutex::default();
         Ok(Self {
             service,
@@ -110,8 +110,8 @@ impl<S: Service> Server<S> {
             listeners,
             connections,
             next: AtomicU64::new(0),
-            ends: AtomicBool::new(false),
-            end,
+            is_stopping: AtomicBool::new(false),
+            shutdown,
         })
     }
 
@@ -150,21 +150,21 @@ impl<S: Service> Server<S> {
     }
 
     /// Makes every thread exit after its current call. Does not wait for them.
-    pub fn end(&self) {
-        self.ends.store(true, Ordering::Release);
+    pub fn shutdown(&self) {
+        self.is_stopping.store(true, Ordering::Release);
         // The eventfd is never read, so it stays ready and wakes every thread in turn.
-        let _ = rustix::io::write(&self.end, &1u64.to_ne_bytes());
+        let _ = rustix::io::write(&self.shutdown, &1u64.to_ne_bytes());
     }
 
     /// Whether [`Self::shutdown`] has been called.
-    pub fn is_ending(&self) -> bool {
-        self.ends.load(Ordering::Acquire)
+    pub fn is_shutting_down(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
 
     fn work(&self) {
         let mut spare = Vec::new();
         let mut events = Vec::with_capacity(1);
-        while !self.is_ending() {
+        while !self.is_shutting_down() {
             events.clear();
             match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), None) {
                 Ok(_) | Err(Errno::INTR) => {}
@@ -172,9 +172,11 @@ impl<S: Service> Server<S> {
             }
             for event in &events {
                 match event.data.u64() {
-                    END => {}
-                    number if number >= LISTENERS => self.accept((number - LISTENERS) as usize),
-                    id => self.turn(id, event.flags, &mut spare),
+                    SHUTDOWN_TOKEN => {}
+                    number if number >= FIRST_LISTENER_TOKEN => {
+                        self.accept((number - FIRST_LISTENER_TOKEN) as usize)
+                    }
+                    id => self.handle_event(id, event.flags, &mut spare),
                 }
             }
             if spare.capacity() > SPARE_BYTES_MAX {
@@ -190,49 +192,52 @@ impl<S: Service> Server<S> {
             Err(error) => return tracing::warn!("cannot accept a client connection: {error}"),
         };
         if self.table().len() >= CONNECTIONS_MAX {
-            return tracing::warn!("{CONNECTIONS_MAX} clients are connected, which is the limit; refusing a new connection");
+            return tracing::warn!(
+                "{CONNECTIONS_MAX} clients are connected, which is the limit; refusing a new connection"
+            );
         }
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, peer, socket));
         let session = self.service.connected(&connection);
         assert!(connection.session.set(session).is_ok(), "a new connection has no session");
         self.table().insert(id, Arc::clone(&connection));
-        if let Err(error) = epoll::add(&self.epoll, &*connection, EventData::new_u64(id), ARRIVALS) {
+        if let Err(error) = epoll::add(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS) {
             tracing::warn!("cannot add a client connection to epoll; closing it: {error}");
-            self.let_go(&connection);
+            self.disconnect(&connection);
         }
     }
 
     /// Handles an epoll event on a connection: flushes queued replies, then executes at most one call.
-    fn turn(&self, id: u64, flags: EventFlags, spare: &mut Vec<u8>) {
+    fn handle_event(&self, id: u64, flags: EventFlags, spare: &mut Vec<u8>) {
         let Some(connection) = self.connection(id) else { return };
         let has_ended = flags.intersects(EventFlags::HUP | EventFlags::ERR | EventFlags::RDHUP);
         if connection.flush() && !has_ended {
             return;
         }
-        match connection.receive(spare, has_ended, S::STRANGERS_BYTES_MAX) {
+        match connection.receive(spare, has_ended, S::UNIDENTIFIED_RECORD_BYTES_MAX) {
             Received::Nothing => {}
             Received::End(why) => {
                 if let Some(why) = why {
                     tracing::info!("client {id} at {:?}: {why}", connection.peer);
                 }
-                self.let_go(&connection);
+                self.disconnect(&connection);
             }
             Received::Record(record, has_more) => {
-                connection.users.fetch_add(1, Ordering::AcqRel);
+                connection.refs.fetch_add(1, Ordering::AcqRel);
                 if has_more {
                     // Re-arming raises a new event, so another thread reads the next record while this one
                     // executes the call. It fails harmlessly if the connection has been closed.
-                    let _ = epoll::modify(&self.epoll, &*connection, EventData::new_u64(id), ARRIVALS);
+                    let _ =
+                        epoll::modify(&self.epoll, &*connection, EventData::new_u64(id), CONNECTION_EVENTS);
                 }
-                self.carry_out(&connection, &record);
+                self.execute(&connection, &record);
                 self.release(&connection);
                 *spare = record;
             }
         }
     }
 
-    fn carry_out(&self, connection: &Arc<Connection<S::Session>>, record: &[u8]) {
+    fn execute(&self, connection: &Arc<Connection<S::Session>>, record: &[u8]) {
         let mut arguments = Reader::new(record);
         let call = match Message::read(&mut arguments) {
             Ok(Message::Call(call)) => call,
@@ -248,15 +253,15 @@ impl<S: Service> Server<S> {
                 connection.send(&[&header(call.xid, Ok(())), &results, &payload]);
             }
             Outcome::Later => {}
-            Outcome::Unserved(why) => connection.send(&[&header(call.xid, Err(why))]),
-            Outcome::Hostile(why) => {
+            Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
+            Outcome::ProtocolViolation(why) => {
                 tracing::warn!("client {} at {:?}: {why}", connection.id, connection.peer);
                 connection.close();
             }
         }
     }
 
-    fn let_go(&self, connection: &Arc<Connection<S::Session>>) {
+    fn disconnect(&self, connection: &Arc<Connection<S::Session>>) {
         if self.table().remove(&connection.id).is_some() {
             connection.close();
             let _ = epoll::delete(&self.epoll, &**connection);
@@ -266,7 +271,7 @@ impl<S: Service> Server<S> {
 
     /// Drops one reference to the connection. The last one calls `Service::disconnected`.
     fn release(&self, connection: &Connection<S::Session>) {
-        if connection.users.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if connection.refs.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.service.disconnected(connection);
         }
     }

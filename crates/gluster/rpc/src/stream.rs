@@ -66,7 +66,7 @@ impl Inbox {
         loop {
             let Some(is_last) = self.is_last else {
                 let Some(mark) = self.bytes[self.end..].first_chunk() else { return Ok(None) };
-                let (length, is_last) = record::unmark(*mark, self.end)?;
+                let (length, is_last) = record::decode_mark(*mark, self.end)?;
                 self.bytes.drain(self.end..self.end + MARK_BYTES);
                 self.end += length;
                 self.is_last = Some(is_last);
@@ -90,7 +90,7 @@ impl Inbox {
     /// Whether the buffer already holds another complete fragment, or an invalid mark.
     pub(crate) fn has_record(&self) -> bool {
         self.bytes.first_chunk().is_some_and(|mark| {
-            record::unmark(*mark, 0).map_or(true, |(length, _)| self.bytes.len() >= MARK_BYTES + length)
+            record::decode_mark(*mark, 0).map_or(true, |(length, _)| self.bytes.len() >= MARK_BYTES + length)
         })
     }
 }
@@ -114,10 +114,10 @@ impl Outbox {
 
     /// Queues one record, the concatenation of `parts`, for the next [`Self::flush`].
     pub fn queue(&mut self, parts: &[&[u8]]) {
-        self.keep(parts, 0);
+        self.queue_unsent(parts, 0);
     }
 
-    fn keep(&mut self, parts: &[&[u8]], mut sent: usize) {
+    fn queue_unsent(&mut self, parts: &[&[u8]], mut sent: usize) {
         if self.sent > self.len() {
             self.bytes.drain(..std::mem::take(&mut self.sent));
         }
@@ -137,7 +137,7 @@ impl Outbox {
         let sent = send(socket, [&self.bytes[self.sent..], &mark(parts), part(0), part(1), part(2)])?;
         let of_waiting = sent.min(self.len());
         self.advance(of_waiting);
-        self.keep(parts, sent - of_waiting);
+        self.queue_unsent(parts, sent - of_waiting);
         Ok(())
     }
 
@@ -181,7 +181,7 @@ mod tests {
 
     /// Feeds a two-fragment record and a second record to the inbox, in chunks of every size.
     #[test]
-    fn records_come_in_any_pieces() {
+    fn records_are_reassembled_from_any_chunk_size() {
         let stream = [&[0, 0, 0, 3][..], b"abc", &[0x80, 0, 0, 2], b"de", &[0x80, 0, 0, 1], b"f"].concat();
         for size in 1..=stream.len() {
             let (mut inbox, mut spare, mut records) = (Inbox::default(), b"old".to_vec(), Vec::new());

@@ -1,38 +1,39 @@
 //! Parses the brick list and the replica options of a command: `replica 3 arbiter 1 HOST:PATH …`.
 
-use gluster_engine::admin::Place;
+use gluster_engine::admin::BrickSpec;
 
-use crate::conversation::{Failure, Gluster, misused};
+use crate::session::{Cli, Failure, usage_error};
 
 /// Parses HOST:PATH and normalizes the path. Returns `None` unless the path is absolute and free of `..`.
-pub fn place(word: &str) -> Option<Place> {
+pub fn parse_brick(word: &str) -> Option<BrickSpec> {
     let (host, path) = word.rsplit_once(':')?;
     if host.is_empty() || !path.starts_with('/') {
         return None;
     }
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
-    (!parts.contains(&"..")).then(|| Place { host: host.to_owned(), path: format!("/{}", parts.join("/")) })
+    (!parts.contains(&".."))
+        .then(|| BrickSpec { host: host.to_owned(), path: format!("/{}", parts.join("/")) })
 }
 
 /// Parses one brick argument.
 ///
 /// # Errors
 /// If it is not a valid HOST:PATH.
-pub fn one(word: &str) -> Result<Place, Failure> {
+pub fn require_brick(word: &str) -> Result<BrickSpec, Failure> {
     let refused =
-        || Failure::Misused(format!("wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>"));
-    place(word).ok_or_else(refused)
+        || Failure::Usage(format!("wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>"));
+    parse_brick(word).ok_or_else(refused)
 }
 
 /// Parses the bricks of `volume create` or `add-brick`.
 ///
 /// # Errors
 /// If the list is empty, or a brick is invalid, repeated or on a loopback host.
-pub fn all(words: &[&str]) -> Result<Vec<Place>, Failure> {
-    let mut places: Vec<Place> = Vec::new();
+pub fn parse_bricks(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
+    let mut bricks: Vec<BrickSpec> = Vec::new();
     for word in words {
-        let refused = |why: String| Err(Failure::Misused(why));
-        let Some(place) = place(word) else {
+        let refused = |reason: String| Err(Failure::Usage(reason));
+        let Some(place) = parse_brick(word) else {
             return refused(format!("Wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>"));
         };
         if place.host == "localhost" || place.host == "127.0.0.1" || place.host.starts_with("0.") {
@@ -42,20 +43,20 @@ pub fn all(words: &[&str]) -> Result<Vec<Place>, Failure> {
                     .into(),
             );
         }
-        if places.contains(&place) {
+        if bricks.contains(&place) {
             return refused(format!("Found duplicate exports {word}"));
         }
-        places.push(place);
+        bricks.push(place);
     }
-    if places.is_empty() {
-        return Err(Failure::Misused("No bricks specified".into()));
+    if bricks.is_empty() {
+        return Err(Failure::Usage("No bricks specified".into()));
     }
-    Ok(places)
+    Ok(bricks)
 }
 
 /// The options that precede the brick list.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Copies {
+pub struct ReplicaOptions {
     /// The count after `replica`, including the arbiter.
     pub replicas: Option<u32>,
     /// `arbiter 1` was given.
@@ -66,9 +67,11 @@ pub struct Copies {
 ///
 /// # Errors
 /// If an option is invalid, repeated or unsupported.
-pub fn copies<'a>(mut words: &'a [&'a str]) -> Result<(Copies, &'a [&'a str]), Failure> {
-    let refused = |text: &str| Err(Failure::Misused(text.to_owned()));
-    let (mut copies, mut has_transport) = (Copies::default(), false);
+pub fn parse_replica_options<'a>(
+    mut words: &'a [&'a str],
+) -> Result<(ReplicaOptions, &'a [&'a str]), Failure> {
+    let refused = |text: &str| Err(Failure::Usage(text.to_owned()));
+    let (mut copies, mut has_transport) = (ReplicaOptions::default(), false);
     loop {
         match words {
             ["replica", count, rest @ ..] => {
@@ -87,7 +90,7 @@ pub fn copies<'a>(mut words: &'a [&'a str]) -> Result<(Copies, &'a [&'a str]), F
                              replica will be the arbiter",
                         );
                     }
-                    (copies, words) = (Copies { replicas: Some(3), has_arbiter: true }, rest);
+                    (copies, words) = (ReplicaOptions { replicas: Some(3), has_arbiter: true }, rest);
                 }
             }
             ["transport", kind, rest @ ..] => {
@@ -118,36 +121,37 @@ pub fn copies<'a>(mut words: &'a [&'a str]) -> Result<(Copies, &'a [&'a str]), F
 ///
 /// # Errors
 /// If the user declines.
-pub fn confirm_two(gluster: &Gluster, replicas: Option<u32>, words: &[&str]) -> Result<(), Failure> {
+pub fn confirm_replica_2(gluster: &Cli, replicas: Option<u32>, words: &[&str]) -> Result<(), Failure> {
     if replicas != Some(2) || words.last() == Some(&"force") {
         return Ok(());
     }
-    let asked = gluster.confirm(
+    let confirmed = gluster.confirm(
         "Replica 2 volumes are prone to split-brain. Use Arbiter or Replica 3 to avoid this. See: \
          http://docs.gluster.org/en/latest/Administrator-Guide/Split-brain-and-ways-to-deal-with-it/.\nDo you still want to \
          continue?\n",
     );
-    asked.map_err(|_| misused())
+    confirmed.map_err(|_| usage_error())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Copies, copies, place};
+    use super::{ReplicaOptions, parse_brick, parse_replica_options};
 
     #[test]
-    fn places_are_cleaned() {
-        let path = |word: &str| place(word).map(|place| place.path);
+    fn brick_paths_are_normalized() {
+        let path = |word: &str| parse_brick(word).map(|place| place.path);
         assert_eq!(path("host:/exports//a/./b/").as_deref(), Some("/exports/a/b"));
         assert_eq!((path("host:relative"), path("/only/a/path"), path("host:/a/../b")), (None, None, None));
     }
 
     #[test]
-    fn what_stands_before_bricks() {
-        let (read, rest) = copies(&["replica", "2", "transport", "tcp", "a:/b"]).expect("copies");
-        assert_eq!((read, rest), (Copies { replicas: Some(2), has_arbiter: false }, &["a:/b"][..]));
-        let (read, _) = copies(&["replica", "2", "arbiter", "1", "a:/b"]).expect("copies");
-        assert_eq!(read, Copies { replicas: Some(3), has_arbiter: true });
-        assert!(copies(&["replica", "1", "a:/b"]).is_err());
-        assert!(copies(&["arbiter", "1", "a:/b"]).is_err());
+    fn replica_options_are_parsed() {
+        let (read, rest) =
+            parse_replica_options(&["replica", "2", "transport", "tcp", "a:/b"]).expect("copies");
+        assert_eq!((read, rest), (ReplicaOptions { replicas: Some(2), has_arbiter: false }, &["a:/b"][..]));
+        let (read, _) = parse_replica_options(&["replica", "2", "arbiter", "1", "a:/b"]).expect("copies");
+        assert_eq!(read, ReplicaOptions { replicas: Some(3), has_arbiter: true });
+        assert!(parse_replica_options(&["replica", "1", "a:/b"]).is_err());
+        assert!(parse_replica_options(&["arbiter", "1", "a:/b"]).is_err());
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, Command};
 use cli::Keyword;
 
-use crate::conversation::Failure;
-use crate::patterns::{self, unrecognized};
+use crate::session::Failure;
+use crate::syntax::{self, unrecognized};
 
 /// The output of `gluster --version`.
 const VERSION: &str =
@@ -66,7 +66,7 @@ pub fn command_line() -> Command {
         .disable_help_flag(true)
         .disable_help_subcommand(true)
         .args(options)
-        .subcommands(patterns::commands())
+        .subcommands(syntax::commands())
 }
 
 /// The exit status after an unknown option.
@@ -115,10 +115,10 @@ impl Options {
             };
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             match cli::find(OPTIONS, name).map(|row| row.action) {
-                Some(Action::Print(text)) => return Self::say(text),
+                Some(Action::Print(text)) => return Self::print_and_finish(text),
                 Some(Action::Help) => {
-                    return Self::say(
-                        format!("{}{}", patterns::OVERVIEW, command_line().render_help()).trim_end(),
+                    return Self::print_and_finish(
+                        format!("{}{}", syntax::OVERVIEW, command_line().render_help()).trim_end(),
                     );
                 }
                 Some(Action::Xml) => options.is_xml = true,
@@ -146,7 +146,7 @@ impl Options {
         Ok(Some((options, rest)))
     }
 
-    fn say<T>(text: &str) -> Result<Option<T>, Failure> {
+    fn print_and_finish<T>(text: &str) -> Result<Option<T>, Failure> {
         println!("{text}");
         Ok(None)
     }

@@ -2,44 +2,49 @@
 //! two implementations.
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{Maker, Request};
+use gluster_engine::admin::{Implementation, Request};
 
-use crate::conversation::{Failure, Gluster, misused};
+use crate::session::{Cli, Failure, usage_error};
 use crate::{bricks, xml};
 
 /// Runs `adopt` or `hand-back`. `words` starts with the command's name.
 ///
 /// # Errors
 /// If the arguments are invalid, or the lint or `glusterd` refuses.
-pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
-    let (verb, maker) = match words[0] {
-        "adopt" => ("adopt", Maker::Lockstep),
-        _ => ("hand-back", Maker::GlusterFs),
+pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
+    let (verb, implementation) = match words[0] {
+        "adopt" => ("adopt", Implementation::Lockstep),
+        _ => ("hand-back", Implementation::GlusterFs),
     };
     let (rest, force) = match &words[1..] {
         [rest @ .., "force"] => (rest, true),
         rest => (rest, false),
     };
-    let (request, done) = match (rest, maker) {
-        ([], Maker::Lockstep) => (Request::Adopt { force }, "the pool's volumes are managed by Lockstep now"),
-        ([], Maker::GlusterFs) if !force => {
+    let (request, done) = match (rest, implementation) {
+        ([], Implementation::Lockstep) => {
+            (Request::Adopt { force }, "the pool's volumes are managed by Lockstep now")
+        }
+        ([], Implementation::GlusterFs) if !force => {
             (Request::HandBack, "stop this glusterd on each server and start GlusterFS's in its place")
         }
         ([brick], _) => {
-            let brick = bricks::one(brick)?;
-            (Request::Exchange { brick, maker, force }, "the brick is served by the other program now")
+            let brick = bricks::require_brick(brick)?;
+            (
+                Request::SwitchBrick { brick, maker: implementation, force },
+                "the brick is served by the other program now",
+            )
         }
-        _ => return Err(misused()),
+        _ => return Err(usage_error()),
     };
-    let outcome = match obstacle(&request) {
+    let outcome = match lint_refusal(&request) {
         Some(refusal) => Err(refusal),
-        None => gluster.order(&request)?,
+        None => gluster.execute(&request)?,
     };
     match (outcome, gluster.options.is_xml) {
         (Ok(remark), true) => {
             Ok(xml::done(vec![xml::text("output", remark.unwrap_or_else(|| "success".into()))]))
         }
-        (Err(refusal), true) => Ok(xml::said(false, &refusal.0)),
+        (Err(refusal), true) => Ok(xml::message(false, &refusal.0)),
         (Ok(remark), false) => Ok(format!("{verb}: success: {}\n", remark.as_deref().unwrap_or(done))),
         (Err(refusal), false) => Err(Failure::Refused(format!("{verb}: failed: {refusal}"))),
     }
@@ -47,7 +52,7 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
 
 /// Runs the checks of `lockstep lint --takeover` before an adoption. Ignores unreadable files: only root can
 /// read the store, and `glusterd` checks it anyway.
-fn obstacle(request: &Request) -> Option<Refusal> {
+fn lint_refusal(request: &Request) -> Option<Refusal> {
     let Request::Adopt { .. } = request else { return None };
     let refusal = lint::takeover::require(lint::Product::Gluster).err()?.without_unreadable()?;
     Some(Refusal(refusal.to_string()))

@@ -1,6 +1,6 @@
 //! Validates volume names.
 
-use crate::conversation::Failure;
+use crate::session::Failure;
 
 /// Words that have a meaning in commands or volfiles.
 const RESERVED: [&str; 14] = [
@@ -28,7 +28,7 @@ const LENGTH_MAX: usize = 256;
 /// # Errors
 /// A usage error with upstream's explanation.
 pub fn check(name: &str) -> Result<(), Failure> {
-    let refused = |why: String| Err(Failure::Misused(why));
+    let refused = |reason: String| Err(Failure::Usage(reason));
     if RESERVED.contains(&name) {
         return refused(format!("\"{name}\" cannot be the name of a volume."));
     }

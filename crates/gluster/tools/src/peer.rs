@@ -1,30 +1,30 @@
 //! The `gluster peer` and `gluster pool` commands.
 
-use gluster_engine::admin::{Answer, PeerStatus, Request};
+use gluster_engine::admin::{PeerStatus, Request, Response};
 
-use crate::conversation::{Failure, Gluster, misused, out_of_turn};
-use crate::{patterns, text, xml};
+use crate::session::{Cli, Failure, unexpected_response, usage_error};
+use crate::{syntax, text, xml};
 
 /// Runs a `peer` subcommand and returns its output.
 ///
 /// # Errors
 /// If the arguments are invalid or the command fails.
-pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
+pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
     match words {
-        ["peer", "help"] => Ok(patterns::help("peer", patterns::PEER)),
+        ["peer", "help"] => Ok(syntax::help("peer", syntax::PEER)),
         ["peer", "probe", host] if !is_address(host) => {
             println!("{host} is an invalid address");
-            Err(misused())
+            Err(usage_error())
         }
         ["peer", "probe", host] => {
             let done = if gluster.is_era_2013 { "Probe successful\n" } else { "peer probe: success\n" };
-            tell(gluster, &Request::Probe { host: (*host).to_owned() }, "peer probe", done)
+            execute_and_format(gluster, &Request::Probe { host: (*host).to_owned() }, "peer probe", done)
         }
         ["peer", "detach", host, rest @ ..] => {
             let force = match rest {
                 [] => false,
                 ["force"] => true,
-                _ => return Err(misused()),
+                _ => return Err(usage_error()),
             };
             gluster.confirm(
                 "All clients mounted through the peer which is getting detached need to be remounted using one of the other active \
@@ -32,14 +32,19 @@ pub fn command(gluster: &Gluster, words: &[&str]) -> Result<String, Failure> {
                  configuration and if the same has been done do you want to proceed?",
             )?;
             let done = if gluster.is_era_2013 { "Detach successful\n" } else { "peer detach: success\n" };
-            tell(gluster, &Request::Detach { host: (*host).to_owned(), force }, "peer detach", done)
+            execute_and_format(
+                gluster,
+                &Request::Detach { host: (*host).to_owned(), force },
+                "peer detach",
+                done,
+            )
         }
         ["peer", "status"] => {
             let mut peers = peers(gluster)?;
             peers.pop();
             Ok(if gluster.options.is_xml { xml::peers(&peers, false) } else { text::peers(&peers) })
         }
-        _ => Err(misused()),
+        _ => Err(usage_error()),
     }
 }
 
@@ -52,8 +57,8 @@ fn is_address(host: &str) -> bool {
 ///
 /// # Errors
 /// If `glusterd` does not respond.
-pub fn own_id(gluster: &Gluster) -> Result<String, Failure> {
-    let own = peers(gluster)?.pop().ok_or_else(out_of_turn)?.id;
+pub fn own_id(gluster: &Cli) -> Result<String, Failure> {
+    let own = peers(gluster)?.pop().ok_or_else(unexpected_response)?.id;
     Ok(if gluster.options.is_xml {
         xml::done(vec![xml::group("uuidGenerate", [xml::text("uuid", own)])])
     } else {
@@ -65,27 +70,32 @@ pub fn own_id(gluster: &Gluster) -> Result<String, Failure> {
 ///
 /// # Errors
 /// If `glusterd` does not respond.
-pub fn pool_list(gluster: &Gluster) -> Result<String, Failure> {
+pub fn pool_list(gluster: &Cli) -> Result<String, Failure> {
     let peers = peers(gluster)?;
     Ok(if gluster.options.is_xml { xml::peers(&peers, true) } else { text::pool(&peers) })
 }
 
 /// Fetches the status of all servers. This server comes last.
-fn peers(gluster: &Gluster) -> Result<Vec<PeerStatus>, Failure> {
-    match gluster.ask(&Request::Peers)? {
-        Answer::Peers(peers) => Ok(peers),
-        _ => Err(out_of_turn()),
+fn peers(gluster: &Cli) -> Result<Vec<PeerStatus>, Failure> {
+    match gluster.request(&Request::Peers)? {
+        Response::Peers(peers) => Ok(peers),
+        _ => Err(unexpected_response()),
     }
 }
 
-fn tell(gluster: &Gluster, request: &Request, command: &str, done: &str) -> Result<String, Failure> {
-    let outcome = gluster.order(request)?;
+fn execute_and_format(
+    gluster: &Cli,
+    request: &Request,
+    command: &str,
+    done: &str,
+) -> Result<String, Failure> {
+    let outcome = gluster.execute(request)?;
     if gluster.options.is_xml {
         return match outcome {
             Ok(remark) => {
                 Ok(xml::done(vec![xml::text("output", remark.unwrap_or_else(|| "success".into()))]))
             }
-            Err(refusal) => Ok(xml::said(false, &refusal.0)),
+            Err(refusal) => Ok(xml::message(false, &refusal.0)),
         };
     }
     match outcome {

@@ -1,6 +1,6 @@
 //! Formats the progress of a rebalance or a `remove-brick` as GlusterFS 10.3 does.
 
-use gluster_engine::rebalance::{Mode, NodeReport, NodeState, Status, aggregate};
+use gluster_engine::rebalance::{NodeReport, NodeState, RebalanceMode, TaskStatus, aggregate};
 
 use crate::text::human;
 use crate::xml::{Node, group, text};
@@ -14,7 +14,7 @@ pub fn table(nodes: &[NodeReport]) -> String {
     const TIME: &str = "run time in h:m:s";
     const RULE: &str = "-----------";
     let total = aggregate(nodes);
-    if total.mode == Some(Mode::FixLayout) {
+    if total.mode == Some(RebalanceMode::FixLayout) {
         let head = |node, status, time| format!("{node:>35} {status:>41} {time:>27}\n");
         let rows = nodes.iter().map(|NodeReport { host, state, .. }| {
             format!("{host:>35} {:>50} {}\n", state.describe().1, clock(state.run_time_s))
@@ -45,10 +45,10 @@ pub fn table(nodes: &[NodeReport]) -> String {
         );
     }
     match (total.status, total.time_left_s) {
-        (Status::InProgress, Some(seconds)) => {
+        (TaskStatus::InProgress, Some(seconds)) => {
             table + &format!("Estimated time left for rebalance to complete : {}\n", clock(seconds))
         }
-        (Status::InProgress, None) => {
+        (TaskStatus::InProgress, None) => {
             table + "Rebalance estimated time unavailable. Please try again later.\n"
         }
         _ => table,

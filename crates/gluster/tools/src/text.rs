@@ -2,16 +2,16 @@
 
 use std::fmt::Write as _;
 
-use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessStatus, Role};
-use gluster_engine::pool::{Volume, standard_options};
+use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus};
+use gluster_engine::pool::{Volume, default_options};
 use gluster_engine::rebalance::NodeState;
-use gluster_format::statistics::{Calls, OPERATIONS, Period};
+use gluster_format::statistics::{FopStats, OPERATIONS, Period};
 
 /// The width of the first column of `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).
 const BRICK_COLUMNS: usize = 43;
 
 /// The number of block sizes per row of the profile histogram.
-const SIZES_A_LINE: usize = 3;
+const SIZES_PER_LINE: usize = 3;
 
 /// A separator of length `CLI_BRICK_STATUS_LINE_LEN`.
 const RULE: &str = "------------------------------------------------------------------------------";
@@ -20,14 +20,14 @@ fn count(volume: &Volume) -> String {
     let (bricks, copies) = (volume.bricks.len(), volume.replicas);
     match (volume.is_replicated(), volume.has_arbiter) {
         (false, _) => bricks.to_string(),
-        (true, false) => format!("{} x {copies} = {bricks}", volume.sets()),
-        (true, true) => format!("{} x ({} + 1) = {bricks}", volume.sets(), copies - 1),
+        (true, false) => format!("{} x {copies} = {bricks}", volume.subvolume_count()),
+        (true, true) => format!("{} x ({} + 1) = {bricks}", volume.subvolume_count(), copies - 1),
     }
 }
 
 /// Formats `volume info` for one volume. The 2013 form omits the volume id and the default options.
 pub fn info(volume: &Volume, is_era_2013: bool) -> String {
-    let mut text = format!(" \nVolume Name: {}\nType: {}\n", volume.name, volume.kind());
+    let mut text = format!(" \nVolume Name: {}\nType: {}\n", volume.name, volume.type_name());
     if !is_era_2013 {
         let _ = writeln!(text, "Volume ID: {}", volume.id);
     }
@@ -40,7 +40,7 @@ pub fn info(volume: &Volume, is_era_2013: bool) -> String {
         let arbiter = if volume.is_arbiter(index) { " (arbiter)" } else { "" };
         let _ = writeln!(text, "Brick{}: {brick}{arbiter}", index + 1);
     }
-    let standard = if is_era_2013 { standard_options(volume.is_replicated()) } else { Vec::new() };
+    let standard = if is_era_2013 { default_options(volume.is_replicated()) } else { Vec::new() };
     let mut options = volume.options.iter().filter(|option| !standard.contains(option)).peekable();
     if options.peek().is_some() {
         text += "Options Reconfigured:\n";
@@ -93,8 +93,8 @@ pub fn pool(peers: &[PeerStatus]) -> String {
 /// The label of a process in `volume status`.
 pub fn process(status: &ProcessStatus) -> String {
     match &status.role {
-        Role::Brick(place) => format!("Brick {place}"),
-        Role::SelfHeal => format!("Self-heal Daemon on {}", status.host),
+        ProcessRole::Brick(place) => format!("Brick {place}"),
+        ProcessRole::SelfHeal => format!("Self-heal Daemon on {}", status.host),
     }
 }
 
@@ -134,7 +134,7 @@ pub fn tasks(name: &str, task: Option<&NodeState>) -> String {
 pub fn clients(name: &str, processes: &[ProcessStatus]) -> String {
     const RULE: &str = "----------------------------------------------";
     let mut text = format!("Client connections for volume {name}\n");
-    for status in processes.iter().filter(|status| matches!(status.role, Role::Brick(_))) {
+    for status in processes.iter().filter(|status| matches!(status.role, ProcessRole::Brick(_))) {
         let _ = writeln!(text, "{RULE}\n{}", process(status).replacen(' ', " : ", 1));
         if status.pid.is_none() {
             text += "Brick is offline\n";
@@ -161,7 +161,7 @@ pub fn clients(name: &str, processes: &[ProcessStatus]) -> String {
 /// Formats `volume status … detail`: each brick and its file system.
 pub fn detail(name: &str, processes: &[ProcessStatus]) -> String {
     let mut text = format!("Status of volume: {name}\n");
-    for status in processes.iter().filter(|status| matches!(status.role, Role::Brick(_))) {
+    for status in processes.iter().filter(|status| matches!(status.role, ProcessRole::Brick(_))) {
         let disk = status.disk.clone().unwrap_or_default();
         let (is_online, known) = (status.pid.is_some(), status.disk.is_some());
         let or_none = |is_known: bool, value: String| if is_known { value } else { "N/A".to_owned() };
@@ -198,13 +198,13 @@ pub(crate) fn human(bytes: u64) -> String {
 }
 
 /// Formats `volume profile … info` for one brick.
-pub fn profile(told: &BrickStatistics) -> String {
-    let title = format!("Brick: {}", told.brick);
+pub fn profile(statistics: &BrickStatistics) -> String {
+    let title = format!("Brick: {}", statistics.brick);
     let mut text = format!("{title}\n{}\n", "-".repeat(title.len()));
-    if told.is_cleared {
+    if statistics.is_cleared {
         text += "Cleared stats.\n";
     }
-    told.periods.iter().for_each(|period| write_period(period, &mut text));
+    statistics.periods.iter().for_each(|period| write_period(period, &mut text));
     text
 }
 
@@ -218,7 +218,7 @@ fn write_period(period: &Period, text: &mut String) {
         .filter(|(_, (reads, writes))| (**reads, **writes) != (0, 0))
         .map(|(size, (reads, writes))| (size, *reads, *writes))
         .collect();
-    for line in used.chunks(SIZES_A_LINE) {
+    for line in used.chunks(SIZES_PER_LINE) {
         let column = |title: &str, cell: &dyn Fn(&(usize, u64, u64)) -> String| {
             let cells: String = line.iter().map(cell).collect();
             format!("{title:>14}{cells}\n")
@@ -226,11 +226,11 @@ fn write_period(period: &Period, text: &mut String) {
         *text += &column("Block Size:", &|(size, ..)| format!("{:>19}b+ ", 1_u64 << size));
         *text += &column("No. of Reads:", &|(_, reads, _)| format!("{reads:>21} "));
         *text += &column("No. of Writes:", &|(.., writes)| format!("{writes:>21} "));
-        if line.len() == SIZES_A_LINE {
+        if line.len() == SIZES_PER_LINE {
             *text += " \n";
         }
     }
-    let share = |calls: &Calls| calls.mean_ns * calls.count as f64;
+    let share = |calls: &FopStats| calls.mean_ns * calls.count as f64;
     let total: f64 = period.calls.iter().map(share).sum();
     let mut calls: Vec<_> = period.calls.iter().collect();
     calls.sort_by(|a, b| share(a).total_cmp(&share(b)));
@@ -248,7 +248,7 @@ fn write_period(period: &Period, text: &mut String) {
         let _ = writeln!(
             text,
             "{percent:>10.2} {:>10.2} ns {:>10.2} ns {:>10.2} ns {:>14} {name:>11}",
-            of.mean_ns, of.least_ns, of.most_ns, of.count
+            of.mean_ns, of.min_ns, of.max_ns, of.count
         );
     }
     let _ = write!(
@@ -259,24 +259,24 @@ fn write_period(period: &Period, text: &mut String) {
 }
 
 /// Formats `volume top` for one brick. `is_speed` selects the columns of `read-perf` and `write-perf`.
-pub fn top(told: &BrickStatistics, is_speed: bool) -> String {
-    if told.is_cleared {
-        return format!("Cleared stats for brick {}\n", told.brick);
+pub fn top(statistics: &BrickStatistics, is_speed: bool) -> String {
+    if statistics.is_cleared {
+        return format!("Cleared stats for brick {}\n", statistics.brick);
     }
-    let mut text = format!("Brick: {}\n", told.brick);
-    if let Some((now, most, most_at)) = &told.open_files {
+    let mut text = format!("Brick: {}\n", statistics.brick);
+    if let Some((now, most, most_at)) = &statistics.open_files {
         let _ = writeln!(text, "Current open fds: {now}, Max open fds: {most}, Max openfd time: {most_at}");
     }
-    if let Some((speed, microseconds)) = told.speed {
+    if let Some((speed, microseconds)) = statistics.speed {
         let _ = writeln!(text, "Throughput {speed:.2} MBps time {:.4} secs", microseconds / 1e6);
     }
     let mut row = |speed: &str, path: &str, time: &str| {
         let _ = writeln!(text, "{speed:>4} {path:<47} {time:<26}");
     };
-    if is_speed && !told.busiest.is_empty() {
+    if is_speed && !statistics.busiest.is_empty() {
         row("MBps", "Filename", "Time");
         row("====", "========", "====");
-        for file in &told.busiest {
+        for file in &statistics.busiest {
             let end = file.path.char_indices().rev().nth(43).map_or(0, |(place, _)| place);
             let path =
                 if file.path.len() < 47 { file.path.clone() } else { format!("...{}", &file.path[end..]) };
@@ -284,10 +284,10 @@ pub fn top(told: &BrickStatistics, is_speed: bool) -> String {
         }
         return text;
     }
-    if !told.busiest.is_empty() {
+    if !statistics.busiest.is_empty() {
         text += "Count\t\tfilename\n=======================\n";
     }
-    told.busiest.iter().for_each(|file| text += &format!("{}\t\t{}\n", file.value, file.path));
+    statistics.busiest.iter().for_each(|file| text += &format!("{}\t\t{}\n", file.value, file.path));
     text
 }
 

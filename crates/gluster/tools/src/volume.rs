@@ -1,33 +1,33 @@
 //! The `gluster volume` commands.
 
 mod healing;
-mod looking;
+mod info;
 mod profiling;
 mod rebalancing;
-mod setting;
+mod set;
 mod status;
 
 use gluster_engine::admin::Request;
 
-use crate::bricks::{self, Copies};
-use crate::conversation::{Failure, Gluster, misused};
-use crate::{names, patterns, xml};
+use crate::bricks::{self, ReplicaOptions};
+use crate::session::{Cli, Failure, usage_error};
+use crate::{names, syntax, xml};
 
 /// Runs a `volume` subcommand and returns its output.
 ///
 /// # Errors
 /// If the arguments are invalid or the command fails.
-pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, Failure> {
+pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failure> {
     match (verb, rest) {
-        ("help", _) => Ok(patterns::help("volume", patterns::VOLUME)),
-        ("list", _) => looking::list(gluster),
-        ("info", [] | ["all"]) => looking::info(gluster, None),
-        ("info", [name]) => looking::info(gluster, Some(name)),
-        ("get", [name, key]) => looking::get(gluster, name, key),
-        ("set", ["help"]) => Ok(looking::set_help()),
-        ("set", [name, words @ ..]) => setting::set(gluster, name, words),
-        ("reset", [name]) | ("reset", [name, "force"]) => setting::reset(gluster, name, None),
-        ("reset", [name, key]) | ("reset", [name, key, "force"]) => setting::reset(gluster, name, Some(key)),
+        ("help", _) => Ok(syntax::help("volume", syntax::VOLUME)),
+        ("list", _) => info::list(gluster),
+        ("info", [] | ["all"]) => info::info(gluster, None),
+        ("info", [name]) => info::info(gluster, Some(name)),
+        ("get", [name, key]) => info::get(gluster, name, key),
+        ("set", ["help"]) => Ok(info::set_help()),
+        ("set", [name, words @ ..]) => set::set(gluster, name, words),
+        ("reset", [name]) | ("reset", [name, "force"]) => set::reset(gluster, name, None),
+        ("reset", [name, key]) | ("reset", [name, key, "force"]) => set::reset(gluster, name, Some(key)),
         ("status", _) => status::status(gluster, rest),
         ("heal", [name, rest @ ..]) => healing::heal(gluster, name, rest),
         ("profile", [name, what, rest @ ..]) => profiling::profile(gluster, name, what, rest),
@@ -48,12 +48,12 @@ pub fn command(gluster: &Gluster, verb: &str, rest: &[&str]) -> Result<String, F
         ("reset-brick", [name, old, rest @ ..]) => reset_brick(gluster, name, old, rest),
         ("sync", [host] | [host, "all"]) => sync(gluster, host, None),
         ("sync", [host, name]) => sync(gluster, host, Some(name)),
-        _ => Err(misused()),
+        _ => Err(usage_error()),
     }
 }
 
 /// The texts with which a command reports success or failure.
-struct Words<'a> {
+struct Messages<'a> {
     /// The command's name in a failure message, such as `volume set`.
     command: &'a str,
     /// The complete text output on success.
@@ -68,8 +68,8 @@ struct Words<'a> {
 
 /// Sends a request and formats its result. With `--xml`, a refusal is reported in the document and the exit
 /// status is 0.
-fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<String, Failure> {
-    let outcome = gluster.order(request)?;
+fn execute_and_format(gluster: &Cli, request: &Request, words: &Messages<'_>) -> Result<String, Failure> {
+    let outcome = gluster.execute(request)?;
     if gluster.options.is_xml {
         let refusal = outcome.err().map(|refusal| refusal.0);
         let output = match &refusal {
@@ -77,8 +77,8 @@ fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<Strin
             None => words.output,
         };
         return Ok(match words.element {
-            Some(element) => xml::answered(element, output, refusal.as_deref()),
-            None => xml::said(refusal.is_none(), output),
+            Some(element) => xml::operation_result(element, output, refusal.as_deref()),
+            None => xml::message(refusal.is_none(), output),
         });
     }
     match outcome {
@@ -91,8 +91,8 @@ fn tell(gluster: &Gluster, request: &Request, words: &Words<'_>) -> Result<Strin
 }
 
 /// Sends a request that creates, starts, stops or deletes a volume, and formats its result.
-fn tell_of(
-    gluster: &Gluster,
+fn execute_on_volume(
+    gluster: &Cli,
     request: &Request,
     verb: &str,
     element: &'static str,
@@ -101,34 +101,34 @@ fn tell_of(
 ) -> Result<String, Failure> {
     let known = || gluster.volumes().unwrap_or_default().into_iter().find(|volume| volume.name == name);
     let before = if gluster.options.is_xml { known() } else { None };
-    match gluster.order(request)? {
+    match gluster.execute(request)? {
         Ok(_) if gluster.options.is_xml => Ok(before
             .or_else(known)
-            .map_or_else(|| xml::said(true, ""), |volume| xml::named(element, &volume))),
+            .map_or_else(|| xml::message(true, ""), |volume| xml::volume_result(element, &volume))),
         Ok(_) => Ok(done.to_owned()),
-        Err(refusal) if gluster.options.is_xml => Ok(xml::said(false, &refusal.0)),
+        Err(refusal) if gluster.options.is_xml => Ok(xml::message(false, &refusal.0)),
         Err(refusal) => Err(Failure::Refused(format!("volume {verb}: {name}: failed: {refusal}"))),
     }
 }
 
-fn rotate_log(gluster: &Gluster, name: &str, brick: Option<&str>) -> Result<String, Failure> {
+fn rotate_log(gluster: &Cli, name: &str, brick: Option<&str>) -> Result<String, Failure> {
     let brick = brick.map(|word| {
         let refused = || format!("wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>");
-        bricks::place(word).ok_or_else(|| Failure::Refused(refused()))
+        bricks::parse_brick(word).ok_or_else(|| Failure::Refused(refused()))
     });
     let request = Request::RotateLogs { volume: name.to_owned(), brick: brick.transpose()? };
-    let words = Words {
+    let words = Messages {
         command: "volume log-rotate",
         done: "volume log-rotate: success\n",
         element: Some("volLogRotate"),
         output: "log rotate successful",
         refused: None,
     };
-    tell(gluster, &request, &words)
+    execute_and_format(gluster, &request, &words)
 }
 
 /// `volume statedump`. Lockstep's bricks always dump everything, whichever sections are requested.
-fn statedump(gluster: &Gluster, name: &str, about: &[&str]) -> Result<String, Failure> {
+fn statedump(gluster: &Cli, name: &str, about: &[&str]) -> Result<String, Failure> {
     const PARTS: [&str; 12] = [
         "all", "nfs", "mem", "iobuf", "callpool", "priv", "fd", "inode", "history", "inodectx", "fdctx",
         "quotad",
@@ -138,33 +138,33 @@ fn statedump(gluster: &Gluster, name: &str, about: &[&str]) -> Result<String, Fa
             "glusterd cannot request a statedump from a client: send the client SIGUSR1".into(),
         ));
     }
-    if !about.iter().all(|part| patterns::meant(part, PARTS).is_some()) {
+    if !about.iter().all(|part| syntax::expand_abbreviation(part, PARTS).is_some()) {
         println!("Error parsing options");
-        return Err(misused());
+        return Err(usage_error());
     }
-    let words = Words {
+    let words = Messages {
         command: "volume statedump",
         done: "volume statedump: success\n",
         element: Some("volStatedump"),
         output: "Volume statedump successful",
         refused: None,
     };
-    tell(gluster, &Request::Statedump { volume: name.to_owned() }, &words)
+    execute_and_format(gluster, &Request::Statedump { volume: name.to_owned() }, &words)
 }
 
 /// Splits off a trailing `force`.
-fn forced<'a>(words: &'a [&'a str]) -> (&'a [&'a str], bool) {
+fn split_force<'a>(words: &'a [&'a str]) -> (&'a [&'a str], bool) {
     match words {
         [words @ .., "force"] => (words, true),
         words => (words, false),
     }
 }
 
-fn create(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
+fn create(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     names::check(name)?;
-    let (Copies { replicas, has_arbiter }, words) = bricks::copies(words)?;
-    bricks::confirm_two(gluster, replicas, words)?;
-    let (words, force) = forced(words);
+    let (ReplicaOptions { replicas, has_arbiter }, words) = bricks::parse_replica_options(words)?;
+    bricks::confirm_replica_2(gluster, replicas, words)?;
+    let (words, force) = split_force(words);
     let done = if gluster.is_era_2013 {
         format!("Creation of volume {name} has been successful. Please start the volume to access data.\n")
     } else {
@@ -174,23 +174,23 @@ fn create(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failu
         volume: name.to_owned(),
         replicas: replicas.unwrap_or(1),
         has_arbiter,
-        bricks: bricks::all(words)?,
+        bricks: bricks::parse_bricks(words)?,
         force: force || gluster.forces_bricks(),
     };
-    tell_of(gluster, &request, "create", "volCreate", name, &done)
+    execute_on_volume(gluster, &request, "create", "volCreate", name, &done)
 }
 
-fn start(gluster: &Gluster, name: &str, force: bool) -> Result<String, Failure> {
+fn start(gluster: &Cli, name: &str, force: bool) -> Result<String, Failure> {
     let done = if gluster.is_era_2013 {
         format!("Starting volume {name} has been successful\n")
     } else {
         format!("volume start: {name}: success\n")
     };
     let request = Request::Start { volume: name.to_owned(), force };
-    tell_of(gluster, &request, "start", "volStart", name, &done)
+    execute_on_volume(gluster, &request, "start", "volStart", name, &done)
 }
 
-fn stop(gluster: &Gluster, name: &str, force: bool) -> Result<String, Failure> {
+fn stop(gluster: &Cli, name: &str, force: bool) -> Result<String, Failure> {
     gluster.confirm("Stopping volume will make its data inaccessible. Do you want to continue?")?;
     let done = if gluster.is_era_2013 {
         format!("Stopping volume {name} has been successful\n")
@@ -198,10 +198,10 @@ fn stop(gluster: &Gluster, name: &str, force: bool) -> Result<String, Failure> {
         format!("volume stop: {name}: success\n")
     };
     let request = Request::Stop { volume: name.to_owned(), force };
-    tell_of(gluster, &request, "stop", "volStop", name, &done)
+    execute_on_volume(gluster, &request, "stop", "volStop", name, &done)
 }
 
-fn delete(gluster: &Gluster, name: &str) -> Result<String, Failure> {
+fn delete(gluster: &Cli, name: &str) -> Result<String, Failure> {
     gluster
         .confirm("Deleting volume will erase all information about the volume. Do you want to continue?")?;
     let done = if gluster.is_era_2013 {
@@ -210,94 +210,97 @@ fn delete(gluster: &Gluster, name: &str) -> Result<String, Failure> {
         format!("volume delete: {name}: success\n")
     };
     let request = Request::Delete { volume: name.to_owned() };
-    tell_of(gluster, &request, "delete", "volDelete", name, &done)
+    execute_on_volume(gluster, &request, "delete", "volDelete", name, &done)
 }
 
-fn add_brick(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
-    let (Copies { replicas, has_arbiter }, words) = bricks::copies(words)?;
-    bricks::confirm_two(gluster, replicas, words)?;
-    let (words, force) = forced(words);
+fn add_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
+    let (ReplicaOptions { replicas, has_arbiter }, words) = bricks::parse_replica_options(words)?;
+    bricks::confirm_replica_2(gluster, replicas, words)?;
+    let (words, force) = split_force(words);
     let request = Request::AddBricks {
         volume: name.to_owned(),
         replicas,
         has_arbiter,
-        bricks: bricks::all(words)?,
+        bricks: bricks::parse_bricks(words)?,
         force: force || gluster.forces_bricks(),
     };
-    let words = Words {
+    let words = Messages {
         command: "volume add-brick",
         done: "volume add-brick: success\n",
         element: Some("volAddBrick"),
         output: "Add Brick successful",
         refused: None,
     };
-    tell(gluster, &request, &words)
+    execute_and_format(gluster, &request, &words)
 }
 
-fn sync(gluster: &Gluster, host: &str, name: Option<&str>) -> Result<String, Failure> {
+fn sync(gluster: &Cli, host: &str, name: Option<&str>) -> Result<String, Failure> {
     gluster.confirm(
         "Sync volume may make data inaccessible while the sync is in progress. Do you want to continue?",
     )?;
-    let words = Words {
+    let words = Messages {
         command: "volume sync",
         done: "volume sync: success\n",
         element: Some("volSync"),
         output: "volume sync: success",
         refused: None,
     };
-    tell(gluster, &Request::Sync { host: host.to_owned(), volume: name.map(str::to_owned) }, &words)
+    execute_and_format(
+        gluster,
+        &Request::Sync { host: host.to_owned(), volume: name.map(str::to_owned) },
+        &words,
+    )
 }
 
 /// Sends a `replace-brick` or `reset-brick` request and formats its result.
-fn tell_of_brick(gluster: &Gluster, request: &Request, command: &str, what: &str) -> Result<String, Failure> {
+fn execute_on_brick(gluster: &Cli, request: &Request, command: &str, what: &str) -> Result<String, Failure> {
     let output = format!("{command} {what} operation successful");
-    let words = Words {
+    let words = Messages {
         command: &format!("volume {command}"),
         done: &format!("volume {command}: success: {output}\n"),
         element: None,
         output: &output,
         refused: None,
     };
-    tell(gluster, request, &words)
+    execute_and_format(gluster, request, &words)
 }
 
-fn replace_brick(
-    gluster: &Gluster,
-    name: &str,
-    old: &str,
-    new: &str,
-    rest: &[&str],
-) -> Result<String, Failure> {
-    let [verb, force] = rest else { return Err(misused()) };
-    let (volume, old, new) = (name.to_owned(), bricks::one(old)?, bricks::one(new)?);
+fn replace_brick(gluster: &Cli, name: &str, old: &str, new: &str, rest: &[&str]) -> Result<String, Failure> {
+    let [verb, force] = rest else { return Err(usage_error()) };
+    let (volume, old, new) = (name.to_owned(), bricks::require_brick(old)?, bricks::require_brick(new)?);
     if [*verb, *force] != ["commit", "force"] {
-        return Err(Failure::Misused(format!(
+        return Err(Failure::Usage(format!(
             "Invalid option '{verb}' '{force}' for replace-brick. Please enter valid replace-brick command"
         )));
     }
-    tell_of_brick(gluster, &Request::ReplaceBrick { volume, old, new }, "replace-brick", "commit force")
+    execute_on_brick(gluster, &Request::ReplaceBrick { volume, old, new }, "replace-brick", "commit force")
 }
 
-fn reset_brick(gluster: &Gluster, name: &str, old: &str, rest: &[&str]) -> Result<String, Failure> {
+fn reset_brick(gluster: &Cli, name: &str, old: &str, rest: &[&str]) -> Result<String, Failure> {
     let volume = name.to_owned();
     let (new, what) = match rest {
         ["start"] => {
-            let request = Request::ResetBrick { volume, brick: bricks::one(old)? };
-            return tell_of_brick(gluster, &request, "reset-brick", "start");
+            let request = Request::ResetBrick { volume, brick: bricks::require_brick(old)? };
+            return execute_on_brick(gluster, &request, "reset-brick", "start");
         }
         [new, "commit"] => (new, "commit"),
         [new, "commit", "force"] => (new, "commit force"),
         [word] | [_, word] => return Err(invalid_reset(word)),
         [_, verb, force] => return Err(invalid_reset(&format!("{verb} {force}"))),
-        _ => return Err(misused()),
+        _ => return Err(usage_error()),
     };
     let force = what != "commit";
-    let request = Request::CommitBrick { volume, old: bricks::one(old)?, new: bricks::one(new)?, force };
-    tell_of_brick(gluster, &request, "reset-brick", what)
+    let request = Request::CommitBrick {
+        volume,
+        old: bricks::require_brick(old)?,
+        new: bricks::require_brick(new)?,
+        force,
+    };
+    execute_on_brick(gluster, &request, "reset-brick", what)
 }
 
 fn invalid_reset(words: &str) -> Failure {
-    Failure::Misused(format!(
+    Failure::Usage(format!(
         "Invalid option '{words}' for reset-brick. Please enter valid reset-brick command"
     ))
 }

@@ -1,6 +1,6 @@
 //! Formats responses as XML, byte for byte as GlusterFS 10.3 does.
 
-use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessStatus, Role};
+use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus};
 use gluster_engine::pool::Volume;
 use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{OPERATIONS, Period};
@@ -68,7 +68,7 @@ pub fn done(inside: Vec<Node>) -> String {
 }
 
 /// A document that has only a result and a message.
-pub fn said(is_done: bool, text: &str) -> String {
+pub fn message(is_done: bool, text: &str) -> String {
     outcome(is_done, text, Vec::new())
 }
 
@@ -78,7 +78,7 @@ pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
 }
 
 /// A document with `cliOp` and `output` elements, which reports failure if there is a refusal.
-pub fn answered(command: &str, output: &str, refusal: Option<&str>) -> String {
+pub fn operation_result(command: &str, output: &str, refusal: Option<&str>) -> String {
     let inside = vec![text("cliOp", command), text("output", output)];
     match refusal {
         None => done(inside),
@@ -87,7 +87,7 @@ pub fn answered(command: &str, output: &str, refusal: Option<&str>) -> String {
 }
 
 /// The success document of `volume create`, `start`, `stop` or `delete`, which names the volume.
-pub fn named(command: &'static str, volume: &Volume) -> String {
+pub fn volume_result(command: &'static str, volume: &Volume) -> String {
     done(vec![group(command, [group("volume", [text("name", &volume.name), text("id", volume.id)])])])
 }
 
@@ -105,7 +105,7 @@ pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
 fn volume_info(volume: &Volume) -> Node {
     /// The offset that upstream's `get_vol_type` adds for a distributed-replicated volume.
     const DISTRIBUTED: u32 = 5;
-    let number = match (volume.is_replicated(), volume.sets() > 1) {
+    let number = match (volume.is_replicated(), volume.subvolume_count() > 1) {
         (false, _) => 0,
         (true, is_distributed) => 2 + if is_distributed { DISTRIBUTED } else { 0 },
     };
@@ -128,13 +128,13 @@ fn volume_info(volume: &Volume) -> Node {
             text("statusStr", volume.state),
             text("snapshotCount", 0),
             text("brickCount", volume.bricks.len()),
-            text("distCount", volume.sets()),
+            text("distCount", volume.subvolume_count()),
             text("replicaCount", volume.replicas),
             text("arbiterCount", u8::from(volume.has_arbiter)),
             text("disperseCount", 0),
             text("redundancyCount", 0),
             text("type", number),
-            text("typeStr", volume.kind()),
+            text("typeStr", volume.type_name()),
             text("transport", 0),
             group("bricks", volume.bricks.iter().enumerate().map(brick)),
             text("optCount", volume.options.len()),
@@ -145,7 +145,7 @@ fn volume_info(volume: &Volume) -> Node {
 
 /// The view that `volume status` shows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum About {
+pub enum StatusView {
     /// The process table, which is the default.
     Processes,
     /// `detail`: the bricks' file systems.
@@ -157,18 +157,19 @@ pub enum About {
 }
 
 /// The document of `volume status`, from each volume's name, processes and task.
-pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], about: About) -> String {
+pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], view: StatusView) -> String {
     let volumes = volumes.iter().map(|(name, processes, task)| {
         let mut nodes = vec![text("volName", name)];
-        if about != About::Tasks {
+        if view != StatusView::Tasks {
             // A self-heal daemon has no clients and no disk.
-            let shown =
-                |status: &&ProcessStatus| about == About::Processes || matches!(status.role, Role::Brick(_));
+            let shown = |status: &&ProcessStatus| {
+                view == StatusView::Processes || matches!(status.role, ProcessRole::Brick(_))
+            };
             let shown: Vec<&ProcessStatus> = processes.iter().filter(shown).collect();
             nodes.push(text("nodeCount", shown.len()));
-            nodes.extend(shown.into_iter().map(|status| process(status, about)));
+            nodes.extend(shown.into_iter().map(|status| process(status, view)));
         }
-        if matches!(about, About::Processes | About::Tasks | About::Clients) {
+        if matches!(view, StatusView::Processes | StatusView::Tasks | StatusView::Clients) {
             nodes.push(group("tasks", task.iter().map(crate::tasks::xml_summary)));
         }
         group("volume", nodes)
@@ -176,10 +177,10 @@ pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], about
     done(vec![group("volStatus", [group("volumes", volumes)])])
 }
 
-fn process(status: &ProcessStatus, about: About) -> Node {
+fn process(status: &ProcessStatus, view: StatusView) -> Node {
     let (host, path) = match &status.role {
-        Role::Brick(place) => (place.host.as_str(), place.path.as_str()),
-        Role::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
+        ProcessRole::Brick(place) => (place.host.as_str(), place.path.as_str()),
+        ProcessRole::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
     };
     let port = match status.pid {
         Some(_) if status.port != 0 => status.port.to_string(),
@@ -194,7 +195,7 @@ fn process(status: &ProcessStatus, about: About) -> Node {
         group("ports", [text("tcp", &port), text("rdma", "N/A")]),
         text("pid", status.pid.map_or(-1, i64::from)),
     ];
-    if let (About::Disks, Some(disk)) = (about, &status.disk) {
+    if let (StatusView::Disks, Some(disk)) = (view, &status.disk) {
         nodes.extend([
             text("sizeTotal", disk.total_bytes),
             text("sizeFree", disk.free_bytes),
@@ -207,7 +208,7 @@ fn process(status: &ProcessStatus, about: About) -> Node {
             text("inodesFree", disk.free_inodes),
         ]);
     }
-    if about == About::Clients {
+    if view == StatusView::Clients {
         let clients = status.clients.iter().map(|client| {
             group(
                 "client",
@@ -268,12 +269,12 @@ pub fn profile(
     let mut nodes = vec![text("volname", name), text("profileOp", operation)];
     if let Some(bricks) = bricks {
         nodes.push(text("brickCount", bricks.len()));
-        nodes.extend(bricks.iter().map(|told| {
-            let mut nodes = vec![text("brickName", &told.brick)];
-            if told.is_cleared {
+        nodes.extend(bricks.iter().map(|statistics| {
+            let mut nodes = vec![text("brickName", &statistics.brick)];
+            if statistics.is_cleared {
                 nodes.push(text("clearStats", "Cleared stats."));
             }
-            nodes.extend(told.periods.iter().map(period_of));
+            nodes.extend(statistics.periods.iter().map(period_of));
             group("brick", nodes)
         }));
     }
@@ -297,8 +298,8 @@ fn period_of(period: &Period) -> Node {
                 text("name", OPERATIONS.get(calls.operation).copied().unwrap_or_default()),
                 text("hits", calls.count),
                 time("avgLatency", calls.mean_ns),
-                time("minLatency", calls.least_ns),
-                time("maxLatency", calls.most_ns),
+                time("minLatency", calls.min_ns),
+                time("maxLatency", calls.max_ns),
             ],
         )
     });
@@ -315,28 +316,28 @@ fn period_of(period: &Period) -> Node {
 }
 
 /// The document of `volume top`. `ranking` is a `gf1_cli_top_op`.
-pub fn top(with: u32, told: &[BrickStatistics]) -> String {
-    let bricks = told.iter().map(|told| {
-        let mut nodes = vec![text("name", &told.brick), text("members", told.busiest.len())];
-        if let Some((now, most, most_at)) = &told.open_files {
+pub fn top(ranking: u32, statistics: &[BrickStatistics]) -> String {
+    let bricks = statistics.iter().map(|statistics| {
+        let mut nodes = vec![text("name", &statistics.brick), text("members", statistics.busiest.len())];
+        if let Some((now, most, most_at)) = &statistics.open_files {
             nodes.push(text("currentOpen", now));
             nodes.push(text("maxOpen", most));
             nodes.push(text("maxOpenTime", most_at));
         }
-        if let Some((speed, microseconds)) = told.speed {
+        if let Some((speed, microseconds)) = statistics.speed {
             nodes.push(text("throughput", format!("{speed:.6}")));
             nodes.push(text("timeTaken", format!("{microseconds:.6}")));
         }
-        nodes.extend(told.busiest.iter().map(|file| {
+        nodes.extend(statistics.busiest.iter().map(|file| {
             let mut inside = vec![text("filename", &file.path), text("count", file.value)];
-            if with >= READ_PERF {
+            if ranking >= READ_PERF {
                 inside.push(text("time", crate::text::time(file.at)));
             }
             group("file", inside)
         }));
         group("brick", nodes)
     });
-    let mut nodes = vec![text("brickCount", told.len()), text("topOp", with)];
+    let mut nodes = vec![text("brickCount", statistics.len()), text("topOp", ranking)];
     nodes.extend(bricks);
     done(vec![group("volTop", nodes)])
 }

@@ -4,12 +4,12 @@
 mod capture;
 
 use gluster_engine::admin::{
-    BrickStatistics, ClientStatus, DiskStatus, PeerStatus, Place, ProcessStatus, Role,
+    BrickSpec, BrickStatistics, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus,
 };
 use gluster_engine::options;
-use gluster_engine::pool::{Brick, State, Volume, standard_options};
-use gluster_format::statistics::{Calls, OPERATIONS, Period};
-use gluster_tools::xml::About;
+use gluster_engine::pool::{Brick, Volume, VolumeState, default_options};
+use gluster_format::statistics::{FopStats, OPERATIONS, Period};
+use gluster_tools::xml::StatusView;
 use gluster_tools::{text, xml};
 
 use capture::{PATH, SERVERS, host, id};
@@ -27,7 +27,7 @@ fn volume() -> Volume {
         path: PATH.into(),
         id: format!("webData-client-{number}"),
     });
-    let mut options = standard_options(true);
+    let mut options = default_options(true);
     options.insert(0, ("auth.allow".into(), "192.168.50.*".into()));
     Volume {
         name: "webData".into(),
@@ -40,7 +40,7 @@ fn volume() -> Volume {
         password: String::new(),
         task: None,
         preserved: Vec::new(),
-        state: State::Started,
+        state: VolumeState::Started,
         version: 3,
     }
 }
@@ -63,12 +63,12 @@ fn statistics() -> BrickStatistics {
         ("LOOKUP", 8, 1012438.62, 104114.0, 6319742.0),
     ];
     let number = |name: &str| OPERATIONS.iter().position(|own| *own == name).expect("an operation");
-    let calls = calls.map(|(name, count, mean_ns, least_ns, most_ns)| Calls {
+    let calls = calls.map(|(name, count, mean_ns, min_ns, max_ns)| FopStats {
         operation: number(name),
         count,
         mean_ns,
-        least_ns,
-        most_ns,
+        min_ns,
+        max_ns,
     });
     let mut period = Period {
         duration_s: 1157,
@@ -82,7 +82,7 @@ fn statistics() -> BrickStatistics {
     period.writes[1..18]
         .copy_from_slice(&[26, 2, 22, 70, 23, 43, 65, 148, 461, 619, 502, 80834, 272, 179, 78, 71, 3079]);
     BrickStatistics {
-        brick: Place { host: host(3), path: PATH.into() },
+        brick: BrickSpec { host: host(3), path: PATH.into() },
         is_cleared: false,
         periods: vec![period],
         open_files: None,
@@ -97,7 +97,7 @@ fn processes(healers: [(usize, u32); 4]) -> Vec<ProcessStatus> {
     let free = [186_362, 186_362, 186_272, 186_272];
     let mut all: Vec<ProcessStatus> = (0..4)
         .map(|number| ProcessStatus {
-            role: Role::Brick(Place { host: host(number), path: PATH.into() }),
+            role: ProcessRole::Brick(BrickSpec { host: host(number), path: PATH.into() }),
             server: id(SERVERS[number]),
             host: host(number),
             pid: Some(bricks[number].1),
@@ -114,18 +114,18 @@ fn processes(healers: [(usize, u32); 4]) -> Vec<ProcessStatus> {
                 free_inodes: free[number],
             }),
             clients: Vec::new(),
-            noted: None,
+            pending_heals: None,
         })
         .collect();
     all.extend(healers.map(|(number, pid)| ProcessStatus {
-        role: Role::SelfHeal,
+        role: ProcessRole::SelfHeal,
         server: id(SERVERS[number]),
         host: if number == 0 { "localhost".into() } else { host(number) },
         pid: Some(pid),
         port: 0,
         disk: None,
         clients: Vec::new(),
-        noted: None,
+        pending_heals: None,
     }));
     all
 }
@@ -138,15 +138,15 @@ fn volume_info() {
 
 #[test]
 fn volume_info_of_2013() {
-    let said = text::info(&volume(), true);
-    assert!(said.ends_with("Options Reconfigured:\nauth.allow: 192.168.50.*\n"), "{said}");
-    assert!(!said.contains("Volume ID") && !said.contains("Snapshot"), "{said}");
+    let output = text::info(&volume(), true);
+    assert!(output.ends_with("Options Reconfigured:\nauth.allow: 192.168.50.*\n"), "{output}");
+    assert!(!output.contains("Volume ID") && !output.contains("Snapshot"), "{output}");
 }
 
 #[test]
 fn volume_get_all() {
     assert_eq!(
-        text::options(options::listed(&volume().options, "all").expect("options").into_iter()),
+        text::options(options::list(&volume().options, "all").expect("options").into_iter()),
         captured!("volume-get-all")
     );
 }
@@ -154,12 +154,12 @@ fn volume_get_all() {
 #[test]
 fn volume_status() {
     let listed = processes([(0, 155), (2, 99), (3, 99), (1, 99)]);
-    let said = text::status("webData", &listed) + " \n" + &text::tasks("webData", None);
-    assert_eq!(said, captured!("volume-status"));
+    let output = text::status("webData", &listed) + " \n" + &text::tasks("webData", None);
+    assert_eq!(output, captured!("volume-status"));
     assert_eq!(text::detail("webData", &listed), captured!("volume-status-detail"));
     let listed = processes([(0, 155), (3, 99), (2, 99), (1, 99)]);
     assert_eq!(
-        xml::status(&[("webData".into(), listed, None)], About::Processes),
+        xml::status(&[("webData".into(), listed, None)], StatusView::Processes),
         captured!("volume-status-xml")
     );
 }
@@ -170,7 +170,7 @@ fn clients_of_a_volume() {
     let captured = captured!("volume-status-clients");
     let mut bricks = captured.split("Brick : ").skip(1);
     let mut listed = processes([(0, 155), (2, 99), (3, 99), (1, 99)]);
-    for status in listed.iter_mut().filter(|status| matches!(status.role, Role::Brick(_))) {
+    for status in listed.iter_mut().filter(|status| matches!(status.role, ProcessRole::Brick(_))) {
         let rows = bricks.next().expect("a brick").lines().skip(4).take_while(|line| !line.starts_with('-'));
         status.clients = rows
             .map(|row| {
@@ -197,6 +197,6 @@ fn servers() {
 }
 
 #[test]
-fn what_a_brick_has_to_do() {
+fn volume_profile_info() {
     assert_eq!(text::profile(&statistics()), captured!("volume-profile-info"));
 }

@@ -19,11 +19,9 @@ pub fn write(page: &mut Page) {
     for section in [Section::Net, Section::Disk, Section::Options, Section::Startup, Section::Handlers] {
         page.push(Block::Subheading(section.name().to_owned()));
         for option in of_section(section) {
-            let mut text = if option.kind == Kind::Forgotten {
-                "Obsolete".to_owned()
-            } else {
-                option_help::help(option)
-            } + ".";
+            let mut text =
+                if option.kind == Kind::Obsolete { "Obsolete".to_owned() } else { option_help::help(option) }
+                    + ".";
             text.extend(option.name_83.map(|name| format!(" Called `{name}` in 8.3.")));
             text.extend(option.syncer_83.then_some(" Also accepted in a `syncer` section."));
             text.extend((option.support != Support::Implemented).then(|| format!(" {}", option.support)));

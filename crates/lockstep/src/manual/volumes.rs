@@ -1,7 +1,7 @@
 //! The page of volume options, from the table that validates them.
 
-use gluster_engine::options::{self, Check, Default, VolumeOption};
-use gluster_engine::store::{COMPANIONS, File};
+use gluster_engine::options::{self, Default, ValueType, VolumeOption};
+use gluster_engine::store::{COMPANIONS, FileKind};
 use support::{Risk, Support};
 
 use super::page::{Block, Page};
@@ -44,7 +44,7 @@ pub fn write(page: &mut Page) {
 fn store(page: &mut Page) {
     page.heading("Files of glusterd");
     page.text("A key that is not implemented keeps its value. `*` stands for any text; the first key that fits counts.");
-    for file in File::ALL {
+    for file in FileKind::ALL {
         page.push(Block::Subheading(file.path().to_owned()));
         for (key, support, accepted) in file.keys() {
             page.define(*key, describe(*support, accepted));
@@ -73,20 +73,20 @@ fn values(option: &VolumeOption) -> String {
         (_, i64::MAX) => format!("{what}, at least {min}"),
         _ => format!("{what} from {min} to {max}"),
     };
-    let values = match option.check {
-        Check::Any => "not validated".to_owned(),
-        Check::Boolean => "`on` or `off`".to_owned(),
-        Check::Int(min, max) => range("an integer", min, max),
-        Check::Size(min, max) => range("bytes", min, max),
-        Check::Seconds(min, max) => range("seconds", min, max),
-        Check::Percent => "a percentage".to_owned(),
-        Check::PercentOrSize => "a percentage or a size".to_owned(),
-        Check::Path => "an absolute path".to_owned(),
-        Check::Addresses => "comma-separated hosts or addresses, with `*` as a wildcard".to_owned(),
-        Check::OneOf(words) => format!("`{}`", words.join("`, `")),
+    let values = match option.value_type {
+        ValueType::Any => "not validated".to_owned(),
+        ValueType::Boolean => "`on` or `off`".to_owned(),
+        ValueType::Int(min, max) => range("an integer", min, max),
+        ValueType::Size(min, max) => range("bytes", min, max),
+        ValueType::Seconds(min, max) => range("seconds", min, max),
+        ValueType::Percent => "a percentage".to_owned(),
+        ValueType::PercentOrSize => "a percentage or a size".to_owned(),
+        ValueType::Path => "an absolute path".to_owned(),
+        ValueType::Addresses => "comma-separated hosts or addresses, with `*` as a wildcard".to_owned(),
+        ValueType::OneOf(words) => format!("`{}`", words.join("`, `")),
     };
     match option.default {
-        Default::Graph(value) | Default::Own(value) if !value.is_empty() => {
+        Default::Volfile(value) | Default::Translator(value) if !value.is_empty() => {
             format!("Value: {values}. Default: `{value}`.")
         }
         _ => format!("Value: {values}."),

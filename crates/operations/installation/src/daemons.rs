@@ -119,7 +119,7 @@ pub fn terminate(is_chosen: impl Fn(&Daemon) -> bool) -> anyhow::Result<()> {
             Err(errno) => return Err(errno).context(format!("SIGTERM to process {pid}")),
         }
     }
-    chosen.iter().try_for_each(Daemon::await_exit)
+    chosen.iter().try_for_each(Daemon::wait_for_exit)
 }
 
 impl Daemon {
@@ -129,9 +129,14 @@ impl Daemon {
     }
 
     /// Waits for the process to exit, and fails after `system::TIMEOUT`.
-    pub fn await_exit(&self) -> anyhow::Result<()> {
+    pub fn wait_for_exit(&self) -> anyhow::Result<()> {
         retry(|| {
-            ensure!(!self.is_running(), "{} (process {}) did not exit in time: see its log", self.kind, self.pid);
+            ensure!(
+                !self.is_running(),
+                "{} (process {}) did not exit in time: see its log",
+                self.kind,
+                self.pid
+            );
             Ok(())
         })
     }

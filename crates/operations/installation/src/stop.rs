@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, Parser};
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, unpack};
 use cluster_resources::admin::{Reply, Request};
 use rustix::mount::{UnmountFlags, unmount};
 
 use crate::daemons::{self, Daemon, Kind};
 use crate::mounts;
-use crate::system::{POLL, ask, has_systemd, output, require_root, retry, systemctl};
+use crate::system::{POLL, call, has_systemd, output, require_root, retry, systemctl};
 
 /// How long a busy mount is retried once systemd is stopping nothing else that could release it.
 const BUSY_GRACE: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ fn stop_mounts() -> anyhow::Result<()> {
             }
         }
         if busy.is_empty() {
-            return await_unmounted(&daemons);
+            return wait_for_unmounted_daemons(&daemons);
         }
         if other_units_are_stopping() {
             deadline = Instant::now() + BUSY_GRACE;
@@ -92,20 +92,20 @@ fn stop_mounts() -> anyhow::Result<()> {
 
 /// Waits until the daemons of unmounted file systems have exited. umount(2) returns before a daemon has
 /// released its locks and left its lockspace.
-fn await_unmounted(daemons: &[Daemon]) -> anyhow::Result<()> {
+fn wait_for_unmounted_daemons(daemons: &[Daemon]) -> anyhow::Result<()> {
     let mounted = mounts::dependent(daemons)?;
     daemons
         .iter()
         .filter(|daemon| {
             is_mount_daemon(daemon) && !mounted.iter().any(|mount| mounts::serves(daemon, mount))
         })
-        .try_for_each(Daemon::await_exit)
+        .try_for_each(Daemon::wait_for_exit)
 }
 
 /// The mount points of the cluster's `Filesystem` resources. The cluster unmounts them itself, after it has
 /// stopped the resources that use them.
 fn cluster_directories() -> Vec<PathBuf> {
-    let cib = retry(|| match ask(&cluster_conf::resources_socket(), &Request::Status) {
+    let cib = retry(|| match call(&cluster_conf::resources_socket(), &Request::Status) {
         // Both cases are retried: they occur while the coordinator changes, for example because it is
         // shutting down too.
         Ok(Reply::Status(status)) => Element::parse(&status.cib).map(Some).ok().context("no CIB yet"),
@@ -113,7 +113,7 @@ fn cluster_directories() -> Vec<PathBuf> {
         Err(_) => Ok(None),
     });
     let Ok(Some(cib)) = cib else { return Vec::new() };
-    let primitives = meaning(&cib).configuration.primitives;
+    let primitives = unpack(&cib).configuration.primitives;
     let file_systems = primitives.iter().filter(|primitive| primitive.agent == "Filesystem");
     file_systems.filter_map(|primitive| primitive.parameters.get("directory").map(PathBuf::from)).collect()
 }
@@ -128,7 +128,7 @@ fn other_units_are_stopping() -> bool {
 
 /// Finds another program that has a DRBD device open, as a virtual machine does. Returns its process id and
 /// the device.
-fn mirror_user() -> Option<(OsString, PathBuf)> {
+fn drbd_device_user() -> Option<(OsString, PathBuf)> {
     fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
         fs::read_to_string(process.path().join("comm")).ok().filter(|name| name != "lockstep\n")?;
         let descriptors = fs::read_dir(process.path().join("fd")).ok()?.flatten();
@@ -147,11 +147,11 @@ fn stop_daemons() -> anyhow::Result<()> {
         points.join(", ")
     );
     if daemons.iter().any(|daemon| daemon.kind == Kind::Drbd)
-        && let Some((pid, device)) = mirror_user()
+        && let Some((pid, device)) = drbd_device_user()
     {
         bail!("nothing was stopped, because process {} has {} open", pid.display(), device.display());
     }
-    await_unmounted(&daemons)?;
+    wait_for_unmounted_daemons(&daemons)?;
     if has_systemd() {
         let services: Vec<String> = daemons.iter().filter_map(Daemon::service).collect();
         let mut words = vec!["stop", "lockstep-*.service"];

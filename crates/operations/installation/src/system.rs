@@ -28,13 +28,14 @@ pub fn has_systemd() -> bool {
 
 /// Runs a program and returns its trimmed standard output. If it fails, the error carries its standard error.
 pub fn output(program: &str, args: &[&str]) -> anyhow::Result<String> {
-    let ended = Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
-    if !ended.status.success() {
-        let said = String::from_utf8_lossy(&ended.stderr);
-        ensure!(!said.trim().is_empty(), "`{program} {}` failed: {}", args.join(" "), ended.status);
-        anyhow::bail!("{}", said.trim());
+    let finished =
+        Command::new(program).args(args).output().with_context(|| format!("cannot run {program}"))?;
+    if !finished.status.success() {
+        let stderr = String::from_utf8_lossy(&finished.stderr);
+        ensure!(!stderr.trim().is_empty(), "`{program} {}` failed: {}", args.join(" "), finished.status);
+        anyhow::bail!("{}", stderr.trim());
     }
-    Ok(String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+    Ok(String::from_utf8_lossy(&finished.stdout).trim().to_owned())
 }
 
 /// Runs systemctl(1) and returns its output.
@@ -43,7 +44,7 @@ pub fn systemctl(args: &[&str]) -> anyhow::Result<String> {
 }
 
 /// Sends one request to a control socket and returns the reply.
-pub fn ask<R: DeserializeOwned>(socket: &Path, request: &impl Serialize) -> anyhow::Result<R> {
+pub fn call<R: DeserializeOwned>(socket: &Path, request: &impl Serialize) -> anyhow::Result<R> {
     let mut client = Client::connect(socket, TIMEOUT)?;
     client.set_answer_timeout(Some(TIMEOUT))?;
     Ok(client.call(request)?)

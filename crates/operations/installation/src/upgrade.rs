@@ -1,7 +1,7 @@
 //! `lockstep upgrade`: switches running daemons to the installed binary where applications see only a pause.
 
 mod brick;
-mod mirror;
+mod drbd;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -95,11 +95,11 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::SelfHeal if !daemon.is_running() => {}
         _ if !daemon.is_running() => return Ok(()),
         Kind::Drbd => {
-            mirror::check_restart()?;
+            drbd::check_restart()?;
             hand_over(&["drbd", "upgrade"])?;
-            daemon.await_exit()?;
+            daemon.wait_for_exit()?;
             // The successor answers once it has taken all devices over.
-            mirror::status()?;
+            drbd::status()?;
         }
         Kind::Gfs2(device) => hand_over(&["gfs2", "upgrade", device])?,
         Kind::GlusterMount(point) => hand_over(&["mount.glusterfs", "--upgrade", &point.to_string_lossy()])?,
@@ -119,7 +119,7 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
         Kind::Cluster => bail!("a restart stops this node's resources and gives up its locks"),
         Kind::Witness => bail!("a node that depends on its vote would lose quorum"),
     }
-    daemon.await_exit()?;
+    daemon.wait_for_exit()?;
     retry(|| {
         let is_successor = |other: &Daemon| other.kind == daemon.kind && !other.is_outdated;
         ensure!(

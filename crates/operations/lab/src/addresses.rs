@@ -12,7 +12,7 @@ const FIRST_HOST: u128 = 2;
 
 /// The addresses that are unavailable to a new interface.
 #[derive(Clone, Copy, Debug)]
-pub struct Taken<'a> {
+pub struct Allocated<'a> {
     /// The lab's existing servers.
     pub servers: &'a [Server],
     /// The new server's interfaces that already have addresses.
@@ -21,7 +21,7 @@ pub struct Taken<'a> {
     pub server: &'a str,
 }
 
-impl<'a> Taken<'a> {
+impl<'a> Allocated<'a> {
     /// Returns the name of the server with an interface on `network` that satisfies `has`.
     fn owner(&self, network: &Network, has: impl Fn(&Nic) -> bool) -> Option<&'a str> {
         let on_it = |nics: &[Nic]| nics.iter().any(|nic| nic.network == network.id && has(nic));
@@ -32,8 +32,8 @@ impl<'a> Taken<'a> {
     }
 }
 
-fn refused<T>(mistake: String) -> Result<T> {
-    Err(Error::refused(format!("boot: {mistake}")))
+fn refused<T>(message: String) -> Result<T> {
+    Err(Error::refused(format!("boot: {message}")))
 }
 
 /// Allocates an IPv4 address: `wanted` if given, else the tutorial's host number for this server, else the
@@ -41,7 +41,7 @@ fn refused<T>(mistake: String) -> Result<T> {
 ///
 /// # Errors
 /// The requested address is outside the network or in use, or the network is full.
-pub fn v4(taken: &Taken<'_>, network: &Network, wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
+pub fn allocate_v4(taken: &Allocated<'_>, network: &Network, wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let Network { label, cidr, .. } = network;
     let owner = |address: Ipv4Addr| taken.owner(network, |nic| nic.address == address);
     if let Some(address) = wanted {
@@ -75,8 +75,8 @@ pub fn v4(taken: &Taken<'_>, network: &Network, wanted: Option<Ipv4Addr>) -> Res
 ///
 /// # Errors
 /// The requested address is outside the network or in use, or the network is full.
-pub fn v6(
-    taken: &Taken<'_>,
+pub fn allocate_v6(
+    taken: &Allocated<'_>,
     network: &Network,
     beside: Ipv4Addr,
     wanted: Option<Ipv6Addr>,
@@ -126,7 +126,7 @@ pub fn v6(
 mod tests {
     use uuid::Uuid;
 
-    use super::{Taken, v4, v6};
+    use super::{Allocated, allocate_v4, allocate_v6};
     use crate::state::{Network, Nic, Server};
 
     fn network(v4: &str, v6: Option<&str>) -> Network {
@@ -139,12 +139,12 @@ mod tests {
     }
 
     /// Allocates addresses to servers with these names, in order, until the network is full.
-    fn given(network: &Network, names: &[&str]) -> (Vec<Server>, Vec<String>) {
+    fn allocate_all(network: &Network, names: &[&str]) -> (Vec<Server>, Vec<String>) {
         let (mut servers, mut given) = (Vec::new(), Vec::new());
         for name in names {
-            let taken = Taken { servers: &servers, nics: &[], server: name };
-            let Ok(address) = v4(&taken, network, None) else { break };
-            let Ok(address_v6) = v6(&taken, network, address, None) else { break };
+            let taken = Allocated { servers: &servers, nics: &[], server: name };
+            let Ok(address) = allocate_v4(&taken, network, None) else { break };
+            let Ok(address_v6) = allocate_v6(&taken, network, address, None) else { break };
             given.push(format!("{address} {}", address_v6.map_or("-".to_owned(), |v6| v6.to_string())));
             let nics = vec![Nic { network: network.id, address, address_v6, unplugged: false }];
             let (id, name, inject) = (Uuid::new_v4(), (*name).to_owned(), vec![]);
@@ -165,35 +165,36 @@ mod tests {
     #[test]
     fn addresses_are_the_tutorials_then_the_first_free() {
         let network = network("172.16.16.0/29", None);
-        let (servers, given) = given(&network, &["drbd0", "drbd1", "web", "x", "y"]);
+        let (servers, given) = allocate_all(&network, &["drbd0", "drbd1", "web", "x", "y"]);
         let expected = ["172.16.16.4 -", "172.16.16.3 -", "172.16.16.2 -", "172.16.16.5 -", "172.16.16.6 -"];
         assert_eq!(given, expected);
-        let taken = Taken { servers: &servers, nics: &[], server: "z" };
+        let taken = Allocated { servers: &servers, nics: &[], server: "z" };
         for wrong in ["172.16.16.0", "172.16.16.7", "172.16.16.9", "172.16.16.4"] {
             let wrong = wrong.parse().expect("an address");
-            assert!(v4(&taken, &network, Some(wrong)).is_err(), "{wrong} was given");
+            assert!(allocate_v4(&taken, &network, Some(wrong)).is_err(), "{wrong} was given");
         }
-        assert!(v4(&taken, &network, None).is_err(), "a full network gave an address");
+        assert!(allocate_v4(&taken, &network, None).is_err(), "a full network gave an address");
         let address = "172.16.16.1".parse().expect("an address");
-        let beside = v6(&taken, &network, address, Some("fd00::1".parse().expect("an address")));
+        let beside = allocate_v6(&taken, &network, address, Some("fd00::1".parse().expect("an address")));
         assert!(beside.is_err(), "a network without a prefix gave an IPv6 address");
     }
 
     #[test]
     fn ipv6_has_the_same_host_number_where_it_can() {
         let wide = network("10.0.0.0/16", Some("fd00:16::/64"));
-        let (servers, given_wide) = given(&wide, &["drbd0", "web"]);
+        let (servers, given_wide) = allocate_all(&wide, &["drbd0", "web"]);
         assert_eq!(given_wide, ["10.0.0.4 fd00:16::4", "10.0.0.2 fd00:16::2"]);
-        let taken = Taken { servers: &servers, nics: &[], server: "z" };
+        let taken = Allocated { servers: &servers, nics: &[], server: "z" };
         let beside = "10.0.1.3".parse().expect("an address");
-        let address = v6(&taken, &wide, beside, None).expect("there is room").expect("it has a prefix");
+        let address =
+            allocate_v6(&taken, &wide, beside, None).expect("there is room").expect("it has a prefix");
         assert_eq!(address.to_string(), "fd00:16::103");
         for wrong in ["fd00:16::", "fd00:17::2", "fd00:16::4"] {
             let wrong = wrong.parse().expect("an address");
-            assert!(v6(&taken, &wide, beside, Some(wrong)).is_err(), "{wrong} was given");
+            assert!(allocate_v6(&taken, &wide, beside, Some(wrong)).is_err(), "{wrong} was given");
         }
         let narrow = network("10.0.0.0/24", Some("fd00:16::/126"));
-        let (_, given_narrow) = given(&narrow, &["drbd0", "gluster-00", "x"]);
+        let (_, given_narrow) = allocate_all(&narrow, &["drbd0", "gluster-00", "x"]);
         assert_eq!(
             given_narrow,
             ["10.0.0.4 fd00:16::2", "10.0.0.3 fd00:16::3"],

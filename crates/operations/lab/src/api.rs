@@ -19,32 +19,32 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
-use crate::fault::server::{Fall, fell};
-use crate::life::{Life, Status};
+use crate::fault::server::{Crash, crash};
+use crate::incarnation::{Incarnation, Status};
+use crate::layout::Lab;
 use crate::netns;
-use crate::place::Lab;
 use crate::process::Process;
 use crate::servers;
 use crate::state::{Records, Server};
-use http::{Answer, Request};
+use http::{Request, Response};
 
 /// Interval between scans for newly booted servers.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The token that every login receives. A lab has one user, so credentials are not checked.
 const TOKEN: &str = "lab";
 
 /// The arguments of `lockstep lab api`.
 #[derive(Args, Debug)]
-pub struct Order {
+pub struct ApiArgs {
     /// Port on 127.0.0.1 of every server
     #[arg(long, default_value_t = 5000)]
     port: u16,
 }
 
 /// Serves the API in every running server until the lab's last server is deleted.
-pub fn run(lab: &Lab, order: &Order) -> Result<()> {
-    println!("every server reaches the cloud at http://127.0.0.1:{}/v3; press Ctrl-C to stop", order.port);
+pub fn run(lab: &Lab, args: &ApiArgs) -> Result<()> {
+    println!("every server reaches the cloud at http://127.0.0.1:{}/v3; press Ctrl-C to stop", args.port);
     let mut served: BTreeMap<Uuid, Process> = BTreeMap::new();
     loop {
         let servers = Records::load(lab)?.servers;
@@ -52,12 +52,14 @@ pub fn run(lab: &Lab, order: &Order) -> Result<()> {
             return Ok(());
         }
         for server in servers {
-            let Some(life) = Life::running(lab, server.id)? else { continue };
-            if served.get(&server.id) != Some(&life.init) && listen(lab, life.init, order.port).is_ok() {
-                served.insert(server.id, life.init);
+            let Some(incarnation) = Incarnation::running(lab, server.id)? else { continue };
+            if served.get(&server.id) != Some(&incarnation.init)
+                && listen(lab, incarnation.init, args.port).is_ok()
+            {
+                served.insert(server.id, incarnation.init);
             }
         }
-        thread::sleep(LOOK_INTERVAL);
+        thread::sleep(SCAN_INTERVAL);
     }
 }
 
@@ -77,51 +79,53 @@ fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
             if !events[0].revents().is_empty() {
                 return;
             }
-            if let Ok((caller, _)) = listener.accept() {
+            if let Ok((client, _)) = listener.accept() {
                 let lab = lab.clone();
                 // If no thread can be started, the connection closes and the client retries.
-                let _ = thread::Builder::new().spawn(move || serve(&lab, caller, port));
+                let _ = thread::Builder::new().spawn(move || serve(&lab, client, port));
             }
         }
     })?;
     Ok(())
 }
 
-fn serve(lab: &Lab, mut caller: TcpStream, port: u16) {
-    let Ok(request) = Request::read(&caller) else { return };
-    let answer = answer(lab, &request, port);
-    let _ = answer.write(&mut caller);
+fn serve(lab: &Lab, mut client: TcpStream, port: u16) {
+    let Ok(request) = Request::read(&client) else { return };
+    let response = route(lab, &request, port);
+    let _ = response.write(&mut client);
 }
 
-fn refusal(status: u16, message: &str) -> Answer {
-    Answer { status, token: None, body: json!({ "error": { "code": status, "message": message } }) }
+fn error_response(status: u16, message: &str) -> Response {
+    Response { status, token: None, body: json!({ "error": { "code": status, "message": message } }) }
 }
 
-fn answer(lab: &Lab, request: &Request, port: u16) -> Answer {
+fn route(lab: &Lab, request: &Request, port: u16) -> Response {
     let path: Vec<&str> = request.path.split('/').filter(|part| !part.is_empty()).collect();
-    let done = |body| Answer { status: 200, token: None, body };
+    let done = |body| Response { status: 200, token: None, body };
     match (request.method.as_str(), &path[..]) {
         ("POST", ["v3", "auth", "tokens"]) => {
             let endpoint = json!({ "interface": "public", "region": "lab", "url": format!("http://127.0.0.1:{port}/v2.1") });
             let body = json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
-            Answer { status: 201, token: Some(TOKEN), body }
+            Response { status: 201, token: Some(TOKEN), body }
         }
-        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => refusal(401, "missing or invalid X-Auth-Token; get one from POST /v3/auth/tokens"),
-        ("GET", ["v2.1", "servers", "detail"]) => match all(lab) {
+        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => {
+            error_response(401, "missing or invalid X-Auth-Token; get one from POST /v3/auth/tokens")
+        }
+        ("GET", ["v2.1", "servers", "detail"]) => match list_servers(lab) {
             Ok(servers) => done(json!({ "servers": servers })),
-            Err(why) => refusal(500, &why.to_string()),
+            Err(why) => error_response(500, &why.to_string()),
         },
-        ("POST", ["v2.1", "servers", id, "action"]) => match act(lab, id, &request.body) {
-            Ok(()) => Answer { status: 202, token: None, body: Value::Null },
-            Err(why) => refusal(409, &why.to_string()),
+        ("POST", ["v2.1", "servers", id, "action"]) => match server_action(lab, id, &request.body) {
+            Ok(()) => Response { status: 202, token: None, body: Value::Null },
+            Err(why) => error_response(409, &why.to_string()),
         },
-        _ => refusal(404, "the lab does not implement this method and path"),
+        _ => error_response(404, "the lab does not implement this method and path"),
     }
 }
 
-fn all(lab: &Lab) -> Result<Vec<Value>> {
+fn list_servers(lab: &Lab) -> Result<Vec<Value>> {
     let describe = |server: &Server| {
-        let status = match Life::status(Life::load(lab, server.id)?.as_ref()) {
+        let status = match Incarnation::status(Incarnation::load(lab, server.id)?.as_ref()) {
             Status::Shutoff => "SHUTOFF",
             Status::Reboot => "REBOOT",
             _ => "ACTIVE",
@@ -131,10 +135,10 @@ fn all(lab: &Lab) -> Result<Vec<Value>> {
     Records::load(lab)?.servers.iter().map(describe).collect()
 }
 
-fn act(lab: &Lab, id: &str, body: &Value) -> Result<()> {
+fn server_action(lab: &Lab, id: &str, body: &Value) -> Result<()> {
     let verbs: Vec<&String> = body.as_object().into_iter().flat_map(|body| body.keys()).collect();
     match verbs[..] {
-        [verb] if verb == "os-stop" => fell(lab, Fall::PowerCut, verb, id),
+        [verb] if verb == "os-stop" => crash(lab, Crash::PowerCut, verb, id),
         [verb] if verb == "os-start" => servers::start(lab, verb, id),
         _ => Err(Error::refused("unsupported action; the lab supports `os-start` and `os-stop`".to_owned())),
     }

@@ -33,13 +33,13 @@ pub fn text(server: &Server) -> String {
 }
 
 /// Returns the `ip -batch` commands that create the ifb device `meter`.
-pub fn links(meter: &str) -> String {
+pub fn ifb_commands(meter: &str) -> String {
     format!("link add {meter} type ifb\nlink set {meter} up\n")
 }
 
 /// Returns the `tc -batch` commands that limit `port` in both directions. The port must already have a clsact
 /// qdisc.
-pub fn rules(port: &str, meter: &str, mbit_per_s: u32) -> String {
+pub fn tc_commands(port: &str, meter: &str, mbit_per_s: u32) -> String {
     let bucket = bucket(mbit_per_s);
     let mut rules = format!("qdisc add dev {port} root {bucket}\nqdisc add dev {meter} root {bucket}\n");
     let _ = writeln!(
@@ -59,7 +59,7 @@ mod tests {
     use super::bucket;
 
     #[test]
-    fn a_bucket_holds_what_comes_between_two_ticks() {
+    fn the_burst_covers_one_timer_tick() {
         assert_eq!(bucket(20), "tbf rate 20mbit burst 65536b latency 50ms");
         assert_eq!(bucket(300), "tbf rate 300mbit burst 375000b latency 50ms");
     }

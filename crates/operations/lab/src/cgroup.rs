@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::catalog::Flavor;
-use crate::error::{Doing, Error, Result};
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::layout::Lab;
 use crate::process::Process;
-use hierarchy::{Hierarchies, Seat};
+use hierarchy::{ControllerRoot, Hierarchies};
 
 /// The child cgroup that holds a server's processes in cgroup v2.
 const SERVER: &str = "server";
@@ -36,10 +36,10 @@ pub const SESSIONS: &str = "lab-sessions.service";
 const CPU_PERIOD_US: u64 = 100_000;
 
 /// How long to wait for a stopped server's cgroup to become empty.
-const REMOVE_PATIENCE: Duration = Duration::from_secs(3);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for a cgroup to report that it is frozen.
-const FREEZE_PATIENCE: Duration = Duration::from_secs(2);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of applying one of the flavor's resource limits.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -48,7 +48,8 @@ pub enum Limit {
     /// The limit is enforced. Holds the amount, formatted for display.
     Applied(String),
     /// The limit could not be applied. Holds the reason.
-    Absent(String),
+    #[serde(rename = "absent")]
+    Unavailable(String),
 }
 
 impl Limit {
@@ -56,14 +57,14 @@ impl Limit {
     pub fn text(&self) -> String {
         match self {
             Self::Applied(amount) => amount.clone(),
-            Self::Absent(why) => format!("not limited: {why}"),
+            Self::Unavailable(why) => format!("not limited: {why}"),
         }
     }
 
     fn from_attempt(amount: String, attempt: std::result::Result<(), String>) -> Self {
         match attempt {
             Ok(()) => Self::Applied(amount),
-            Err(why) => Self::Absent(why),
+            Err(why) => Self::Unavailable(why),
         }
     }
 }
@@ -106,7 +107,7 @@ pub fn tracking() -> Option<Tracking> {
 
 /// Creates the server's cgroups and moves `pid` into them, so that they become the roots of its cgroup
 /// namespace. Errors are ignored here; [`apply_limits`] reports them when it applies the limits.
-pub fn track(lab: &Lab, server: Uuid, pid: i32) {
+pub fn join(lab: &Lab, server: Uuid, pid: i32) {
     let Ok(hierarchies) = Hierarchies::mounted() else { return };
     for root in hierarchies.roots() {
         let directory = server_directory(root, lab, server);
@@ -116,19 +117,19 @@ pub fn track(lab: &Lab, server: Uuid, pid: i32) {
 }
 
 /// Applies the flavor's memory and CPU limits and moves `pid`, which must have no children yet, under them.
-pub fn confine(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
+pub fn apply_limits(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     let hierarchies = Hierarchies::mounted();
     let limit = |controller: &str, v1: &str, v2: &str, value: &dyn Fn(bool) -> String| {
-        let seat = hierarchies.as_ref().map_err(Clone::clone)?.controller(controller)?;
-        let (directory, file, value) = match seat {
-            Seat::V1(root) => (server_directory(root, lab, server), v1, value(false)),
-            Seat::V2(root) => (server_directory(root, lab, server).join(SERVER), v2, value(true)),
+        let location = hierarchies.as_ref().map_err(Clone::clone)?.controller(controller)?;
+        let (directory, file, value) = match location {
+            ControllerRoot::V1(root) => (server_directory(root, lab, server), v1, value(false)),
+            ControllerRoot::V2(root) => (server_directory(root, lab, server).join(SERVER), v2, value(true)),
         };
         let apply = || -> io::Result<()> {
             fs::create_dir_all(&directory)?;
             fs::write(directory.join("cgroup.procs"), pid.to_string())?;
-            if let Seat::V2(root) = seat {
-                hand_down(root, lab, server, controller)?;
+            if let ControllerRoot::V2(root) = location {
+                enable_controller(root, lab, server, controller)?;
             }
             fs::write(directory.join(file), value)
         };
@@ -143,20 +144,20 @@ pub fn confine(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     }
     let bytes = (flavor.memory_mib << 20).to_string();
     let memory = limit("memory", "memory.limit_in_bytes", "memory.max", &|_| bytes.clone());
-    let there = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
-    let vcpus = flavor.vcpus.min(there);
+    let available = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
+    let vcpus = flavor.vcpus.min(available);
     let quota_us = u64::from(vcpus) * CPU_PERIOD_US;
     let cpu = limit("cpu", "cpu.cfs_quota_us", "cpu.max", &|v2| {
         if v2 { format!("{quota_us} {CPU_PERIOD_US}") } else { quota_us.to_string() }
     });
     Limits {
         memory: Limit::from_attempt(format!("{} MiB", flavor.memory_mib), memory),
-        cpu: Limit::from_attempt(format!("{vcpus} of this system's {there} processors"), cpu),
+        cpu: Limit::from_attempt(format!("{vcpus} of this system's {available} processors"), cpu),
     }
 }
 
 /// Enables a cgroup v2 controller at each level from the root down to the server.
-fn hand_down(root: &Path, lab: &Lab, server: Uuid, controller: &str) -> io::Result<()> {
+fn enable_controller(root: &Path, lab: &Lab, server: Uuid, controller: &str) -> io::Result<()> {
     for directory in [root.to_owned(), lab_directory(root, lab), server_directory(root, lab, server)] {
         fs::write(directory.join("cgroup.subtree_control"), format!("+{controller}"))?;
     }
@@ -168,27 +169,27 @@ fn hand_down(root: &Path, lab: &Lab, server: Uuid, controller: &str) -> io::Resu
 ///
 /// These daemons must not wait for memory that only their own writeback can free. On a real cloud they would
 /// run in the hypervisor.
-pub fn outside(lab: &Lab, server: Uuid) -> Vec<(&'static str, PathBuf)> {
+pub fn exempt_procs_files(lab: &Lab, server: Uuid) -> Vec<(&'static str, PathBuf)> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
-    let mut ways: Vec<(&str, PathBuf)> = Vec::new();
+    let mut files: Vec<(&str, PathBuf)> = Vec::new();
     for (controller, name) in [("memory", "cgroup.procs"), ("cpu", "cgroup.cpu.procs")] {
         let directory = match hierarchies.controller(controller) {
-            Ok(Seat::V1(root)) => lab_directory(root, lab),
-            Ok(Seat::V2(root)) => server_directory(root, lab, server),
+            Ok(ControllerRoot::V1(root)) => lab_directory(root, lab),
+            Ok(ControllerRoot::V2(root)) => server_directory(root, lab, server),
             Err(_) => continue,
         }
         .join(BLOCK_DAEMONS);
         let procs = directory.join("cgroup.procs");
-        if fs::create_dir_all(&directory).is_ok() && ways.iter().all(|(_, path)| *path != procs) {
-            ways.push((name, procs));
+        if fs::create_dir_all(&directory).is_ok() && files.iter().all(|(_, path)| *path != procs) {
+            files.push((name, procs));
         }
     }
-    ways
+    files
 }
 
 /// Returns the `cgroup.procs` files that a `nova ssh` command must join. Under systemd they belong to
 /// [`SESSIONS`], so that shutdown stops the command before it unmounts file systems.
-pub fn entrances(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
+pub fn session_procs_files(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
     let mut entrances = Vec::new();
     for root in hierarchies.roots() {
@@ -225,12 +226,12 @@ pub fn freeze(lab: &Lab, server: Uuid, frozen: bool) -> Result<()> {
 
 /// Writes `value` to `file` until `shown` contains the line `reached` or the timeout expires.
 fn set_state(file: &Path, value: &str, shown: &Path, reached: &str) -> Result<()> {
-    let patience_ends = Instant::now() + FREEZE_PATIENCE;
+    let deadline = Instant::now() + FREEZE_TIMEOUT;
     loop {
         // The v1 freezer needs repeated writes while processes are forking.
-        fs::write(file, value).doing(|| format!("write {value} to {}", file.display()))?;
-        let state = fs::read_to_string(shown).doing(|| format!("read {}", shown.display()))?;
-        if state.lines().any(|line| line == reached) || Instant::now() > patience_ends {
+        fs::write(file, value).context(|| format!("write {value} to {}", file.display()))?;
+        let state = fs::read_to_string(shown).context(|| format!("read {}", shown.display()))?;
+        if state.lines().any(|line| line == reached) || Instant::now() > deadline {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(2));
@@ -242,18 +243,18 @@ pub fn processes(lab: &Lab) -> Vec<Process> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
     let mut pids = BTreeSet::new();
     for root in hierarchies.roots() {
-        members(&lab_directory(root, lab), &mut pids);
+        collect_pids(&lab_directory(root, lab), &mut pids);
     }
     pids.into_iter().filter_map(|pid| Process::of(pid).ok()).collect()
 }
 
 /// Collects the process ids of a cgroup and its descendants.
-fn members(directory: &Path, pids: &mut BTreeSet<i32>) {
+fn collect_pids(directory: &Path, pids: &mut BTreeSet<i32>) {
     let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     pids.extend(procs.lines().filter_map(|pid| pid.parse::<i32>().ok()));
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     for child in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
-        members(&child.path(), pids);
+        collect_pids(&child.path(), pids);
     }
 }
 
@@ -264,14 +265,14 @@ fn remove_tree(directory: &Path) -> Result<()> {
     for child in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
         remove_tree(&child.path())?;
     }
-    let patience_ends = Instant::now() + REMOVE_PATIENCE;
+    let deadline = Instant::now() + REMOVE_TIMEOUT;
     loop {
         match fs::remove_dir(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < patience_ends => {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
                 std::thread::sleep(Duration::from_millis(5));
             }
-            done => return done.doing(|| format!("remove {}", directory.display())),
+            done => return done.context(|| format!("remove {}", directory.display())),
         }
     }
 }

@@ -19,22 +19,22 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 
-use crate::error::{Doing, Error, Result};
-use crate::life::Life;
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::state::{Init, Server};
 
 /// The path, inside the server, of the file that holds the clock offset.
-const FILE: &str = "/var/lib/lockstep/clock";
+const OFFSET_FILE: &str = "/var/lib/lockstep/clock";
 
 /// The path, inside the server, of the patched copy of libfaketime.
-const COPY: &str = "/var/lib/lockstep/clock.so";
+const PATCHED_LIBRARY: &str = "/var/lib/lockstep/clock.so";
 
 /// The libfaketime symbols to hide, so that programs call the C library's functions instead.
-const SPOILT: [&[u8]; 3] = [b"\0timerfd_settime\0", b"\0timerfd_gettime\0", b"\0clock_nanosleep\0"];
+const HIDDEN_SYMBOLS: [&[u8]; 3] = [b"\0timerfd_settime\0", b"\0timerfd_gettime\0", b"\0clock_nanosleep\0"];
 
 /// The systemd drop-in that passes the libfaketime variables to all units.
-const SYSTEMD: &str = "run/systemd/system.conf.d/lab-clock.conf";
+const SYSTEMD_DROP_IN: &str = "run/systemd/system.conf.d/lab-clock.conf";
 
 /// The paths at which distributions install the thread-safe variant of libfaketime.
 fn libraries() -> [PathBuf; 3] {
@@ -55,7 +55,7 @@ pub fn library() -> Result<PathBuf> {
 
 /// Writes the server's patched copy of libfaketime unless it exists. The copy is never removed, because
 /// running programs pass `LD_PRELOAD` on to their children even after the fault is healed.
-fn furnish(copy: &Path) -> Result<()> {
+fn install_library(copy: &Path) -> Result<()> {
     let library = library()?;
     if copy.exists() {
         return Ok(());
@@ -63,21 +63,21 @@ fn furnish(copy: &Path) -> Result<()> {
     let fresh = copy.with_extension("so.new");
     let write = || -> io::Result<()> {
         copy.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(&fresh, spoil(fs::read(&library)?))?;
+        fs::write(&fresh, hide_symbols(fs::read(&library)?))?;
         fs::rename(&fresh, copy)
     };
-    write().doing(|| format!("copy {} to {}", library.display(), copy.display()))
+    write().context(|| format!("copy {} to {}", library.display(), copy.display()))
 }
 
 /// Returns the host path of the file that holds the server's clock offset.
-fn file(lab: &Lab, server: &Server) -> PathBuf {
+fn offset_file(lab: &Lab, server: &Server) -> PathBuf {
     lab.server_dir(server.id).join("lockstep/clock")
 }
 
 /// Hides symbols by changing the case of their first letter, so that the dynamic linker resolves them in the
 /// next library.
-fn spoil(mut library: Vec<u8>) -> Vec<u8> {
-    for name in SPOILT {
+fn hide_symbols(mut library: Vec<u8>) -> Vec<u8> {
+    for name in HIDDEN_SYMBOLS {
         let mut from = 0;
         while let Some(at) = library[from..].windows(name.len()).position(|bytes| bytes == name) {
             library[from + at + 1] ^= 0x20;
@@ -89,12 +89,12 @@ fn spoil(mut library: Vec<u8>) -> Vec<u8> {
 
 /// Returns the `NAME=value` variables that apply the server's clock offset. Empty if there is no offset.
 pub fn environment(lab: &Lab, server: &Server) -> Vec<String> {
-    if !file(lab, server).exists() {
+    if !offset_file(lab, server).exists() {
         return Vec::new();
     }
     vec![
-        format!("LD_PRELOAD={COPY}"),
-        format!("FAKETIME_TIMESTAMP_FILE={FILE}"),
+        format!("LD_PRELOAD={PATCHED_LIBRARY}"),
+        format!("FAKETIME_TIMESTAMP_FILE={OFFSET_FILE}"),
         // Make programs see a change at once instead of seconds later.
         "FAKETIME_NO_CACHE=1".to_owned(),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
@@ -105,31 +105,31 @@ pub fn environment(lab: &Lab, server: &Server) -> Vec<String> {
 
 /// Writes the systemd drop-in for the clock offset below `root`. Does nothing without an offset or without
 /// systemd.
-pub fn offer(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
+pub fn write_systemd_drop_in(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
     let variables = environment(lab, server);
     if server.init != Init::Systemd || variables.is_empty() {
         return Ok(());
     }
-    let path = root.join(SYSTEMD);
+    let path = root.join(SYSTEMD_DROP_IN);
     let quoted: Vec<String> = variables.iter().map(|variable| format!("\"{variable}\"")).collect();
     let write = || -> io::Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::write(&path, format!("[Manager]\nDefaultEnvironment={}\n", quoted.join(" ")))
     };
-    write().doing(|| format!("write {}", path.display()))
+    write().context(|| format!("write {}", path.display()))
 }
 
 /// Sets a server's clock offset in milliseconds; 0 removes it. The caller must hold the lab's lock.
 pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
-    let path = file(lab, server);
-    let running = Life::running(lab, server.id)?;
+    let path = offset_file(lab, server);
+    let running = Incarnation::running(lab, server.id)?;
     if ahead_ms == 0 {
         match fs::remove_file(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            done => done.doing(|| format!("remove {}", path.display()))?,
+            done => done.context(|| format!("remove {}", path.display()))?,
         }
     } else {
-        furnish(&path.with_extension("so"))?;
+        install_library(&path.with_extension("so"))?;
         let fresh = path.with_extension("new");
         let write = || -> io::Result<()> {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -137,28 +137,28 @@ pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
             // The rename is atomic, so readers never see a partial line.
             fs::rename(&fresh, &path)
         };
-        write().doing(|| format!("write {}", path.display()))?;
+        write().context(|| format!("write {}", path.display()))?;
     }
-    let Some(life) = running.filter(|_| server.init == Init::Systemd) else { return Ok(()) };
+    let Some(incarnation) = running.filter(|_| server.init == Init::Systemd) else { return Ok(()) };
     if ahead_ms == 0 {
         // The drop-in may not exist.
-        let _ = fs::remove_file(life.path_in(SYSTEMD));
+        let _ = fs::remove_file(incarnation.host_path(SYSTEMD_DROP_IN));
     } else {
-        offer(lab, server, &life.path_in("/"))?;
+        write_systemd_drop_in(lab, server, &incarnation.host_path("/"))?;
     }
     // SIGHUP makes systemd reload its configuration, like `systemctl daemon-reload`.
-    life.init.signal(Signal::HUP);
+    incarnation.init.signal(Signal::HUP);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::spoil;
+    use super::hide_symbols;
 
     #[test]
-    fn spoilt_names_are_found_no_more_and_nothing_else_changes() {
+    fn hiding_symbols_changes_only_their_names() {
         let names = b"\0time\0timerfd_settime\0timer_settime\0timerfd_gettime\0timerfd_settime\0x";
-        let spoilt = spoil(names.to_vec());
-        assert_eq!(spoilt, b"\0time\0Timerfd_settime\0timer_settime\0Timerfd_gettime\0Timerfd_settime\0x");
+        let patched = hide_symbols(names.to_vec());
+        assert_eq!(patched, b"\0time\0Timerfd_settime\0timer_settime\0Timerfd_gettime\0Timerfd_settime\0x");
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use uuid::Uuid;
 
-use crate::error::{Doing, Error, Result};
-use crate::life::{Disk, Life};
+use crate::error::{Context, Error, Result};
+use crate::incarnation::{Disk, Incarnation};
+use crate::layout::Lab;
 use crate::loopdev::LoopDevice;
 use crate::partition;
-use crate::place::Lab;
 use crate::state::{Volume, VolumeKind};
 use crate::store;
 use crate::udev;
@@ -27,7 +27,7 @@ const FS_IOC_SHUTDOWN: libc::Ioctl = 0x8004_587D;
 const NOLOGFLUSH: u32 = 2;
 
 /// How long to wait for the last user of a loop device to close it.
-const UNBIND_PATIENCE: Duration = Duration::from_secs(5);
+const UNBIND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates the sparse backing file of a new volume.
 pub fn create(lab: &Lab, volume: Uuid, size_gib: u64) -> Result<()> {
@@ -36,16 +36,16 @@ pub fn create(lab: &Lab, volume: Uuid, size_gib: u64) -> Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         File::create_new(&path)?.set_len(size_gib << 30)
     };
-    make().doing(|| format!("create {}", path.display()))
+    make().context(|| format!("create {}", path.display()))
 }
 
 /// Removes a volume's backing file, if it exists.
 pub fn remove(lab: &Lab, volume: Uuid) -> Result<()> {
     let path = lab.volume_file(volume);
-    restore(&path);
+    clear_immutable(&path);
     match fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done.doing(|| format!("remove {}", path.display())),
+        done => done.context(|| format!("remove {}", path.display())),
     }
 }
 
@@ -57,15 +57,18 @@ pub fn bind(lab: &Lab, volume: &Volume) -> Result<LoopDevice> {
         VolumeKind::Raw => lab.volume_file(volume.id),
         VolumeKind::Sata | VolumeKind::Ssd | VolumeKind::Volatile => store::file(lab, volume),
     };
-    let file =
-        OpenOptions::new().read(true).write(true).open(&path).doing(|| format!("open {}", path.display()))?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(&path)
+        .context(|| format!("open {}", path.display()))?;
     LoopDevice::bind(&file, volume.kind != VolumeKind::Raw)
-        .doing(|| format!("bind a loop device to {}", path.display()))
+        .context(|| format!("bind a loop device to {}", path.display()))
 }
 
 /// Returns the loop devices bound to the volume's current generation. Matches by file name, because the
 /// kernel reports the path relative to whichever mount it was opened from.
-fn loops_of(volume: &Volume) -> Vec<LoopDevice> {
+fn loop_devices(volume: &Volume) -> Vec<LoopDevice> {
     let name = store::file_name(volume);
     let bound = LoopDevice::bound().into_iter();
     bound.filter(|(_, path)| path.to_string_lossy().contains(&name)).map(|(device, _)| device).collect()
@@ -73,19 +76,19 @@ fn loops_of(volume: &Volume) -> Vec<LoopDevice> {
 
 /// Removes a volume's partitions and unbinds its loop devices. Fails if one stays open.
 pub fn unbind(volume: &Volume) -> Result<()> {
-    for device in loops_of(volume) {
+    for device in loop_devices(volume) {
         partition::clear(device);
-        device.unbind(UNBIND_PATIENCE).doing(|| format!("unbind {}", device.node().display()))?;
+        device.unbind(UNBIND_TIMEOUT).context(|| format!("unbind {}", device.node().display()))?;
     }
     Ok(())
 }
 
 /// Unbinds a volume's loop devices without waiting. One that is still open disappears on its last close;
 /// until then the store fails its I/O.
-pub fn abandon(volume: &Volume) -> Result<()> {
-    for device in loops_of(volume) {
+pub fn unbind_lazily(volume: &Volume) -> Result<()> {
+    for device in loop_devices(volume) {
         partition::clear(device);
-        device.abandon().doing(|| format!("unbind {}", device.node().display()))?;
+        device.unbind_lazily().context(|| format!("unbind {}", device.node().display()))?;
     }
     Ok(())
 }
@@ -94,36 +97,36 @@ pub fn abandon(volume: &Volume) -> Result<()> {
 pub fn extend(lab: &Lab, volume: &Volume, size_gib: u64) -> Result<()> {
     let path = lab.volume_file(volume.id);
     let grow = || OpenOptions::new().write(true).open(&path)?.set_len(size_gib << 30);
-    grow().doing(|| format!("extend {}", path.display()))?;
+    grow().context(|| format!("extend {}", path.display()))?;
     store::resize(lab, volume.id)?;
-    for device in loops_of(volume) {
+    for device in loop_devices(volume) {
         if volume.kind != VolumeKind::Raw {
             // A stat makes the kernel fetch the new size from the store.
             let file = store::file(lab, volume);
-            fs::metadata(&file).doing(|| format!("stat {}", file.display()))?;
+            fs::metadata(&file).context(|| format!("stat {}", file.display()))?;
         }
-        device.take_size().doing(|| format!("extend {}", device.node().display()))?;
+        device.update_size().context(|| format!("extend {}", device.node().display()))?;
     }
     Ok(())
 }
 
 /// Describes what is using a disk in a running server, or returns `None` if it can be detached.
-pub fn holder(life: &Life, disk: &Disk) -> Option<String> {
+pub fn user_of(incarnation: &Incarnation, disk: &Disk) -> Option<String> {
     let device = LoopDevice(disk.loop_index);
     let mut numbers: Vec<(u32, u32)> = device.partitions().iter().map(|p| p.device).collect();
     numbers.extend(device.device());
-    let mounts = mountinfo::of(life.init.pid).unwrap_or_default();
+    let mounts = mountinfo::of(incarnation.init.pid).unwrap_or_default();
     if let Some(mount) = mounts.iter().find(|mount| numbers.contains(&mount.device)) {
         return Some(format!("it is mounted on {}", mount.point));
     }
-    if let Some((pid, name)) = opener(&numbers) {
+    if let Some((pid, name)) = find_opener(&numbers) {
         return Some(format!("process {pid} ({name}) has it open"));
     }
     (!device.is_unclaimed()).then(|| "the kernel has it in use (swap, a loop device or a mapping)".to_owned())
 }
 
 /// Returns the id and name of a process that has one of these block devices open.
-fn opener(numbers: &[(u32, u32)]) -> Option<(i32, String)> {
+fn find_opener(numbers: &[(u32, u32)]) -> Option<(i32, String)> {
     let processes = fs::read_dir("/proc").ok()?.flatten();
     for pid in processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
@@ -145,22 +148,22 @@ fn opener(numbers: &[(u32, u32)]) -> Option<(i32, String)> {
 ///
 /// # Errors
 /// The volume may still accept writes.
-pub fn cut(lab: &Lab, life: &Life, volume: &Volume, disk: &Disk) -> Result<()> {
+pub fn block_writes(lab: &Lab, incarnation: &Incarnation, volume: &Volume, disk: &Disk) -> Result<()> {
     if volume.kind != VolumeKind::Raw {
         return store::cut(lab, volume.id);
     }
     let path = lab.volume_file(volume.id);
-    let frozen = freeze(&path);
+    let frozen = set_immutable(&path);
     let mut numbers: Vec<(u32, u32)> =
         LoopDevice(disk.loop_index).partitions().iter().map(|p| p.device).collect();
     numbers.extend(LoopDevice(disk.loop_index).device());
-    let mounts = mountinfo::of(life.init.pid).unwrap_or_default();
+    let mounts = mountinfo::of(incarnation.init.pid).unwrap_or_default();
     for mount in mounts.iter().filter(|mount| numbers.contains(&mount.device)) {
-        let shut = shut_down(&life.path_in(&mount.point));
+        let shut = shut_down(&incarnation.host_path(&mount.point));
         if let (Err(error), Err(_)) = (&shut, &frozen) {
             return Err(Error::refused(format!(
                 "volume {} of type raw: neither its file nor the {} on {} could be stopped: {error}",
-                volume.called(),
+                volume.display_name(),
                 mount.kind,
                 mount.point
             )));
@@ -171,7 +174,7 @@ pub fn cut(lab: &Lab, life: &Life, volume: &Volume, disk: &Disk) -> Result<()> {
 
 /// Sets the immutable flag. File systems that check it on each write, such as ext4, then also reject writes
 /// through open descriptors.
-fn freeze(path: &Path) -> io::Result<()> {
+fn set_immutable(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     Ok(ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::IMMUTABLE)?)
 }
@@ -186,7 +189,7 @@ fn shut_down(mount_point: &Path) -> io::Result<()> {
 }
 
 /// Clears the immutable flag that a power cut sets on a raw volume's backing file.
-pub fn restore(path: &Path) {
+pub fn clear_immutable(path: &Path) {
     let thaw = || -> io::Result<()> {
         let file = File::open(path)?;
         let flags = ioctl_getflags(&file)?;

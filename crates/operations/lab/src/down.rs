@@ -14,14 +14,14 @@ use uuid::Uuid;
 
 use crate::cgroup;
 use crate::disk;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::fabric;
-use crate::fault::server::Fall;
+use crate::fault::server::Crash;
 use crate::forward;
-use crate::life::{Life, Status};
+use crate::incarnation::{Incarnation, Status};
+use crate::layout::{self, Lab, LabLock, RUN_ROOT};
 use crate::loopdev::LoopDevice;
 use crate::partition;
-use crate::place::{self, Lab, LabLock, RUN_ROOT};
 use crate::power::{self, Leftovers};
 use crate::process::Process;
 use crate::state::Records;
@@ -30,20 +30,20 @@ use crate::udev;
 use block::mountinfo;
 
 /// How long to wait for killed processes to exit and for loop devices to be released.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for another command to release the lab's lock.
-const LOCK_PATIENCE: Duration = Duration::from_secs(20);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The subcommands of `lockstep lab` that run as daemons.
-const STAYING: &[&str] = &["server", "server-init", "store", "forward", "wires"];
+const DAEMON_SUBCOMMANDS: &[&str] = &["server", "server-init", "store", "forward", "wires"];
 
 /// Removes the lab.
 ///
 /// # Errors
 /// Returns the first failure. Everything else is still removed, and the call can be repeated.
 pub fn down(lab: &Lab) -> Result<()> {
-    let lock = match lab.lock_within(Some(LOCK_PATIENCE))? {
+    let lock = match lab.lock_within(Some(LOCK_TIMEOUT))? {
         Some(lock) => lock,
         None => {
             // The lock's holder may be waiting for a hung volume, which cannot be healed without the lock.
@@ -58,7 +58,7 @@ pub fn down(lab: &Lab) -> Result<()> {
             first_error = done;
         }
     };
-    note(forward::end_all(lab, &lock));
+    note(forward::stop_all(lab, &lock));
     if store::refresh_if_running(lab).is_err() {
         // The store is broken or of another version. Its volumes are about to be deleted anyway.
         daemons(lab, &["store"]).iter().for_each(|process| process.signal(Signal::KILL));
@@ -66,9 +66,9 @@ pub fn down(lab: &Lab) -> Result<()> {
     }
     let records = Records::load(lab).unwrap_or_default();
     for server in &records.servers {
-        let life = Life::load(lab, server.id).unwrap_or_default();
-        if Life::status(life.as_ref()) != Status::Shutoff {
-            note(power::end(lab, &lock, &records, server, Fall::PowerCut));
+        let incarnation = Incarnation::load(lab, server.id).unwrap_or_default();
+        if Incarnation::status(incarnation.as_ref()) != Status::Shutoff {
+            note(power::force_off(lab, &lock, &records, server, Crash::PowerCut));
         }
     }
     // Processes that systemd started in a server can be found only by their cgroup.
@@ -77,7 +77,7 @@ pub fn down(lab: &Lab) -> Result<()> {
     let left = leftovers(living());
     living().for_each(|process| process.signal(Signal::KILL));
     for process in living() {
-        if !process.wait_gone(PATIENCE) {
+        if !process.wait_for_exit(EXIT_TIMEOUT) {
             note(Err(Error::refused(format!("down: process {process} did not exit after SIGKILL"))));
         }
     }
@@ -89,14 +89,14 @@ pub fn down(lab: &Lab) -> Result<()> {
     note(cgroup::remove_all(lab));
     note(remove_directories(lab, &lock));
     if !Path::new(RUN_ROOT).exists() {
-        udev::forget();
+        udev::remove_rules();
     }
     first_error
 }
 
 /// Finds the lab's daemons by their command lines, such as `lockstep lab store --lab NAME`.
 pub fn processes(lab: &Lab) -> Vec<Process> {
-    daemons(lab, STAYING)
+    daemons(lab, DAEMON_SUBCOMMANDS)
 }
 
 /// Finds the lab's daemons that run one of the subcommands in `chosen`.
@@ -146,7 +146,8 @@ fn unbind_loops(lab: &Lab, records: &Records) -> Result<()> {
             || names.iter().any(|name| path.to_string_lossy().contains(name));
         if ours {
             partition::clear(device);
-            let unbound = device.unbind(PATIENCE).doing(|| format!("unbind {}", device.node().display()));
+            let unbound =
+                device.unbind(EXIT_TIMEOUT).context(|| format!("unbind {}", device.node().display()));
             done = done.and(unbound);
         }
     }
@@ -166,9 +167,9 @@ fn unmount_leftovers(lab: &Lab) {
 }
 
 fn remove_directories(lab: &Lab, _lock: &LabLock) -> Result<()> {
-    thaw(lab);
+    clear_immutable_flags(lab);
     for directory in [lab.state_dir(), lab.run_dir()] {
-        place::remove(&directory)?;
+        layout::remove_tree(&directory)?;
         // The last lab also removes the two parent directories.
         for above in directory.ancestors().skip(1).take(2) {
             if fs::remove_dir(above).is_err() {
@@ -180,7 +181,7 @@ fn remove_directories(lab: &Lab, _lock: &LabLock) -> Result<()> {
 }
 
 /// Clears the immutable flag that a power cut leaves on raw volumes, so that they can be deleted.
-fn thaw(lab: &Lab) {
+fn clear_immutable_flags(lab: &Lab) {
     let volumes = fs::read_dir(lab.state_dir().join("volumes")).into_iter().flatten().flatten();
-    volumes.for_each(|volume| disk::restore(&volume.path()));
+    volumes.for_each(|volume| disk::clear_immutable(&volume.path()));
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::error::{Doing, Error, Result};
-use crate::life::Life;
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::root::PROGRAM;
 use crate::state::{Init, Records, Server};
 use crate::{bandwidth, table};
@@ -28,13 +28,13 @@ const SOCKET: &str = "/run/haproxy-entry.sock";
 const SMALL_WINDOWS: &str = "    tune.rcvbuf.server 8192\n";
 
 /// How long HAProxy may take to load a configuration and check every head once.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The arguments of `lockstep lab entry`.
 #[derive(Debug, clap::Args)]
-pub struct Order {
+pub struct EntryArgs {
     /// The server that accepts requests on port 80
     server: String,
     /// The complete new list of web heads; requests in progress continue. If omitted, show the state of the
@@ -68,29 +68,29 @@ fn mount_point(path: &str) -> std::result::Result<String, &'static str> {
 }
 
 /// Reconfigures HAProxy if heads are given, and returns the state of all heads as a table or JSON.
-pub fn run(lab: &Lab, order: &Order) -> Result<String> {
+pub fn run(lab: &Lab, args: &EntryArgs) -> Result<String> {
     let records = Records::load(lab)?;
-    let entry = records.server("entry", &order.server)?;
-    let life = running(lab, entry)?;
-    let heads = if let Some(mount) = &order.mount {
+    let entry = records.server("entry", &args.server)?;
+    let incarnation = running(lab, entry)?;
+    let heads = if let Some(mount) = &args.mount {
         let heads =
-            order.heads.iter().map(|name| records.server("entry", name)).collect::<Result<Vec<_>>>()?;
-        if !life.path_in("usr/sbin/haproxy").exists() {
+            args.heads.iter().map(|name| records.server("entry", name)).collect::<Result<Vec<_>>>()?;
+        if !incarnation.host_path("usr/sbin/haproxy").exists() {
             return Err(Error::refused(
                 "entry: servers have the host's packages, and `haproxy` is not installed",
             ));
         }
         configure(lab, entry, &heads, mount)?;
-        await_checks(&life, &heads)?
+        await_checks(&incarnation, &heads)?
     } else {
         let name = &entry.name;
-        state(&life).doing(|| {
+        query_heads(&incarnation).context(|| {
             format!(
                 "entry: ask HAProxy in {name} (`lockstep lab entry {name} --mount DIRECTORY HEAD…` starts it)"
             )
         })?
     };
-    if order.json {
+    if args.json {
         return Ok(serde_json::to_string_pretty(&heads).unwrap_or_default() + "\n");
     }
     let row =
@@ -101,12 +101,14 @@ pub fn run(lab: &Lab, order: &Order) -> Result<String> {
     ))
 }
 
-fn running(lab: &Lab, server: &Server) -> Result<Life> {
+fn running(lab: &Lab, server: &Server) -> Result<Incarnation> {
     let refused = |why| Error::refused(format!("entry: server {} {why}", server.name));
     if server.init != Init::Systemd {
         return Err(refused("needs systemd, and was booted with `--init tiny`"));
     }
-    Life::running(lab, server.id)?.filter(|life| !life.paused).ok_or_else(|| refused("is off or paused"))
+    Incarnation::running(lab, server.id)?
+        .filter(|incarnation| !incarnation.paused)
+        .ok_or_else(|| refused("is off or paused"))
 }
 
 fn configure(lab: &Lab, entry: &Server, heads: &[&Server], mount: &str) -> Result<()> {
@@ -160,31 +162,33 @@ fn install(lab: &Lab, server: &Server, path: &str, text: &str, unit: &str) -> Re
         Command::new(program).args(words).env("LOCKSTEP_LAB", lab.name()).stdin(Stdio::null()).output()
     });
     let done = ssh.and_then(|output| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        if output.status.success() { Ok(()) } else { Err(io::Error::other(said.trim_end())) }
+        let message = String::from_utf8_lossy(&output.stderr);
+        if output.status.success() { Ok(()) } else { Err(io::Error::other(message.trim_end())) }
     });
-    done.doing(|| format!("entry: start {unit} in {}", server.name))
+    done.context(|| format!("entry: start {unit} in {}", server.name))
 }
 
 /// Waits until HAProxy, which reloads asynchronously, has checked exactly the heads in `wanted`.
-fn await_checks(entry: &Life, wanted: &[&Server]) -> Result<Vec<Head>> {
+fn await_checks(entry: &Incarnation, wanted: &[&Server]) -> Result<Vec<Head>> {
     let is_current = |heads: &Vec<Head>| {
         heads.iter().map(|head| &head.name).eq(wanted.iter().map(|head| &head.name))
             && heads.iter().all(|head| head.check.is_some())
     };
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
-        if let Some(heads) = state(entry).ok().filter(is_current) {
+    let started = Instant::now();
+    while started.elapsed() < RELOAD_TIMEOUT {
+        if let Some(heads) = query_heads(entry).ok().filter(is_current) {
             return Ok(heads);
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    Err(Error::refused("entry: HAProxy did not load the new list of heads in time; see `journalctl -u haproxy` in the entry"))
+    Err(Error::refused(
+        "entry: HAProxy did not load the new list of heads in time; see `journalctl -u haproxy` in the entry",
+    ))
 }
 
-fn state(entry: &Life) -> io::Result<Vec<Head>> {
-    let mut socket = UnixStream::connect(entry.path_in(SOCKET.trim_start_matches('/')))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+fn query_heads(entry: &Incarnation) -> io::Result<Vec<Head>> {
+    let mut socket = UnixStream::connect(entry.host_path(SOCKET.trim_start_matches('/')))?;
+    socket.set_read_timeout(Some(RELOAD_TIMEOUT))?;
     // Lists all (-1) servers (4) of the backend, one line
     // `S.PROXY.SERVER.POSITION.FIELD.PROCESS:TAGS:TYPE:VALUE` per field.
     socket.write_all(b"show stat heads 4 -1 typed\n")?;
@@ -199,13 +203,13 @@ fn state(entry: &Life) -> io::Result<Vec<Head>> {
         let check = match field("check_status")?.trim_start_matches("* ") {
             "INI" => None,
             "L7OK" => Some("healthy"),
-            _ => field("last_chk").filter(|said| !said.is_empty()).or(field("check_desc")),
+            _ => field("last_chk").filter(|message| !message.is_empty()).or(field("check_desc")),
         };
         Some(Head {
             name: field("svname")?.to_owned(),
             status: field("status")?.split(' ').next()?.to_owned(),
             requests: field("stot")?.parse().ok()?,
-            check: check.map(|said| said.trim().to_owned()),
+            check: check.map(|message| message.trim().to_owned()),
         })
     };
     Ok(text.split(".pxname.").filter_map(head).collect())

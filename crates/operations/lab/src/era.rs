@@ -37,11 +37,12 @@ const SSHD_CONFIG: (&str, &str) = ("etc/ssh/sshd_config", include_str!("era/sshd
 
 /// An empty unit file, which masks the unit (systemd.unit(5)), so that the host's unit cannot stand in for
 /// one that Lockstep lacks.
-const NOT_YET: &str = "";
+const MASKED_UNIT: &str = "";
 
 /// The files of Ubuntu 12.04.
-pub const UBUNTU: Distribution =
-    Distribution { files: &[GLOBAL_COMMON, SSHD_CONFIG, ("etc/systemd/system/pacemaker.service", NOT_YET)] };
+pub const UBUNTU: Distribution = Distribution {
+    files: &[GLOBAL_COMMON, SSHD_CONFIG, ("etc/systemd/system/pacemaker.service", MASKED_UNIT)],
+};
 
 /// The files of CentOS 6.3, with nginx from EPEL.
 pub const CENTOS: Distribution = Distribution {
@@ -56,7 +57,7 @@ pub const CENTOS: Distribution = Distribution {
 
 /// Installs the image's stand-in scripts by calling `script` with each path, relative to the server's root,
 /// and its contents.
-pub fn programs(image: &Image, mut script: impl FnMut(&Path, &str) -> Result<()>) -> Result<()> {
+pub fn install_scripts(image: &Image, mut script: impl FnMut(&Path, &str) -> Result<()>) -> Result<()> {
     if image.distribution.is_none() {
         return Ok(());
     }

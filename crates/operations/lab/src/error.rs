@@ -9,10 +9,10 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// A system call failed.
-    #[error("{doing}: {source}")]
+    #[error("{operation}: {source}")]
     System {
         /// The failed operation and its object, such as `open /dev/loop3`.
-        doing: String,
+        operation: String,
         source: io::Error,
     },
 }
@@ -26,13 +26,13 @@ impl Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Adds the failed operation to an I/O error.
-pub trait Doing<T> {
+pub trait Context<T> {
     /// Wraps an error in [`Error::System`]. The closure describes the operation and runs only on failure.
-    fn doing(self, doing: impl FnOnce() -> String) -> Result<T>;
+    fn context(self, doing: impl FnOnce() -> String) -> Result<T>;
 }
 
-impl<T, E: Into<io::Error>> Doing<T> for std::result::Result<T, E> {
-    fn doing(self, doing: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::System { doing: doing(), source: source.into() })
+impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
+    fn context(self, context: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::System { operation: context(), source: source.into() })
     }
 }

@@ -8,13 +8,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Doing, Error, Result};
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::layout::Lab;
 
 /// The type of an event, which determines the meaning of [`Event::words`].
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum EventKind {
     /// A fault was injected. The words are the arguments of `lockstep lab fault`.
     Fault,
     /// A fault was healed. The words are the arguments of `lockstep lab fault`.
@@ -32,7 +32,7 @@ pub enum Kind {
 pub struct Event {
     /// When the event had taken effect, by the host's clock.
     pub at_unix_ns: u64,
-    pub event: Kind,
+    pub event: EventKind,
     /// The event's arguments, as described for each [`EventKind`].
     pub words: Vec<String>,
 }
@@ -49,7 +49,7 @@ pub fn now_unix_ns() -> u64 {
 }
 
 /// Appends an event. Needs no lock, because each line is a single `O_APPEND` write.
-pub fn append<W: AsRef<str>>(lab: &Lab, event: Kind, words: &[W]) -> Result<()> {
+pub fn append<W: AsRef<str>>(lab: &Lab, event: EventKind, words: &[W]) -> Result<()> {
     let words = words.iter().map(|word| word.as_ref().to_owned()).collect();
     let path = path(lab);
     let write = || -> io::Result<()> {
@@ -59,7 +59,7 @@ pub fn append<W: AsRef<str>>(lab: &Lab, event: Kind, words: &[W]) -> Result<()> 
         line.push(b'\n');
         file.write_all(&line)
     };
-    write().doing(|| format!("write {}", path.display()))
+    write().context(|| format!("write {}", path.display()))
 }
 
 /// Reads all events. A lab without a log has none.
@@ -67,7 +67,7 @@ pub fn read(lab: &Lab) -> Result<Vec<Event>> {
     let path = path(lab);
     let text = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        read => read.doing(|| format!("read {}", path.display()))?,
+        read => read.context(|| format!("read {}", path.display()))?,
     };
     parse(&text).map_err(|(line, error)| Error::refused(format!("{}:{line}: {error}", path.display())))
 }
@@ -84,13 +84,13 @@ fn parse(text: &str) -> std::result::Result<Vec<Event>, (usize, serde_json::Erro
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Kind, parse};
+    use super::{Event, EventKind, parse};
 
     #[test]
-    fn a_line_is_what_readers_outside_expect() {
+    fn the_line_format_is_stable() {
         let line = r#"{"at_unix_ns":1785000000000000001,"event":"fault","words":["power-cut","drbd0"]}"#;
         let words = vec!["power-cut".to_owned(), "drbd0".to_owned()];
-        let event = Event { at_unix_ns: 1_785_000_000_000_000_001, event: Kind::Fault, words };
+        let event = Event { at_unix_ns: 1_785_000_000_000_000_001, event: EventKind::Fault, words };
         assert_eq!(serde_json::to_string(&event).expect("plain data"), line);
         assert_eq!(parse(&format!("{line}\n{line}\n{{\"at_un")).expect("a log"), [event.clone(), event]);
         assert_eq!(parse(&format!("{line}\n{{}}\n")).expect_err("no event").0, 2);

@@ -13,13 +13,13 @@ use std::process::{Command, Stdio};
 use uuid::Uuid;
 
 use crate::bandwidth;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
+use crate::layout::{Lab, NETNS_ROOT};
 use crate::netns;
-use crate::place::{Lab, NETNS_ROOT};
 use crate::state::{Network, Records, Server};
 
 /// A bridge without ports. Redirecting a frame to it drops the frame.
-const VOID: &str = "void";
+const BLACKHOLE: &str = "void";
 
 /// Returns the name of a network's bridge, within the 15 characters that an interface name may have.
 pub fn bridge(network: Uuid) -> String {
@@ -32,18 +32,18 @@ pub fn port(server: Uuid, index: usize) -> String {
 }
 
 /// Returns the name of the ifb device that limits what a server's interface sends.
-fn meter(server: Uuid, index: usize) -> String {
+fn ifb_device(server: Uuid, index: usize) -> String {
     format!("i{:08x}-{index}", server.as_fields().0)
 }
 
 /// Returns the name of the relay's veth, which replaces the port of an impaired link (see
 /// [`crate::link_emulation`]).
-pub fn wire_end(server: Uuid, index: usize) -> String {
+pub fn relay_end(server: Uuid, index: usize) -> String {
     format!("w{:08x}-{index}", server.as_fields().0)
 }
 
 /// Returns the names of all interfaces in the fabric. Empty if the fabric does not exist.
-pub fn names(lab: &Lab) -> Result<BTreeSet<String>> {
+pub fn interface_names(lab: &Lab) -> Result<BTreeSet<String>> {
     links(lab, &[])
 }
 
@@ -58,34 +58,34 @@ pub fn batch(program: &str, netns: &str, script: &str) -> Result<()> {
     if script.is_empty() {
         return Ok(());
     }
-    let doing = || format!("run {program}");
+    let context = || format!("run {program}");
     let mut child = Command::new(program)
         .args(["-n", netns, "-batch", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .doing(doing)?;
+        .context(context)?;
     if let Some(mut stdin) = child.stdin.take() {
         // If the program exits early, its stderr has the reason.
         let _ = stdin.write_all(script.as_bytes());
     }
-    let output = child.wait_with_output().doing(doing)?;
+    let output = child.wait_with_output().context(context)?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(Error::refused(format!("{program} in {netns}: {}", said.trim())))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(Error::refused(format!("{program} in {netns}: {}", message.trim())))
 }
 
 /// Runs `ip` with these arguments and returns its stdout.
 fn ip(words: &[&str]) -> Result<String> {
-    let output = Command::new("ip").args(words).stdin(Stdio::null()).output().doing(|| "run ip".into())?;
+    let output = Command::new("ip").args(words).stdin(Stdio::null()).output().context(|| "run ip".into())?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(Error::refused(format!("ip {}: {}", words.join(" "), said.trim())))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(Error::refused(format!("ip {}: {}", words.join(" "), message.trim())))
 }
 
 /// Lists the fabric's interfaces, filtered by the `ip link show` arguments in `kind`. Empty if the fabric
@@ -119,15 +119,15 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
             std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1")
         })
         .or_else(|error| if Path::new("/proc/sys/net/ipv6").exists() { Err(error) } else { Ok(()) })
-        .doing(|| format!("disable IPv6 in {fabric}"))?;
+        .context(|| format!("disable IPv6 in {fabric}"))?;
     }
-    let there = bridges(lab)?;
+    let existing = bridges(lab)?;
     let mut script = String::new();
-    if !there.contains(VOID) {
-        let _ = writeln!(script, "link add {VOID} type bridge\nlink set {VOID} up\nlink set lo up");
+    if !existing.contains(BLACKHOLE) {
+        let _ = writeln!(script, "link add {BLACKHOLE} type bridge\nlink set {BLACKHOLE} up\nlink set lo up");
     }
-    for network in networks.filter(|network| !there.contains(&bridge(network.id))) {
-        let (bridge, state) = (bridge(network.id), state_of(records, network.id));
+    for network in networks.filter(|network| !existing.contains(&bridge(network.id))) {
+        let (bridge, state) = (bridge(network.id), bridge_state(records, network.id));
         // Without a forwarding delay a port passes frames at once. Without snooping, multicast reaches all
         // ports.
         let _ = writeln!(
@@ -140,7 +140,7 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
 }
 
 /// Returns the link state for a network's bridge: `down` while the network is cut, else `up`.
-fn state_of(records: &Records, network: Uuid) -> &'static str {
+fn bridge_state(records: &Records, network: Uuid) -> &'static str {
     if records.faults.cuts.contains(&network) { "down" } else { "up" }
 }
 
@@ -158,10 +158,10 @@ pub fn plug(lab: &Lab, records: &Records, server: &Server, pid: i32) -> Result<(
         );
         let _ = writeln!(rules, "qdisc add dev {port} clsact");
         if let Some(mbit_per_s) = bandwidth::limit(server, nic) {
-            cables.push_str(&bandwidth::links(&meter(server.id, index)));
-            rules.push_str(&bandwidth::rules(&port, &meter(server.id, index), mbit_per_s));
+            cables.push_str(&bandwidth::ifb_commands(&ifb_device(server.id, index)));
+            rules.push_str(&bandwidth::tc_commands(&port, &ifb_device(server.id, index), mbit_per_s));
         }
-        rules.push_str(&silences(records, server, index));
+        rules.push_str(&partition_filters(records, server, index));
     }
     if cables.is_empty() {
         return Ok(());
@@ -175,10 +175,10 @@ pub fn unplug(lab: &Lab, server: &Server) -> Result<()> {
     if server.nics.is_empty() {
         return Ok(());
     }
-    let there = links(lab, &[])?;
+    let existing = links(lab, &[])?;
     let script: String = (0..server.nics.len())
-        .flat_map(|index| [port(server.id, index), meter(server.id, index), wire_end(server.id, index)])
-        .filter(|link| there.contains(link))
+        .flat_map(|index| [port(server.id, index), ifb_device(server.id, index), relay_end(server.id, index)])
+        .filter(|link| existing.contains(link))
         .map(|link| format!("link del {link}\n"))
         .collect();
     if script.is_empty() {
@@ -186,7 +186,7 @@ pub fn unplug(lab: &Lab, server: &Server) -> Result<()> {
     }
     match batch("ip", &lab.fabric(), &script) {
         // The kernel removes a stopped server's veths asynchronously. Retry with those that remain.
-        Err(_) if links(lab, &[])? != there => unplug(lab, server),
+        Err(_) if links(lab, &[])? != existing => unplug(lab, server),
         done => done,
     }
 }
@@ -199,16 +199,16 @@ pub fn set_carrier(lab: &Lab, server: Uuid, index: usize, up: bool) -> Result<()
 
 /// Returns the `tc` filters that drop frames to this interface from servers that are partitioned from
 /// `receiver`.
-fn silences(records: &Records, receiver: &Server, index: usize) -> String {
+fn partition_filters(records: &Records, receiver: &Server, index: usize) -> String {
     let (port, network) = (port(receiver.id, index), receiver.nics[index].network);
     let mut rules = String::new();
-    for silence in records.faults.silences.iter().filter(|silence| silence.to == receiver.id) {
+    for silence in records.faults.partitions.iter().filter(|silence| silence.to == receiver.id) {
         let Some(sender) = records.server_by_id(silence.from) else { continue };
         for (index, _) in sender.nics.iter().enumerate().filter(|(_, nic)| nic.network == network) {
             let _ = writeln!(
                 rules,
                 "filter add dev {port} egress protocol all u32 match ether src {} \
-                 action mirred egress redirect dev {VOID}",
+                 action mirred egress redirect dev {BLACKHOLE}",
                 mac(sender.id, index)
             );
         }
@@ -218,32 +218,32 @@ fn silences(records: &Records, receiver: &Server, index: usize) -> String {
 
 /// Replaces the partition filters of all running servers with those that the records call for.
 pub fn apply_partitions(lab: &Lab, records: &Records) -> Result<()> {
-    let there = links(lab, &["type", "veth"])?;
+    let existing = links(lab, &["type", "veth"])?;
     let mut rules = String::new();
     for receiver in &records.servers {
         for index in 0..receiver.nics.len() {
             let port = port(receiver.id, index);
-            if there.contains(&port) {
+            if existing.contains(&port) {
                 let _ = writeln!(rules, "filter del dev {port} egress");
-                rules.push_str(&silences(records, receiver, index));
+                rules.push_str(&partition_filters(records, receiver, index));
             }
         }
     }
     match batch("tc", &lab.fabric(), &rules) {
         // The kernel removed a stopped server's veths in the meantime.
-        Err(_) if links(lab, &["type", "veth"])? != there => apply_partitions(lab, records),
+        Err(_) if links(lab, &["type", "veth"])? != existing => apply_partitions(lab, records),
         done => done,
     }
 }
 
 /// Sets the bridges of cut networks down and all others up.
 pub fn apply_cuts(lab: &Lab, records: &Records) -> Result<()> {
-    let there = bridges(lab)?;
+    let existing = bridges(lab)?;
     let script: String = records
         .networks
         .iter()
-        .map(|network| (bridge(network.id), state_of(records, network.id)))
-        .filter(|(bridge, _)| there.contains(bridge))
+        .map(|network| (bridge(network.id), bridge_state(records, network.id)))
+        .filter(|(bridge, _)| existing.contains(bridge))
         .map(|(bridge, state)| format!("link set {bridge} {state}\n"))
         .collect();
     batch("ip", &lab.fabric(), &script)

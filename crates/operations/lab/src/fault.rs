@@ -3,10 +3,10 @@
 //! Faults are recorded, so each lasts as long as the broken part would: a pulled cable survives reboots, and
 //! a pause ends when the server stops. [`list`] reports the active faults and [`heal`] undoes them.
 
-pub mod cable;
 pub mod clock;
 pub mod command;
 pub mod heal;
+pub mod impairment;
 pub mod link;
 pub mod list;
 pub mod network;
@@ -20,16 +20,16 @@ use crate::state::{Network, Records, Server};
 
 /// The interfaces that `SERVER[:NETWORK]` selects: all of a server's, or those on one network.
 #[derive(Debug)]
-struct Cables {
+struct NicSelection {
     server: Server,
     network: Option<Network>,
     /// Indices into the server's interfaces. Never empty.
     indices: Vec<usize>,
 }
 
-impl Cables {
+impl NicSelection {
     /// Resolves `SERVER` or `SERVER:NETWORK`. `verb` names the command in error messages.
-    fn named(records: &Records, verb: &str, wanted: &str) -> Result<Self> {
+    fn resolve(records: &Records, verb: &str, wanted: &str) -> Result<Self> {
         let (server, network) = match wanted.split_once(':') {
             Some((server, network)) => (server, Some(network)),
             None => (wanted, None),
@@ -52,7 +52,7 @@ impl Cables {
     }
 
     /// Formats the selection as `SERVER[:NETWORK]`.
-    fn word(&self) -> String {
+    fn argument(&self) -> String {
         match &self.network {
             Some(network) => format!("{}:{}", self.server.name, network.label),
             None => self.server.name.clone(),

@@ -19,18 +19,18 @@ use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::error::{Doing, Error, Result};
-use crate::place::{Lab, LabLock, read_json, write_json};
+use crate::error::{Context, Error, Result};
+use crate::layout::{Lab, LabLock, read_json, write_json};
 use crate::process::Process;
 use crate::state::Records;
 use crate::supervisor::log_file;
 
 /// How long to wait for a forward to exit after SIGTERM.
-const END_PATIENCE: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of `lockstep lab forward`.
 #[derive(Args, Debug)]
-pub struct Order {
+pub struct ForwardArgs {
     /// Port on the host, bound on 127.0.0.1 and ::1 only
     #[arg(required_unless_present = "stop", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
@@ -61,34 +61,36 @@ pub struct Forward {
 }
 
 /// Starts or stops a forward. In the foreground, runs until a signal arrives.
-pub fn run(lab: &Lab, order: &Order) -> Result<()> {
-    let (port, target) = match (order.stop, order.port, &order.target) {
+pub fn run(lab: &Lab, args: &ForwardArgs) -> Result<()> {
+    let (port, target) = match (args.stop, args.port, &args.target) {
         (Some(port), ..) => return stop(lab, port),
         (None, Some(port), Some(target)) => (port, target),
         _ => return Err(Error::refused("forward: the arguments PORT and NAME:PORT are required")),
     };
-    let (server, server_port) = parsed(target)?;
+    let (server, server_port) = parse_target(target)?;
     let server = Records::load(lab)?.server("forward", server)?.name.clone();
-    if order.background {
+    if args.background {
         return detach(lab, port, &format!("{server}:{server_port}"));
     }
-    serve(lab, port, server, server_port, order.detached)
+    serve(lab, port, server, server_port, args.detached)
 }
 
-fn parsed(target: &str) -> Result<(&str, u16)> {
+fn parse_target(target: &str) -> Result<(&str, u16)> {
     let port = |text: &str| text.parse().ok().filter(|&port| port != 0);
     target
         .rsplit_once(':')
         .and_then(|(server, text)| Some((server, port(text)?)))
         .filter(|(server, _)| !server.is_empty())
-        .ok_or_else(|| Error::refused(format!("forward: {target:?} is not of the form NAME:PORT; write it as web0:80")))
+        .ok_or_else(|| {
+            Error::refused(format!("forward: {target:?} is not of the form NAME:PORT; write it as web0:80"))
+        })
 }
 
 fn directory(lab: &Lab) -> PathBuf {
     lab.run_dir().join("forwards")
 }
 
-fn record(lab: &Lab, port: u16) -> PathBuf {
+fn record_path(lab: &Lab, port: u16) -> PathBuf {
     directory(lab).join(format!("{port}.json"))
 }
 
@@ -116,25 +118,28 @@ fn stop(lab: &Lab, port: u16) -> Result<()> {
             "forward: port {port} is not forwarded; ports of this lab: {known}"
         )));
     };
-    end(forward)
+    terminate(forward)
 }
 
-fn end(forward: &Forward) -> Result<()> {
+fn terminate(forward: &Forward) -> Result<()> {
     forward.process.signal(Signal::TERM);
-    if forward.process.wait_gone(END_PATIENCE) {
+    if forward.process.wait_for_exit(EXIT_TIMEOUT) {
         return Ok(());
     }
-    Err(Error::refused(format!("forward: process {} of port {} did not exit after SIGTERM", forward.process, forward.port)))
+    Err(Error::refused(format!(
+        "forward: process {} of port {} did not exit after SIGTERM",
+        forward.process, forward.port
+    )))
 }
 
 /// Stops all of the lab's forwards, and returns the first failure.
-pub fn end_all(lab: &Lab, _lock: &LabLock) -> Result<()> {
-    all(lab).iter().map(end).fold(Ok(()), Result::and)
+pub fn stop_all(lab: &Lab, _lock: &LabLock) -> Result<()> {
+    all(lab).iter().map(terminate).fold(Ok(()), Result::and)
 }
 
 /// Starts a forward in the background and waits until it listens.
 fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
-    fs::create_dir_all(directory(lab)).doing(|| format!("create {}", directory(lab).display()))?;
+    fs::create_dir_all(directory(lab)).context(|| format!("create {}", directory(lab).display()))?;
     let log = directory(lab).join(format!("{port}.log"));
     // Discard the log of an earlier forward on this port.
     let _ = fs::remove_file(&log);
@@ -146,19 +151,19 @@ fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(log_file(&log)?)
         .spawn()
-        .doing(|| "start the forward".into())?;
+        .context(|| "start the forward".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "read the forward's status".into())?;
+        BufReader::new(stdout).read_line(&mut line).context(|| "read the forward's status".into())?;
     }
     if !line.is_empty() {
         print!("{line}");
         return Ok(());
     }
     let _ = child.wait();
-    let said = fs::read_to_string(&log).unwrap_or_default();
+    let message = fs::read_to_string(&log).unwrap_or_default();
     let _ = fs::remove_file(&log);
-    Err(Error::refused(said.trim().trim_start_matches("lockstep lab: ").to_owned()))
+    Err(Error::refused(message.trim().trim_start_matches("lockstep lab: ").to_owned()))
 }
 
 /// Listens and relays connections until a signal arrives.
@@ -167,9 +172,10 @@ fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool)
         // Detach from the caller's terminal, so that closing it does not stop the forward.
         let _ = rustix::process::setsid();
     }
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).doing(|| "wait for signals".into())?;
-    let process = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
-    let path = record(lab, port);
+    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).context(|| "wait for signals".into())?;
+    let process =
+        Process::of(std::process::id() as i32).context(|| "read this process's /proc entry".into())?;
+    let path = record_path(lab, port);
     let listeners = {
         // The lock keeps `down` from running before this forward is registered.
         let _lock = lab.lock()?;
@@ -208,15 +214,15 @@ fn listen(port: u16) -> Result<Vec<TcpListener>> {
     for address in [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)] {
         match TcpListener::bind((address, port)) {
             Ok(listener) => listeners.push(listener),
-            Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(taken(address, port)),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(port_in_use(address, port)),
             Err(_) if address.is_ipv6() => {}
-            Err(error) => return Err(error).doing(|| format!("forward: listen on {address} port {port}")),
+            Err(error) => return Err(error).context(|| format!("forward: listen on {address} port {port}")),
         }
     }
     Ok(listeners)
 }
 
-fn taken(address: IpAddr, port: u16) -> Error {
+fn port_in_use(address: IpAddr, port: u16) -> Error {
     let ours = Lab::all().into_iter().find_map(|lab| {
         let forward = all(&lab).into_iter().find(|forward| forward.port == port)?;
         Some(format!(
@@ -232,14 +238,14 @@ fn taken(address: IpAddr, port: u16) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::parsed;
+    use super::parse_target;
 
     #[test]
     fn targets() {
-        assert_eq!(parsed("web0:80").expect("a target"), ("web0", 80));
+        assert_eq!(parse_target("web0:80").expect("a target"), ("web0", 80));
         for wrong in ["web0", "web0:", ":80", "web0:0", "web0:65536", "web0:http", ""] {
-            let said = parsed(wrong).expect_err(wrong).to_string();
-            assert!(said.contains("write it as web0:80"), "{wrong}: {said}");
+            let message = parse_target(wrong).expect_err(wrong).to_string();
+            assert!(message.contains("write it as web0:80"), "{wrong}: {message}");
         }
     }
 }

@@ -10,11 +10,11 @@ use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 
 /// An fstab(5) entry for a block device.
 #[derive(Clone, Debug, Eq, PartialEq)]
-struct Line {
+struct Entry {
     /// `/dev/…`, `UUID=…` or `LABEL=…`.
     what: String,
     point: String,
@@ -23,7 +23,7 @@ struct Line {
     options: Vec<String>,
 }
 
-impl Line {
+impl Entry {
     /// Parses an entry that systemd's generator would skip. Returns `None` for all other lines.
     fn parse(line: &str) -> Option<Self> {
         let fields: Vec<String> =
@@ -43,7 +43,7 @@ impl Line {
         self.options.iter().any(|o| o == option)
     }
 
-    fn is_mirrored(&self) -> bool {
+    fn is_drbd(&self) -> bool {
         self.what
             .strip_prefix("/dev/drbd")
             .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit() || c == '/'))
@@ -51,7 +51,7 @@ impl Line {
 
     /// Whether the mount needs the network, as a DRBD device does.
     fn is_remote(&self) -> bool {
-        self.is_mirrored() || self.has("_netdev")
+        self.is_drbd() || self.has("_netdev")
     }
 
     /// Returns the systemd target that pulls in this mount.
@@ -68,14 +68,14 @@ impl Line {
         if !self.has("nofail") && !self.has("noauto") {
             let _ = writeln!(unit, "Before={}", self.target());
         }
-        if self.is_mirrored() {
+        if self.is_drbd() {
             unit += "Wants=drbd.service\nAfter=drbd.service\n";
         }
         let _ = write!(
             unit,
             "\n[Mount]\nWhat={}\nWhere={}\nType={}\n",
-            percent(what),
-            percent(&self.point),
+            escape_percent(what),
+            escape_percent(&self.point),
             self.kind
         );
         let for_systemd = ["auto", "noauto", "nofail", "fail"];
@@ -86,7 +86,7 @@ impl Line {
             options.push("_netdev");
         }
         if !options.is_empty() {
-            let _ = writeln!(unit, "Options={}", percent(&options.join(",")));
+            let _ = writeln!(unit, "Options={}", escape_percent(&options.join(",")));
         }
         unit
     }
@@ -98,7 +98,7 @@ fn unescape(field: &str) -> String {
 }
 
 /// Escapes `%`, which starts a specifier in unit files.
-fn percent(text: &str) -> String {
+fn escape_percent(text: &str) -> String {
     text.replace('%', "%%")
 }
 
@@ -121,7 +121,7 @@ fn escape(path: &str) -> String {
 
 /// Resolves `UUID=…` or `LABEL=…` among the server's own devices. mount(8) would consider all loop devices,
 /// including those of other servers.
-fn identified(what: &str) -> Option<String> {
+fn resolve_tag(what: &str) -> Option<String> {
     let devices = fs::read_dir("/dev").ok()?.flatten();
     let own = devices.filter(|entry| {
         entry.file_type().is_ok_and(|kind| kind.is_block_device())
@@ -135,21 +135,21 @@ fn identified(what: &str) -> Option<String> {
 /// Writes mount units for the server's /etc/fstab to `directory` (systemd.generator(7)).
 pub fn generate(directory: &Path) -> Result<()> {
     let text = fs::read_to_string("/etc/fstab").unwrap_or_default();
-    for line in text.lines().filter_map(Line::parse) {
-        let what = if line.what.starts_with('/') { None } else { identified(&line.what) };
+    for line in text.lines().filter_map(Entry::parse) {
+        let what = if line.what.starts_with('/') { None } else { resolve_tag(&line.what) };
         let unit = line.unit(what.as_deref().unwrap_or(&line.what));
         let path = directory.join(line.unit_name());
-        fs::write(&path, unit).doing(|| format!("write {}", path.display()))?;
+        fs::write(&path, unit).context(|| format!("write {}", path.display()))?;
         if line.has("noauto") {
             continue;
         }
         let strength = if line.has("nofail") { "wants" } else { "requires" };
         let wants = directory.join(format!("{}.{strength}", line.target()));
-        fs::create_dir_all(&wants).doing(|| format!("create {}", wants.display()))?;
+        fs::create_dir_all(&wants).context(|| format!("create {}", wants.display()))?;
         let link = wants.join(line.unit_name());
         // If a mount point is listed twice, its last entry wins.
         if !link.is_symlink() {
-            symlink(&path, &link).doing(|| format!("link {}", link.display()))?;
+            symlink(&path, &link).context(|| format!("link {}", link.display()))?;
         }
     }
     Ok(())
@@ -157,10 +157,10 @@ pub fn generate(directory: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Line, escape};
+    use super::{Entry, escape};
 
     #[test]
-    fn lines_that_are_left_out_by_systemd() {
+    fn other_entries_are_left_to_systemd() {
         for line in [
             "# /dev/xvdb /mnt ext4",
             "proc /proc proc defaults 0 0",
@@ -169,14 +169,14 @@ mod tests {
             "gluster-00:/shared /srv glusterfs defaults,_netdev 0 0",
             "/dev/xvdb",
         ] {
-            assert_eq!(Line::parse(line), None, "{line}");
+            assert_eq!(Entry::parse(line), None, "{line}");
         }
     }
 
     #[test]
     fn a_volume() {
         let line =
-            Line::parse("/dev/xvdb1\t/srv/my\\040data ext4 noatime,nofail 0 2 # mine").expect("a line");
+            Entry::parse("/dev/xvdb1\t/srv/my\\040data ext4 noatime,nofail 0 2 # mine").expect("a line");
         assert_eq!(line.unit_name(), "srv-my\\x20data.mount");
         assert_eq!(
             line.unit("/dev/xvdb1"),
@@ -187,13 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn a_mirrored_device_waits_for_its_service() {
-        let line = Line::parse("/dev/drbd0 /mnt/shared xfs defaults 0 0").expect("a line");
+    fn a_drbd_device_waits_for_its_service() {
+        let line = Entry::parse("/dev/drbd0 /mnt/shared xfs defaults 0 0").expect("a line");
         let unit = line.unit("/dev/drbd0");
         assert!(unit.contains("Before=remote-fs.target\nWants=drbd.service\nAfter=drbd.service\n"), "{unit}");
         assert!(unit.contains("Options=defaults,_netdev\n"), "{unit}");
-        assert!(Line::parse("/dev/drbd/by-res/r0/0 /mnt ext4").expect("a line").is_mirrored());
-        assert!(!Line::parse("/dev/drbdata /mnt ext4").expect("a line").is_mirrored());
+        assert!(Entry::parse("/dev/drbd/by-res/r0/0 /mnt ext4").expect("a line").is_drbd());
+        assert!(!Entry::parse("/dev/drbdata /mnt ext4").expect("a line").is_drbd());
     }
 
     #[test]

@@ -12,9 +12,9 @@ use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, test_kill_process, wait};
 
 use crate::cgroup;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::interfaces;
-use crate::place::Lab;
+use crate::layout::Lab;
 use crate::power::Leftovers;
 use crate::process::Process;
 use crate::root;
@@ -23,32 +23,32 @@ use crate::systemd;
 use block::mountinfo::{self, Mount};
 
 /// The exit status with which init requests a reboot.
-pub const REBOOT: u8 = 3;
+pub const EXIT_REBOOT: u8 = 3;
 
 /// The file that marks a server as shutting down, as under systemd.
 pub const NOLOGIN: &str = "/run/nologin";
 
 /// The delay before a shutdown, which lets the command that requested it exit normally.
-const FAREWELL: Duration = Duration::from_millis(100);
+const SHUTDOWN_DELAY: Duration = Duration::from_millis(100);
 
 /// The grace period between SIGTERM and SIGKILL.
-const TERM_PATIENCE: Duration = Duration::from_secs(5);
+const TERM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The kind of a clean shutdown.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum End {
+pub enum Shutdown {
     Reboot,
     PowerOff,
 }
 
-impl End {
+impl Shutdown {
     /// Decodes the wait status of a server's process 1. Returns `None` if it was killed.
     ///
     /// The minimal init uses its exit status. systemd calls reboot(2), which in a PID namespace terminates
     /// process 1 with SIGHUP for a reboot or SIGINT for a power-off.
-    pub fn of(status: WaitStatus) -> Option<Self> {
+    pub fn from_status(status: WaitStatus) -> Option<Self> {
         match (status.exit_status(), status.terminating_signal()) {
-            (Some(status), _) if status == i32::from(REBOOT) => Some(Self::Reboot),
+            (Some(status), _) if status == i32::from(EXIT_REBOOT) => Some(Self::Reboot),
             (_, Some(libc::SIGHUP)) => Some(Self::Reboot),
             (Some(_), _) | (_, Some(libc::SIGINT)) => Some(Self::PowerOff),
             _ => None,
@@ -66,7 +66,7 @@ impl End {
 
 /// Boots the server as its process 1, in step with the supervisor on the socket `supervisor`. Then executes
 /// systemd, or reaps children until a shutdown is requested.
-pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<End> {
+pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<Shutdown> {
     let records = Records::load(lab)?;
     let server = records
         .server_by_id(server_id)
@@ -77,34 +77,34 @@ pub fn run(lab: &Lab, server_id: uuid::Uuid, supervisor: UnixStream) -> Result<E
     // Detect this before `root::enter`, which hides the host's cgroup mounts.
     let tracking = cgroup::tracking();
     root::enter(lab, server)?;
-    rustix::system::sethostname(server.name.as_bytes()).doing(|| "set the host name".into())?;
-    let mut talk = BufReader::new(supervisor);
-    let told = |error| Error::System { doing: "talk to the supervisor".into(), source: error };
-    talk.get_mut().write_all(b"rooted\n").map_err(told)?;
-    let told_to_go = |talk: &mut BufReader<UnixStream>| -> Result<()> {
+    rustix::system::sethostname(server.name.as_bytes()).context(|| "set the host name".into())?;
+    let mut channel = BufReader::new(supervisor);
+    let io_error = |error| Error::System { operation: "talk to the supervisor".into(), source: error };
+    channel.get_mut().write_all(b"rooted\n").map_err(io_error)?;
+    let wait_for_go = |channel: &mut BufReader<UnixStream>| -> Result<()> {
         let mut line = String::new();
-        talk.read_line(&mut line).map_err(told)?;
+        channel.read_line(&mut line).map_err(io_error)?;
         if line == "go\n" { Ok(()) } else { Err(Error::refused("the supervisor aborted the boot")) }
     };
-    told_to_go(&mut talk)?;
+    wait_for_go(&mut channel)?;
     interfaces::set_up(&records, server)?;
     let with_systemd = server.init == Init::Systemd;
     if with_systemd {
-        systemd::own_cgroups(tracking)?;
+        systemd::mount_cgroups(tracking)?;
     }
-    let signals = (!with_systemd).then(blocked_signals);
-    talk.get_mut().write_all(b"up\n").map_err(told)?;
+    let signals = (!with_systemd).then(block_signals);
+    channel.get_mut().write_all(b"up\n").map_err(io_error)?;
     // The second `go` means that the flavor's limits are applied.
-    told_to_go(&mut talk)?;
-    drop(talk);
+    wait_for_go(&mut channel)?;
+    drop(channel);
     let Some(signals) = signals else { return Err(systemd::exec(server, tracking)) };
-    let end = reap_until_told(&signals);
-    go_down();
+    let end = reap_until_shutdown(&signals);
+    shut_down();
     Ok(end)
 }
 
 /// Blocks the signals that init waits for. Process 1 receives a blocked signal even without a handler.
-fn blocked_signals() -> libc::sigset_t {
+fn block_signals() -> libc::sigset_t {
     // SAFETY: the set is initialised by sigemptyset before use; all pointers are to live locals.
     unsafe {
         let mut signals = std::mem::zeroed();
@@ -121,12 +121,12 @@ fn reap() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
 
-fn reap_until_told(signals: &libc::sigset_t) -> End {
+fn reap_until_shutdown(signals: &libc::sigset_t) -> Shutdown {
     loop {
         // SAFETY: the set is valid, and the pointer for the signal's details may be null.
         match unsafe { libc::sigwaitinfo(signals, std::ptr::null_mut()) } {
-            libc::SIGINT => return End::Reboot,
-            libc::SIGTERM => return End::PowerOff,
+            libc::SIGINT => return Shutdown::Reboot,
+            libc::SIGTERM => return Shutdown::PowerOff,
             _ => reap(),
         }
     }
@@ -134,19 +134,19 @@ fn reap_until_told(signals: &libc::sigset_t) -> End {
 
 /// Shuts down in the usual order: programs, file systems, and last Lockstep's daemons, which may serve the
 /// block devices below those file systems.
-fn go_down() {
+fn shut_down() {
     // Keeps `nova ssh` out during the shutdown. This is best effort, as /run may be full or read-only.
     let _ = fs::write(NOLOGIN, "System is going down.\n");
-    std::thread::sleep(FAREWELL);
-    end_processes(|pid| !is_ours(pid));
+    std::thread::sleep(SHUTDOWN_DELAY);
+    terminate_processes(|pid| !is_lockstep(pid));
     unmount_all();
-    end_processes(|_| true);
-    let_go();
+    terminate_processes(|_| true);
+    release_mounts();
 }
 
 /// Unmounts everything except the server's base mounts, and unbinds the loop devices that its processes left
 /// behind.
-pub fn let_go() {
+pub fn release_mounts() {
     unmount_all();
     if let Err(error) = Leftovers::of(1).clear() {
         eprintln!("{error}");
@@ -154,7 +154,7 @@ pub fn let_go() {
 }
 
 /// Whether a process runs the same executable as this one.
-fn is_ours(pid: i32) -> bool {
+fn is_lockstep(pid: i32) -> bool {
     let program = |pid: &str| {
         fs::metadata(format!("/proc/{pid}/exe")).map(|file| {
             use std::os::unix::fs::MetadataExt;
@@ -164,7 +164,7 @@ fn is_ours(pid: i32) -> bool {
     matches!((program(&pid.to_string()), program("self")), (Ok(theirs), Ok(own)) if theirs == own)
 }
 
-fn end_processes(chosen: impl Fn(i32) -> bool) {
+fn terminate_processes(chosen: impl Fn(i32) -> bool) {
     let alive = || -> BTreeSet<i32> {
         reap();
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -178,8 +178,8 @@ fn end_processes(chosen: impl Fn(i32) -> bool) {
             // The process may have exited already.
             let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
         }
-        let patience_ends = Instant::now() + TERM_PATIENCE;
-        while !alive().is_empty() && Instant::now() < patience_ends {
+        let deadline = Instant::now() + TERM_TIMEOUT;
+        while !alive().is_empty() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -216,15 +216,15 @@ fn unmount_where(chosen: impl Fn(&Mount) -> bool) {
 
 /// Implements `reboot`, `poweroff`, `halt` and `shutdown` in a server with the minimal init. Refuses to run
 /// anywhere else, so that it can never stop the host.
-pub fn ask(word: &str, words: &[String]) -> Result<()> {
+pub fn request_shutdown(word: &str, words: &[String]) -> Result<()> {
     let cmdline = fs::read("/proc/1/cmdline").unwrap_or_default();
     if !cmdline.split(|&b| b == 0).any(|word| word == b"server-init") {
         return Err(Error::refused(format!("{word}: not in a server of a lab")));
     }
     let reboots = word == "reboot" || (word == "shutdown" && words.iter().any(|word| word == "-r"));
-    let end = if reboots { End::Reboot } else { End::PowerOff };
-    fs::write(Path::new(NOLOGIN), "System is going down.\n").doing(|| format!("write {NOLOGIN}"))?;
+    let end = if reboots { Shutdown::Reboot } else { Shutdown::PowerOff };
+    fs::write(Path::new(NOLOGIN), "System is going down.\n").context(|| format!("write {NOLOGIN}"))?;
     test_kill_process(Pid::INIT)
         .and_then(|()| kill_process(Pid::INIT, end.signal()))
-        .doing(|| "signal init".into())
+        .context(|| "signal init".into())
 }

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use uuid::Uuid;
 
-use crate::addresses::{self, Taken};
-use crate::error::{Doing, Error, Result};
+use crate::addresses::{self, Allocated};
+use crate::error::{Context, Error, Result};
 use crate::networks;
 use crate::state::{Network, Nic, PUBLIC, Records, SERVICE, Server};
 
@@ -17,7 +17,7 @@ const NICS_MAX: usize = 8;
 
 /// The network options of `nova boot`.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
+pub struct NicOptions<'a> {
     /// `net-id=ID[,v4-fixed-ip=A][,v6-fixed-ip=A]`, in the order of the interfaces.
     pub nics: &'a [String],
     /// Leave out the interface on the network `public`.
@@ -28,38 +28,41 @@ pub struct Wish<'a> {
 
 /// A parsed `--nic` option.
 #[derive(Debug, Eq, PartialEq)]
-struct Typed<'a> {
+struct NicSpec<'a> {
     network: &'a str,
     v4: Option<Ipv4Addr>,
     v6: Option<Ipv6Addr>,
 }
 
-fn typed(nic: &str) -> Result<Typed<'_>> {
-    let mistake = |what: &str| Error::refused(format!("boot: --nic {nic}: {what}"));
+fn parse_nic(nic: &str) -> Result<NicSpec<'_>> {
+    let message = |what: &str| Error::refused(format!("boot: --nic {nic}: {what}"));
     let (mut network, mut v4, mut v6) = (None, None, None);
     for part in nic.split(',') {
         match part.split_once('=') {
             Some(("net-id", id)) => network = Some(id),
             Some(("v4-fixed-ip", text)) => {
-                v4 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is not an IPv4 address")))?);
+                v4 = Some(text.parse().map_err(|_| message(&format!("{text:?} is not an IPv4 address")))?);
             }
             Some(("v6-fixed-ip", text)) => {
-                v6 = Some(text.parse().map_err(|_| mistake(&format!("{text:?} is not an IPv6 address")))?);
+                v6 = Some(text.parse().map_err(|_| message(&format!("{text:?} is not an IPv6 address")))?);
             }
-            _ => return Err(mistake("write it as net-id=ID[,v4-fixed-ip=ADDRESS][,v6-fixed-ip=ADDRESS]")),
+            _ => return Err(message("write it as net-id=ID[,v4-fixed-ip=ADDRESS][,v6-fixed-ip=ADDRESS]")),
         }
     }
-    let network = network.ok_or_else(|| mistake("net-id=ID is missing; it selects the network"))?;
-    Ok(Typed { network, v4, v6 })
+    let network = network.ok_or_else(|| message("net-id=ID is missing; it selects the network"))?;
+    Ok(NicSpec { network, v4, v6 })
 }
 
 /// Plans a new server's interfaces: `public` and `private` unless omitted, then one for each `--nic`. Two may
 /// share a network. Adds missing built-in networks to `records`.
-pub fn ordered(records: &mut Records, server: &str, wish: &Wish<'_>) -> Result<Vec<Nic>> {
+pub fn plan(records: &mut Records, server: &str, wish: &NicOptions<'_>) -> Result<Vec<Nic>> {
     if wish.nics.len() > NICS_MAX {
-        return Err(Error::refused(format!("boot: {} interfaces exceed the limit of {NICS_MAX}", wish.nics.len())));
+        return Err(Error::refused(format!(
+            "boot: {} interfaces exceed the limit of {NICS_MAX}",
+            wish.nics.len()
+        )));
     }
-    let typed = wish.nics.iter().map(|nic| typed(nic)).collect::<Result<Vec<_>>>()?;
+    let specs = wish.nics.iter().map(|nic| parse_nic(nic)).collect::<Result<Vec<_>>>()?;
     for network in networks::built_in() {
         let left_out = match network.id {
             PUBLIC => wish.no_public,
@@ -71,9 +74,9 @@ pub fn ordered(records: &mut Records, server: &str, wish: &Wish<'_>) -> Result<V
     }
     let mut nics: Vec<Nic> = Vec::new();
     let mut add = |network: &Network, v4, v6| -> Result<()> {
-        let taken = Taken { servers: &records.servers, nics: &nics, server };
-        let address = addresses::v4(&taken, network, v4)?;
-        let address_v6 = addresses::v6(&taken, network, address, v6)?;
+        let taken = Allocated { servers: &records.servers, nics: &nics, server };
+        let address = addresses::allocate_v4(&taken, network, v4)?;
+        let address_v6 = addresses::allocate_v6(&taken, network, address, v6)?;
         nics.push(Nic { network: network.id, address, address_v6, unplugged: false });
         Ok(())
     };
@@ -82,7 +85,7 @@ pub fn ordered(records: &mut Records, server: &str, wish: &Wish<'_>) -> Result<V
             add(network, None, None)?;
         }
     }
-    for Typed { network, v4, v6 } in typed {
+    for NicSpec { network, v4, v6 } in specs {
         add(records.network("boot: --nic", network)?, v4, v6)?;
     }
     Ok(nics)
@@ -124,11 +127,11 @@ pub fn set_up(records: &Records, server: &Server) -> Result<()> {
         .args(["-batch", "-"])
         .stdin(Stdio::piped())
         .spawn()
-        .doing(|| "run ip in the server".into())?;
+        .context(|| "run ip in the server".into())?;
     if let Some(mut stdin) = ip.stdin.take() {
-        stdin.write_all(script(records, server).as_bytes()).doing(|| "send commands to ip".into())?;
+        stdin.write_all(script(records, server).as_bytes()).context(|| "send commands to ip".into())?;
     }
-    let status = ip.wait().doing(|| "wait for ip".into())?;
+    let status = ip.wait().context(|| "wait for ip".into())?;
     if status.success() { Ok(()) } else { Err(Error::refused("ip could not set the server's addresses")) }
 }
 
@@ -153,7 +156,7 @@ fn script(records: &Records, server: &Server) -> String {
 mod tests {
     use uuid::Uuid;
 
-    use super::{Wish, listing, ordered, script, typed};
+    use super::{NicOptions, listing, parse_nic, plan, script};
     use crate::state::{Network, Records, Server};
 
     fn records() -> Records {
@@ -167,8 +170,8 @@ mod tests {
         records
     }
 
-    fn server(records: &mut Records, name: &str, wish: &Wish<'_>) -> Server {
-        let nics = ordered(records, name, wish).expect("valid options");
+    fn server(records: &mut Records, name: &str, wish: &NicOptions<'_>) -> Server {
+        let nics = plan(records, name, wish).expect("valid options");
         let id = Uuid::new_v4();
         Server {
             id,
@@ -186,8 +189,11 @@ mod tests {
     fn interfaces_are_the_tutorials() {
         let mut records = records();
         let nics = ["net-id=drbd0".to_owned()];
-        let server =
-            server(&mut records, "drbd0", &Wish { nics: &nics, no_public: false, no_service_net: false });
+        let server = server(
+            &mut records,
+            "drbd0",
+            &NicOptions { nics: &nics, no_public: false, no_service_net: false },
+        );
         assert_eq!(
             listing(&records, &server),
             "drbd0=172.16.16.4; public=203.0.113.4, 2001:db8:4800::4; private=10.181.144.4"
@@ -204,24 +210,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_not_made() {
+    fn omitted_networks_are_not_created() {
         let mut records = records();
         let nics = ["net-id=drbd0".to_owned(), "net-id=drbd0".to_owned()];
-        let server = server(&mut records, "x", &Wish { nics: &nics, no_public: true, no_service_net: true });
+        let server =
+            server(&mut records, "x", &NicOptions { nics: &nics, no_public: true, no_service_net: true });
         assert_eq!(listing(&records, &server), "drbd0=172.16.16.2, 172.16.16.3");
         assert_eq!(records.networks.len(), 1);
     }
 
     #[test]
-    fn a_mistaken_nic_says_what_would_be_right() {
-        for (nic, says) in [
+    fn an_invalid_nic_option_is_explained() {
+        for (nic, expected) in [
             ("drbd0", "net-id=ID["),
             ("v4-fixed-ip=10.0.0.2", "net-id=ID is missing"),
             ("net-id=drbd0,v4-fixed-ip=10.0.0", "not an IPv4 address"),
             ("net-id=drbd0,v6-fixed-ip=10.0.0.2", "not an IPv6 address"),
         ] {
-            let said = typed(nic).expect_err(nic).to_string();
-            assert!(said.contains(says), "{nic}: {said}");
+            let message = parse_nic(nic).expect_err(nic).to_string();
+            assert!(message.contains(expected), "{nic}: {message}");
         }
     }
 }

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::down;
 use crate::forward;
+use crate::incarnation::Incarnation;
 use crate::interfaces;
-use crate::life::Life;
-use crate::place::Lab;
+use crate::layout::Lab;
 use crate::state::Records;
 use crate::store;
 use crate::table::render;
@@ -37,10 +37,12 @@ pub fn table() -> String {
             String::new(),
         ]);
         for server in &records.servers {
-            let (status, pid, details) = match Life::load(&lab, server.id) {
-                Ok(life) => {
-                    let status = Life::status(life.as_ref()).word().to_owned();
-                    let pid = life.filter(|life| life.init.is_alive()).map(|life| life.init.to_string());
+            let (status, pid, details) = match Incarnation::load(&lab, server.id) {
+                Ok(incarnation) => {
+                    let status = Incarnation::status(incarnation.as_ref()).as_str().to_owned();
+                    let pid = incarnation
+                        .filter(|incarnation| incarnation.init.is_alive())
+                        .map(|incarnation| incarnation.init.to_string());
                     (status, pid.unwrap_or_default(), interfaces::listing(&records, server))
                 }
                 Err(error) => (UNREADABLE.into(), String::new(), error.to_string()),
@@ -66,10 +68,17 @@ pub fn table() -> String {
             let what = format!(
                 "{} GB {}{}",
                 volume.size_gib,
-                volume.kind.word(),
+                volume.kind.as_str(),
                 place.map_or(String::new(), |p| format!(", {p}"))
             );
-            rows.push(vec![name(), "volume".into(), volume.called(), status.into(), String::new(), what]);
+            rows.push(vec![
+                name(),
+                "volume".into(),
+                volume.display_name(),
+                status.into(),
+                String::new(),
+                what,
+            ]);
         }
     }
     render(&["Lab", "Kind", "Name", "Status", "PID", "Details"], &rows)
@@ -89,10 +98,10 @@ pub fn json() -> Value {
         };
         let mut servers = Vec::new();
         for server in &records.servers {
-            servers.push(match Life::load(&lab, server.id) {
-                Ok(life) => {
-                    let status = Life::status(life.as_ref()).word();
-                    let pid = life.filter(|life| life.init.is_alive()).map(|life| life.init.pid);
+            servers.push(match Incarnation::load(&lab, server.id) {
+                Ok(incarnation) => {
+                    let status = Incarnation::status(incarnation.as_ref()).as_str();
+                    let pid = incarnation.filter(|incarnation| incarnation.init.is_alive()).map(|incarnation| incarnation.init.pid);
                     json!({ "id": server.id, "name": server.name, "status": status, "pid": pid })
                 }
                 Err(error) => {

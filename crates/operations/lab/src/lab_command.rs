@@ -9,13 +9,15 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use uuid::Uuid;
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::fault::command::FaultCommand;
-use crate::init::{self, End};
-use crate::place::Lab;
+use crate::init::{self, Shutdown};
+use crate::layout::Lab;
 use crate::scenario::play::PlayCommand;
 use crate::supervisor::{self, INIT_SOCKET};
-use crate::{api, down, entry, fault, forward, fstab, inventory, record, scenario, store, topology, wire};
+use crate::{
+    api, down, entry, fault, forward, fstab, inventory, link_emulation, record, scenario, store, topology,
+};
 
 /// Inspect a lab, inject faults, record traffic, remove it
 #[derive(Debug, Parser)]
@@ -25,11 +27,11 @@ pub struct LabCommand {
     #[arg(long, env = "LOCKSTEP_LAB", default_value = "default", global = true)]
     lab: String,
     #[command(subcommand)]
-    verb: Verb,
+    verb: Subcommands,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Subcommands {
     /// List all labs with their servers, volumes and processes
     Ps {
         /// Print JSON instead of a table
@@ -37,7 +39,7 @@ enum Verb {
         json: bool,
     },
     /// Show the lab's topology and its active faults
-    Show(topology::Order),
+    Show(topology::ShowArgs),
     /// Remove the lab and everything that it created
     Down {
         /// Remove every lab on this machine
@@ -49,13 +51,13 @@ enum Verb {
     /// Play a timeline of faults from a file; see lockstep-scenario(5)
     Play(PlayCommand),
     /// Record frames, consoles and events into a directory, until a command exits or Ctrl-C
-    Record(record::Order),
+    Record(record::RecordArgs),
     /// Forward a port on the host's loopback interface to a port of a server
-    Forward(forward::Order),
+    Forward(forward::ForwardArgs),
     /// Balance HTTP over web heads with HAProxy, leaving out those whose GlusterFS mount is degraded
-    Entry(entry::Order),
+    Entry(entry::EntryArgs),
     /// Serve an OpenStack API in every server, so that fence agents can power servers off and on
-    Api(api::Order),
+    Api(api::ApiArgs),
     /// Serve the lab's volumes
     #[command(hide = true)]
     Store,
@@ -96,28 +98,28 @@ enum Verb {
 pub fn run(command: LabCommand) -> Result<ExitCode> {
     let lab = Lab::named(&command.lab)?;
     match command.verb {
-        Verb::Ps { json: true } => {
+        Subcommands::Ps { json: true } => {
             let text = serde_json::to_string_pretty(&inventory::json()).unwrap_or_default();
             print(&format!("{text}\n"));
         }
-        Verb::Ps { json: false } => print(&inventory::table()),
-        Verb::Show(order) => topology::show(&lab, &order)?,
-        Verb::Down { all: true } => Lab::all().iter().map(down::down).fold(Ok(()), Result::and)?,
-        Verb::Down { all: false } => down::down(&lab)?,
-        Verb::Fault(command) => print(&fault::command::run(&lab, &command)?),
-        Verb::Entry(order) => print(&entry::run(&lab, &order)?),
-        Verb::Api(order) => api::run(&lab, &order)?,
-        Verb::Forward(order) => forward::run(&lab, &order)?,
-        Verb::Play(command) => return scenario::play::run(&lab, &command),
-        Verb::Record(order) => return record::run(&lab, order),
-        Verb::Store => store::keeper::run(&lab)?,
-        Verb::Wires => wire::relay::run(&lab)?,
-        Verb::Server { id } => supervisor::run(&lab, id)?,
-        Verb::ServerInit { id } => return be_init(&lab, id),
-        Verb::ServerFstab { directory } => fstab::generate(&directory)?,
-        Verb::ServerUnmount => init::unmount_disks(),
-        Verb::ServerLast => init::let_go(),
-        Verb::ServerPower { word, words } => init::ask(&word, &words)?,
+        Subcommands::Ps { json: false } => print(&inventory::table()),
+        Subcommands::Show(order) => topology::show(&lab, &order)?,
+        Subcommands::Down { all: true } => Lab::all().iter().map(down::down).fold(Ok(()), Result::and)?,
+        Subcommands::Down { all: false } => down::down(&lab)?,
+        Subcommands::Fault(command) => print(&fault::command::run(&lab, &command)?),
+        Subcommands::Entry(order) => print(&entry::run(&lab, &order)?),
+        Subcommands::Api(order) => api::run(&lab, &order)?,
+        Subcommands::Forward(order) => forward::run(&lab, &order)?,
+        Subcommands::Play(command) => return scenario::play::run(&lab, &command),
+        Subcommands::Record(order) => return record::run(&lab, order),
+        Subcommands::Store => store::supervisor::run(&lab)?,
+        Subcommands::Wires => link_emulation::relay::run(&lab)?,
+        Subcommands::Server { id } => supervisor::run(&lab, id)?,
+        Subcommands::ServerInit { id } => return run_init(&lab, id),
+        Subcommands::ServerFstab { directory } => fstab::generate(&directory)?,
+        Subcommands::ServerUnmount => init::unmount_disks(),
+        Subcommands::ServerLast => init::release_mounts(),
+        Subcommands::ServerPower { word, words } => init::request_shutdown(&word, &words)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -128,21 +130,21 @@ fn print(text: &str) {
 }
 
 /// Runs as a server's process 1, and reports a failed boot to the supervisor.
-fn be_init(lab: &Lab, id: Uuid) -> Result<ExitCode> {
+fn run_init(lab: &Lab, id: Uuid) -> Result<ExitCode> {
     rustix::io::fcntl_getfd(
         // SAFETY: only asks whether the descriptor is open; it is not used beyond this call.
         unsafe { std::os::fd::BorrowedFd::borrow_raw(INIT_SOCKET) },
     )
-    .doing(|| "find the supervisor; `nova boot` starts servers".into())?;
+    .context(|| "find the supervisor; `nova boot` starts servers".into())?;
     // SAFETY: the descriptor is open, was inherited from the supervisor, and has no other owner in this
     // process.
     let socket = unsafe { UnixStream::from_raw_fd(INIT_SOCKET) };
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)
-        .doing(|| "set up the supervisor's socket".into())?;
-    let mut to_supervisor = socket.try_clone().doing(|| "set up the supervisor's socket".into())?;
+        .context(|| "set up the supervisor's socket".into())?;
+    let mut to_supervisor = socket.try_clone().context(|| "set up the supervisor's socket".into())?;
     match init::run(lab, id, socket) {
-        Ok(End::Reboot) => Ok(ExitCode::from(init::REBOOT)),
-        Ok(End::PowerOff) => Ok(ExitCode::SUCCESS),
+        Ok(Shutdown::Reboot) => Ok(ExitCode::from(init::EXIT_REBOOT)),
+        Ok(Shutdown::PowerOff) => Ok(ExitCode::SUCCESS),
         Err(error) => {
             // The supervisor may have exited already.
             let _ = writeln!(to_supervisor, "{}", error.to_string().replace('\n', "; "));

@@ -18,10 +18,8 @@ pub mod bandwidth;
 pub mod catalog;
 pub mod cgroup;
 pub mod clock;
-mod copying;
 pub mod disk;
 pub mod down;
-pub mod enter;
 mod entry;
 pub mod era;
 pub mod error;
@@ -30,17 +28,18 @@ pub mod fabric;
 pub mod fault;
 pub mod forward;
 mod fstab;
+pub mod incarnation;
 pub mod init;
 pub mod interfaces;
 pub mod inventory;
 mod lab_command;
-pub mod life;
+pub mod layout;
+pub mod link_emulation;
 pub mod loopdev;
 pub mod netns;
 pub mod networks;
 mod nova_command;
 pub mod partition;
-pub mod place;
 pub mod power;
 pub mod process;
 pub mod random;
@@ -49,6 +48,8 @@ pub mod root;
 pub mod scenario;
 pub mod servers;
 pub mod snapshots;
+mod sparse_copy;
+pub mod ssh;
 pub mod state;
 pub mod store;
 pub mod supervisor;
@@ -59,7 +60,6 @@ pub mod topology;
 mod udev;
 pub mod volume_fault;
 pub mod volumes;
-pub mod wire;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -67,10 +67,10 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 
 /// Exit status of a command that was refused or failed.
-const REFUSED: u8 = 1;
+const EXIT_FAILED: u8 = 1;
 
 /// Exit status of an invalid command line.
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 /// Runs `nova` with the arguments after its name.
 pub fn nova(args: Vec<OsString>) -> ExitCode {
@@ -100,12 +100,12 @@ fn run<P: Parser>(name: &str, args: Vec<OsString>, command: fn(P) -> error::Resu
     match P::try_parse_from(words) {
         Ok(parsed) => command(parsed).unwrap_or_else(|error| {
             eprintln!("{name}: {error}");
-            ExitCode::from(REFUSED)
+            ExitCode::from(EXIT_FAILED)
         }),
         Err(error) => {
             // Printing fails only if the stream is closed, and then the error cannot be reported either.
             let _ = error.print();
-            if error.use_stderr() { ExitCode::from(USAGE) } else { ExitCode::SUCCESS }
+            if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS }
         }
     }
 }

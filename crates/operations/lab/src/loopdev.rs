@@ -179,7 +179,7 @@ impl LoopDevice {
 
     /// Sets `LO_FLAGS_PARTSCAN`, without which the `BLKRRPART` at the end of fdisk(8) fails. Blocks on disk
     /// I/O. Does nothing unless the device is bound to `volume`.
-    pub fn let_kernel_read_tables(self, volume: uuid::Uuid) -> io::Result<()> {
+    pub fn enable_partscan(self, volume: uuid::Uuid) -> io::Result<()> {
         // An open device cannot be rebound, so the check below stays valid.
         let node = self.open(false)?;
         let file = self.backing_file().unwrap_or_default();
@@ -208,16 +208,16 @@ impl LoopDevice {
     ///
     /// # Errors
     /// `ResourceBusy` if it is still open after the timeout. It is then unbound on its last close.
-    pub fn unbind(self, patience: Duration) -> io::Result<()> {
+    pub fn unbind(self, timeout: Duration) -> io::Result<()> {
         let bound_to = self.backing_file();
         if bound_to.is_none() {
             return Ok(());
         }
-        self.abandon()?;
-        let patience_ends = Instant::now() + patience;
+        self.unbind_lazily()?;
+        let deadline = Instant::now() + timeout;
         // A different backing file means that our binding is gone and the number was reused.
         while self.backing_file() == bound_to {
-            if Instant::now() > patience_ends {
+            if Instant::now() > deadline {
                 return Err(io::Error::from(io::ErrorKind::ResourceBusy));
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -226,7 +226,7 @@ impl LoopDevice {
     }
 
     /// Marks the device to be unbound on its last close, without waiting.
-    pub fn abandon(self) -> io::Result<()> {
+    pub fn unbind_lazily(self) -> io::Result<()> {
         let node = self.open(false)?;
         // SAFETY: LOOP_CLR_FD takes no argument.
         if unsafe { libc::ioctl(node.as_raw_fd(), LOOP_CLR_FD) } < 0 {
@@ -239,7 +239,7 @@ impl LoopDevice {
     }
 
     /// Updates the device's size from its backing file.
-    pub fn take_size(self) -> io::Result<()> {
+    pub fn update_size(self) -> io::Result<()> {
         let node = self.open(false)?;
         // SAFETY: LOOP_SET_CAPACITY takes no argument.
         if unsafe { libc::ioctl(node.as_raw_fd(), LOOP_SET_CAPACITY) } < 0 {

@@ -28,6 +28,8 @@ pub fn inside_path<T: Send>(path: &Path, work: impl FnOnce() -> io::Result<T> + 
 fn on_a_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, work)?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread in the network namespace panicked")))
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the thread in the network namespace panicked")))
     })
 }

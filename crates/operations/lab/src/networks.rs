@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::error::{Error, Result};
 use crate::fabric;
-use crate::place::Lab;
+use crate::layout::Lab;
 use crate::state::{Network, NetworkKind, PUBLIC, Records, SERVICE};
 
 /// The longest IPv4 prefix that leaves addresses for two servers.
@@ -36,7 +36,7 @@ pub fn built_in() -> [Network; 2] {
 }
 
 /// Parses and validates the IPv4 range of a tenant network.
-fn v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
+fn parse_v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
     let Ok(cidr) = cidr.parse::<Ipv4Net>() else {
         return Err(format!("{cidr:?} is not an IPv4 network; write it as 172.16.16.0/24"));
     };
@@ -57,7 +57,7 @@ fn v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
 }
 
 /// Parses and validates the IPv6 prefix of a tenant network.
-fn v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
+fn parse_v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
     let Ok(cidr) = cidr.parse::<Ipv6Net>() else {
         return Err(format!("{cidr:?} is not an IPv6 network; write it as fd00:16::/64"));
     };
@@ -81,9 +81,9 @@ fn v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
 /// # Errors
 /// A range is invalid, or the label or a range conflicts with another network.
 pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Result<Network> {
-    let refused = |mistake: String| Error::refused(format!("network-create: {mistake}"));
-    let cidr = v4_network(cidr).map_err(refused)?;
-    let cidr_v6 = cidr_v6.map(v6_network).transpose().map_err(refused)?;
+    let refused = |message: String| Error::refused(format!("network-create: {message}"));
+    let cidr = parse_v4_network(cidr).map_err(refused)?;
+    let cidr_v6 = cidr_v6.map(parse_v6_network).transpose().map_err(refused)?;
     if label.is_empty() || label.chars().count() > LABEL_CHARS_MAX || label.chars().any(char::is_control) {
         return Err(refused(format!("label {label:?}: use 1 to {LABEL_CHARS_MAX} printable characters")));
     }
@@ -93,7 +93,7 @@ pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Resu
     // The built-in networks reserve their labels and addresses even before they are created.
     let built_in = built_in();
     let others = built_in.iter().chain(records.networks.iter());
-    others.into_iter().try_for_each(|other| clash(&network, other)).map_err(refused)?;
+    others.into_iter().try_for_each(|other| check_conflict(&network, other)).map_err(refused)?;
     fabric::ensure(lab, &records, [&network].into_iter())?;
     records.networks.push(network.clone());
     records.save(lab, &lock)?;
@@ -101,7 +101,7 @@ pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Resu
 }
 
 /// Fails if two networks have the same label or overlapping addresses.
-fn clash(new: &Network, other: &Network) -> std::result::Result<(), String> {
+fn check_conflict(new: &Network, other: &Network) -> std::result::Result<(), String> {
     let Network { id, label, cidr, cidr_v6 } = other;
     if *label == new.label {
         return Err(match NetworkKind::of(*id) {
@@ -145,12 +145,12 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{built_in, clash, v4_network, v6_network};
+    use super::{built_in, check_conflict, parse_v4_network, parse_v6_network};
     use crate::state::{Network, PUBLIC};
 
     #[test]
-    fn networks_that_cannot_be_are_refused_with_what_would_be_right() {
-        for (cidr, says) in [
+    fn invalid_ranges_are_rejected_with_a_hint() {
+        for (cidr, expected) in [
             ("172.16.16.0", "not an IPv4 network"),
             ("172.16.16.4/24", "the network is 172.16.16.0/24"),
             ("172.16.16.0/31", "/30"),
@@ -158,10 +158,10 @@ mod tests {
             ("224.0.0.0/24", "not for servers"),
             ("fd00::/64", "not an IPv4 network"),
         ] {
-            let said = v4_network(cidr).expect_err(cidr);
-            assert!(said.contains(says), "{cidr}: {said}");
+            let message = parse_v4_network(cidr).expect_err(cidr);
+            assert!(message.contains(expected), "{cidr}: {message}");
         }
-        for (cidr, says) in [
+        for (cidr, expected) in [
             ("172.16.16.0/24", "not an IPv6 network"),
             ("fd00::1/64", "the network is fd00::/64"),
             ("fd00::/127", "/126"),
@@ -169,24 +169,24 @@ mod tests {
             ("ff02::/64", "not for servers"),
             ("::/64", "not for servers"),
         ] {
-            let said = v6_network(cidr).expect_err(cidr);
-            assert!(said.contains(says), "{cidr}: {said}");
+            let message = parse_v6_network(cidr).expect_err(cidr);
+            assert!(message.contains(expected), "{cidr}: {message}");
         }
     }
 
     #[test]
-    fn the_clouds_own_networks_keep_what_is_theirs() {
+    fn built_in_networks_reserve_labels_and_addresses() {
         let [public, service] = built_in();
         assert_eq!(public.id, PUBLIC);
-        assert_eq!(clash(&public, &service), Ok(()));
+        assert_eq!(check_conflict(&public, &service), Ok(()));
         let network = |label: &str, v4: &str, v6: &str| Network {
             id: uuid::Uuid::new_v4(),
             label: label.to_owned(),
             cidr: v4.parse().expect("a network"),
             cidr_v6: Some(v6.parse().expect("a network")),
         };
-        assert_eq!(clash(&network("drbd0", "172.16.16.0/24", "fd00::/64"), &public), Ok(()));
-        for (other, says) in [
+        assert_eq!(check_conflict(&network("drbd0", "172.16.16.0/24", "fd00::/64"), &public), Ok(()));
+        for (other, expected) in [
             (network("public", "172.16.16.0/24", "fd00::/64"), "choose another label"),
             (network("drbd0", "203.0.113.128/25", "fd00::/64"), "overlaps 203.0.113.0/24 of network public"),
             (
@@ -194,8 +194,8 @@ mod tests {
                 "overlaps 2001:db8:4800::/64 of network public",
             ),
         ] {
-            let said = clash(&other, &public).expect_err(says);
-            assert!(said.contains(says), "{said}");
+            let message = check_conflict(&other, &public).expect_err(expected);
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

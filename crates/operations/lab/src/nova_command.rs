@@ -10,13 +10,13 @@ use serde_json::json;
 use crate::catalog::{FLAVORS, IMAGES};
 use crate::cgroup::Limits;
 use crate::error::Result;
-use crate::interfaces::Wish;
-use crate::life::Life;
-use crate::place::Lab;
-use crate::servers::{self, Order};
+use crate::incarnation::Incarnation;
+use crate::interfaces::NicOptions;
+use crate::layout::Lab;
+use crate::servers::{self, BootRequest};
 use crate::state::{Init, Network, Records, Server, Snapshot, Volume, VolumeKind};
 use crate::table::{properties, render};
-use crate::{bandwidth, enter, interfaces, networks, snapshots, systemd, volumes};
+use crate::{bandwidth, interfaces, networks, snapshots, ssh, systemd, volumes};
 
 /// Create lab servers, networks and volumes
 #[derive(Debug, Parser)]
@@ -26,7 +26,7 @@ pub struct Nova {
     #[arg(long, env = "LOCKSTEP_LAB", default_value = "default")]
     lab: String,
     #[command(subcommand)]
-    verb: Verb,
+    verb: Subcommands,
 }
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ struct Listing {
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Subcommands {
     /// Create a private network
     NetworkCreate {
         /// Name of the network
@@ -205,7 +205,7 @@ enum PythonBool {
 pub fn run(nova: Nova) -> Result<ExitCode> {
     let lab = Lab::named(&nova.lab)?;
     match nova.verb {
-        Verb::NetworkCreate { name, cidr, cidr_v6 } => {
+        Subcommands::NetworkCreate { name, cidr, cidr_v6 } => {
             let network = networks::create(&lab, &name, &cidr, cidr_v6.as_deref())?;
             let mut pairs = vec![
                 ("id", network.id.to_string()),
@@ -215,9 +215,9 @@ pub fn run(nova: Nova) -> Result<ExitCode> {
             pairs.extend(network.cidr_v6.map(|cidr| ("cidr_v6", cidr.to_string())));
             print(&properties(&pairs));
         }
-        Verb::NetworkList(listing) => network_list(&lab, &listing)?,
-        Verb::NetworkDelete { network } => networks::delete(&lab, &network)?,
-        Verb::VolumeCreate { display_name, volume_type, snapshot_id, size } => {
+        Subcommands::NetworkList(listing) => network_list(&lab, &listing)?,
+        Subcommands::NetworkDelete { network } => networks::delete(&lab, &network)?,
+        Subcommands::VolumeCreate { display_name, volume_type, snapshot_id, size } => {
             print(&volume_properties(&volumes::create(
                 &lab,
                 &display_name,
@@ -226,8 +226,8 @@ pub fn run(nova: Nova) -> Result<ExitCode> {
                 snapshot_id.as_deref(),
             )?));
         }
-        Verb::VolumeList(listing) => volume_list(&lab, &listing)?,
-        Verb::VolumeAttach { server, volume, device } => {
+        Subcommands::VolumeList(listing) => volume_list(&lab, &listing)?,
+        Subcommands::VolumeAttach { server, volume, device } => {
             let (server, volume) = volumes::attach(&lab, &server, &volume, &device)?;
             let device = volume.attachment.map(|attachment| format!("/dev/{}", attachment.device));
             print(&properties(&[
@@ -237,9 +237,11 @@ pub fn run(nova: Nova) -> Result<ExitCode> {
                 ("volumeId", volume.id.to_string()),
             ]));
         }
-        Verb::VolumeDetach { force, server, volume } => volumes::detach(&lab, &server, &volume, force)?,
-        Verb::VolumeExtend { volume, size } => volumes::extend(&lab, &volume, &size)?,
-        Verb::VolumeSnapshotCreate { force, display_name, volume } => {
+        Subcommands::VolumeDetach { force, server, volume } => {
+            volumes::detach(&lab, &server, &volume, force)?
+        }
+        Subcommands::VolumeExtend { volume, size } => volumes::extend(&lab, &volume, &size)?,
+        Subcommands::VolumeSnapshotCreate { force, display_name, volume } => {
             let snapshot = snapshots::create(&lab, &volume, &display_name, force == PythonBool::True)?;
             print(&properties(&[
                 ("display_name", snapshot.name),
@@ -249,38 +251,57 @@ pub fn run(nova: Nova) -> Result<ExitCode> {
                 ("volume_id", snapshot.volume.to_string()),
             ]));
         }
-        Verb::VolumeSnapshotList(listing) => snapshot_list(&lab, &listing)?,
-        Verb::VolumeSnapshotDelete { snapshot } => snapshots::delete(&lab, &snapshot)?,
-        Verb::VolumeDelete { volume } => volumes::delete(&lab, &volume)?,
-        Verb::Boot { image, flavor, init, nics, no_public, no_service_net, no_limits, files, name } => {
-            let nics = Wish { nics: &nics, no_public, no_service_net };
-            let init = init.unwrap_or_else(systemd_if_there);
-            let order =
-                Order { image: &image, flavor: &flavor, init, nics, no_limits, files: &files, name: &name };
-            let server = servers::boot(&lab, &order)?;
+        Subcommands::VolumeSnapshotList(listing) => snapshot_list(&lab, &listing)?,
+        Subcommands::VolumeSnapshotDelete { snapshot } => snapshots::delete(&lab, &snapshot)?,
+        Subcommands::VolumeDelete { volume } => volumes::delete(&lab, &volume)?,
+        Subcommands::Boot {
+            image,
+            flavor,
+            init,
+            nics,
+            no_public,
+            no_service_net,
+            no_limits,
+            files,
+            name,
+        } => {
+            let nics = NicOptions { nics: &nics, no_public, no_service_net };
+            let init = init.unwrap_or_else(default_init);
+            let args = BootRequest {
+                image: &image,
+                flavor: &flavor,
+                init,
+                nics,
+                no_limits,
+                files: &files,
+                name: &name,
+            };
+            let server = servers::boot(&lab, &args)?;
             show(&lab, &server, &Listing { json: false })?;
         }
-        Verb::List(listing) => server_list(&lab, &listing)?,
-        Verb::Show { server, listing } => {
+        Subcommands::List(listing) => server_list(&lab, &listing)?,
+        Subcommands::Show { server, listing } => {
             let records = Records::load(&lab)?;
             show(&lab, records.server("show", &server)?, &listing)?;
         }
-        Verb::Delete { servers } => servers.iter().try_for_each(|server| servers::delete(&lab, server))?,
-        Verb::Start { server } => servers::start(&lab, "start", &server)?,
-        Verb::Reboot { hard, server } => servers::reboot(&lab, &server, hard)?,
-        Verb::Ssh { server, words } => {
+        Subcommands::Delete { servers } => {
+            servers.iter().try_for_each(|server| servers::delete(&lab, server))?
+        }
+        Subcommands::Start { server } => servers::start(&lab, "start", &server)?,
+        Subcommands::Reboot { hard, server } => servers::reboot(&lab, &server, hard)?,
+        Subcommands::Ssh { server, words } => {
             let records = Records::load(&lab)?;
-            let status = enter::run(&lab, records.server("ssh", &server)?, &words)?;
+            let status = ssh::run(&lab, records.server("ssh", &server)?, &words)?;
             return Ok(ExitCode::from(status));
         }
-        Verb::ImageList(listing) => image_list(&listing),
-        Verb::FlavorList(listing) => flavor_list(&listing),
+        Subcommands::ImageList(listing) => image_list(&listing),
+        Subcommands::FlavorList(listing) => flavor_list(&listing),
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the default init: systemd if the host has it, else the minimal init, with a warning.
-fn systemd_if_there() -> Init {
+fn default_init() -> Init {
     match systemd::available() {
         Ok(()) => Init::Systemd,
         Err(why) => {
@@ -296,9 +317,9 @@ fn print(text: &str) {
 }
 
 /// Prints `things` as JSON if `--json` was given, else `rows` as a table.
-fn print_listing<T: Serialize>(listing: &Listing, things: &T, header: &[&str], rows: &[Vec<String>]) {
+fn print_listing<T: Serialize>(listing: &Listing, items: &T, header: &[&str], rows: &[Vec<String>]) {
     if listing.json {
-        let text = serde_json::to_string_pretty(things).unwrap_or_default();
+        let text = serde_json::to_string_pretty(items).unwrap_or_default();
         print(&format!("{text}\n"));
     } else {
         print(&render(header, rows));
@@ -327,7 +348,7 @@ fn volume_properties(volume: &Volume) -> String {
         ("id", volume.id.to_string()),
         ("size", volume.size_gib.to_string()),
         ("status", volume_status(volume).to_owned()),
-        ("volume_type", volume.kind.word().to_owned()),
+        ("volume_type", volume.kind.as_str().to_owned()),
     ])
 }
 
@@ -342,12 +363,12 @@ fn volume_list(lab: &Lab, listing: &Listing) -> Result<()> {
                 volume_status(volume).to_owned(),
                 volume.name.clone(),
                 volume.size_gib.to_string(),
-                volume.kind.word().to_owned(),
+                volume.kind.as_str().to_owned(),
                 attached.unwrap_or_default(),
             ]
         })
         .collect();
-    let things: Vec<_> = volumes
+    let items: Vec<_> = volumes
         .iter()
         .map(|volume| {
             let attachment = volume.attachment.as_ref();
@@ -356,14 +377,14 @@ fn volume_list(lab: &Lab, listing: &Listing) -> Result<()> {
                 "status": volume_status(volume),
                 "display_name": volume.name,
                 "size": volume.size_gib,
-                "volume_type": volume.kind.word(),
+                "volume_type": volume.kind.as_str(),
                 "server_id": attachment.map(|attachment| attachment.server),
                 "device": attachment.map(|attachment| format!("/dev/{}", attachment.device)),
             })
         })
         .collect();
     let header = ["ID", "Status", "Display Name", "Size", "Volume Type", "Attached to"];
-    print_listing(listing, &things, &header, &rows);
+    print_listing(listing, &items, &header, &rows);
     Ok(())
 }
 
@@ -381,8 +402,8 @@ fn snapshot_list(lab: &Lab, listing: &Listing) -> Result<()> {
 
 /// Describes a server's configuration and runtime state as JSON.
 fn server_json(lab: &Lab, records: &Records, server: &Server) -> Result<serde_json::Value> {
-    let life = Life::load(lab, server.id)?;
-    let status = Life::status(life.as_ref());
+    let incarnation = Incarnation::load(lab, server.id)?;
+    let status = Incarnation::status(incarnation.as_ref());
     let label = |id| records.network_by_id(id).map(|network| &network.label);
     let nics: Vec<_> = server
         .nics
@@ -401,12 +422,13 @@ fn server_json(lab: &Lab, records: &Records, server: &Server) -> Result<serde_js
         .volumes_of(server.id)
         .map(|(volume, device)| json!({ "id": volume.id, "device": format!("/dev/{device}") }))
         .collect();
-    let limits = life.as_ref().and_then(|life| life.limits.clone());
-    let pid = life.filter(|life| life.init.is_alive()).map(|life| life.init.pid);
+    let limits = incarnation.as_ref().and_then(|incarnation| incarnation.limits.clone());
+    let pid =
+        incarnation.filter(|incarnation| incarnation.init.is_alive()).map(|incarnation| incarnation.init.pid);
     Ok(json!({
         "id": server.id,
         "name": server.name,
-        "status": status.word(),
+        "status": status.as_str(),
         "image": server.image,
         "flavor": server.flavor,
         "init": server.init,
@@ -421,14 +443,14 @@ fn server_json(lab: &Lab, records: &Records, server: &Server) -> Result<serde_js
 fn server_list(lab: &Lab, listing: &Listing) -> Result<()> {
     let records = Records::load(lab)?;
     let mut rows = Vec::new();
-    let mut things = Vec::new();
+    let mut items = Vec::new();
     for server in &records.servers {
-        let status = Life::status(Life::load(lab, server.id)?.as_ref());
+        let status = Incarnation::status(Incarnation::load(lab, server.id)?.as_ref());
         let addresses = interfaces::listing(&records, server);
-        rows.push(vec![server.id.to_string(), server.name.clone(), status.word().to_owned(), addresses]);
-        things.push(server_json(lab, &records, server)?);
+        rows.push(vec![server.id.to_string(), server.name.clone(), status.as_str().to_owned(), addresses]);
+        items.push(server_json(lab, &records, server)?);
     }
-    print_listing(listing, &things, &["ID", "Name", "Status", "Networks"], &rows);
+    print_listing(listing, &items, &["ID", "Name", "Status", "Networks"], &rows);
     Ok(())
 }
 
@@ -438,11 +460,14 @@ fn show(lab: &Lab, server: &Server, listing: &Listing) -> Result<()> {
         print_listing(listing, &server_json(lab, &records, server)?, &[], &[]);
         return Ok(());
     }
-    let life = Life::load(lab, server.id)?;
+    let incarnation = Incarnation::load(lab, server.id)?;
     let image = IMAGES.iter().find(|image| image.id == server.image).map_or("", |image| image.name);
     let flavor = FLAVORS.iter().find(|flavor| flavor.id == server.flavor).map_or("", |flavor| flavor.name);
     let limit = |text: fn(&Limits) -> String| {
-        life.as_ref().and_then(|life| life.limits.as_ref()).map_or_else(|| "off".to_owned(), text)
+        incarnation
+            .as_ref()
+            .and_then(|incarnation| incarnation.limits.as_ref())
+            .map_or_else(|| "off".to_owned(), text)
     };
     let volumes: Vec<String> = records
         .volumes_of(server.id)
@@ -451,7 +476,7 @@ fn show(lab: &Lab, server: &Server, listing: &Listing) -> Result<()> {
     print(&properties(&[
         ("id", server.id.to_string()),
         ("name", server.name.clone()),
-        ("status", Life::status(life.as_ref()).word().to_owned()),
+        ("status", Incarnation::status(incarnation.as_ref()).as_str().to_owned()),
         ("image", image.to_owned()),
         ("flavor", flavor.to_owned()),
         ("public bandwidth", bandwidth::text(server)),
@@ -468,11 +493,11 @@ fn image_list(listing: &Listing) {
         .iter()
         .map(|image| vec![image.id.to_string(), image.name.to_owned(), "ACTIVE".to_owned(), String::new()])
         .collect();
-    let things: Vec<_> = IMAGES
+    let items: Vec<_> = IMAGES
         .iter()
         .map(|image| json!({ "id": image.id, "name": image.name, "status": "ACTIVE", "era": image.era }))
         .collect();
-    print_listing(listing, &things, &["ID", "Name", "Status", "Server"], &rows);
+    print_listing(listing, &items, &["ID", "Name", "Status", "Server"], &rows);
 }
 
 fn flavor_list(listing: &Listing) {
@@ -486,7 +511,7 @@ fn flavor_list(listing: &Listing) {
             vec![flavor.id.to_string(), flavor.name.to_owned(), memory, disk, vcpus, factor]
         })
         .collect();
-    let things: Vec<_> = FLAVORS
+    let items: Vec<_> = FLAVORS
         .iter()
         .map(|flavor| {
             json!({
@@ -500,5 +525,5 @@ fn flavor_list(listing: &Listing) {
             })
         })
         .collect();
-    print_listing(listing, &things, &["ID", "Name", "Memory_MB", "Disk", "VCPUs", "RXTX_Factor"], &rows);
+    print_listing(listing, &items, &["ID", "Name", "Memory_MB", "Disk", "VCPUs", "RXTX_Factor"], &rows);
 }

@@ -19,7 +19,7 @@ const FIRST_LOGICAL: u32 = 5;
 
 /// An entry of a partition table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Slice {
+pub struct TableEntry {
     /// The partition number, starting at 1.
     pub number: u32,
     pub sectors: SectorRange,
@@ -27,11 +27,11 @@ pub struct Slice {
 
 /// Reads the partition table. A missing or inconsistent table yields no partitions, so that a boot sector
 /// that only resembles one is ignored. Fails only on I/O errors.
-pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result<Vec<Slice>> {
+pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result<Vec<TableEntry>> {
     let Some(header) = header_at(disk, 0)? else { return Ok(Vec::new()) };
     let entries = [&header.partition_1, &header.partition_2, &header.partition_3, &header.partition_4];
     if entries.iter().any(|entry| entry.sys == PROTECTIVE) {
-        return Ok(gpt_slices(disk, disk_sectors));
+        return Ok(gpt_partitions(disk, disk_sectors));
     }
     let mut slices = Vec::new();
     let mut extended = None;
@@ -44,15 +44,16 @@ pub fn read_table<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> io::Result
             extended = Some(sectors);
             // Like the kernel, expose only enough for a boot loader, so that writes cannot damage the logical
             // partitions.
-            slices.push(Slice { number, sectors: SectorRange::new(sectors.start, sectors.count.min(2)) });
+            slices
+                .push(TableEntry { number, sectors: SectorRange::new(sectors.start, sectors.count.min(2)) });
         } else {
-            slices.push(Slice { number, sectors });
+            slices.push(TableEntry { number, sectors });
         }
     }
     if let Some(extended) = extended {
-        logical_slices(disk, extended, &mut slices)?;
+        logical_partitions(disk, extended, &mut slices)?;
     }
-    let overlap = |a: &Slice, b: &Slice| a.number != b.number && a.sectors.overlaps(b.sectors);
+    let overlap = |a: &TableEntry, b: &TableEntry| a.number != b.number && a.sectors.overlaps(b.sectors);
     if slices.iter().any(|a| slices.iter().any(|b| overlap(a, b))) {
         return Ok(Vec::new());
     }
@@ -69,10 +70,10 @@ fn header_at<D: Read + Seek>(disk: &mut D, sector: u64) -> io::Result<Option<MBR
 
 /// Walks the chain of boot records inside the extended partition. A record names its own partition relative
 /// to itself and the next record relative to the start of the extended partition.
-fn logical_slices<D: Read + Seek>(
+fn logical_partitions<D: Read + Seek>(
     disk: &mut D,
     extended: SectorRange,
-    slices: &mut Vec<Slice>,
+    slices: &mut Vec<TableEntry>,
 ) -> io::Result<()> {
     let mut record = extended.start;
     let mut number = FIRST_LOGICAL;
@@ -81,7 +82,7 @@ fn logical_slices<D: Read + Seek>(
         let own: &MBRPartitionEntry = &header.partition_1;
         let sectors = SectorRange::new(record + u64::from(own.starting_lba), own.sectors.into());
         if own.is_used() && own.sectors > 0 && sectors.end() <= extended.end() && own.starting_lba > 0 {
-            slices.push(Slice { number, sectors });
+            slices.push(TableEntry { number, sectors });
             number += 1;
         }
         let next = extended.start + u64::from(header.partition_2.starting_lba);
@@ -94,16 +95,16 @@ fn logical_slices<D: Read + Seek>(
     Ok(())
 }
 
-fn gpt_slices<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> Vec<Slice> {
+fn gpt_partitions<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> Vec<TableEntry> {
     let config = gpt::GptConfig::new().writable(false).logical_block_size(gpt::disk::LogicalBlockSize::Lb512);
-    let Ok(table) = config.open_from_device(Seekable(disk)) else { return Vec::new() };
+    let Ok(table) = config.open_from_device(ReadOnly(disk)) else { return Vec::new() };
     table
         .partitions()
         .iter()
         .filter(|(_, partition)| partition.is_used())
         .filter(|(_, p)| p.first_lba > 0 && p.first_lba <= p.last_lba && p.last_lba < disk_sectors)
         .take(PARTITIONS_MAX)
-        .map(|(&number, p)| Slice {
+        .map(|(&number, p)| TableEntry {
             number,
             sectors: SectorRange::new(p.first_lba, p.last_lba - p.first_lba + 1),
         })
@@ -111,27 +112,27 @@ fn gpt_slices<D: Read + Seek>(disk: &mut D, disk_sectors: u64) -> Vec<Slice> {
 }
 
 /// Adapts a reader to the `gpt` crate, which demands `Write`. All writes fail.
-struct Seekable<'a, D>(&'a mut D);
+struct ReadOnly<'a, D>(&'a mut D);
 
-impl<D> std::fmt::Debug for Seekable<'_, D> {
+impl<D> std::fmt::Debug for ReadOnly<'_, D> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ReadOnly")
     }
 }
 
-impl<D: Read> Read for Seekable<'_, D> {
+impl<D: Read> Read for ReadOnly<'_, D> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }
 }
 
-impl<D: Seek> Seek for Seekable<'_, D> {
+impl<D: Seek> Seek for ReadOnly<'_, D> {
     fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
         self.0.seek(position)
     }
 }
 
-impl<D> io::Write for Seekable<'_, D> {
+impl<D> io::Write for ReadOnly<'_, D> {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }
@@ -142,7 +143,7 @@ impl<D> io::Write for Seekable<'_, D> {
 }
 
 /// Reads a loop device's partition table. Blocks if the disk hangs.
-pub fn table_of(device: LoopDevice) -> io::Result<Vec<Slice>> {
+pub fn table_of(device: LoopDevice) -> io::Result<Vec<TableEntry>> {
     let mut disk: File = device.open(false)?;
     let disk_sectors = disk.seek(SeekFrom::End(0))? / SECTOR_BYTES;
     read_table(&mut disk, disk_sectors)
@@ -150,14 +151,15 @@ pub fn table_of(device: LoopDevice) -> io::Result<Vec<Slice>> {
 
 /// Makes the kernel's partitions of `device` match `wanted`, and returns the result. Partitions in use stay
 /// unchanged. Does no disk I/O.
-pub fn reconcile(device: LoopDevice, wanted: &[Slice]) -> Vec<KernelPartition> {
-    let is_wanted = |p: &KernelPartition| wanted.contains(&Slice { number: p.number, sectors: p.sectors });
+pub fn reconcile(device: LoopDevice, wanted: &[TableEntry]) -> Vec<KernelPartition> {
+    let is_wanted =
+        |p: &KernelPartition| wanted.contains(&TableEntry { number: p.number, sectors: p.sectors });
     for stale in device.partitions().iter().filter(|p| !is_wanted(p)) {
         // A partition in use stays until the table is read again.
         let _ = device.remove_partition(stale.number);
     }
-    let there: Vec<u32> = device.partitions().iter().map(|p| p.number).collect();
-    for slice in wanted.iter().filter(|slice| !there.contains(&slice.number)) {
+    let existing: Vec<u32> = device.partitions().iter().map(|p| p.number).collect();
+    for slice in wanted.iter().filter(|slice| !existing.contains(&slice.number)) {
         // This fails if the new partition overlaps one in use.
         let _ = device.add_partition(slice.number, slice.sectors);
     }
@@ -179,7 +181,7 @@ mod tests {
     use proptest::prelude::{any, proptest};
     use units::SectorRange;
 
-    use super::{Slice, read_table};
+    use super::{TableEntry, read_table};
 
     const DISK_SECTORS: u64 = 1 << 16;
 
@@ -200,8 +202,8 @@ mod tests {
         Cursor::new(bytes)
     }
 
-    fn slice(number: u32, start: u64, count: u64) -> Slice {
-        Slice { number, sectors: SectorRange::new(start, count) }
+    fn slice(number: u32, start: u64, count: u64) -> TableEntry {
+        TableEntry { number, sectors: SectorRange::new(start, count) }
     }
 
     #[test]
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_hold_together_is_no_table() {
+    fn an_inconsistent_table_has_no_partitions() {
         let beyond = vec![entry(0x83, 2048, 1 << 20)];
         let overlapping = vec![entry(0x83, 2048, 4096), entry(0x83, 4096, 4096)];
         for entries in [vec![], beyond, overlapping] {
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_that_turns_back_ends() {
+    fn a_cyclic_chain_ends() {
         let mut disk = disk(&[
             (0, vec![entry(0x0f, 64, 60000)]),
             (64, vec![entry(0x83, 64, 100), entry(0x05, 1000, 100)]),

@@ -15,72 +15,79 @@ use crate::cgroup;
 use crate::disk;
 use crate::error::{Error, Result};
 use crate::fabric;
-use crate::fault::server::Fall;
-use crate::life::{Life, Status};
+use crate::fault::server::Crash;
+use crate::incarnation::{Incarnation, Status};
+use crate::layout::{Lab, LabLock};
+use crate::link_emulation;
 use crate::loopdev::LoopDevice;
-use crate::place::{Lab, LabLock};
 use crate::state::{Records, Server};
 use crate::store;
-use crate::wire;
 use block::mountinfo::{self, Mount};
 
 /// How long to wait for killed processes to exit before aborting the FUSE connections that they may be
 /// blocked on.
-const KILL_PATIENCE: Duration = Duration::from_secs(2);
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a supervisor to exit after its server has died.
-const REAP_PATIENCE: Duration = Duration::from_millis(500);
+const REAP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long to wait for killed processes to exit after their FUSE connections were aborted.
-const ABORT_PATIENCE: Duration = Duration::from_secs(10);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stops a running server without a shutdown. It stays off.
 ///
 /// # Errors
 /// The server is already off, or it could not be stopped; in that case its volumes keep rejecting writes.
-pub fn end(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, fall: Fall) -> Result<()> {
-    let life = Life::load(lab, server.id)?.filter(|life| Life::status(Some(life)) != Status::Shutoff);
-    let Some(life) = life else {
+pub fn force_off(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, kind: Crash) -> Result<()> {
+    let incarnation = Incarnation::load(lab, server.id)?
+        .filter(|incarnation| Incarnation::status(Some(incarnation)) != Status::Shutoff);
+    let Some(incarnation) = incarnation else {
         return Err(Error::refused(format!("server {} is off already", server.name)));
     };
-    if !life.init.is_alive() {
+    if !incarnation.init.is_alive() {
         // The server is between two boots. Its supervisor cannot boot it again while we hold the lock.
-        return bury(lab, lock, records, server, &life);
+        return finish_stop(lab, lock, records, server, &incarnation);
     }
     // A process that is blocked on a hung disk cannot be killed, so make such disks fail.
     let volumes =
-        records.volumes_of(server.id).filter(|(volume, _)| fall == Fall::PowerCut || volume.hangs());
+        records.volumes_of(server.id).filter(|(volume, _)| kind == Crash::PowerCut || volume.hangs());
     for (volume, _) in volumes {
-        if let Some(disk) = life.disks.iter().find(|disk| disk.volume == volume.id) {
-            disk::cut(lab, &life, volume, disk)?;
+        if let Some(disk) = incarnation.disks.iter().find(|disk| disk.volume == volume.id) {
+            disk::block_writes(lab, &incarnation, volume, disk)?;
         }
     }
-    let left = Leftovers::of(life.init.pid);
-    life.init.signal(Signal::KILL);
+    let leftovers = Leftovers::of(incarnation.init.pid);
+    incarnation.init.signal(Signal::KILL);
     // A frozen server handles SIGKILL only once it is thawed.
     let _ = cgroup::freeze(lab, server.id, false);
-    if !life.init.wait_gone(KILL_PATIENCE) {
-        left.abort_fuse(lab);
-        if !life.init.wait_gone(ABORT_PATIENCE) {
+    if !incarnation.init.wait_for_exit(KILL_TIMEOUT) {
+        leftovers.abort_fuse(lab);
+        if !incarnation.init.wait_for_exit(ABORT_TIMEOUT) {
             return Err(Error::refused(format!(
                 "process {} of server {} did not exit after SIGKILL",
-                life.init, server.name
+                incarnation.init, server.name
             )));
         }
     }
-    left.clear()?;
-    bury(lab, lock, records, server, &life)
+    leftovers.clear()?;
+    finish_stop(lab, lock, records, server, &incarnation)
 }
 
 /// Stops the supervisor of a server whose init is dead, so that it cannot reboot the server, and cleans up.
-fn bury(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, life: &Life) -> Result<()> {
+fn finish_stop(
+    lab: &Lab,
+    lock: &LabLock,
+    records: &Records,
+    server: &Server,
+    incarnation: &Incarnation,
+) -> Result<()> {
     // The supervisor exits by itself unless it is about to reboot the server.
-    if !life.supervisor.wait_gone(REAP_PATIENCE) {
-        life.supervisor.signal(Signal::KILL);
-        life.supervisor.wait_gone(KILL_PATIENCE);
+    if !incarnation.supervisor.wait_for_exit(REAP_TIMEOUT) {
+        incarnation.supervisor.signal(Signal::KILL);
+        incarnation.supervisor.wait_for_exit(KILL_TIMEOUT);
     }
     clean_up(lab, server, records)?;
-    Life::forget(lab, server.id, lock);
+    Incarnation::remove(lab, server.id, lock);
     Ok(())
 }
 
@@ -89,14 +96,14 @@ fn bury(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, life: &Li
 pub fn clean_up(lab: &Lab, server: &Server, records: &Records) -> Result<()> {
     store::refresh_if_running(lab)?;
     fabric::unplug(lab, server)?;
-    wire::apply(lab, records)?;
+    link_emulation::apply(lab, records)?;
     for (volume, _) in records.volumes_of(server.id) {
         if volume.hangs() {
             // Otherwise the kernel's writeback would block, and this cleanup with it.
             store::cut(lab, volume.id)?;
         }
         disk::unbind(volume)?;
-        disk::restore(&lab.volume_file(volume.id));
+        disk::clear_immutable(&lab.volume_file(volume.id));
         store::restore(lab, volume)?;
     }
     cgroup::remove(lab, server.id)
@@ -147,7 +154,7 @@ impl Leftovers {
     /// Unbinds the loop devices. Fails if one stays open.
     pub fn clear(&self) -> Result<()> {
         for device in &self.loops {
-            device.unbind(KILL_PATIENCE).map_err(|error| {
+            device.unbind(KILL_TIMEOUT).map_err(|error| {
                 Error::refused(format!(
                     "{} of the stopped server is still in use: {error}",
                     device.node().display()

@@ -25,7 +25,7 @@ impl Process {
     pub fn of(pid: i32) -> io::Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let gone = || io::Error::new(io::ErrorKind::NotFound, format!("process {pid} is gone"));
-        Ok(Self { pid, start_ticks: start_of_living(&stat).ok_or_else(gone)? })
+        Ok(Self { pid, start_ticks: start_time_if_alive(&stat).ok_or_else(gone)? })
     }
 
     /// Whether the process is still running. A zombie is not.
@@ -49,7 +49,7 @@ impl Process {
     }
 
     /// Waits until the process has exited, reaped or not. Returns false on timeout.
-    pub fn wait_gone(self, timeout: Duration) -> bool {
+    pub fn wait_for_exit(self, timeout: Duration) -> bool {
         let Some(pidfd) = self.pidfd() else { return true };
         let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
         let mut fds = [PollFd::new(&pidfd, PollFlags::IN)];
@@ -63,7 +63,7 @@ impl Process {
 }
 
 /// Extracts the start time from the contents of `/proc/PID/stat`. Returns `None` for a dead process.
-fn start_of_living(stat: &str) -> Option<u64> {
+fn start_time_if_alive(stat: &str) -> Option<u64> {
     // The command name may contain spaces and parentheses, so count fields from the last `)`.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let (&state, &threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
@@ -80,7 +80,7 @@ impl fmt::Display for Process {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, start_of_living};
+    use super::{Process, start_time_if_alive};
 
     #[test]
     fn a_process_whose_first_thread_is_gone_lives() {
@@ -89,8 +89,8 @@ mod tests {
                 "2340 (a) b) Z 2337 2337 1480 0 -1 4227084 2937 6527 1 0 8 3 7 3 20 0 {threads} 0 8761 0 0 1844"
             )
         };
-        assert_eq!(start_of_living(&stat(2)), Some(8761));
-        assert_eq!(start_of_living(&stat(1)), None);
+        assert_eq!(start_time_if_alive(&stat(2)), Some(8761));
+        assert_eq!(start_time_if_alive(&stat(1)), None);
     }
 
     #[test]
@@ -108,7 +108,7 @@ mod tests {
         let process = Process { pid: child.id() as i32, start_ticks: 0 };
         let now = Process::of(process.pid);
         if let Ok(now) = now {
-            assert!(now.wait_gone(std::time::Duration::from_secs(10)));
+            assert!(now.wait_for_exit(std::time::Duration::from_secs(10)));
             assert!(!now.is_alive());
         }
         assert!(child.wait().expect("child is ours").success());

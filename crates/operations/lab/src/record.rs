@@ -3,7 +3,7 @@
 //! Only what happens during the recording is saved. Memory use is bounded: frames wait in the socket's queue,
 //! and overflows are counted.
 
-mod cables;
+mod capture;
 mod follow;
 mod journal;
 mod pcapng;
@@ -24,11 +24,11 @@ use clap::Args;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::events;
-use crate::place::{Lab, write_json};
+use crate::layout::{Lab, write_json};
 use crate::state::{Network, Records, Server};
-use cables::{Cables, Summary};
+use capture::{Captures, Summary};
 use follow::Follower;
 use journal::Journal;
 
@@ -42,11 +42,11 @@ const CONSOLES: &str = "consoles";
 const JOURNALS: &str = "journals";
 
 /// The interval at which logs and the command's status are polled.
-const TURN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The arguments of `lockstep lab record`.
 #[derive(Args, Debug)]
-pub struct Order {
+pub struct RecordArgs {
     /// Output directory; must be empty or not exist
     directory: PathBuf,
     /// Capture only interfaces on this network; may be repeated
@@ -65,25 +65,25 @@ pub struct Order {
 
 /// The `--network` and `--server` options. An empty list matches everything.
 #[derive(Clone, Debug)]
-struct Choice {
+struct Filter {
     networks: Vec<String>,
     servers: Vec<String>,
 }
 
-impl Choice {
-    fn has_server(&self, server: &Server) -> bool {
+impl Filter {
+    fn matches_server(&self, server: &Server) -> bool {
         self.servers.is_empty()
             || self.servers.iter().any(|wanted| *wanted == server.name || *wanted == server.id.to_string())
     }
 
-    fn has(&self, server: &Server, network: &Network) -> bool {
+    fn matches(&self, server: &Server, network: &Network) -> bool {
         let named = |wanted: &String| *wanted == network.label || *wanted == network.id.to_string();
-        self.has_server(server) && (self.networks.is_empty() || self.networks.iter().any(named))
+        self.matches_server(server) && (self.networks.is_empty() || self.networks.iter().any(named))
     }
 }
 
 /// Flags that the SIGINT and SIGTERM handlers set.
-struct Told {
+struct StopSignals {
     interrupted: Arc<AtomicBool>,
     terminated: Arc<AtomicBool>,
 }
@@ -92,31 +92,31 @@ struct Told {
 ///
 /// # Errors
 /// Invalid arguments leave no files. After an I/O error, the files are valid up to that point.
-pub fn run(lab: &Lab, order: Order) -> Result<ExitCode> {
+pub fn run(lab: &Lab, args: RecordArgs) -> Result<ExitCode> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::refused("record: capturing a lab's traffic needs root"));
     }
     let records = Records::load(lab)?;
     // A command may create the networks and servers later.
-    if order.command.is_empty() {
-        order.networks.iter().try_for_each(|wanted| records.network("record", wanted).map(drop))?;
-        order.servers.iter().try_for_each(|wanted| records.server("record", wanted).map(drop))?;
+    if args.command.is_empty() {
+        args.networks.iter().try_for_each(|wanted| records.network("record", wanted).map(drop))?;
+        args.servers.iter().try_for_each(|wanted| records.server("record", wanted).map(drop))?;
     }
-    let told = Told::listen()?;
-    let was_there = make_empty(&order.directory)?;
-    let begun = Recording::begin(lab, &records, &order);
-    let child = begun.and_then(|mut recording| match start(lab, &order.command) {
+    let signals = StopSignals::register()?;
+    let existed = prepare_directory(&args.directory)?;
+    let begun = Recording::begin(lab, &records, &args);
+    let child = begun.and_then(|mut recording| match start(lab, &args.command) {
         Ok(child) => Ok((recording, child)),
-        Err(error) => recording.stop_cables().and(Err(error)),
+        Err(error) => recording.join_capture().and(Err(error)),
     });
     match child {
-        Ok((recording, child)) => recording.until_end(&told, child),
+        Ok((recording, child)) => recording.run(&signals, child),
         Err(error) => {
             // Restore the directory, so that the command can be retried. A retry reports anything that
             // remains.
-            let _ = fs::remove_dir_all(&order.directory);
-            if was_there {
-                let _ = fs::create_dir(&order.directory);
+            let _ = fs::remove_dir_all(&args.directory);
+            if existed {
+                let _ = fs::create_dir(&args.directory);
             }
             Err(error)
         }
@@ -124,28 +124,28 @@ pub fn run(lab: &Lab, order: Order) -> Result<ExitCode> {
 }
 
 /// Creates the directory if necessary and checks that it is empty. Returns whether it existed.
-fn make_empty(directory: &Path) -> Result<bool> {
-    let was_there = directory.exists();
-    fs::create_dir_all(directory).doing(|| format!("create {}", directory.display()))?;
-    let mut entries = fs::read_dir(directory).doing(|| format!("list {}", directory.display()))?;
+fn prepare_directory(directory: &Path) -> Result<bool> {
+    let existed = directory.exists();
+    fs::create_dir_all(directory).context(|| format!("create {}", directory.display()))?;
+    let mut entries = fs::read_dir(directory).context(|| format!("list {}", directory.display()))?;
     if entries.next().is_some() {
         return Err(Error::refused(format!(
             "record: {} is not empty; give an empty or new directory",
             directory.display()
         )));
     }
-    Ok(was_there)
+    Ok(existed)
 }
 
 /// Starts the command, if there is one, with `LOCKSTEP_LAB` set to this lab.
 fn start(lab: &Lab, command: &[String]) -> Result<Option<Child>> {
     let [program, arguments @ ..] = command else { return Ok(None) };
     let started = Command::new(program).args(arguments).env("LOCKSTEP_LAB", lab.name()).spawn();
-    started.map(Some).doing(|| format!("run {program}"))
+    started.map(Some).context(|| format!("run {program}"))
 }
 
 /// Returns a file name that is not in `taken`, adding a number if necessary, and inserts it there.
-fn file_name(taken: &mut HashSet<String>, wanted: &str, extension: &str) -> String {
+fn unique_file_name(taken: &mut HashSet<String>, wanted: &str, extension: &str) -> String {
     let mut name = format!("{wanted}.{extension}");
     let mut number = 2;
     while !taken.insert(name.clone()) {
@@ -155,11 +155,11 @@ fn file_name(taken: &mut HashSet<String>, wanted: &str, extension: &str) -> Stri
     name
 }
 
-impl Told {
-    fn listen() -> Result<Self> {
+impl StopSignals {
+    fn register() -> Result<Self> {
         let flag = |signal| -> Result<Arc<AtomicBool>> {
             let flag = Arc::new(AtomicBool::new(false));
-            signal_hook::flag::register(signal, Arc::clone(&flag)).doing(|| "wait for signals".into())?;
+            signal_hook::flag::register(signal, Arc::clone(&flag)).context(|| "wait for signals".into())?;
             Ok(flag)
         };
         let interrupted = flag(signal_hook::consts::SIGINT)?;
@@ -172,13 +172,13 @@ impl Told {
 struct Recording {
     lab: Lab,
     directory: PathBuf,
-    choice: Choice,
+    filter: Filter,
     limit_bytes: u64,
     /// The contents of run.json, which are completed at the end.
-    about: Value,
-    end_cables: Arc<AtomicBool>,
-    cables: Option<JoinHandle<Result<Summary>>>,
-    cables_failed: Receiver<()>,
+    manifest: Value,
+    stop_capture: Arc<AtomicBool>,
+    capture_thread: Option<JoinHandle<Result<Summary>>>,
+    capture_failed: Receiver<()>,
     events: Follower,
     /// The id, name and console follower of each server.
     consoles: Vec<(Uuid, String, Follower)>,
@@ -188,39 +188,39 @@ struct Recording {
 }
 
 impl Recording {
-    fn begin(lab: &Lab, records: &Records, order: &Order) -> Result<Self> {
-        let directory = order.directory.clone();
+    fn begin(lab: &Lab, records: &Records, args: &RecordArgs) -> Result<Self> {
+        let directory = args.directory.clone();
         for part in [CAPTURES, CONSOLES, JOURNALS] {
             fs::create_dir(directory.join(part))
-                .doing(|| format!("create {part} in {}", directory.display()))?;
+                .context(|| format!("create {part} in {}", directory.display()))?;
         }
-        let limit_bytes = order.limit_mib << 20;
-        let choice = Choice { networks: order.networks.clone(), servers: order.servers.clone() };
-        let about = json!({
+        let limit_bytes = args.limit_mib << 20;
+        let filter = Filter { networks: args.networks.clone(), servers: args.servers.clone() };
+        let manifest = json!({
             "program": concat!("lockstep ", env!("CARGO_PKG_VERSION")),
             "lab": lab.name(),
-            "networks": choice.networks,
-            "servers": choice.servers,
-            "limit_mib": order.limit_mib,
-            "command": order.command,
+            "networks": filter.networks,
+            "servers": filter.servers,
+            "limit_mib": args.limit_mib,
+            "command": args.command,
             "begin_unix_ns": events::now_unix_ns(),
             "topology": records,
         });
-        write_json(&directory.join("run.json"), &about)?;
-        let captures = Cables::open(lab, &choice, &directory.join(CAPTURES), limit_bytes)?;
-        let end_cables = Arc::new(AtomicBool::new(false));
-        let (failing, cables_failed) = channel();
-        let cables = record_in_thread(captures, Arc::clone(&end_cables), failing)?;
+        write_json(&directory.join("run.json"), &manifest)?;
+        let captures = Captures::open(lab, &filter, &directory.join(CAPTURES), limit_bytes)?;
+        let stop_capture = Arc::new(AtomicBool::new(false));
+        let (failing, capture_failed) = channel();
+        let cables = record_in_thread(captures, Arc::clone(&stop_capture), failing)?;
         let events = Follower::from_now_on(&events::path(lab), &directory.join("events.jsonl"), limit_bytes)?;
         let mut recording = Self {
             lab: lab.clone(),
             directory,
-            choice,
+            filter,
             limit_bytes,
-            about,
-            end_cables,
-            cables: Some(cables),
-            cables_failed,
+            manifest,
+            stop_capture,
+            capture_thread: Some(cables),
+            capture_failed,
             events,
             consoles: Vec::new(),
             console_files: HashSet::new(),
@@ -237,11 +237,11 @@ impl Recording {
         records: &Records,
         follow: fn(&Path, &Path, u64) -> Result<Follower>,
     ) -> Result<()> {
-        for server in records.servers.iter().filter(|server| self.choice.has_server(server)) {
+        for server in records.servers.iter().filter(|server| self.filter.matches_server(server)) {
             if self.consoles.iter().any(|(id, ..)| *id == server.id) {
                 continue;
             }
-            let file = file_name(&mut self.console_files, &server.name, "log");
+            let file = unique_file_name(&mut self.console_files, &server.name, "log");
             let source = self.lab.server_dir(server.id).join("console.log");
             let follower = follow(&source, &self.directory.join(CONSOLES).join(file), self.limit_bytes)?;
             self.consoles.push((server.id, server.name.clone(), follower));
@@ -250,8 +250,8 @@ impl Recording {
     }
 
     /// Records until the command exits or a signal arrives, then closes the files.
-    fn until_end(mut self, told: &Told, mut child: Option<Child>) -> Result<ExitCode> {
-        let waited = self.wait(told, child.as_mut());
+    fn run(mut self, signals: &StopSignals, mut child: Option<Child>) -> Result<ExitCode> {
+        let waited = self.wait(signals, child.as_mut());
         if let (Err(_), Some(child)) = (&waited, &mut child) {
             // The recording has failed, but let the command finish.
             let _ = child.wait();
@@ -259,17 +259,17 @@ impl Recording {
         let closed = self.close(waited.as_ref().ok().copied().flatten());
         let status = waited?;
         closed?;
-        Ok(status.map_or(ExitCode::SUCCESS, |status| ExitCode::from(code(status))))
+        Ok(status.map_or(ExitCode::SUCCESS, |status| ExitCode::from(exit_code(status))))
     }
 
-    fn wait(&mut self, told: &Told, mut child: Option<&mut Child>) -> Result<Option<ExitStatus>> {
+    fn wait(&mut self, signals: &StopSignals, mut child: Option<&mut Child>) -> Result<Option<ExitStatus>> {
         let mut passed_on = false;
         loop {
             self.follow_logs()?;
-            let stop = told.terminated.load(Ordering::Relaxed);
+            let stop = signals.terminated.load(Ordering::Relaxed);
             match &mut child {
                 Some(child) => {
-                    if let Some(status) = child.try_wait().doing(|| "wait for the command".into())? {
+                    if let Some(status) = child.try_wait().context(|| "wait for the command".into())? {
                         return Ok(Some(status));
                     }
                     // The terminal delivers SIGINT to the command itself. SIGTERM must be forwarded.
@@ -279,13 +279,13 @@ impl Recording {
                             .map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::TERM));
                     }
                 }
-                None if stop || told.interrupted.load(Ordering::Relaxed) => return Ok(None),
+                None if stop || signals.interrupted.load(Ordering::Relaxed) => return Ok(None),
                 None => {}
             }
-            if child.is_none() && self.cables_failed.try_recv().is_ok() {
+            if child.is_none() && self.capture_failed.try_recv().is_ok() {
                 return Ok(None);
             }
-            std::thread::sleep(TURN);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -294,7 +294,7 @@ impl Recording {
         let records = Records::load(&self.lab)?;
         self.look_for_consoles(&records, Follower::from_the_start)?;
         self.look_for_journals()?;
-        self.journals.iter_mut().for_each(|(.., journal)| journal.mind_limit());
+        self.journals.iter_mut().for_each(|(.., journal)| journal.enforce_limit());
         self.consoles.iter_mut().try_for_each(|(.., console)| console.catch_up())
     }
 
@@ -308,16 +308,16 @@ impl Recording {
             // Reuse the console log's name, which is unique.
             let file = console.target().file_name().unwrap_or(name.as_ref());
             let target = self.directory.join(JOURNALS).join(file);
-            let begin_unix_ns = self.about["begin_unix_ns"].as_u64().unwrap_or_default();
+            let begin_unix_ns = self.manifest["begin_unix_ns"].as_u64().unwrap_or_default();
             let journal = Journal::follow(&source, &target, begin_unix_ns, self.limit_bytes)?;
             self.journals.push((*server, file.to_string_lossy().into_owned(), journal));
         }
         Ok(())
     }
 
-    fn stop_cables(&mut self) -> Result<Summary> {
-        self.end_cables.store(true, Ordering::Relaxed);
-        match self.cables.take().map(JoinHandle::join) {
+    fn join_capture(&mut self) -> Result<Summary> {
+        self.stop_capture.store(true, Ordering::Relaxed);
+        match self.capture_thread.take().map(JoinHandle::join) {
             Some(Ok(summary)) => summary,
             _ => Err(Error::refused("record: the capture thread panicked")),
         }
@@ -326,7 +326,7 @@ impl Recording {
     /// Stops the captures, copies the rest of the logs, and completes run.json.
     fn close(mut self, status: Option<ExitStatus>) -> Result<()> {
         let end_unix_ns = events::now_unix_ns();
-        let captured = self.stop_cables();
+        let captured = self.join_capture();
         let followed = self.follow_logs();
         let summary = captured?;
         let consoles: Vec<Value> = self
@@ -342,17 +342,17 @@ impl Recording {
                 })
             })
             .collect();
-        self.about["end_unix_ns"] = json!(end_unix_ns);
-        self.about["exit_status"] = json!(status.map(code));
-        self.about["captures"] = json!(summary);
-        self.about["consoles"] = json!(consoles);
+        self.manifest["end_unix_ns"] = json!(end_unix_ns);
+        self.manifest["exit_status"] = json!(status.map(exit_code));
+        self.manifest["captures"] = json!(summary);
+        self.manifest["consoles"] = json!(consoles);
         let mut journals = Vec::new();
         for (server, file, journal) in &mut self.journals {
             let file = format!("{JOURNALS}/{file}");
             journals.push(json!({ "server": server, "file": file, "text": journal.close()? }));
         }
-        self.about["journals"] = json!(journals);
-        write_json(&self.directory.join("run.json"), &self.about)?;
+        self.manifest["journals"] = json!(journals);
+        write_json(&self.directory.join("run.json"), &self.manifest)?;
         let frames: u64 = summary.cables.iter().map(|cable| cable.frames).sum();
         let left_out: u64 = summary.cables.iter().map(|cable| cable.left_out_frames).sum();
         eprintln!(
@@ -360,7 +360,7 @@ impl Recording {
             summary.cables.len(),
             summary.dropped_frames
         );
-        let named = [self.choice.networks.as_slice(), &self.choice.servers].concat().join(", ");
+        let named = [self.filter.networks.as_slice(), &self.filter.servers].concat().join(", ");
         if summary.cables.is_empty() && !named.is_empty() {
             eprintln!("no interface matched {named}; `lockstep lab show` lists the servers and networks");
         }
@@ -369,17 +369,17 @@ impl Recording {
 }
 
 fn record_in_thread(
-    captures: Cables,
+    captures: Captures,
     end: Arc<AtomicBool>,
     failing: Sender<()>,
 ) -> Result<JoinHandle<Result<Summary>>> {
     std::thread::Builder::new()
         .name("captures".into())
         .spawn(move || captures.run(&end, &failing))
-        .doing(|| "start a thread".into())
+        .context(|| "start a thread".into())
 }
 
 /// Converts an exit status as a shell does: the exit code, or 128 plus the signal number.
-fn code(status: ExitStatus) -> u8 {
+fn exit_code(status: ExitStatus) -> u8 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8
 }

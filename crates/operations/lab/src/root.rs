@@ -19,8 +19,8 @@ use crate::catalog;
 use crate::cgroup;
 use crate::clock;
 use crate::era;
-use crate::error::{Doing, Result};
-use crate::place::{Lab, STATE_ROOT};
+use crate::error::{Context, Result};
+use crate::layout::{Lab, STATE_ROOT};
 use crate::state::{Init, Server};
 use crate::systemd;
 use block::mountinfo::{self, Mount};
@@ -40,24 +40,24 @@ const HOST_DEVICES: &[&str] = &["fuse", "loop-control", "net/tun", "ublk-control
 const LOOP_DEVICES: u32 = 256;
 
 /// The shutdown commands that are replaced with scripts under the minimal init.
-const POWER_WORDS: &[&str] = &["reboot", "poweroff", "halt", "shutdown"];
+const POWER_COMMANDS: &[&str] = &["reboot", "poweroff", "halt", "shutdown"];
 
 fn mkdir(path: &Path) -> Result<()> {
-    fs::create_dir_all(path).doing(|| format!("create {}", path.display()))
+    fs::create_dir_all(path).context(|| format!("create {}", path.display()))
 }
 
 fn mount_new(kind: &str, target: &Path, flags: MountFlags, data: &str) -> Result<()> {
     mkdir(target)?;
-    let data = std::ffi::CString::new(data).map_err(io::Error::from).doing(|| "mount options".into())?;
+    let data = std::ffi::CString::new(data).map_err(io::Error::from).context(|| "mount options".into())?;
     mount(kind, target, kind, flags, Some(data.as_c_str()))
-        .doing(|| format!("mount {kind} on {}", target.display()))
+        .context(|| format!("mount {kind} on {}", target.display()))
 }
 
 /// Builds the server's file system and pivots into it. The caller must be the first process in new mount and
 /// PID namespaces.
 pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
-    mount_change("/", private).doing(|| "make mounts private".into())?;
+    mount_change("/", private).context(|| "make mounts private".into())?;
     let directory = lab.server_dir(server.id);
     let root = directory.join("root");
     let disks = host_disks()?;
@@ -71,25 +71,25 @@ pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
     // On the host this directory holds all servers' roots and volumes. Hide it behind the server's own.
     let shared = root.join("var/lib/lockstep");
     mkdir(&shared)?;
-    mount_bind(&own, &shared).doing(|| format!("bind {}", shared.display()))?;
+    mount_bind(&own, &shared).context(|| format!("bind {}", shared.display()))?;
     bind_program(&root)?;
-    kernel_file_systems(&root)?;
-    offer_outside(lab, server, &root)?;
-    devices(&root)?;
-    first_life(&directory, &root, server)?;
+    mount_kernel_file_systems(&root)?;
+    bind_exempt_cgroups(lab, server, &root)?;
+    create_devices(&root)?;
+    first_boot(&directory, &root, server)?;
     if server.init == Init::Systemd {
-        systemd::furnish(&root, server)?;
-        clock::offer(lab, server, &root)?;
+        systemd::prepare_boot(&root, server)?;
+        clock::write_systemd_drop_in(lab, server, &root)?;
     }
-    std::env::set_current_dir(&root).doing(|| format!("enter {}", root.display()))?;
-    rustix::process::pivot_root(".", ".").doing(|| "pivot_root".into())?;
-    unmount(".", UnmountFlags::DETACH).doing(|| "unmount the host's root".into())?;
-    std::env::set_current_dir("/").doing(|| "enter /".into())?;
+    std::env::set_current_dir(&root).context(|| format!("enter {}", root.display()))?;
+    rustix::process::pivot_root(".", ".").context(|| "pivot_root".into())?;
+    unmount(".", UnmountFlags::DETACH).context(|| "unmount the host's root".into())?;
+    std::env::set_current_dir("/").context(|| "enter /".into())?;
     // Use shared propagation, as systemd does on a real machine, so that unmounts reach services with their
     // own mount namespace.
     let shared = MountPropagationFlags::SHARED | MountPropagationFlags::REC;
-    mount_change("/", shared).doing(|| "make mounts shared".into())?;
-    links(server)
+    mount_change("/", shared).context(|| "make mounts shared".into())?;
+    install_commands(server)
 }
 
 /// Mounts an overlay of `lower` on `target`, with its upper and work directories in `directory`.
@@ -105,9 +105,9 @@ fn overlay(lower: &Path, directory: &Path, target: &Path) -> Result<()> {
 /// Lists the host's separately mounted system directories, such as /usr or /var, in mount order. An overlay
 /// covers one file system, so each needs its own.
 fn host_disks() -> Result<Vec<PathBuf>> {
-    let mounts = mountinfo::own().doing(|| "list the host's mounts".into())?;
+    let mounts = mountinfo::own().context(|| "list the host's mounts".into())?;
     let mut points: Vec<PathBuf> = Vec::new();
-    for mount in mounts.iter().filter(|mount| is_of_the_system(mount)) {
+    for mount in mounts.iter().filter(|mount| is_system_mount(mount)) {
         let point = PathBuf::from(&mount.point);
         // In a container, single files can be mount points too.
         if !points.contains(&point) && point.is_dir() {
@@ -117,7 +117,7 @@ fn host_disks() -> Result<Vec<PathBuf>> {
     Ok(points)
 }
 
-fn is_of_the_system(mount: &Mount) -> bool {
+fn is_system_mount(mount: &Mount) -> bool {
     const SYSTEM: [&str; 7] = ["/usr", "/var", "/opt", "/home", "/srv", "/etc", "/root"];
     let point = Path::new(&mount.point);
     // Skip FUSE mounts: if their daemon is dead, no server could boot.
@@ -132,33 +132,33 @@ fn bind_program(root: &Path) -> Result<()> {
     let target = root.join(PROGRAM.trim_start_matches('/'));
     mkdir(target.parent().unwrap_or(root))?;
     if !target.exists() {
-        File::create(&target).doing(|| format!("create {}", target.display()))?;
+        File::create(&target).context(|| format!("create {}", target.display()))?;
     }
-    let running = fs::read_link("/proc/self/exe").doing(|| "find the running program".into())?;
+    let running = fs::read_link("/proc/self/exe").context(|| "find the running program".into())?;
     if mount_bind(&running, &target).is_err() {
         // The file was replaced on the host since this process started, so copy the running image.
         let copy = || -> io::Result<()> {
             fs::copy("/proc/self/exe", &target)?;
             fs::set_permissions(&target, fs::Permissions::from_mode(0o755))
         };
-        copy().doing(|| format!("copy this program to {}", target.display()))?;
+        copy().context(|| format!("copy this program to {}", target.display()))?;
     }
     Ok(())
 }
 
 /// Bind-mounts the `cgroup.procs` files through which block device daemons leave the server's limits into
 /// /run/lockstep.
-fn offer_outside(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
-    for (name, procs) in cgroup::outside(lab, server.id) {
+fn bind_exempt_cgroups(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
+    for (name, procs) in cgroup::exempt_procs_files(lab, server.id) {
         let target = root.join("run/lockstep").join(name);
         mkdir(target.parent().unwrap_or(root))?;
-        File::create(&target).doing(|| format!("create {}", target.display()))?;
-        mount_bind(&procs, &target).doing(|| format!("bind {}", target.display()))?;
+        File::create(&target).context(|| format!("create {}", target.display()))?;
+        mount_bind(&procs, &target).context(|| format!("bind {}", target.display()))?;
     }
     Ok(())
 }
 
-fn kernel_file_systems(root: &Path) -> Result<()> {
+fn mount_kernel_file_systems(root: &Path) -> Result<()> {
     let plain = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let no_devices = MountFlags::NOSUID | MountFlags::NODEV;
     mount_new("proc", &root.join("proc"), plain, "")?;
@@ -167,7 +167,7 @@ fn kernel_file_systems(root: &Path) -> Result<()> {
     if trigger.exists() {
         mount_bind(&trigger, &trigger)
             .and_then(|()| mount_remount(&trigger, MountFlags::BIND | MountFlags::RDONLY | plain, ""))
-            .doing(|| "make /proc/sysrq-trigger read-only".into())?;
+            .context(|| "make /proc/sysrq-trigger read-only".into())?;
     }
     mount_new("sysfs", &root.join("sys"), plain, "")?;
     mount_new("tmpfs", &root.join("dev"), MountFlags::NOSUID, "mode=755,size=16m")?;
@@ -185,19 +185,20 @@ fn kernel_file_systems(root: &Path) -> Result<()> {
 
 /// Creates a device node, replacing any other file of that name. An identical block device node is kept.
 pub fn make_node(path: &Path, kind: FileType, device: (u32, u32), mode: u32) -> Result<()> {
-    if let Ok(there) = fs::symlink_metadata(path) {
-        if there.rdev() == makedev(device.0, device.1) && there.file_type().is_block_device() {
+    if let Ok(existing) = fs::symlink_metadata(path) {
+        if existing.rdev() == makedev(device.0, device.1) && existing.file_type().is_block_device() {
             return Ok(());
         }
-        fs::remove_file(path).doing(|| format!("replace {}", path.display()))?;
+        fs::remove_file(path).context(|| format!("replace {}", path.display()))?;
     }
     mknodat(CWD, path, kind, Mode::from_raw_mode(mode), makedev(device.0, device.1))
-        .doing(|| format!("make {}", path.display()))?;
+        .context(|| format!("make {}", path.display()))?;
     // mknod applied the umask to the mode.
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).doing(|| format!("chmod {}", path.display()))
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
+        .context(|| format!("chmod {}", path.display()))
 }
 
-fn devices(root: &Path) -> Result<()> {
+fn create_devices(root: &Path) -> Result<()> {
     let dev = root.join("dev");
     for &(name, major, minor) in CHARACTER_DEVICES {
         make_node(&dev.join(name), FileType::CharacterDevice, (major, minor), 0o666)?;
@@ -220,12 +221,12 @@ fn devices(root: &Path) -> Result<()> {
         ("/proc/self/fd/2", "stderr"),
     ];
     links.iter().try_for_each(|(to, name)| {
-        symlink(to, dev.join(name)).doing(|| format!("link {name} in the server's /dev"))
+        symlink(to, dev.join(name)).context(|| format!("link {name} in the server's /dev"))
     })
 }
 
 /// On a server's first boot, writes its host name, default configuration and injected files.
-fn first_life(directory: &Path, root: &Path, server: &Server) -> Result<()> {
+fn first_boot(directory: &Path, root: &Path, server: &Server) -> Result<()> {
     let done = directory.join("born");
     if done.exists() {
         return Ok(());
@@ -233,13 +234,13 @@ fn first_life(directory: &Path, root: &Path, server: &Server) -> Result<()> {
     let write = |path: &str, text: String| -> Result<()> {
         let path = root.join(path);
         mkdir(path.parent().unwrap_or(root))?;
-        fs::write(&path, text).doing(|| format!("write {}", path.display()))
+        fs::write(&path, text).context(|| format!("write {}", path.display()))
     };
     let own = server.own_address().unwrap_or(Ipv4Addr::new(127, 0, 1, 1));
     write("etc/hostname", format!("{}\n", server.name))?;
     write("etc/hosts", format!("127.0.0.1 localhost\n::1 localhost\n{own} {}\n", server.name))?;
     if server.init == Init::Systemd {
-        systemd::first_life(root, server)?;
+        systemd::first_boot(root, server)?;
     }
     mkdir(&root.join("etc/drbd.d"))?;
     if !root.join("etc/drbd.conf").exists() {
@@ -256,7 +257,7 @@ fn first_life(directory: &Path, root: &Path, server: &Server) -> Result<()> {
     for (index, file) in server.inject.iter().enumerate() {
         inject(&directory.join("inject").join(index.to_string()), root, &file.path, file.mode)?;
     }
-    File::create(&done).map(drop).doing(|| format!("create {}", done.display()))
+    File::create(&done).map(drop).context(|| format!("create {}", done.display()))
 }
 
 /// Copies an injected file into the server. New directories below /root get mode 0700, as ssh requires.
@@ -268,7 +269,7 @@ fn inject(source: &Path, root: &Path, inside: &str, mode: u32) -> Result<()> {
         let mode = if directory.starts_with(root.join("root")) { 0o700 } else { 0o755 };
         fs::create_dir(&directory)
             .and_then(|()| fs::set_permissions(&directory, fs::Permissions::from_mode(mode)))
-            .doing(|| format!("create {}", directory.display()))?;
+            .context(|| format!("create {}", directory.display()))?;
     }
     let copy = || -> io::Result<()> {
         let bytes = fs::read(source)?;
@@ -277,21 +278,22 @@ fn inject(source: &Path, root: &Path, inside: &str, mode: u32) -> Result<()> {
         file.write_all(&bytes)?;
         file.set_permissions(fs::Permissions::from_mode(mode))
     };
-    copy().doing(|| format!("write {inside} in the server"))
+    copy().context(|| format!("write {inside} in the server"))
 }
 
 /// Installs symlinks so that Lockstep's commands take precedence over the host's. `lockstep --names` lists
 /// each name with its directory. mount(8) searches only /sbin and cluster managers only /usr/lib/ocf, so
 /// helpers and agents are linked there too.
-fn links(server: &Server) -> Result<()> {
+fn install_commands(server: &Server) -> Result<()> {
     if server.image == catalog::ORIGINALS {
-        return power_words(server);
+        return install_power_commands(server);
     }
     // Install the stand-in scripts first, so that Lockstep's real commands replace them.
     if let Some(image) = image(server) {
-        era::programs(image, |path, text| script(&Path::new("/").join(path), text))?;
+        era::install_scripts(image, |path, text| write_script(&Path::new("/").join(path), text))?;
     }
-    let listing = Command::new(PROGRAM).arg("--names").output().doing(|| format!("run {PROGRAM} --names"))?;
+    let listing =
+        Command::new(PROGRAM).arg("--names").output().context(|| format!("run {PROGRAM} --names"))?;
     for line in String::from_utf8_lossy(&listing.stdout).lines() {
         let Some((name, directory)) = line.split_once(' ') else { continue };
         if name == "nova" {
@@ -305,15 +307,15 @@ fn links(server: &Server) -> Result<()> {
             link(&Path::new("/sbin").join(name))?;
         }
         if let Ok(agents) = directory.strip_prefix("/usr/local/lib/ocf") {
-            let folder = Path::new("/usr/lib/ocf").join(agents);
-            mkdir(&folder)?;
-            link(&folder.join(name))?;
+            let ocf_directory = Path::new("/usr/lib/ocf").join(agents);
+            mkdir(&ocf_directory)?;
+            link(&ocf_directory.join(name))?;
         }
     }
     if server.init == Init::Systemd {
         systemd::install_units()?;
     }
-    power_words(server)
+    install_power_commands(server)
 }
 
 /// Returns the image that the server was booted from.
@@ -322,26 +324,26 @@ fn image(server: &Server) -> Option<&'static catalog::Image> {
 }
 
 /// Installs `reboot` and the other shutdown commands for the minimal init. systemd brings its own.
-fn power_words(server: &Server) -> Result<()> {
+fn install_power_commands(server: &Server) -> Result<()> {
     if server.init == Init::Systemd {
         return Ok(());
     }
-    POWER_WORDS.iter().try_for_each(|word| {
+    POWER_COMMANDS.iter().try_for_each(|word| {
         let path = Path::new("/usr/local/sbin").join(word);
-        script(&path, &format!("#!/bin/sh\nexec {PROGRAM} lab server-power {word} \"$@\"\n"))
+        write_script(&path, &format!("#!/bin/sh\nexec {PROGRAM} lab server-power {word} \"$@\"\n"))
     })
 }
 
 /// Writes an executable script in the server.
-fn script(path: &Path, text: &str) -> Result<()> {
+fn write_script(path: &Path, text: &str) -> Result<()> {
     mkdir(path.parent().unwrap_or(Path::new("/")))?;
     // Never write through a symlink: it may point to the host's `lockstep` executable.
-    if fs::symlink_metadata(path).is_ok_and(|there| there.is_symlink()) {
-        fs::remove_file(path).doing(|| format!("replace {}", path.display()))?;
+    if fs::symlink_metadata(path).is_ok_and(|existing| existing.is_symlink()) {
+        fs::remove_file(path).context(|| format!("replace {}", path.display()))?;
     }
     fs::write(path, text)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
-        .doing(|| format!("write {}", path.display()))
+        .context(|| format!("write {}", path.display()))
 }
 
 fn link(path: &Path) -> Result<()> {
@@ -349,9 +351,9 @@ fn link(path: &Path) -> Result<()> {
         return Ok(());
     }
     if fs::symlink_metadata(path).is_ok() {
-        fs::remove_file(path).doing(|| format!("replace {}", path.display()))?;
+        fs::remove_file(path).context(|| format!("replace {}", path.display()))?;
     }
-    symlink(PROGRAM, path).doing(|| format!("link {}", path.display()))
+    symlink(PROGRAM, path).context(|| format!("link {}", path.display()))
 }
 
 #[cfg(test)]
@@ -359,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_file_systems_are_not_of_the_system() {
+    fn only_system_directories_on_disks_get_overlays() {
         let mount = |kind: &str, point: &str, major| Mount {
             device: (major, 1),
             root: "/".into(),
@@ -367,9 +369,9 @@ mod tests {
             kind: kind.into(),
             source: String::new(),
         };
-        assert!(is_of_the_system(&mount("ext4", "/var", 8)));
-        assert!(!is_of_the_system(&mount("ext4", "/mnt", 8)));
-        assert!(!is_of_the_system(&mount("tmpfs", "/var/tmp", 0)));
-        assert!(!is_of_the_system(&mount("fuseblk.gfs2", "/var/tmp/shared", 7)));
+        assert!(is_system_mount(&mount("ext4", "/var", 8)));
+        assert!(!is_system_mount(&mount("ext4", "/mnt", 8)));
+        assert!(!is_system_mount(&mount("tmpfs", "/var/tmp", 0)));
+        assert!(!is_system_mount(&mount("fuseblk.gfs2", "/var/tmp/shared", 7)));
     }
 }

@@ -13,7 +13,7 @@ pub const MANUAL: &str = include_str!("scenario/manual.txt");
 use std::fs;
 use std::path::Path;
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use parser::Script;
 
 /// The size limit of a scenario file.
@@ -21,19 +21,19 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads and parses a scenario file. A syntax error names the file and line.
 pub fn load(path: &Path) -> Result<Script> {
-    let doing = || format!("read {}", path.display());
-    let size = fs::metadata(path).doing(doing)?.len();
+    let context = || format!("read {}", path.display());
+    let size = fs::metadata(path).context(context)?.len();
     if size > FILE_BYTES_MAX {
         return Err(Error::refused(format!(
             "{}: {size} bytes, a scenario has at most {FILE_BYTES_MAX}",
             path.display()
         )));
     }
-    let text = fs::read_to_string(path).doing(doing)?;
-    parser::parse(&text).map_err(|mistake| at(path, mistake.line, &mistake.what))
+    let text = fs::read_to_string(path).context(context)?;
+    parser::parse(&text).map_err(|message| error_at(path, message.line, &message.message))
 }
 
 /// Creates an error that points to a line of a scenario file.
-fn at(path: &Path, line: usize, what: &str) -> Error {
+fn error_at(path: &Path, line: usize, what: &str) -> Error {
     Error::refused(format!("{}:{line}: {what}", path.display()))
 }

@@ -9,9 +9,9 @@ use std::io;
 
 use uuid::Uuid;
 
-use crate::copying;
-use crate::error::{Doing, Error, Result};
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::layout::Lab;
+use crate::sparse_copy;
 use crate::state::{Records, Snapshot, VolumeKind};
 use crate::store;
 use crate::volumes;
@@ -21,8 +21,8 @@ use crate::volumes;
 /// # Errors
 /// The name is in use, or the volume is attached and either raw or `force` is not set.
 pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapshot> {
-    let refused = |mistake: String| Err(Error::refused(format!("volume-snapshot-create: {mistake}")));
-    volumes::display_name("volume-snapshot-create", name)?;
+    let refused = |message: String| Err(Error::refused(format!("volume-snapshot-create: {message}")));
+    volumes::check_display_name("volume-snapshot-create", name)?;
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     let volume = records.volume("volume-snapshot-create", wanted)?.clone();
@@ -32,19 +32,19 @@ pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapsh
     if volume.attachment.is_some() && !force {
         return refused(format!(
             "volume {} is attached; --force True takes a crash-consistent snapshot",
-            volume.called()
+            volume.display_name()
         ));
     }
     if volume.attachment.is_some() && volume.kind == VolumeKind::Raw {
         return refused(format!(
             "volume {} is of type raw and attached, so its writes cannot be suspended; detach it first",
-            volume.called()
+            volume.display_name()
         ));
     }
     let (id, size_gib) = (Uuid::new_v4(), volume.size_gib);
     let snapshot = Snapshot { id, name: name.to_owned(), volume: volume.id, size_gib };
     store::freeze(lab, volume.id)?;
-    let copied = copying::copy(&lab.volume_file(volume.id), &lab.snapshot_file(id));
+    let copied = sparse_copy::copy(&lab.volume_file(volume.id), &lab.snapshot_file(id));
     store::thaw(lab, volume.id)?;
     copied?;
     records.snapshots.push(snapshot.clone());
@@ -62,6 +62,6 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     let path = lab.snapshot_file(id);
     match fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done.doing(|| format!("remove {}", path.display())),
+        done => done.context(|| format!("remove {}", path.display())),
     }
 }

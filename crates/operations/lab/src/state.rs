@@ -9,7 +9,7 @@ use uuid::{Uuid, uuid};
 
 use crate::error::{Error, Result};
 use crate::fault::record::Faults;
-use crate::place::{Lab, LabLock, read_json, write_json};
+use crate::layout::{Lab, LabLock, read_json, write_json};
 use crate::volume_fault::{self, VolumeFault};
 
 const MAGIC: &str = "lockstep-lab";
@@ -74,7 +74,7 @@ pub enum VolumeKind {
 
 impl VolumeKind {
     /// Returns the volume type as `nova` accepts and prints it.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Sata => "SATA",
             Self::Ssd => "SSD",
@@ -108,17 +108,18 @@ pub struct Volume {
     pub faults: Vec<VolumeFault>,
     /// The number of forced detaches. Each generation is a separate file in the store, so that a loop device
     /// left over from an earlier one cannot reach the volume.
-    pub plug: u32,
+    #[serde(rename = "plug")]
+    pub generation: u32,
 }
 
 impl Volume {
     /// Whether the volume has a `hang` fault, which can block requests indefinitely.
     pub fn hangs(&self) -> bool {
-        self.faults.iter().any(|fault| fault.kind == volume_fault::Kind::Hang)
+        self.faults.iter().any(|fault| fault.kind == volume_fault::FaultKind::Hang)
     }
 
     /// Returns the volume's name, or its id if the name is empty.
-    pub fn called(&self) -> String {
+    pub fn display_name(&self) -> String {
         if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
     }
 }
@@ -137,7 +138,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Returns the snapshot's name, or its id if the name is empty.
-    pub fn called(&self) -> String {
+    pub fn display_name(&self) -> String {
         if self.name.is_empty() { self.id.to_string() } else { self.name.clone() }
     }
 }
@@ -157,7 +158,7 @@ pub struct Nic {
 /// A file from `nova boot --file`. Its contents are kept in the server's directory and copied in on the first
 /// boot.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Injected {
+pub struct InjectedFile {
     /// Absolute path in the server.
     pub path: String,
     /// Permission bits.
@@ -191,7 +192,7 @@ pub struct Server {
     pub no_limits: bool,
     /// The files to write on the first boot. The contents of entry `n` are in `inject/n` in the server's
     /// directory.
-    pub inject: Vec<Injected>,
+    pub inject: Vec<InjectedFile>,
 }
 
 impl Server {
@@ -250,9 +251,8 @@ impl Records {
                 lab.name()
             )));
         }
-        let records = serde_json::from_value(bytes).map_err(|error| {
-            Error::refused(format!("{}: not a valid lab file: {error}", path.display()))
-        })?;
+        let records = serde_json::from_value(bytes)
+            .map_err(|error| Error::refused(format!("{}: not a valid lab file: {error}", path.display())))?;
         Ok(records)
     }
 
@@ -265,8 +265,8 @@ impl Records {
     /// id of server drbd0`.
     fn other_kind(&self, wanted: &str, not: &str) -> Option<String> {
         let things = (self.servers.iter().map(|s| ("server", s.id, s.name.clone())))
-            .chain(self.volumes.iter().map(|v| ("volume", v.id, v.called())))
-            .chain(self.snapshots.iter().map(|s| ("snapshot", s.id, s.called())))
+            .chain(self.volumes.iter().map(|v| ("volume", v.id, v.display_name())))
+            .chain(self.snapshots.iter().map(|s| ("snapshot", s.id, s.display_name())))
             .chain(self.networks.iter().map(|n| ("network", n.id, n.label.clone())));
         things.filter(|(kind, ..)| *kind != not).find_map(|(kind, id, name)| {
             if id.to_string() == wanted {
@@ -279,8 +279,8 @@ impl Records {
         })
     }
 
-    fn unknown(&self, verb: &str, wanted: &str, kind: &str, known: Vec<String>) -> Error {
-        let mistake = self
+    fn not_found(&self, verb: &str, wanted: &str, kind: &str, known: Vec<String>) -> Error {
+        let message = self
             .other_kind(wanted, kind)
             .unwrap_or_else(|| format!("no {kind} has the id or name {wanted:?}"));
         let known = if known.is_empty() {
@@ -288,14 +288,14 @@ impl Records {
         } else {
             format!("{kind}s: {}", known.join(", "))
         };
-        Error::refused(format!("{verb}: {mistake}; {known}"))
+        Error::refused(format!("{verb}: {message}; {known}"))
     }
 
     /// Finds a server by id or name. The error starts with `verb` and lists the existing servers.
     pub fn server(&self, verb: &str, wanted: &str) -> Result<&Server> {
         self.servers.iter().find(|s| s.id.to_string() == wanted || s.name == wanted).ok_or_else(|| {
             let known = self.servers.iter().map(|s| format!("{} ({})", s.id, s.name)).collect();
-            self.unknown(verb, wanted, "server", known)
+            self.not_found(verb, wanted, "server", known)
         })
     }
 
@@ -304,7 +304,7 @@ impl Records {
         let named = |v: &&Volume| v.id.to_string() == wanted || (!v.name.is_empty() && v.name == wanted);
         self.volumes.iter().find(named).ok_or_else(|| {
             let known = self.volumes.iter().map(|v| format!("{} ({})", v.id, v.name)).collect();
-            self.unknown(verb, wanted, "volume", known)
+            self.not_found(verb, wanted, "volume", known)
         })
     }
 
@@ -313,7 +313,7 @@ impl Records {
         let named = |s: &&Snapshot| s.id.to_string() == wanted || (!s.name.is_empty() && s.name == wanted);
         self.snapshots.iter().find(named).ok_or_else(|| {
             let known = self.snapshots.iter().map(|s| format!("{} ({})", s.id, s.name)).collect();
-            self.unknown(verb, wanted, "snapshot", known)
+            self.not_found(verb, wanted, "snapshot", known)
         })
     }
 
@@ -321,7 +321,7 @@ impl Records {
     pub fn network(&self, verb: &str, wanted: &str) -> Result<&Network> {
         self.networks.iter().find(|n| n.id.to_string() == wanted || n.label == wanted).ok_or_else(|| {
             let known = self.networks.iter().map(|n| format!("{} ({})", n.id, n.label)).collect();
-            self.unknown(verb, wanted, "network", known)
+            self.not_found(verb, wanted, "network", known)
         })
     }
 

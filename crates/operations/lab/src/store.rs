@@ -8,11 +8,11 @@
 mod daemon;
 mod faults;
 mod files;
-pub mod keeper;
+mod fuse_server;
 mod parked;
-mod served;
-mod unflushed;
+pub mod supervisor;
 mod watch;
+mod write_cache;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -26,17 +26,17 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::error::{Doing, Error, Result};
-use crate::place::{Lab, LabLock, read_json, write_json};
+use crate::error::{Context, Error, Result};
+use crate::layout::{Lab, LabLock, read_json, write_json};
 use crate::process::Process;
 use crate::state::Volume;
 use crate::supervisor::log_file;
 
 /// How long to wait for the store to accept a connection.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the store to exit after SIGKILL.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request on the store's control socket. All requests are idempotent.
 #[derive(Debug, Deserialize, Serialize)]
@@ -49,7 +49,8 @@ pub enum Request {
     /// Accept I/O again for this generation of the volume.
     Restore {
         volume: Uuid,
-        plug: u32,
+        #[serde(rename = "plug")]
+        generation: u32,
     },
     /// Close the volume's file, because the volume is being deleted.
     Close(Uuid),
@@ -59,7 +60,8 @@ pub enum Request {
     Freeze {
         volume: Uuid,
         /// The requesting process.
-        tool: Process,
+        #[serde(rename = "tool")]
+        requester: Process,
     },
     /// Resume writes after `Freeze`.
     Thaw(Uuid),
@@ -85,7 +87,7 @@ fn process_file(lab: &Lab) -> PathBuf {
 /// Returns the volume's file name in the store's mount. It is not a substring of the name of any other volume
 /// or generation.
 pub fn file_name(volume: &Volume) -> String {
-    files::name(volume.id, volume.plug)
+    files::name(volume.id, volume.generation)
 }
 
 /// Returns the volume's path in the store's mount.
@@ -95,64 +97,64 @@ pub fn file(lab: &Lab, volume: &Volume) -> PathBuf {
 
 /// Connects to the store, or returns `None` if it is not running.
 fn connect(lab: &Lab) -> Result<Option<Client>> {
-    match Client::connect(&lab.store_socket(), CONNECT_PATIENCE) {
+    match Client::connect(&lab.store_socket(), CONNECT_TIMEOUT) {
         Err(ControlError::NotRunning { .. }) => Ok(None),
-        connected => connected.map(Some).map_err(|error| said(lab, &error)),
+        connected => connected.map(Some).map_err(|error| control_error(lab, &error)),
     }
 }
 
-fn said(lab: &Lab, error: &ControlError) -> Error {
+fn control_error(lab: &Lab, error: &ControlError) -> Error {
     Error::refused(format!("store of lab {}: {error}", lab.name()))
 }
 
 /// Sends a request, or returns `None` if the store is not running.
-fn ask_if_running(lab: &Lab, request: &Request) -> Result<Option<bool>> {
+fn call_if_running(lab: &Lab, request: &Request) -> Result<Option<bool>> {
     let Some(mut client) = connect(lab)? else { return Ok(None) };
     let reply: Reply = match client.call(request) {
         // The worker was killed during the request. Requests are idempotent, so repeat it to the new worker.
         Err(ControlError::Closed { .. } | ControlError::Transfer { .. }) => {
             let Some(mut successor) = connect(lab)? else { return Ok(None) };
-            successor.call(request).map_err(|error| said(lab, &error))?
+            successor.call(request).map_err(|error| control_error(lab, &error))?
         }
-        replied => replied.map_err(|error| said(lab, &error))?,
+        replied => replied.map_err(|error| control_error(lab, &error))?,
     };
     reply.map(Some).map_err(|why| Error::refused(format!("store of lab {}: {why}", lab.name())))
 }
 
-fn ask(lab: &Lab, request: &Request) -> Result<bool> {
-    ask_if_running(lab, request)?
+fn call(lab: &Lab, request: &Request) -> Result<bool> {
+    call_if_running(lab, request)?
         .ok_or_else(|| Error::refused(format!("the store of lab {} is not running", lab.name())))
 }
 
 /// Updates device nodes and partitions to match the records, and waits for that. Fails if the store is not
 /// running.
 pub fn refresh(lab: &Lab) -> Result<()> {
-    ask(lab, &Request::Refresh).map(drop)
+    call(lab, &Request::Refresh).map(drop)
 }
 
 /// Like [`refresh`], but succeeds if the store is not running.
 pub fn refresh_if_running(lab: &Lab) -> Result<()> {
-    ask_if_running(lab, &Request::Refresh).map(drop)
+    call_if_running(lab, &Request::Refresh).map(drop)
 }
 
 /// Makes a volume fail all I/O. If the store is not running, no write can reach the volume anyway.
 pub fn cut(lab: &Lab, volume: Uuid) -> Result<()> {
-    ask_if_running(lab, &Request::Cut(volume)).map(drop)
+    call_if_running(lab, &Request::Cut(volume)).map(drop)
 }
 
 /// Lets an unused volume accept I/O again after [`cut`].
 pub fn restore(lab: &Lab, volume: &Volume) -> Result<()> {
-    ask_if_running(lab, &Request::Restore { volume: volume.id, plug: volume.plug }).map(drop)
+    call_if_running(lab, &Request::Restore { volume: volume.id, generation: volume.generation }).map(drop)
 }
 
 /// Makes the store reload a volume's faults from the records.
 pub fn read_faults(lab: &Lab, volume: Uuid) -> Result<()> {
-    ask_if_running(lab, &Request::ReadFaults(volume)).map(drop)
+    call_if_running(lab, &Request::ReadFaults(volume)).map(drop)
 }
 
 /// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did.
 pub fn exchange_byte(lab: &Lab, volume: Uuid, at: u64, expected: u8, new: u8) -> Result<bool> {
-    if let Some(done) = ask_if_running(lab, &Request::ExchangeByte { volume, at, expected, new })? {
+    if let Some(done) = call_if_running(lab, &Request::ExchangeByte { volume, at, expected, new })? {
         return Ok(done);
     }
     let path = lab.volume_file(volume);
@@ -160,33 +162,34 @@ pub fn exchange_byte(lab: &Lab, volume: Uuid, at: u64, expected: u8, new: u8) ->
         let file = File::options().read(true).write(true).open(&path)?;
         files::exchange_byte(&file, at, expected, new)
     };
-    exchange().doing(|| format!("change a byte of {}", path.display()))
+    exchange().context(|| format!("change a byte of {}", path.display()))
 }
 
 /// Suspends writes to a volume until [`thaw`] is called or this process exits.
 pub fn freeze(lab: &Lab, volume: Uuid) -> Result<()> {
-    let tool = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
-    ask_if_running(lab, &Request::Freeze { volume, tool }).map(drop)
+    let requester =
+        Process::of(std::process::id() as i32).context(|| "read this process's /proc entry".into())?;
+    call_if_running(lab, &Request::Freeze { volume, requester }).map(drop)
 }
 
 /// Resumes writes to a volume after [`freeze`].
 pub fn thaw(lab: &Lab, volume: Uuid) -> Result<()> {
-    ask_if_running(lab, &Request::Thaw(volume)).map(drop)
+    call_if_running(lab, &Request::Thaw(volume)).map(drop)
 }
 
 /// Notifies the store, and through it the kernel, that a volume's backing file has grown.
 pub fn resize(lab: &Lab, volume: Uuid) -> Result<()> {
-    ask_if_running(lab, &Request::Resize(volume)).map(drop)
+    call_if_running(lab, &Request::Resize(volume)).map(drop)
 }
 
 /// Makes the store close the file of a deleted volume.
 pub fn close(lab: &Lab, volume: Uuid) -> Result<()> {
-    ask_if_running(lab, &Request::Close(volume)).map(drop)
+    call_if_running(lab, &Request::Close(volume)).map(drop)
 }
 
 /// Starts the store unless it is running.
-pub fn ensure(lab: &Lab, lock: &LabLock) -> Result<()> {
-    if Client::connect(&lab.store_socket(), CONNECT_PATIENCE).is_ok() {
+pub fn ensure_running(lab: &Lab, lock: &LabLock) -> Result<()> {
+    if Client::connect(&lab.store_socket(), CONNECT_TIMEOUT).is_ok() {
         return Ok(());
     }
     // A previous store may be hung, or may have died and left its mount behind.
@@ -198,16 +201,18 @@ pub fn ensure(lab: &Lab, lock: &LabLock) -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(log_file(&lab.run_dir().join("store.log"))?)
         .spawn()
-        .doing(|| "start the lab's store".into())?;
+        .context(|| "start the lab's store".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "read the status of the lab's store".into())?;
+        BufReader::new(stdout)
+            .read_line(&mut line)
+            .context(|| "read the status of the lab's store".into())?;
     }
     if line.trim() != "up" {
         let why = if line.trim().is_empty() { "it exited; see store.log" } else { line.trim() };
         return Err(Error::refused(format!("the store of lab {} failed to start: {why}", lab.name())));
     }
-    let process = Process::of(child.id() as i32).doing(|| "find the lab's store".into())?;
+    let process = Process::of(child.id() as i32).context(|| "find the lab's store".into())?;
     write_json(&process_file(lab), &process)
 }
 
@@ -215,7 +220,7 @@ pub fn ensure(lab: &Lab, lock: &LabLock) -> Result<()> {
 pub fn stop(lab: &Lab, _lock: &LabLock) {
     if let Ok(Some(process)) = read_json::<Process>(&process_file(lab)) {
         process.signal(Signal::KILL);
-        process.wait_gone(KILL_PATIENCE);
+        process.wait_for_exit(KILL_TIMEOUT);
     }
     // Loop, because starting the store by hand can stack several mounts.
     while fuse::detach(&lab.store_mount()).is_ok() {}

@@ -15,28 +15,28 @@ use uuid::Uuid;
 
 use crate::catalog;
 use crate::cgroup;
-use crate::error::{Doing, Error, Result};
-use crate::events::{self, Kind};
+use crate::error::{Context, Error, Result};
+use crate::events::{self, EventKind};
 use crate::fabric;
-use crate::init::End;
-use crate::life::{Disk, Life};
-use crate::place::{Lab, LabLock};
+use crate::incarnation::{Disk, Incarnation};
+use crate::init::Shutdown;
+use crate::layout::{Lab, LabLock};
 use crate::process::Process;
 use crate::state::{Records, Server};
 use crate::store;
-use crate::{disk, power, wire};
+use crate::{disk, link_emulation, power};
 
 /// The descriptor on which init inherits its socket to the supervisor.
 pub const INIT_SOCKET: RawFd = 3;
 
 /// The timeout of each boot step, which normally takes a few milliseconds.
-const BOOT_PATIENCE: Duration = Duration::from_secs(30);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a supervisor for a server that is off, and waits until the server is up. The caller must not hold
 /// the lab's lock.
 pub fn start(lab: &Lab, server: &Server) -> Result<()> {
     let directory = lab.server_dir(server.id);
-    std::fs::create_dir_all(&directory).doing(|| format!("create {}", directory.display()))?;
+    std::fs::create_dir_all(&directory).context(|| format!("create {}", directory.display()))?;
     let log = log_file(&directory.join("console.log"))?;
     let mut child = Command::new("/proc/self/exe")
         .arg0("lockstep")
@@ -45,10 +45,10 @@ pub fn start(lab: &Lab, server: &Server) -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(log)
         .spawn()
-        .doing(|| "start the supervisor".into())?;
+        .context(|| "start the supervisor".into())?;
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
-        BufReader::new(stdout).read_line(&mut line).doing(|| "read the supervisor's status".into())?;
+        BufReader::new(stdout).read_line(&mut line).context(|| "read the supervisor's status".into())?;
     }
     match line.trim() {
         "up" => Ok(()),
@@ -63,7 +63,7 @@ pub fn start(lab: &Lab, server: &Server) -> Result<()> {
 
 /// Opens a daemon's log file for appending.
 pub fn log_file(path: &std::path::Path) -> Result<File> {
-    File::options().create(true).append(true).open(path).doing(|| format!("open {}", path.display()))
+    File::options().create(true).append(true).open(path).context(|| format!("open {}", path.display()))
 }
 
 /// Runs the supervisor. Prints `up` or an error as one line on stdout after the first boot, and then closes
@@ -87,17 +87,17 @@ pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
             }
         };
         // Init was killed. The command that did so cleans up, in the order that a power cut requires.
-        let Some(end) = End::of(status) else { return Ok(()) };
+        let Some(end) = Shutdown::from_status(status) else { return Ok(()) };
         let lock = lab.lock()?;
         let records = Records::load(lab)?;
-        let reboots = end == End::Reboot;
+        let reboots = end == Shutdown::Reboot;
         if let Some(server) = records.server_by_id(server_id) {
             power::clean_up(lab, server, &records)?;
             let how = if reboots { "reboot" } else { "poweroff" };
-            events::append(lab, Kind::Shutdown, &[&server.name, how])?;
+            events::append(lab, EventKind::Shutdown, &[&server.name, how])?;
         }
         if !reboots {
-            Life::forget(lab, server_id, &lock);
+            Incarnation::remove(lab, server_id, &lock);
             return Ok(());
         }
     }
@@ -122,7 +122,7 @@ fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
     let Some(server) = records.server_by_id(server_id) else {
         return Err(Error::refused("it was deleted during the boot"));
     };
-    if Life::load(lab, server_id)?.is_some_and(|life| life.init.is_alive()) {
+    if Incarnation::load(lab, server_id)?.is_some_and(|incarnation| incarnation.init.is_alive()) {
         return Err(Error::refused("it is already running"));
     }
     power::clean_up(lab, server, &records)?;
@@ -131,13 +131,13 @@ fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
         &records,
         records.networks.iter().filter(|n| server.nics.iter().any(|nic| nic.network == n.id)),
     )?;
-    let (ours, theirs) = UnixStream::pair().doing(|| "make a socket pair".into())?;
-    ours.set_read_timeout(Some(BOOT_PATIENCE)).doing(|| "set a timeout".into())?;
+    let (ours, theirs) = UnixStream::pair().context(|| "make a socket pair".into())?;
+    ours.set_read_timeout(Some(BOOT_TIMEOUT)).context(|| "set a timeout".into())?;
     let pid = spawn_init(lab, server_id, &theirs)?;
     drop(theirs);
-    let booted = Process::of(pid)
-        .doing(|| "find the server's init".into())
-        .and_then(|init| plug_in(lab, lock, &records, server, init, BufReader::new(ours)).map(|()| init));
+    let booted = Process::of(pid).context(|| "find the server's init".into()).and_then(|init| {
+        complete_boot(lab, lock, &records, server, init, BufReader::new(ours)).map(|()| init)
+    });
     if booted.is_err() {
         // Init has not been reaped, so its id cannot have been reused.
         let _ =
@@ -146,53 +146,54 @@ fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
         power::clean_up(lab, server, &records)?;
         return booted;
     }
-    if records.faults.fallen.iter().any(|&(fallen, _)| fallen == server_id) {
+    if records.faults.stopped.iter().any(|&(stopped, _)| stopped == server_id) {
         let mut records = records.clone();
-        records.faults.fallen.retain(|&(fallen, _)| fallen != server_id);
+        records.faults.stopped.retain(|&(stopped, _)| stopped != server_id);
         records.save(lab, lock)?;
     }
     booted
 }
 
-fn plug_in(
+fn complete_boot(
     lab: &Lab,
     lock: &LabLock,
     records: &Records,
     server: &Server,
     init: Process,
-    mut talk: BufReader<UnixStream>,
+    mut channel: BufReader<UnixStream>,
 ) -> Result<()> {
-    cgroup::track(lab, server.id, init.pid);
-    expect(&mut talk, "rooted")?;
+    cgroup::join(lab, server.id, init.pid);
+    expect(&mut channel, "rooted")?;
     fabric::plug(lab, records, server, init.pid)?;
-    let supervisor = Process::of(std::process::id() as i32).doing(|| "read this process's /proc entry".into())?;
-    let mut life = Life::new(supervisor, init);
-    store::ensure(lab, lock)?;
+    let supervisor =
+        Process::of(std::process::id() as i32).context(|| "read this process's /proc entry".into())?;
+    let mut incarnation = Incarnation::new(supervisor, init);
+    store::ensure_running(lab, lock)?;
     for (volume, device) in records.volumes_of(server.id) {
         let loop_index = disk::bind(lab, volume)?.0;
-        life.disks.push(Disk { volume: volume.id, device: device.to_owned(), loop_index });
+        incarnation.disks.push(Disk { volume: volume.id, device: device.to_owned(), loop_index });
     }
-    life.save(lab, server.id, lock)?;
+    incarnation.save(lab, server.id, lock)?;
     store::refresh(lab)?;
-    wire::apply(lab, records)?;
-    talk.get_mut().write_all(b"go\n").doing(|| "talk to the server's init".into())?;
-    expect(&mut talk, "up")?;
-    life.limits = Some(cgroup::confine(lab, server.id, catalog::flavor_of(server), init.pid));
-    life.up = true;
-    life.save(lab, server.id, lock)?;
-    talk.get_mut().write_all(b"go\n").doing(|| "talk to the server's init".into())?;
-    events::append(lab, Kind::Boot, &[&server.name])
+    link_emulation::apply(lab, records)?;
+    channel.get_mut().write_all(b"go\n").context(|| "talk to the server's init".into())?;
+    expect(&mut channel, "up")?;
+    incarnation.limits = Some(cgroup::apply_limits(lab, server.id, catalog::flavor_of(server), init.pid));
+    incarnation.up = true;
+    incarnation.save(lab, server.id, lock)?;
+    channel.get_mut().write_all(b"go\n").context(|| "talk to the server's init".into())?;
+    events::append(lab, EventKind::Boot, &[&server.name])
 }
 
 /// Reads a line from init. Any line other than `word` is an error message.
-fn expect(talk: &mut BufReader<UnixStream>, word: &str) -> Result<()> {
+fn expect(channel: &mut BufReader<UnixStream>, word: &str) -> Result<()> {
     let mut line = String::new();
-    talk.read_line(&mut line).doing(|| format!("wait for {word:?} from the server's init"))?;
+    channel.read_line(&mut line).context(|| format!("wait for {word:?} from the server's init"))?;
     if line.trim() == word {
         return Ok(());
     }
-    let said = if line.is_empty() { "the server's init exited; see its console.log" } else { line.trim() };
-    Err(Error::refused(said))
+    let message = if line.is_empty() { "the server's init exited; see its console.log" } else { line.trim() };
+    Err(Error::refused(message))
 }
 
 /// Starts the server's process 1 in new namespaces, and returns its id on the host.
@@ -224,7 +225,7 @@ fn spawn_init(lab: &Lab, server: Uuid, socket: &UnixStream) -> Result<i32> {
             libc::_exit(127);
         }
         i32::try_from(pid).ok().filter(|&pid| pid > 0).ok_or_else(|| Error::System {
-            doing: "make the server's namespaces".into(),
+            operation: "make the server's namespaces".into(),
             source: std::io::Error::last_os_error(),
         })
     }

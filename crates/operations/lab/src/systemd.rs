@@ -19,11 +19,11 @@ use uuid::Uuid;
 
 use crate::catalog;
 use crate::cgroup::Tracking;
-use crate::enter;
-use crate::error::{Doing, Error, Result};
-use crate::life::{Life, Status};
-use crate::place::Lab;
+use crate::error::{Context, Error, Result};
+use crate::incarnation::{Incarnation, Status};
+use crate::layout::Lab;
 use crate::root::PROGRAM;
+use crate::ssh;
 use crate::state::Server;
 
 /// The path of systemd on Debian and its derivatives.
@@ -37,10 +37,10 @@ const UNITS: &str = "usr/local/lib/systemd/system";
 
 /// How long a server may take to accept commands. Generous, because many servers may boot from one disk at
 /// once.
-const SESSIONS_PATIENCE: Duration = Duration::from_secs(60);
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long `nova boot` waits for services that are still starting, such as DRBD waiting for its peer.
-const RUNNING_PATIENCE_S: u32 = 10;
+const RUNNING_TIMEOUT_S: u32 = 10;
 
 /// The units to mask: those for hardware, login terminals, and settings of the host's kernel.
 const MASKED: &[&str] = &[
@@ -113,7 +113,7 @@ const FILES: &[(&str, u32, &str)] = &[
 ];
 
 /// The units that are always enabled, each with the target that wants it.
-const STARTED: &[(&str, &str)] = &[
+const ALWAYS_ENABLED: &[(&str, &str)] = &[
     ("/usr/local/lib/systemd/system/lab-sessions.service", "multi-user.target"),
     ("/usr/local/lib/systemd/system/lab-sessions-end.service", "multi-user.target"),
     ("/usr/local/lib/systemd/system/lab-unmount.service", "sysinit.target"),
@@ -129,7 +129,7 @@ pub fn available() -> Result<()> {
 }
 
 /// On a server's first boot, disables the host's services, empties /etc/fstab and sets the machine id.
-pub fn first_life(root: &Path, server: &Server) -> Result<()> {
+pub fn first_boot(root: &Path, server: &Server) -> Result<()> {
     let enabled = root.join("etc/systemd/system");
     for entry in fs::read_dir(&enabled).into_iter().flatten().flatten() {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
@@ -140,12 +140,12 @@ pub fn first_life(root: &Path, server: &Server) -> Result<()> {
         } else {
             Ok(())
         };
-        done.doing(|| format!("disable {name} in the server"))?;
+        done.context(|| format!("disable {name} in the server"))?;
     }
     for level in "0123456S".chars() {
         let directory = root.join(format!("etc/rc{level}.d"));
         for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-            fs::remove_file(entry.path()).doing(|| format!("remove {}", entry.path().display()))?;
+            fs::remove_file(entry.path()).context(|| format!("remove {}", entry.path().display()))?;
         }
     }
     write(root, "etc/fstab", 0o644, "# A server's root is mounted when it boots.\n")?;
@@ -155,12 +155,12 @@ pub fn first_life(root: &Path, server: &Server) -> Result<()> {
         write(root, "var/lib/dbus/machine-id", 0o444, &format!("{}\n", server.id.simple()))?;
     }
     let journal = root.join("var/log/journal");
-    fs::create_dir_all(&journal).doing(|| format!("create {}", journal.display()))
+    fs::create_dir_all(&journal).context(|| format!("create {}", journal.display()))
 }
 
 /// Writes the lab's units, masks and drop-ins before each boot. /proc, /sys and /run must be mounted below
 /// `root`.
-pub fn furnish(root: &Path, server: &Server) -> Result<()> {
+pub fn prepare_boot(root: &Path, server: &Server) -> Result<()> {
     for (path, mode, text) in FILES {
         write(root, path, *mode, text)?;
     }
@@ -170,9 +170,9 @@ pub fn furnish(root: &Path, server: &Server) -> Result<()> {
         write(root, "run/systemd/system.conf.d/lab-era.conf", 0o644, &text)?;
     }
     let masks = root.join("run/systemd/system");
-    fs::create_dir_all(&masks).doing(|| format!("create {}", masks.display()))?;
+    fs::create_dir_all(&masks).context(|| format!("create {}", masks.display()))?;
     for unit in MASKED {
-        symlink("/dev/null", masks.join(unit)).doing(|| format!("mask {unit}"))?;
+        symlink("/dev/null", masks.join(unit)).context(|| format!("mask {unit}"))?;
     }
     for mount in BASE_MOUNTS {
         let path = format!("run/systemd/system/{mount}.d/lab.conf");
@@ -181,31 +181,31 @@ pub fn furnish(root: &Path, server: &Server) -> Result<()> {
     // A failed mount must not start emergency mode: the server has no console, and is repaired with `nova
     // ssh`.
     write(root, "run/systemd/system/local-fs.target.d/lab.conf", 0o644, "[Unit]\nOnFailure=\n")?;
-    for (unit, target) in STARTED {
+    for (unit, target) in ALWAYS_ENABLED {
         let wants = root.join(format!("run/systemd/system/{target}.wants"));
-        fs::create_dir_all(&wants).doing(|| format!("create {}", wants.display()))?;
+        fs::create_dir_all(&wants).context(|| format!("create {}", wants.display()))?;
         let name = Path::new(unit).file_name().unwrap_or_default();
-        symlink(unit, wants.join(name)).doing(|| format!("have {target} start {unit}"))?;
+        symlink(unit, wants.join(name)).context(|| format!("have {target} start {unit}"))?;
     }
-    read_only(root)
+    protect_host_settings(root)
 }
 
 /// Makes /sys and /proc/sys read-only, so that systemd neither manages devices nor changes the host's kernel
 /// settings. /proc/sys/net stays writable, because it belongs to the server's namespace.
-fn read_only(root: &Path) -> Result<()> {
+fn protect_host_settings(root: &Path) -> Result<()> {
     let settings = root.join("proc/sys");
     let network = settings.join("net");
     // The journal separates boots by this id. The kernel's own changes only when the host reboots.
     let boot_id = root.join("run/lockstep/boot_id");
     write(root, "run/lockstep/boot_id", 0o444, &format!("{}\n", Uuid::new_v4()))?;
     mount_bind(&boot_id, settings.join("kernel/random/boot_id"))
-        .doing(|| "bind the server's boot id".into())?;
-    mount_bind_recursive(&settings, &settings).doing(|| "bind /proc/sys".into())?;
-    mount_bind(&network, &network).doing(|| "bind /proc/sys/net".into())?;
+        .context(|| "bind the server's boot id".into())?;
+    mount_bind_recursive(&settings, &settings).context(|| "bind /proc/sys".into())?;
+    mount_bind(&network, &network).context(|| "bind /proc/sys/net".into())?;
     let flags =
         MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     for path in [settings, root.join("sys")] {
-        mount_remount(&path, flags, "").doing(|| format!("make {} read-only", path.display()))?;
+        mount_remount(&path, flags, "").context(|| format!("make {} read-only", path.display()))?;
     }
     Ok(())
 }
@@ -214,7 +214,7 @@ fn read_only(root: &Path) -> Result<()> {
 pub fn install_units() -> Result<()> {
     let run = |words: &[&str]| -> Result<Vec<u8>> {
         let output = Command::new(PROGRAM).args(words).output();
-        output.map(|output| output.stdout).doing(|| format!("run {PROGRAM} {}", words.join(" ")))
+        output.map(|output| output.stdout).context(|| format!("run {PROGRAM} {}", words.join(" ")))
     };
     for name in String::from_utf8_lossy(&run(&["--units"])?).lines() {
         let text = run(&["--units", name])?;
@@ -236,21 +236,21 @@ fn write(root: &Path, path: &str, mode: u32, text: &str) -> Result<()> {
         fs::write(&path, text)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(mode))
     };
-    put().doing(|| format!("write {}", path.display()))
+    put().context(|| format!("write {}", path.display()))
 }
 
 /// Creates the server's cgroup namespace and mounts it on /sys/fs/cgroup. Runs in process 1, which must
 /// already be in the server's cgroups.
-pub fn own_cgroups(tracking: Option<Tracking>) -> Result<()> {
+pub fn mount_cgroups(tracking: Option<Tracking>) -> Result<()> {
     // SAFETY: a namespace of this process's own; nothing of memory or descriptors is shared or unshared by it.
     if unsafe { libc::unshare(libc::CLONE_NEWCGROUP) } != 0 {
-        return Err(io::Error::last_os_error()).doing(|| "make a cgroup namespace".into());
+        return Err(io::Error::last_os_error()).context(|| "make a cgroup namespace".into());
     }
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let top = Path::new("/sys/fs/cgroup");
     match tracking {
         Some(Tracking::Unified) => {
-            return mount("cgroup2", top, "cgroup2", flags, None).doing(|| "mount cgroup2".into());
+            return mount("cgroup2", top, "cgroup2", flags, None).context(|| "mount cgroup2".into());
         }
         Some(Tracking::Named) => {}
         None => {
@@ -260,10 +260,12 @@ pub fn own_cgroups(tracking: Option<Tracking>) -> Result<()> {
             ));
         }
     }
-    mount("tmpfs", top, "tmpfs", flags, Some(c"mode=755,size=1m")).doing(|| "mount /sys/fs/cgroup".into())?;
+    mount("tmpfs", top, "tmpfs", flags, Some(c"mode=755,size=1m"))
+        .context(|| "mount /sys/fs/cgroup".into())?;
     let named = top.join("systemd");
-    fs::create_dir(&named).doing(|| format!("create {}", named.display()))?;
-    mount("cgroup", &named, "cgroup", flags, Some(c"none,name=systemd")).doing(|| "mount name=systemd".into())
+    fs::create_dir(&named).context(|| format!("create {}", named.display()))?;
+    mount("cgroup", &named, "cgroup", flags, Some(c"none,name=systemd"))
+        .context(|| "mount name=systemd".into())
 }
 
 /// Executes systemd in this process. Returns only on failure.
@@ -292,45 +294,45 @@ pub fn exec(server: &Server, tracking: Option<Tracking>) -> Error {
     let (argv, envp) = (pointers(&words), pointers(&environment));
     // SAFETY: both vectors end with a null pointer and point to strings that live until the call succeeds.
     unsafe { libc::execve(c"/lib/systemd/systemd".as_ptr(), argv.as_ptr(), envp.as_ptr()) };
-    Error::System { doing: format!("run {PROGRAM_FILE}"), source: io::Error::last_os_error() }
+    Error::System { operation: format!("run {PROGRAM_FILE}"), source: io::Error::last_os_error() }
 }
 
 /// Whether the server currently accepts `nova ssh` commands.
-pub fn takes_commands(life: &Life) -> bool {
-    life.path_in(SESSIONS_FILE).exists()
+pub fn accepts_commands(incarnation: &Incarnation) -> bool {
+    incarnation.host_path(SESSIONS_FILE).exists()
 }
 
 /// Waits until a booting server accepts commands, and then up to ten seconds for its services.
 pub fn wait_until_up(lab: &Lab, server: &Server) -> Result<()> {
-    let patience_ends = Instant::now() + SESSIONS_PATIENCE;
+    let deadline = Instant::now() + SESSIONS_TIMEOUT;
     loop {
-        let life = Life::load(lab, server.id)?;
-        match life {
-            Some(life) if life.init.is_alive() && takes_commands(&life) => break,
-            life if Life::status(life.as_ref()) == Status::Shutoff => {
-                return Err(did_not(lab, server, "systemd exited"));
+        let incarnation = Incarnation::load(lab, server.id)?;
+        match incarnation {
+            Some(incarnation) if incarnation.init.is_alive() && accepts_commands(&incarnation) => break,
+            incarnation if Incarnation::status(incarnation.as_ref()) == Status::Shutoff => {
+                return Err(boot_error(lab, server, "systemd exited"));
             }
-            _ if Instant::now() > patience_ends => {
-                return Err(did_not(
+            _ if Instant::now() > deadline => {
+                return Err(boot_error(
                     lab,
                     server,
-                    &format!("it accepts no commands after {SESSIONS_PATIENCE:?}"),
+                    &format!("it accepts no commands after {SESSIONS_TIMEOUT:?}"),
                 ));
             }
             _ => std::thread::sleep(Duration::from_millis(10)),
         }
     }
-    let wait = format!("timeout {RUNNING_PATIENCE_S} systemctl is-system-running --wait >/dev/null 2>&1");
+    let wait = format!("timeout {RUNNING_TIMEOUT_S} systemctl is-system-running --wait >/dev/null 2>&1");
     // Ignore a degraded or unfinished boot: the server is usable, and `systemctl` in it shows the details.
-    enter::run(lab, server, &[wait]).map(drop)
+    ssh::run(lab, server, &[wait]).map(drop)
 }
 
-fn did_not(lab: &Lab, server: &Server, why: &str) -> Error {
+fn boot_error(lab: &Lab, server: &Server, why: &str) -> Error {
     let log: PathBuf = lab.server_dir(server.id).join("console.log");
     // systemd's last console line usually names the host limit that it hit.
     let console = fs::read(&log).unwrap_or_default();
-    let said = last_line(&console).map_or(String::new(), |line| format!(" ({line})"));
-    Error::refused(format!("server {} did not boot: {why}{said}; see {}", server.name, log.display()))
+    let message = last_line(&console).map_or(String::new(), |line| format!(" ({line})"));
+    Error::refused(format!("server {} did not boot: {why}{message}; see {}", server.name, log.display()))
 }
 
 /// Returns the last non-empty line of a console log, without terminal control sequences.
@@ -351,7 +353,7 @@ mod tests {
     use super::last_line;
 
     #[test]
-    fn a_console_s_last_words() {
+    fn the_last_console_line_is_plain_text() {
         let console = b"booting\n\x1b[0;1;31mFailed: \x1b[0mToo many open files.\r\n\x1b[0m\r\n";
         assert_eq!(last_line(console).as_deref(), Some("Failed: Too many open files."));
         assert_eq!(last_line(b"\n"), None);

@@ -57,11 +57,11 @@ pub fn receive(command: &UnixStream) -> io::Result<OwnedFd> {
 }
 
 /// Keeps the caller's terminal in raw mode, and restores it on drop.
-struct Raw {
+struct RawMode {
     before: Termios,
 }
 
-impl Raw {
+impl RawMode {
     fn new() -> io::Result<Self> {
         let before = tcgetattr(rustix::stdio::stdin())?;
         let mut raw = before.clone();
@@ -71,7 +71,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         // A failure cannot be reported from `drop`.
         let _ = tcsetattr(rustix::stdio::stdin(), OptionalActions::Flush, &self.before);
@@ -80,8 +80,8 @@ impl Drop for Raw {
 
 /// Relays data and window size changes between the caller's terminal and `master`, until the last process in
 /// the server closes the terminal.
-pub fn carry(master: BorrowedFd<'_>) -> io::Result<()> {
-    let _raw = Raw::new()?;
+pub fn relay(master: BorrowedFd<'_>) -> io::Result<()> {
+    let _raw = RawMode::new()?;
     let resized = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
     signal_hook::flag::register(signal_hook::consts::SIGWINCH, resized.clone())?;
     let mut chunk = [0; CHUNK_BYTES];

@@ -21,16 +21,16 @@ use uuid::Uuid;
 
 use crate::bandwidth;
 use crate::catalog::flavor_of;
-use crate::error::{Doing, Result};
-use crate::fault::list::{self, InForce, Part};
+use crate::error::{Context, Result};
+use crate::fault::list::{self, ActiveFault, Component};
 use crate::forward::{self, Forward};
-use crate::life::{Life, Status};
-use crate::place::Lab;
+use crate::incarnation::{Incarnation, Status};
+use crate::layout::Lab;
 use crate::state::{Network, NetworkKind, Records, Server, Volume};
 
 /// The arguments of `lockstep lab show`.
 #[derive(Args, Debug)]
-pub struct Order {
+pub struct ShowArgs {
     /// Print JSON
     #[arg(long, conflicts_with = "svg")]
     json: bool,
@@ -44,11 +44,11 @@ pub struct Order {
 struct Topology {
     lab: String,
     /// The built-in networks, then the tenant networks in order of creation.
-    networks: Vec<Segment>,
+    networks: Vec<NetworkView>,
     /// The servers, in order of creation.
-    servers: Vec<Machine>,
+    servers: Vec<ServerView>,
     /// The unattached volumes, in order of creation.
-    volumes: Vec<Disk>,
+    volumes: Vec<VolumeView>,
     forwards: Vec<Forward>,
     /// All active faults. Components refer to them by number.
     faults: Vec<Fault>,
@@ -56,7 +56,7 @@ struct Topology {
 
 /// A network and the numbers of its faults.
 #[derive(Debug, Serialize)]
-struct Segment {
+struct NetworkView {
     id: Uuid,
     label: String,
     kind: NetworkKind,
@@ -69,14 +69,14 @@ struct Segment {
 
 /// A server with its interfaces, volumes and fault numbers.
 #[derive(Debug, Serialize)]
-struct Machine {
+struct ServerView {
     id: Uuid,
     name: String,
     /// The status from `nova list`, or `PAUSED`.
     status: &'static str,
     flavor: &'static str,
     interfaces: Vec<Interface>,
-    volumes: Vec<Disk>,
+    volumes: Vec<VolumeView>,
     faults: Vec<usize>,
 }
 
@@ -99,7 +99,7 @@ struct Interface {
 
 /// A volume and the numbers of its faults.
 #[derive(Debug, Serialize)]
-struct Disk {
+struct VolumeView {
     id: Uuid,
     /// The display name, or the id if the volume has no name.
     name: String,
@@ -120,14 +120,15 @@ struct Fault {
 }
 
 /// Prints or writes the lab's topology in the requested format.
-pub fn show(lab: &Lab, order: &Order) -> Result<()> {
+pub fn show(lab: &Lab, args: &ShowArgs) -> Result<()> {
     let topology = Topology::of(lab)?;
-    let text = match &order.svg {
+    let text = match &args.svg {
         Some(Some(path)) => {
-            return fs::write(path, svg::draw(&topology)).doing(|| format!("show: write {}", path.display()));
+            return fs::write(path, svg::draw(&topology))
+                .context(|| format!("show: write {}", path.display()));
         }
         Some(None) => svg::draw(&topology),
-        None if order.json => serde_json::to_string_pretty(&topology).unwrap_or_default() + "\n",
+        None if args.json => serde_json::to_string_pretty(&topology).unwrap_or_default() + "\n",
         None => text::draw(&topology),
     };
     // Ignore a closed pipe.
@@ -139,19 +140,23 @@ impl Topology {
     /// Reads the lab's current topology from its persistent and runtime records.
     fn of(lab: &Lab) -> Result<Self> {
         let records = Records::load(lab)?;
-        let lives =
-            records.servers.iter().map(|server| Life::load(lab, server.id)).collect::<Result<Vec<_>>>()?;
-        let statuses: Vec<&'static str> = lives.iter().map(|life| status(life.as_ref())).collect();
-        Ok(Self::gathered(lab.name(), &records, &statuses, forward::all(lab), &list::in_force(lab)?))
+        let incarnations = records
+            .servers
+            .iter()
+            .map(|server| Incarnation::load(lab, server.id))
+            .collect::<Result<Vec<_>>>()?;
+        let statuses: Vec<&'static str> =
+            incarnations.iter().map(|incarnation| status(incarnation.as_ref())).collect();
+        Ok(Self::from_records(lab.name(), &records, &statuses, forward::all(lab), &list::active_faults(lab)?))
     }
 
     /// Builds a topology. `statuses` has one entry per server, in the order of `records`.
-    fn gathered(
+    fn from_records(
         lab: &str,
         records: &Records,
         statuses: &[&'static str],
         forwards: Vec<Forward>,
-        in_force: &[InForce],
+        active: &[ActiveFault],
     ) -> Self {
         let mut networks: Vec<&Network> = records.networks.iter().collect();
         networks.sort_by_key(|network| match NetworkKind::of(network.id) {
@@ -159,25 +164,25 @@ impl Topology {
             NetworkKind::Service => 1,
             NetworkKind::Tenant => 2,
         });
-        let disk = |volume: &Volume, device: Option<&str>| Disk {
+        let disk = |volume: &Volume, device: Option<&str>| VolumeView {
             id: volume.id,
-            name: volume.called(),
+            name: volume.display_name(),
             size_gib: volume.size_gib,
-            kind: volume.kind.word(),
+            kind: volume.kind.as_str(),
             device: device.map(|device| format!("/dev/{device}")),
-            faults: numbers(in_force, Part::Volume(volume.id)),
+            faults: fault_numbers(active, Component::Volume(volume.id)),
         };
-        let servers = records.servers.iter().zip(statuses).map(|(server, &status)| Machine {
+        let servers = records.servers.iter().zip(statuses).map(|(server, &status)| ServerView {
             id: server.id,
             name: server.name.clone(),
             status,
             flavor: flavor_of(server).name,
-            interfaces: interfaces(server, &networks, in_force),
+            interfaces: interfaces(server, &networks, active),
             volumes: records
                 .volumes_of(server.id)
                 .map(|(volume, device)| disk(volume, Some(device)))
                 .collect(),
-            faults: numbers(in_force, Part::Server(server.id)),
+            faults: fault_numbers(active, Component::Server(server.id)),
         });
         Self {
             lab: lab.to_owned(),
@@ -190,7 +195,7 @@ impl Topology {
                 .collect(),
             forwards,
             faults: (1..)
-                .zip(in_force)
+                .zip(active)
                 .map(|(number, fault)| Fault {
                     number,
                     words: fault.words.clone(),
@@ -199,14 +204,14 @@ impl Topology {
                 .collect(),
             networks: networks
                 .into_iter()
-                .map(|network| Segment {
+                .map(|network| NetworkView {
                     id: network.id,
                     label: network.label.clone(),
                     kind: NetworkKind::of(network.id),
                     cidr: network.cidr,
                     cidr_v6: network.cidr_v6,
                     cut: records.faults.cuts.contains(&network.id),
-                    faults: numbers(in_force, Part::Network(network.id)),
+                    faults: fault_numbers(active, Component::Network(network.id)),
                 })
                 .collect(),
         }
@@ -233,14 +238,14 @@ impl Topology {
     }
 }
 
-fn status(life: Option<&Life>) -> &'static str {
-    match (Life::status(life), life) {
-        (Status::Active, Some(life)) if life.paused => "PAUSED",
-        (status, _) => status.word(),
+fn status(incarnation: Option<&Incarnation>) -> &'static str {
+    match (Incarnation::status(incarnation), incarnation) {
+        (Status::Active, Some(incarnation)) if incarnation.paused => "PAUSED",
+        (status, _) => status.as_str(),
     }
 }
 
-fn interfaces(server: &Server, networks: &[&Network], in_force: &[InForce]) -> Vec<Interface> {
+fn interfaces(server: &Server, networks: &[&Network], active: &[ActiveFault]) -> Vec<Interface> {
     let nics = server.nics.iter().enumerate();
     nics.filter_map(|(index, nic)| {
         let segment = networks.iter().position(|network| network.id == nic.network)?;
@@ -252,13 +257,17 @@ fn interfaces(server: &Server, networks: &[&Network], in_force: &[InForce]) -> V
             address_v6: nic.address_v6,
             mbit_per_s: bandwidth::limit(server, nic),
             unplugged: nic.unplugged,
-            faults: numbers(in_force, Part::Interface(server.id, index)),
+            faults: fault_numbers(active, Component::Interface(server.id, index)),
         })
     })
     .collect()
 }
 
 /// Returns the numbers of the faults that affect a component.
-fn numbers(in_force: &[InForce], part: Part) -> Vec<usize> {
-    (1..).zip(in_force).filter(|(_, fault)| fault.parts.contains(&part)).map(|(number, _)| number).collect()
+fn fault_numbers(active: &[ActiveFault], part: Component) -> Vec<usize> {
+    (1..)
+        .zip(active)
+        .filter(|(_, fault)| fault.components.contains(&part))
+        .map(|(number, _)| number)
+        .collect()
 }

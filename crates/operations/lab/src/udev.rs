@@ -30,7 +30,7 @@ pub fn hide_volumes() {
         return;
     }
     let path = Path::new(DIRECTORY).join(FILE_NAME);
-    if fs::read_to_string(&path).is_ok_and(|there| there == RULES) {
+    if fs::read_to_string(&path).is_ok_and(|existing| existing == RULES) {
         return;
     }
     let put = || -> io::Result<()> {
@@ -44,7 +44,7 @@ pub fn hide_volumes() {
 }
 
 /// Removes the temporary rules. Call this after the last lab is removed.
-pub fn forget() {
+pub fn remove_rules() {
     if fs::remove_file(Path::new(DIRECTORY).join(FILE_NAME)).is_ok() {
         // This fails if the directory has other rules.
         let _ = fs::remove_dir(DIRECTORY);
@@ -54,7 +54,7 @@ pub fn forget() {
 
 fn is_installed() -> bool {
     INSTALLED.iter().any(|directory| {
-        fs::read_to_string(Path::new(directory).join(FILE_NAME)).is_ok_and(|there| there == RULES)
+        fs::read_to_string(Path::new(directory).join(FILE_NAME)).is_ok_and(|existing| existing == RULES)
     })
 }
 

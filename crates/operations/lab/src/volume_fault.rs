@@ -15,8 +15,8 @@ use uuid::Uuid;
 
 pub use command::{VolumeFaultCommand, run};
 
-use crate::error::{Doing, Error, Result};
-use crate::place::{Lab, LabLock};
+use crate::error::{Context, Error, Result};
+use crate::layout::{Lab, LabLock};
 use crate::random::SplitMix64;
 use crate::state::{Records, Volume, VolumeKind};
 use crate::store;
@@ -38,7 +38,7 @@ pub struct ByteRange {
 /// The effect of a volume fault.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Kind {
+pub enum FaultKind {
     /// Requests fail with EIO.
     Error,
     /// Requests wait until the fault is healed or the server's power is cut.
@@ -67,7 +67,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct VolumeFault {
     #[serde(flatten)]
-    pub kind: Kind,
+    pub kind: FaultKind,
     /// Whether the fault applies to reads.
     pub reads: bool,
     /// Whether the fault applies to writes, discards and flushes.
@@ -85,14 +85,14 @@ impl fmt::Display for VolumeFault {
     /// Writes the arguments of `fault volume NAME` that reproduce this fault.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            Kind::Error => f.write_str("error"),
-            Kind::Hang => f.write_str("hang"),
-            Kind::Slow { us } => write!(f, "slow {}", milliseconds(us)),
-            Kind::Full => f.write_str("full"),
-            Kind::ReadOnly => f.write_str("read-only"),
-            Kind::Flip { at, bit, .. } => write!(f, "flip --at {at} --bit {bit}"),
+            FaultKind::Error => f.write_str("error"),
+            FaultKind::Hang => f.write_str("hang"),
+            FaultKind::Slow { us } => write!(f, "slow {}", milliseconds(us)),
+            FaultKind::Full => f.write_str("full"),
+            FaultKind::ReadOnly => f.write_str("read-only"),
+            FaultKind::Flip { at, bit, .. } => write!(f, "flip --at {at} --bit {bit}"),
         }?;
-        if matches!(self.kind, Kind::Error | Kind::Hang | Kind::Slow { .. }) {
+        if matches!(self.kind, FaultKind::Error | FaultKind::Hang | FaultKind::Slow { .. }) {
             match (self.reads, self.writes) {
                 (true, false) => f.write_str(" --read")?,
                 (false, true) => f.write_str(" --write")?,
@@ -105,7 +105,7 @@ impl fmt::Display for VolumeFault {
 
 impl VolumeFault {
     /// Describes the fault's effect on the named volume in one sentence.
-    pub fn meaning(&self, volume: &str) -> String {
+    pub fn describe(&self, volume: &str) -> String {
         let requests = match (self.reads, self.writes) {
             (true, false) => "reads",
             (false, true) => "writes",
@@ -116,12 +116,12 @@ impl VolumeFault {
             |range| format!("bytes {} to {} of {volume}", range.from, range.to),
         );
         match self.kind {
-            Kind::Error => format!("{requests} of {place} fail"),
-            Kind::Hang => format!("{requests} of {place} wait"),
-            Kind::Slow { us } => format!("{requests} of {place} take {} ms longer", milliseconds(us)),
-            Kind::Full => format!("what would fill {place} fails for want of space"),
-            Kind::ReadOnly => format!("writes of {place} fail"),
-            Kind::Flip { at, bit, .. } => format!("bit {bit} of byte {at} of {volume} is flipped"),
+            FaultKind::Error => format!("{requests} of {place} fail"),
+            FaultKind::Hang => format!("{requests} of {place} wait"),
+            FaultKind::Slow { us } => format!("{requests} of {place} take {} ms longer", milliseconds(us)),
+            FaultKind::Full => format!("what would fill {place} fails for want of space"),
+            FaultKind::ReadOnly => format!("writes of {place} fail"),
+            FaultKind::Flip { at, bit, .. } => format!("bit {bit} of byte {at} of {volume} is flipped"),
         }
     }
 }
@@ -134,7 +134,7 @@ pub fn add(lab: &Lab, lock: &LabLock, records: &mut Records, volume: Uuid, fault
     if record.faults.len() >= FAULTS_MAX {
         return Err(Error::refused(format!(
             "fault volume: volume {} has {FAULTS_MAX} faults, which is the limit; heal it first",
-            record.called()
+            record.display_name()
         )));
     }
     record.faults.push(fault);
@@ -151,7 +151,7 @@ pub fn heal(lab: &Lab, lock: &LabLock, records: &mut Records, only: Option<Uuid>
     let mut healed = 0;
     for volume in chosen {
         for fault in volume.faults.iter().rev() {
-            if let Kind::Flip { at, bit, was } = fault.kind {
+            if let FaultKind::Flip { at, bit, was } = fault.kind {
                 store::exchange_byte(lab, volume.id, at, was ^ (1 << bit), was)?;
             }
             healed += 1;
@@ -174,7 +174,7 @@ fn refuse_raw(volume: &Volume) -> Result<()> {
     Err(Error::refused(format!(
         "fault volume: volume {} is of type raw: its I/O bypasses the store, which injects \
          the faults; use a volume of type SATA, SSD or volatile",
-        volume.called()
+        volume.display_name()
     )))
 }
 
@@ -186,12 +186,12 @@ fn apply(lab: &Lab, lock: &LabLock, records: &Records, volume: Uuid) -> Result<(
 }
 
 /// Picks a byte and a bit to flip from `seed`, preferring allocated parts of `range`.
-fn choose(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Result<(u64, u8)> {
+fn choose_bit(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Result<(u64, u8)> {
     let path = lab.volume_file(volume.id);
-    let file = File::open(&path).doing(|| format!("open {}", path.display()))?;
+    let file = File::open(&path).context(|| format!("open {}", path.display()))?;
     let whole = ByteRange { from: 0, to: volume.size_gib << 30 };
     let range = range.unwrap_or(whole);
-    let mut parts = data(&file, range);
+    let mut parts = data_extents(&file, range);
     if parts.is_empty() {
         parts.push(range);
     }
@@ -210,7 +210,7 @@ fn choose(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -> Re
 }
 
 /// Returns the data extents of a sparse file within `range`.
-fn data(file: &File, range: ByteRange) -> Vec<ByteRange> {
+fn data_extents(file: &File, range: ByteRange) -> Vec<ByteRange> {
     let mut parts = Vec::new();
     let mut at = range.from;
     while let Ok(from) = seek(file, SeekFrom::Data(at))
@@ -230,9 +230,9 @@ fn data(file: &File, range: ByteRange) -> Vec<ByteRange> {
 fn flip(lab: &Lab, volume: Uuid, at: u64, bit: u8) -> Result<u8> {
     let path = lab.volume_file(volume);
     let mut byte = [0];
-    let file = OpenOptions::new().read(true).open(&path).doing(|| format!("open {}", path.display()))?;
+    let file = OpenOptions::new().read(true).open(&path).context(|| format!("open {}", path.display()))?;
     loop {
-        file.read_exact_at(&mut byte, at).doing(|| format!("read {} at {at}", path.display()))?;
+        file.read_exact_at(&mut byte, at).context(|| format!("read {} at {at}", path.display()))?;
         // A concurrent write can change the byte. In that case, read it again.
         if store::exchange_byte(lab, volume, at, byte[0], byte[0] ^ (1 << bit))? {
             return Ok(byte[0]);
@@ -244,18 +244,18 @@ fn flip(lab: &Lab, volume: Uuid, at: u64, bit: u8) -> Result<u8> {
 mod tests {
     use std::os::unix::fs::FileExt;
 
-    use super::{ByteRange, Kind, VolumeFault, data};
+    use super::{ByteRange, FaultKind, VolumeFault, data_extents};
 
     #[test]
-    fn words_make_it_again() {
+    fn faults_format_as_arguments_and_json() {
         let range = Some(ByteRange { from: 4096, to: 8192 });
-        let slow = VolumeFault { kind: Kind::Slow { us: 20_200 }, reads: false, writes: true, range };
+        let slow = VolumeFault { kind: FaultKind::Slow { us: 20_200 }, reads: false, writes: true, range };
         assert_eq!(slow.to_string(), "slow 20.2 --write --range 4096-8192");
         let json =
             r#"{"kind":"slow","us":20200,"reads":false,"writes":true,"range":{"from":4096,"to":8192}}"#;
         assert_eq!(serde_json::to_string(&slow).expect("plain data"), json);
         assert_eq!(serde_json::from_str::<VolumeFault>(json).expect("its own"), slow);
-        let full = VolumeFault { kind: Kind::Full, reads: false, writes: true, range: None };
+        let full = VolumeFault { kind: FaultKind::Full, reads: false, writes: true, range: None };
         assert_eq!(full.to_string(), "full");
     }
 
@@ -264,10 +264,10 @@ mod tests {
         let file = tempfile::tempfile().expect("a file");
         file.set_len(1 << 24).expect("16 MiB");
         file.write_all_at(&[1; 8192], 1 << 20).expect("write");
-        let found = data(&file, ByteRange { from: 0, to: 1 << 24 });
+        let found = data_extents(&file, ByteRange { from: 0, to: 1 << 24 });
         // A file system without hole detection reports one extent for the whole file.
         assert!(found.iter().any(|part| part.from <= 1 << 20 && part.to >= (1 << 20) + 8192), "{found:?}");
-        let half = data(&file, ByteRange { from: (1 << 20) + 4096, to: 1 << 24 });
+        let half = data_extents(&file, ByteRange { from: (1 << 20) + 4096, to: 1 << 24 });
         assert!(half.first().is_some_and(|part| part.from == (1 << 20) + 4096), "{half:?}");
     }
 }

@@ -2,12 +2,12 @@
 
 use uuid::Uuid;
 
-use crate::copying;
 use crate::disk;
-use crate::error::{Doing, Error, Result};
-use crate::life::{Disk, Life};
+use crate::error::{Context, Error, Result};
+use crate::incarnation::{Disk, Incarnation};
+use crate::layout::{Lab, LabLock};
 use crate::loopdev::LoopDevice;
-use crate::place::{Lab, LabLock};
+use crate::sparse_copy;
 use crate::state::{Attachment, Records, Snapshot, Volume, VolumeKind};
 use crate::store;
 
@@ -16,8 +16,8 @@ const SIZE_GIB_MAX: u64 = 16_000;
 
 const NAME_CHARS_MAX: usize = 255;
 
-fn size_gib(verb: &str, size: &str) -> Result<u64> {
-    let refused = |mistake: String| Err(Error::refused(format!("{verb}: {mistake}")));
+fn parse_size_gib(verb: &str, size: &str) -> Result<u64> {
+    let refused = |message: String| Err(Error::refused(format!("{verb}: {message}")));
     let Ok(size_gib) = size.parse::<u64>() else {
         return refused(format!("size {size:?} is not a number of GB"));
     };
@@ -28,7 +28,7 @@ fn size_gib(verb: &str, size: &str) -> Result<u64> {
 }
 
 /// Rejects a display name that is too long or contains control characters.
-pub fn display_name(verb: &str, name: &str) -> Result<()> {
+pub fn check_display_name(verb: &str, name: &str) -> Result<()> {
     if name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         return Err(Error::refused(format!(
             "{verb}: display name {name:?}: use up to {NAME_CHARS_MAX} printable characters"
@@ -39,9 +39,9 @@ pub fn display_name(verb: &str, name: &str) -> Result<()> {
 
 /// Creates a volume, empty or from a snapshot. `size` is in GiB and must be at least the snapshot's size.
 pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Option<&str>) -> Result<Volume> {
-    let refused = |mistake: String| Err(Error::refused(format!("volume-create: {mistake}")));
-    let size_gib = size_gib("volume-create", size)?;
-    display_name("volume-create", name)?;
+    let refused = |message: String| Err(Error::refused(format!("volume-create: {message}")));
+    let size_gib = parse_size_gib("volume-create", size)?;
+    check_display_name("volume-create", name)?;
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     if let Some(same) = records.volumes.iter().find(|volume| !name.is_empty() && volume.name == name) {
@@ -53,7 +53,7 @@ pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Opt
     if let Some(snapshot) = snapshot.as_ref().filter(|snapshot| snapshot.size_gib > size_gib) {
         return refused(format!(
             "snapshot {} has {} GB, which a volume of {size_gib} GB cannot hold",
-            snapshot.called(),
+            snapshot.display_name(),
             snapshot.size_gib
         ));
     }
@@ -67,12 +67,12 @@ pub fn create(lab: &Lab, name: &str, kind: VolumeKind, size: &str, snapshot: Opt
         seed,
         attachment: None,
         faults: Vec::new(),
-        plug: 0,
+        generation: 0,
     };
     match snapshot {
         None => disk::create(lab, id, size_gib)?,
         Some(snapshot) => {
-            copying::copy(&lab.snapshot_file(snapshot.id), &lab.volume_file(id))?;
+            sparse_copy::copy(&lab.snapshot_file(snapshot.id), &lab.volume_file(id))?;
             if let Err(error) = disk::extend(lab, &volume, size_gib) {
                 // Report the original error.
                 let _ = disk::remove(lab, id);
@@ -93,19 +93,19 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     if let Some(attachment) = &volume.attachment {
         return Err(Error::refused(format!(
             "volume-delete: volume {} is attached to server {} as /dev/{}; detach it first",
-            volume.called(),
+            volume.display_name(),
             server_name(&records, attachment),
             attachment.device
         )));
     }
     let snapshots: Vec<String> = (records.snapshots.iter())
         .filter(|snapshot| snapshot.volume == volume.id)
-        .map(Snapshot::called)
+        .map(Snapshot::display_name)
         .collect();
     if !snapshots.is_empty() {
         return Err(Error::refused(format!(
             "volume-delete: volume {} has snapshots ({}); delete them first",
-            volume.called(),
+            volume.display_name(),
             snapshots.join(", ")
         )));
     }
@@ -117,14 +117,14 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
 
 /// Grows a volume. A running server sees the new size at once; partitions are unchanged.
 pub fn extend(lab: &Lab, wanted: &str, size: &str) -> Result<()> {
-    let size_gib = size_gib("volume-extend", size)?;
+    let size_gib = parse_size_gib("volume-extend", size)?;
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     let volume = records.volume("volume-extend", wanted)?.clone();
     if size_gib <= volume.size_gib {
         return Err(Error::refused(format!(
             "volume-extend: volume {} has {} GB; the new size must be more, {size_gib} GB is not",
-            volume.called(),
+            volume.display_name(),
             volume.size_gib
         )));
     }
@@ -163,12 +163,13 @@ pub fn attach(lab: &Lab, server: &str, volume: &str, device: &str) -> Result<(Uu
     if let Some(attachment) = &volume.attachment {
         return Err(Error::refused(format!(
             "volume-attach: volume {} is attached to server {} as /dev/{} already",
-            volume.called(),
+            volume.display_name(),
             server_name(&records, attachment),
             attachment.device
         )));
     }
-    let taken = |name: &str| records.volumes_of(server.id).find(|(_, d)| *d == name).map(|(v, _)| v.called());
+    let taken =
+        |name: &str| records.volumes_of(server.id).find(|(_, d)| *d == name).map(|(v, _)| v.display_name());
     let device = if device == "auto" {
         let free = (b'b'..=b'z').map(|letter| format!("xvd{}", letter as char)).find(|n| taken(n).is_none());
         free.ok_or_else(|| Error::refused("volume-attach: no free device from /dev/xvdb to /dev/xvdz"))?
@@ -186,18 +187,18 @@ pub fn attach(lab: &Lab, server: &str, volume: &str, device: &str) -> Result<(Uu
     if let Some(record) = records.volumes.iter_mut().find(|record| record.id == volume.id) {
         record.attachment = Some(attachment);
     }
-    let Some(life) = Life::running(lab, server.id)? else {
+    let Some(incarnation) = Incarnation::running(lab, server.id)? else {
         records.save(lab, &lock)?;
         return Ok((server.id, volume));
     };
-    store::ensure(lab, &lock)?;
+    store::ensure_running(lab, &lock)?;
     let loop_device = disk::bind(lab, &volume)?;
-    let mut with = life.clone();
+    let mut with = incarnation.clone();
     with.disks.push(Disk { volume: volume.id, device, loop_index: loop_device.0 });
     let plugged = with.save(lab, server.id, &lock).and_then(|()| store::refresh(lab));
     if let Err(error) = plugged.and_then(|()| records.save(lab, &lock)) {
         // Roll back. Anything that remains is cleaned up when the server stops.
-        life.save(lab, server.id, &lock)?;
+        incarnation.save(lab, server.id, &lock)?;
         let _ = store::refresh(lab);
         let _ = disk::unbind(&volume);
         return Err(error);
@@ -219,27 +220,27 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
             });
             return Err(Error::refused(format!(
                 "volume-detach: volume {} is {place}, not to server {}",
-                volume.called(),
+                volume.display_name(),
                 server.name
             )));
         }
     }
-    if let Some(mut life) = Life::running(lab, server.id)?
-        && let Some(index) = life.disks.iter().position(|disk| disk.volume == volume.id)
+    if let Some(mut incarnation) = Incarnation::running(lab, server.id)?
+        && let Some(index) = incarnation.disks.iter().position(|disk| disk.volume == volume.id)
     {
-        let disk = life.disks[index].clone();
-        let holder = disk::holder(&life, &disk);
+        let disk = incarnation.disks[index].clone();
+        let holder = disk::user_of(&incarnation, &disk);
         if force && volume.kind != VolumeKind::Raw {
-            return pull(lab, &lock, &mut records, life, &volume);
+            return force_detach(lab, &lock, &mut records, incarnation, &volume);
         }
         if let Some(holder) = holder {
-            let what_helps = match volume.kind {
+            let hint = match volume.kind {
                 VolumeKind::Raw if force => "; --force does not work for volumes of type raw",
                 _ => "",
             };
             return Err(Error::refused(format!(
-                "volume-detach: volume {} is in use on server {} as /dev/{}: {holder}{what_helps}",
-                volume.called(),
+                "volume-detach: volume {} is in use on server {} as /dev/{}: {holder}{hint}",
+                volume.display_name(),
                 server.name,
                 disk.device
             )));
@@ -248,16 +249,16 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
             return Err(Error::refused(format!(
                 "volume-detach: volume {} hangs, so its last writes cannot be flushed; heal it, or use \
                  --force",
-                volume.called()
+                volume.display_name()
             )));
         }
         // Flush data that was written through the device node.
         LoopDevice(disk.loop_index)
             .open(true)
             .and_then(|node| node.sync_all())
-            .doing(|| format!("flush /dev/{}", disk.device))?;
-        life.disks.remove(index);
-        life.save(lab, server.id, &lock)?;
+            .context(|| format!("flush /dev/{}", disk.device))?;
+        incarnation.disks.remove(index);
+        incarnation.save(lab, server.id, &lock)?;
         store::refresh(lab)?;
     }
     disk::unbind(&volume)?;
@@ -269,18 +270,24 @@ pub fn detach(lab: &Lab, server: &str, volume: &str, force: bool) -> Result<()> 
 
 /// Forcibly detaches a volume from a running server. Its users get I/O errors, and unflushed data may be lost
 /// as in a power cut. The generation is incremented, so the old loop device can never reach the volume again.
-fn pull(lab: &Lab, lock: &LabLock, records: &mut Records, mut life: Life, volume: &Volume) -> Result<()> {
+fn force_detach(
+    lab: &Lab,
+    lock: &LabLock,
+    records: &mut Records,
+    mut incarnation: Incarnation,
+    volume: &Volume,
+) -> Result<()> {
     let Some(attachment) = volume.attachment.clone() else { return Ok(()) };
     store::cut(lab, volume.id)?;
-    life.disks.retain(|disk| disk.volume != volume.id);
-    life.save(lab, attachment.server, lock)?;
+    incarnation.disks.retain(|disk| disk.volume != volume.id);
+    incarnation.save(lab, attachment.server, lock)?;
     if let Some(record) = records.volumes.iter_mut().find(|record| record.id == volume.id) {
         record.attachment = None;
-        record.plug += 1;
+        record.generation += 1;
     }
     records.save(lab, lock)?;
     store::refresh(lab)?;
-    disk::abandon(volume)
+    disk::unbind_lazily(volume)
 }
 
 #[cfg(test)]

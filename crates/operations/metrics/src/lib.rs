@@ -86,7 +86,7 @@ fn serve(address: SocketAddr) -> io::Result<()> {
         eprintln!("lockstep metrics: {error}");
     }
     tracing::info!("serving http://{}/metrics", listener.local_addr()?);
-    control::readiness::tell("READY=1");
+    control::readiness::notify("READY=1");
     let mut cache: Option<(Reports, Instant)> = None;
     http::serve(&listener, http::CONNECTION_TIMEOUT, |path, accept| {
         let daemon = path.strip_prefix("/metrics/");

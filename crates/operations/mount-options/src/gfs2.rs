@@ -14,7 +14,7 @@ pub enum Setting {
     /// `discard`, `nodiscard`: whether freed blocks are discarded.
     Discard(bool),
     /// `errors=panic` (true) ends the mount on corruption; `errors=withdraw` (false) fails further requests.
-    EndsOnDamage(bool),
+    PanicOnCorruption(bool),
     /// `hostdata=jid=`: the journal to use.
     Journal(u32),
     /// `io_uring`: receive FUSE requests through io_uring.
@@ -80,7 +80,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
         "errors=withdraw|panic",
         "On corruption, fail further requests (the default) or end the mount at once",
         |value| match value {
-            "withdraw" | "panic" => own(Setting::EndsOnDamage(value == "panic")),
+            "withdraw" | "panic" => own(Setting::PanicOnCorruption(value == "panic")),
             _ => Err("withdraw or panic".into()),
         },
     ),

@@ -73,7 +73,7 @@ fn tuning_is_accepted_without_effect() {
 
 #[test]
 fn unsupported_options_are_refused_by_name() {
-    let said = |mistake: Mistake| mistake.to_string();
+    let message = |mistake: Mistake| mistake.to_string();
     for option in [
         "worm",
         "aux-gfid-mount",
@@ -83,12 +83,12 @@ fn unsupported_options_are_refused_by_name() {
         "xlator-option=*dht.xattr-name=trusted.other",
         "xlator-option=*replicate*.no-such-option=1",
     ] {
-        let said = said(gluster(&format!("ro,{option}")).unwrap_err());
-        assert!(said.starts_with(&format!("mount option {option} is unsupported: ")), "{said}");
+        let message = message(gluster(&format!("ro,{option}")).unwrap_err());
+        assert!(message.starts_with(&format!("mount option {option} is unsupported: ")), "{message}");
     }
     for option in ["noacl", "suiddir", "meta"] {
-        let said = said(gfs2::TABLE.read(option).next().unwrap().unwrap_err());
-        assert!(said.starts_with(&format!("mount option {option} is unsupported: ")), "{said}");
+        let message = message(gfs2::TABLE.read(option).next().unwrap().unwrap_err());
+        assert!(message.starts_with(&format!("mount option {option} is unsupported: ")), "{message}");
     }
 }
 

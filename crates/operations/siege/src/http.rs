@@ -11,7 +11,7 @@ use ureq_proto::client::{Call, RecvBodyResult, RecvResponseResult, SendRequestRe
 use ureq_proto::http::{Response, Uri};
 
 /// siege's default `timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size of each read, which also limits the size of a response's header.
 const BUFFER_BYTES: usize = 128 << 10;
@@ -45,11 +45,11 @@ pub fn address(url: &Uri) -> Result<(&str, u16), &'static str> {
 fn connect(url: &Uri) -> Result<TcpStream, Error> {
     let mut connected = Err(io::Error::other("the host has no address"));
     for address in address(url)?.to_socket_addrs()? {
-        connected = connected.or_else(|_| TcpStream::connect_timeout(&address, SILENCE_MAX));
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&address, IDLE_TIMEOUT));
     }
     let stream = connected?;
-    stream.set_read_timeout(Some(SILENCE_MAX))?;
-    stream.set_write_timeout(Some(SILENCE_MAX))?;
+    stream.set_read_timeout(Some(IDLE_TIMEOUT))?;
+    stream.set_write_timeout(Some(IDLE_TIMEOUT))?;
     Ok(stream)
 }
 
@@ -123,7 +123,7 @@ impl Client {
             }
             Err(why) if why.kind() == ErrorKind::Interrupted => Ok(true),
             Err(why) if why.kind() == ErrorKind::WouldBlock => {
-                Err(format!("silent for {SILENCE_MAX:?}").into())
+                Err(format!("silent for {IDLE_TIMEOUT:?}").into())
             }
             Err(why) => Err(why.into()),
         }

@@ -19,7 +19,7 @@ use clap::{CommandFactory, Parser};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use options::Options;
-use run::End;
+use run::StopReason;
 
 /// Generate HTTP load and report the results
 #[derive(Debug, Parser)]
@@ -63,12 +63,12 @@ fn siege(options: &Options) -> Result<(), String> {
         // On stderr, where scripts that were written for siege look for it.
         eprint!(
             "\n{}{}",
-            if end == End::Lifted { "Lifting the server siege...\n" } else { "" },
+            if end == StopReason::Lifted { "Lifting the server siege...\n" } else { "" },
             report.text()
         );
     }
     match end {
-        End::Aborted => Err(format!("aborted after {} failed transactions", report.failed)),
-        End::Finished | End::Lifted => Ok(()),
+        StopReason::Aborted => Err(format!("aborted after {} failed transactions", report.failed)),
+        StopReason::Finished | StopReason::Lifted => Ok(()),
     }
 }

@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Why a run ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum End {
+pub enum StopReason {
     /// All repetitions are done.
     Finished,
     /// The time limit expired, or a signal arrived.
@@ -42,7 +42,7 @@ struct Siege {
 }
 
 /// Runs until the options or `stop` end it. Users in the middle of a request are not waited for.
-pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Result<(Report, End)> {
+pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Result<(Report, StopReason)> {
     let siege = Arc::new(Siege { options: options.clone(), urls, report: Mutex::default(), stop });
     let begun = Instant::now();
     let start = |user| {
@@ -55,11 +55,11 @@ pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Resu
         thread::sleep(POLL);
     }
     let end = if siege.is_aborted() {
-        End::Aborted
+        StopReason::Aborted
     } else if is_lifted() {
-        End::Lifted
+        StopReason::Lifted
     } else {
-        End::Finished
+        StopReason::Finished
     };
     siege.stop.store(true, Relaxed);
     let mut report = *siege.report();

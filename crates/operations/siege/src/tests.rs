@@ -11,7 +11,7 @@ use clap::Parser;
 
 use crate::Bench;
 use crate::report::Report;
-use crate::run::{End, run};
+use crate::run::{StopReason, run};
 
 const ORIGINAL: &str = "/usr/bin/siege";
 
@@ -51,7 +51,7 @@ fn respond(mut stream: TcpStream) {
     let _ = stream.write_all(format!("HTTP/1.1 {response}").as_bytes());
 }
 
-fn ours(words: &str) -> Result<(Report, End), String> {
+fn ours(words: &str) -> Result<(Report, StopReason), String> {
     let words = ["bench", "siege"].into_iter().chain(words.split(' '));
     let Bench::Siege(options) = Bench::try_parse_from(words).map_err(|why| why.to_string())?;
     Ok(run(&options, options.urls()?, Arc::default()).expect("threads"))
@@ -120,13 +120,13 @@ fn broken_responses_fail() {
     for path in ["truncated", "endless-header", "loop", "garbage"] {
         assert_eq!(ours(&format!("-c1 -r1 {url}/{path}")).expect("a run").0.failed, 1, "{path}");
     }
-    assert_eq!(ours(&format!("-c1 {url}/drop")).expect("a run").1, End::Aborted);
+    assert_eq!(ours(&format!("-c1 {url}/drop")).expect("a run").1, StopReason::Aborted);
 }
 
 #[test]
 fn the_time_ends_a_run_whose_server_hangs() {
     let (report, end) = ours(&format!("-c2 --time=1S {}/hang", server())).expect("a run");
-    assert_eq!((end, report.transactions, report.failed), (End::Lifted, 0, 0));
+    assert_eq!((end, report.transactions, report.failed), (StopReason::Lifted, 0, 0));
     assert!((1..20).contains(&report.elapsed.as_secs()), "{report:?}");
 }
 
@@ -144,7 +144,7 @@ fn mistakes_are_named() {
         ("-f /dev/null", "contains no URL"),
         ("-f /dev/zero", "larger than"),
     ] {
-        let said = ours(words).expect_err(words);
-        assert!(said.contains(message), "{words}: {said}");
+        let output = ours(words).expect_err(words);
+        assert!(output.contains(message), "{words}: {output}");
     }
 }

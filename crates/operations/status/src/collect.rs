@@ -37,7 +37,7 @@ impl Reports {
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
         let endpoints = host.readable(&Endpoint::root().to_string_lossy(), Endpoint::list());
-        let answers = ask_all(&endpoints, |endpoint| endpoint.report(timeout));
+        let answers = query_all(&endpoints, |endpoint| endpoint.report(timeout));
         host.mounts = host.readable("/proc/self/mountinfo", block::mountinfo::own());
         host.mounts.retain(|mount| expected::is_clustered(&mount.kind));
         let is_dead = |answer: &Result<_, _>| matches!(answer, Err(ControlError::NotRunning { .. }));
@@ -96,7 +96,10 @@ fn is_missed(dead: &Daemon, alive: &[&Daemon], host: &Host) -> bool {
 }
 
 /// Calls `ask` on all endpoints in parallel, so that the timeouts of hung daemons do not add up.
-pub fn ask_all<T: Send>(endpoints: &[Endpoint], ask: impl Fn(&Endpoint) -> T + Sync) -> Vec<(&Endpoint, T)> {
+pub fn query_all<T: Send>(
+    endpoints: &[Endpoint],
+    ask: impl Fn(&Endpoint) -> T + Sync,
+) -> Vec<(&Endpoint, T)> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = endpoints.iter().map(|endpoint| scope.spawn(|| ask(endpoint))).collect();
         endpoints

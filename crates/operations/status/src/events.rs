@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use observe::{Endpoint, Event, condition};
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::collect::ask_all;
+use crate::collect::query_all;
 use crate::render::event_line;
 
 /// How long a daemon may take to send its history.
@@ -84,7 +84,7 @@ fn run(arguments: &Arguments) -> std::io::Result<ExitCode> {
 /// Fetches the recent events of the running daemons. The flag is false if a daemon did not reply.
 fn history(endpoints: &[Endpoint]) -> (Vec<Event>, bool) {
     let (mut all, mut is_complete) = (Vec::new(), true);
-    for (endpoint, answer) in ask_all(endpoints, |endpoint| endpoint.history(HISTORY_TIMEOUT)) {
+    for (endpoint, answer) in query_all(endpoints, |endpoint| endpoint.history(HISTORY_TIMEOUT)) {
         match answer {
             Ok(events) => all.extend(events),
             Err(ControlError::NotRunning { .. }) => {}

@@ -114,7 +114,7 @@ impl Host {
                 {
                     for (handler, program) in &missing {
                         let reason = format!("the {handler} handler runs {program}, which does not exist");
-                        subject.raise_for(&condition::MIRROR_HANDLER_MISSING, *program, reason);
+                        subject.raise_for(&condition::MIRROR_HANDLER_MISSING, program, reason);
                     }
                 }
                 if !self.subjects.iter().any(|subject| subject.kind == Kind::Mirror && subject.name == name) {

@@ -93,7 +93,7 @@ impl FileDevice {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "neither a file nor a block device"));
         }
         let is_block_device = kind == rustix::fs::FileType::BlockDevice;
-        let direct = if is_block_device { past_the_cache(&file) } else { None };
+        let direct = if is_block_device { reopen_direct(&file) } else { None };
         let device =
             Self { file, direct, size_bytes: AtomicU64::new(0), is_block_device, shared_sector_bytes: None };
         device.measure()?;
@@ -117,7 +117,12 @@ impl FileDevice {
 
     /// Allocates an aligned buffer for the sectors that cover a byte range. Returns it with its disk offset
     /// and the range's offset within it.
-    fn around(&self, offset: u64, len: usize, sector_bytes: usize) -> io::Result<(Buffer, u64, usize)> {
+    fn sector_buffer(
+        &self,
+        offset: u64,
+        len: usize,
+        sector_bytes: usize,
+    ) -> io::Result<(Buffer, u64, usize)> {
         let within = (offset % sector_bytes as u64) as usize;
         let start: u64 = offset - within as u64;
         let all: usize = (within + len).next_multiple_of(sector_bytes);
@@ -130,7 +135,7 @@ impl FileDevice {
 
     /// Selects the direct descriptor for large aligned transfers and the buffered one otherwise. The kernel
     /// keeps the two coherent.
-    fn way(&self, bytes: &[u8], offset: u64) -> &File {
+    fn file_for(&self, bytes: &[u8], offset: u64) -> &File {
         let is_aligned = |value: usize| value.is_multiple_of(ALIGNMENT_BYTES);
         let is_direct = bytes.len() >= DIRECT_BYTES_MIN
             && is_aligned(bytes.as_ptr().addr())
@@ -167,8 +172,8 @@ impl FileDevice {
     ///
     /// # Errors
     /// From ioctl(2).
-    pub fn empty_cache(&self) -> io::Result<()> {
-        if self.is_block_device { topology::empty_cache(&self.file) } else { Ok(()) }
+    pub fn drop_cache(&self) -> io::Result<()> {
+        if self.is_block_device { topology::drop_cache(&self.file) } else { Ok(()) }
     }
 
     /// The block device's sector sizes and I/O hints, or `None` for a regular file.
@@ -181,7 +186,7 @@ impl FileDevice {
 }
 
 /// Reopens `file` with `O_DIRECT`, if that is supported.
-fn past_the_cache(file: &File) -> Option<File> {
+fn reopen_direct(file: &File) -> Option<File> {
     let mode = rustix::fs::fcntl_getfl(file).ok()? & OFlags::RWMODE;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     rustix::fs::open(path, mode | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok().map(File::from)
@@ -201,24 +206,24 @@ impl Device for FileDevice {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
-            let (mut sectors, start, within) = self.around(offset, into.len(), sector_bytes)?;
+            let (mut sectors, start, within) = self.sector_buffer(offset, into.len(), sector_bytes)?;
             direct.read_exact_at(&mut sectors, start)?;
             into.copy_from_slice(&sectors[within..within + into.len()]);
             return Ok(());
         }
-        self.way(into, offset).read_exact_at(into, offset)
+        self.file_for(into, offset).read_exact_at(into, offset)
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
         if let Some((direct, sector_bytes)) = self.direct.as_ref().zip(self.shared_sector_bytes) {
-            let (mut sectors, start, within) = self.around(offset, from.len(), sector_bytes)?;
+            let (mut sectors, start, within) = self.sector_buffer(offset, from.len(), sector_bytes)?;
             if sectors.len() != from.len() {
                 direct.read_exact_at(&mut sectors, start)?;
             }
             sectors[within..within + from.len()].copy_from_slice(from);
             return direct.write_all_at(&sectors, start);
         }
-        self.way(from, offset).write_all_at(from, offset)
+        self.file_for(from, offset).write_all_at(from, offset)
     }
 
     fn flush(&self) -> io::Result<()> {

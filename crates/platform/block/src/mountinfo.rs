@@ -61,7 +61,7 @@ mod tests {
     use super::{Mount, parse};
 
     #[test]
-    fn a_line_of_proc_pid_mountinfo_5() {
+    fn parses_the_manual_pages_example() {
         let line = r"36 35 98:0 /mnt1 /mnt\0402 rw,noatime master:1 - ext3 /dev/root rw,errors=continue";
         let expected = Mount {
             device: (98, 0),

@@ -5,12 +5,12 @@ use std::os::fd::AsFd;
 
 use rustix::ioctl::{Getter, NoArg, Opcode, Setter, opcode};
 
-const READ_ONLY: Opcode = opcode::none(0x12, 94);
-const FLUSH_CACHE: Opcode = opcode::none(0x12, 97);
-const DISCARD: Opcode = opcode::none(0x12, 119);
-const MINIMUM: Opcode = opcode::none(0x12, 120);
-const OPTIMAL: Opcode = opcode::none(0x12, 121);
-const ALIGNMENT: Opcode = opcode::none(0x12, 122);
+const BLKROGET: Opcode = opcode::none(0x12, 94);
+const BLKFLSBUF: Opcode = opcode::none(0x12, 97);
+const BLKDISCARD: Opcode = opcode::none(0x12, 119);
+const BLKIOMIN: Opcode = opcode::none(0x12, 120);
+const BLKIOOPT: Opcode = opcode::none(0x12, 121);
+const BLKALIGNOFF: Opcode = opcode::none(0x12, 122);
 
 /// A block device's sector sizes and I/O hints. A value of 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -36,9 +36,9 @@ impl Topology {
         // SAFETY: each of the three writes one 32-bit number.
         let (alignment, minimum, optimal) = unsafe {
             (
-                rustix::ioctl::ioctl(&device, Getter::<ALIGNMENT, i32>::new())?,
-                rustix::ioctl::ioctl(&device, Getter::<MINIMUM, u32>::new())?,
-                rustix::ioctl::ioctl(&device, Getter::<OPTIMAL, u32>::new())?,
+                rustix::ioctl::ioctl(&device, Getter::<BLKALIGNOFF, i32>::new())?,
+                rustix::ioctl::ioctl(&device, Getter::<BLKIOMIN, u32>::new())?,
+                rustix::ioctl::ioctl(&device, Getter::<BLKIOOPT, u32>::new())?,
             )
         };
         Ok(Self {
@@ -55,17 +55,17 @@ impl Topology {
 /// Whether a block device's read-only flag is set.
 pub(crate) fn is_read_only(device: impl AsFd) -> io::Result<bool> {
     // SAFETY: BLKROGET writes one 32-bit number.
-    Ok(unsafe { rustix::ioctl::ioctl(device, Getter::<READ_ONLY, i32>::new()) }? != 0)
+    Ok(unsafe { rustix::ioctl::ioctl(device, Getter::<BLKROGET, i32>::new()) }? != 0)
 }
 
 /// Discards a byte range of a block device.
 pub(crate) fn discard(device: impl AsFd, offset: u64, len: u64) -> io::Result<()> {
     // SAFETY: BLKDISCARD reads two 64-bit numbers.
-    Ok(unsafe { rustix::ioctl::ioctl(device, Setter::<DISCARD, [u64; 2]>::new([offset, len])) }?)
+    Ok(unsafe { rustix::ioctl::ioctl(device, Setter::<BLKDISCARD, [u64; 2]>::new([offset, len])) }?)
 }
 
 /// Writes back and invalidates a block device's page cache.
-pub(crate) fn empty_cache(device: impl AsFd) -> io::Result<()> {
+pub(crate) fn drop_cache(device: impl AsFd) -> io::Result<()> {
     // SAFETY: BLKFLSBUF takes no argument.
-    Ok(unsafe { rustix::ioctl::ioctl(device, NoArg::<FLUSH_CACHE>::new()) }?)
+    Ok(unsafe { rustix::ioctl::ioctl(device, NoArg::<BLKFLSBUF>::new()) }?)
 }

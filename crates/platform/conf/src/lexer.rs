@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_a_token_too() {
+    fn invalid_input_yields_error_tokens() {
         assert_eq!(tokens("\"open\nx")[0], (TokenKind::UnterminatedString, "\"open".into()));
         assert_eq!(tokens("\"open\\\"")[0].0, TokenKind::UnterminatedString);
         assert_eq!(tokens(&format!("\"{}\"", "x".repeat(256)))[0].0, TokenKind::StringTooLong);

@@ -16,5 +16,5 @@ pub use diagnostic::Diagnostic;
 pub use files::{FileSystem, Files};
 pub use lexer::{Lexer, STRING_BYTES_MAX, Token, TokenKind, WORD_BYTES_MAX};
 pub use nearest::{errors_between, nearest};
-pub use sources::{FILE_BYTES_MAX, FILES_MAX, FileId, ReadFault, Sources, Span};
+pub use sources::{FILE_BYTES_MAX, FILES_MAX, FileId, ReadError, Sources, Span};
 pub use text::{NOT_UTF8, decode};

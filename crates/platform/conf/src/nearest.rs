@@ -37,7 +37,7 @@ mod tests {
     use super::nearest;
 
     #[test]
-    fn typing_errors_are_seen_through_and_other_words_are_not() {
+    fn only_close_words_are_suggested() {
         let words = ["timeout", "ping-int", "ping-timeout", "ko-count"];
         assert_eq!(nearest("timeuot", words), Some("timeout"));
         assert_eq!(nearest("pin-int", words), Some("ping-int"));

@@ -34,24 +34,16 @@ impl Span {
 
 /// Why a file could not be added to a configuration.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadFault {
+pub enum ReadError {
     /// Reading the file failed.
     #[error("cannot read {}: {source}", path.display())]
-    System {
-        path: PathBuf,
-        source: io::Error,
-    },
+    System { path: PathBuf, source: io::Error },
     /// The file is longer than [`FILE_BYTES_MAX`].
     #[error("{} is longer than {FILE_BYTES_MAX} bytes: not a configuration", path.display())]
-    TooLong {
-        path: PathBuf,
-    },
+    TooLong { path: PathBuf },
     /// The file contains a NUL byte.
     #[error("{} is not text: byte {offset} is NUL", path.display())]
-    NotText {
-        path: PathBuf,
-        offset: usize,
-    },
+    NotText { path: PathBuf, offset: usize },
     /// The configuration has more than [`FILES_MAX`] files.
     #[error("more than {FILES_MAX} files")]
     TooManyFiles,
@@ -81,15 +73,15 @@ impl Sources {
     ///
     /// # Errors
     /// If the file is unreadable, too long or not text.
-    pub fn read(&mut self, files: &dyn Files, path: &Path) -> Result<FileId, ReadFault> {
-        let system = |source| ReadFault::System { path: path.into(), source };
+    pub fn read(&mut self, files: &dyn Files, path: &Path) -> Result<FileId, ReadError> {
+        let system = |source| ReadError::System { path: path.into(), source };
         let bytes = files.read(path, FILE_BYTES_MAX + 1).map_err(system)?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(ReadFault::TooLong { path: path.into() });
+            return Err(ReadError::TooLong { path: path.into() });
         }
         let text = crate::decode(&bytes);
         if let Some(offset) = text.find('\0') {
-            return Err(ReadFault::NotText { path: path.into(), offset });
+            return Err(ReadError::NotText { path: path.into(), offset });
         }
         self.add(path, text)
     }
@@ -120,9 +112,9 @@ impl Sources {
     ///
     /// # Errors
     /// [`ReadError::TooManyFiles`].
-    pub fn add(&mut self, path: &Path, text: String) -> Result<FileId, ReadFault> {
+    pub fn add(&mut self, path: &Path, text: String) -> Result<FileId, ReadError> {
         if self.files.len() >= FILES_MAX {
-            return Err(ReadFault::TooManyFiles);
+            return Err(ReadError::TooManyFiles);
         }
         let id = FileId(self.files.len() as u32);
         let line_starts = text.match_indices('\n').map(|(newline, _)| newline + 1).collect();
@@ -186,7 +178,7 @@ mod tests {
     use super::Sources;
 
     #[test]
-    fn what_is_hidden_is_not_shown_and_nothing_moves() {
+    fn secrets_are_masked_without_changing_offsets() {
         let mut sources = Sources::new();
         sources.hide_values_of("shared-secret");
         for (text, expected) in [

@@ -46,10 +46,10 @@ impl Client {
     /// # Errors
     /// [`ControlError::NotRunning`] if no daemon listens; otherwise the reason why the greeting failed.
     pub fn connect(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
-        Self::connect_speaking(path, timeout, Versions::OURS)
+        Self::connect_with_versions(path, timeout, Versions::OURS)
     }
 
-    pub(crate) fn connect_speaking(
+    pub(crate) fn connect_with_versions(
         path: &Path,
         timeout: Duration,
         versions: Versions,
@@ -70,7 +70,7 @@ impl Client {
         stream
             .read_exact(&mut greeting)
             .map_err(|source| ControlError::transfer("greeting", Some(timeout), source))?;
-        hello::judge_server(versions, &greeting)?;
+        hello::check_server_hello(versions, &greeting)?;
         sent.map_err(|source| ControlError::transfer("greeting", Some(timeout), source))?;
         stream.set_read_timeout(None).map_err(system("set timeout of"))?;
         Ok(Self { stream, answer_timeout: None })

@@ -17,14 +17,10 @@ pub const PERMISSION_DENIED: &str = "permission denied";
 pub enum ControlError {
     /// The socket does not exist, or no process listens on it.
     #[error("no daemon answers on {}: it is not running", path.display())]
-    NotRunning {
-        path: PathBuf,
-    },
+    NotRunning { path: PathBuf },
     /// Another daemon already listens on the socket.
     #[error("{} is in use: another daemon listens on it", path.display())]
-    AlreadyServed {
-        path: PathBuf,
-    },
+    AlreadyServed { path: PathBuf },
     /// An inherited descriptor is not a listening Unix stream socket.
     #[error("inherited descriptor is not a listening unix stream socket")]
     NotAListener,

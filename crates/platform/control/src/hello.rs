@@ -85,13 +85,13 @@ pub fn server_hello(versions: Versions, verdict: Verdict) -> [u8; SERVER_HELLO_B
 }
 
 /// Decodes a client's greeting and decides whether its versions are acceptable.
-pub fn judge_client(ours: Versions, bytes: &[u8; CLIENT_HELLO_BYTES]) -> Result<Verdict, ControlError> {
+pub fn check_client_hello(ours: Versions, bytes: &[u8; CLIENT_HELLO_BYTES]) -> Result<Verdict, ControlError> {
     let theirs = Versions::decode(bytes)?;
     Ok(if ours.common(theirs).is_some() { Verdict::Welcome } else { Verdict::Version })
 }
 
 /// Decodes the server's greeting, and fails unless the server accepts this client.
-pub fn judge_server(ours: Versions, bytes: &[u8; SERVER_HELLO_BYTES]) -> Result<(), ControlError> {
+pub fn check_server_hello(ours: Versions, bytes: &[u8; SERVER_HELLO_BYTES]) -> Result<(), ControlError> {
     let (greeting, verdict) = bytes.split_first_chunk().expect("the greeting is the front of the array");
     let theirs = Versions::decode(greeting)?;
     let verdict = <[u8; 4]>::try_from(verdict).map(u32::from_be_bytes).expect("four bytes are left");

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends `state` (`READY=1`, `STATUS=…`) to the service manager. Does nothing unless `NOTIFY_SOCKET` is set.
-pub fn tell(state: &str) {
+pub fn notify(state: &str) {
     if let Some(address) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&address, state)
     {
@@ -39,9 +39,9 @@ mod tests {
         for (address, socket) in [(path.to_str().unwrap().to_owned(), by_path), (format!("@{name}"), by_name)]
         {
             send(address.as_ref(), "READY=1").unwrap();
-            let mut heard = [0; 16];
-            let length = socket.recv(&mut heard).unwrap();
-            assert_eq!(&heard[..length], b"READY=1", "{address}");
+            let mut received = [0; 16];
+            let length = socket.recv(&mut received).unwrap();
+            assert_eq!(&received[..length], b"READY=1", "{address}");
         }
         std::fs::remove_file(&path).unwrap();
     }

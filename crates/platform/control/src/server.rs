@@ -123,12 +123,12 @@ impl Server {
     ///
     /// # Errors
     /// Only if the listening socket fails.
-    pub fn talk(&self, handler: impl Fn(Peer, UnixStream) + Send + Sync) -> io::Result<()> {
+    pub fn serve_streams(&self, handler: impl Fn(Peer, UnixStream) + Send + Sync) -> io::Result<()> {
         self.each_client(Role::Admin, |stream, peer| {
-            let is_patient = |stream: &UnixStream| {
+            let clear_timeouts = |stream: &UnixStream| {
                 stream.set_read_timeout(None).and_then(|()| stream.set_write_timeout(None)).is_ok()
             };
-            if greet(&stream).is_ok_and(|is_welcome| is_welcome) && is_patient(&stream) {
+            if greet(&stream).is_ok_and(|is_welcome| is_welcome) && clear_timeouts(&stream) {
                 handler(peer, stream);
             }
         })
@@ -140,7 +140,7 @@ impl Server {
             while !self.stopped_before_readable(self.listener.as_fd())? {
                 let stream = match self.listener.accept() {
                     Ok((stream, _)) => stream,
-                    Err(e) if is_passing(&e) => continue,
+                    Err(e) if is_transient(&e) => continue,
                     Err(e) if is_exhaustion(&e) => {
                         self.pause_for_resources()?;
                         continue;
@@ -150,18 +150,18 @@ impl Server {
                 let Ok(Credentials { pid, uid, role }) = Credentials::of(&stream) else { continue };
                 let Some(role) = role.filter(|&role| role >= lowest) else {
                     self.refusals.log(uid, pid, "connect", lowest);
-                    dismiss(stream, Verdict::NotPermitted);
+                    refuse(stream, Verdict::NotPermitted);
                     continue;
                 };
                 let (peer, clients) = (Peer { pid, uid, role }, &clients[role as usize]);
                 if clients.load(Ordering::Acquire) >= role.clients_max() {
-                    dismiss(stream, Verdict::TooManyClients);
+                    refuse(stream, Verdict::TooManyClients);
                 } else {
-                    let place = Place::take(clients);
+                    let slot = ClientSlot::take(clients);
                     let handler = &handler;
                     let spawned =
                         std::thread::Builder::new().name("control".into()).spawn_scoped(scope, move || {
-                            let _place = place;
+                            let _place = slot;
                             handler(stream, peer);
                         });
                     if spawned.is_err() {
@@ -251,16 +251,16 @@ impl AsFd for Server {
 }
 
 /// One of a role's [`Role::clients_max`] slots. Released on drop, even if the handler panics.
-struct Place<'a>(&'a AtomicUsize);
+struct ClientSlot<'a>(&'a AtomicUsize);
 
-impl<'a> Place<'a> {
+impl<'a> ClientSlot<'a> {
     fn take(clients: &'a AtomicUsize) -> Self {
         clients.fetch_add(1, Ordering::AcqRel);
         Self(clients)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ClientSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -312,18 +312,18 @@ fn greet(stream: &UnixStream) -> Result<bool, ControlError> {
     let mut stream = Transfer::on(stream);
     let mut greeting = [0; CLIENT_HELLO_BYTES];
     stream.read_exact(&mut greeting).map_err(fault)?;
-    let verdict = hello::judge_client(Versions::OURS, &greeting)?;
+    let verdict = hello::check_client_hello(Versions::OURS, &greeting)?;
     stream.write_all(&hello::server_hello(Versions::OURS, verdict)).map_err(fault)?;
     Ok(verdict == Verdict::Welcome)
 }
 
 /// Sends a refusing verdict. This cannot block, because 16 bytes fit into any socket buffer.
-fn dismiss(mut stream: UnixStream, verdict: Verdict) {
+fn refuse(mut stream: UnixStream, verdict: Verdict) {
     let _ = stream.write_all(&hello::server_hello(Versions::OURS, verdict));
 }
 
 /// Whether an `accept` error is transient or affects only one connection.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted

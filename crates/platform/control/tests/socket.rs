@@ -84,7 +84,7 @@ fn the_answer_to_stop_goes_out_before_the_end() {
 }
 
 #[test]
-fn nobody_listening_is_told_from_everything_else() {
+fn missing_daemon_is_reported_as_not_running() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
     let error = Client::connect(&path, TIMEOUT).unwrap_err();
@@ -109,7 +109,7 @@ fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
 }
 
 #[test]
-fn an_inherited_listener_serves_on() {
+fn inherited_listener_keeps_serving() {
     use std::os::fd::AsFd;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
@@ -188,7 +188,7 @@ fn frames_are_bounded_both_ways() {
 }
 
 #[test]
-fn one_client_too_many_is_told_so() {
+fn client_beyond_the_limit_is_refused() {
     with_server(|path| {
         let clients: Vec<_> =
             (0..Role::Admin.clients_max()).map(|_| Client::connect(path, TIMEOUT).unwrap()).collect();
@@ -199,7 +199,7 @@ fn one_client_too_many_is_told_so() {
 }
 
 #[test]
-fn a_daemon_that_does_not_answer_is_given_up_in_time() {
+fn silent_daemon_times_out() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
     let _silent = std::os::unix::net::UnixListener::bind(&path).unwrap();
@@ -218,7 +218,7 @@ fn another_user_is_refused() {
         for (file, mode) in [(path, 0o666), (path.parent().unwrap(), 0o755)] {
             std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).unwrap();
         }
-        let nobody = thread::scope(|scope| {
+        let unprivileged = thread::scope(|scope| {
             let refused = scope.spawn(|| {
                 // SAFETY: the bare system call changes this thread only, and the thread ends below.
                 assert_eq!(unsafe { libc::syscall(libc::SYS_setresuid, 65534, 65534, 65534) }, 0);
@@ -226,7 +226,7 @@ fn another_user_is_refused() {
             });
             refused.join().unwrap()
         });
-        assert!(matches!(nobody, Err(ControlError::NotPermitted)), "{nobody:?}");
+        assert!(matches!(unprivileged, Err(ControlError::NotPermitted)), "{unprivileged:?}");
     });
 }
 

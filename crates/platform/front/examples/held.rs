@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::path::Path;
 
-use front::holder::{Ended, Holder, Kept, supervise};
+use front::holder::{HandoverRecord, Supervisor, WorkerExit, supervise};
 use front::{Access, FuseFile, LoopDevice};
 
 const FILE: &str = "file";
@@ -18,15 +18,15 @@ const LOOP: &str = "loop";
 
 fn hold(words: &[OsString]) -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = [OsString::from("work")].into_iter().chain(words.iter().cloned()).collect();
-    match supervise(&std::env::current_exe()?, &arguments, &|_| front::holder::Stuck::Wait)? {
-        Ended::Exited(0) => Ok(()),
+    match supervise(&std::env::current_exe()?, &arguments, &|_| front::holder::StuckPolicy::Wait)? {
+        WorkerExit::Exited(0) => Ok(()),
         ended => Err(format!("the worker ended: {ended:?}").into()),
     }
 }
 
-fn take(kept: &mut Vec<Kept>, name: &str) -> Option<Kept> {
-    let at = kept.iter().position(|kept| kept.name == name)?;
-    Some(kept.swap_remove(at))
+fn take(records: &mut Vec<HandoverRecord>, name: &str) -> Option<HandoverRecord> {
+    let at = records.iter().position(|records| records.name == name)?;
+    Some(records.swap_remove(at))
 }
 
 fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
@@ -34,39 +34,39 @@ fn work(words: &[String]) -> Result<(), Box<dyn Error>> {
     let size_bytes = mib.parse::<u64>()? << 20;
     let stop = until::stop_on_signals()?;
     rustix::mm::mlockall(rustix::mm::MlockAllFlags::CURRENT | rustix::mm::MlockAllFlags::FUTURE)?;
-    let mut holder = Holder::from_env()?.ok_or("no supervisor")?;
-    let mut kept = holder.restore()?;
+    let mut supervisor = Supervisor::from_env()?.ok_or("no supervisor")?;
+    let mut records = supervisor.restore()?;
     let backing = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(backing)?;
     backing.set_len(size_bytes)?;
     let mut store = backing;
 
-    let mut file = match take(&mut kept, FILE) {
-        Some(mut kept) => FuseFile::resume(kept.fds.remove(0), &kept.data)?,
+    let mut file = match take(&mut records, FILE) {
+        Some(mut records) => FuseFile::resume(records.fds.remove(0), &records.data)?,
         None => FuseFile::mount(Path::new(directory), "disk", size_bytes, Access::ReadWrite)?,
     };
-    holder.store(FILE, &file.kept(), &[file.descriptor()])?;
+    supervisor.store(FILE, &file.handover_record(), &[file.descriptor()])?;
     let path = file.path();
     let (served, serving_ends) = rustix::pipe::pipe()?;
     std::thread::scope(|scope| -> Result<(), Box<dyn Error>> {
         let server = scope.spawn(|| store::serve(&mut file, &mut store, Some(&served)));
-        let device = match take(&mut kept, LOOP) {
-            Some(mut kept) => LoopDevice::resume(kept.fds.remove(0), &kept.data)?,
+        let device = match take(&mut records, LOOP) {
+            Some(mut records) => LoopDevice::resume(records.fds.remove(0), &records.data)?,
             None => {
                 let device = LoopDevice::bind(&path, Path::new(node), 512, Access::ReadWrite)?;
-                holder.store(LOOP, &device.kept(), &[device.descriptor()])?;
+                supervisor.store(LOOP, &device.handover_record(), &[device.descriptor()])?;
                 device
             }
         };
         std::fs::write(format!("{node}.pid"), std::process::id().to_string())?;
         until::wait_readable(&stop)?;
         let released = device.release();
-        holder.forget(LOOP)?;
+        supervisor.remove(LOOP)?;
         drop(serving_ends);
         server.join().map_err(|_| "the server panicked")??;
         Ok(released?)
     })?;
     file.unmount()?;
-    holder.forget(FILE)?;
+    supervisor.remove(FILE)?;
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Presents a device as the only file of a FUSE file system, to be used by a loop device with direct I/O.
 
-mod kept;
+mod handover;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 use fuse::abi::{
     Attr, AttrOut, EntryOut, FATTR_SIZE, FallocateIn, InitFlags, ROOT_ID, ReadIn, StatfsOut, WriteOut,
 };
-use fuse::{Directory, Entry, Message, Mount, MountFlags, Operation, Received, Session, Unique, Wishes};
+use fuse::{Directory, Entry, InitOptions, Message, Mount, MountFlags, Operation, Received, Session, Unique};
 use rustix::io::Errno;
 use units::SECTOR_BYTES;
 
 use crate::extent::{Access, BadExtent, sectors};
 use crate::inflight::InFlight;
-use crate::request::{Fault, Front, Op, Request, RequestId};
+use crate::request::{Fault, Frontend, Op, Request, RequestId};
 
 const FILE_ID: u64 = 2;
 
@@ -26,7 +26,7 @@ const FILE_ID: u64 = 2;
 const VALID_SECONDS: u64 = 3600;
 
 /// Maximum number of requests read by one `poll`, so that completions are not starved.
-const TURN_REQUESTS_MAX: usize = 64;
+const REQUESTS_PER_POLL_MAX: usize = 64;
 
 const MAX_WRITE_BYTES: u32 = 1 << 20;
 
@@ -34,7 +34,7 @@ const BLOCK_BYTES: u32 = 4096;
 
 /// The FUSE features to request. `ASYNC_DIO` and `HANDLE_KILLPRIV_V2` determine the loop device's speed. No
 /// cached data can go stale, because the loop device uses direct I/O.
-const WISHES: Wishes = Wishes {
+const INIT_OPTIONS: InitOptions = InitOptions {
     flags: InitFlags::ASYNC_READ
         .or(InitFlags::ASYNC_DIO)
         .or(InitFlags::PARALLEL_DIROPS)
@@ -50,7 +50,7 @@ const WISHES: Wishes = Wishes {
 
 /// What is needed to build the FUSE reply to a request in flight.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum PendingReply {
     Read {
         bytes: usize,
     },
@@ -58,7 +58,7 @@ enum Asked {
         bytes: u32,
     },
     /// The reply has no body.
-    Plain,
+    Empty,
 }
 
 /// A mounted FUSE file system whose only file is the device.
@@ -74,15 +74,15 @@ pub struct FuseFile {
     name: OsString,
     size_bytes: u64,
     access: Access,
-    in_flight: InFlight<(Unique, Asked)>,
+    in_flight: InFlight<(Unique, PendingReply)>,
     /// Cloned into each [`DiscardBlocker`]; the reference count shows whether one exists.
-    hiders: Arc<()>,
+    discard_blockers: Arc<()>,
 }
 
 /// While this guard exists, a loop device that is bound to the file does not offer discards.
 #[derive(Debug)]
-pub struct HiddenHoles {
-    _hider: Arc<()>,
+pub struct DiscardBlocker {
+    _token: Arc<()>,
 }
 
 impl FuseFile {
@@ -120,7 +120,7 @@ impl FuseFile {
         };
         let device = mount.attach(directory)?;
         device.set_nonblocking(true)?;
-        let session = Session::start(device, &WISHES)?;
+        let session = Session::start(device, &INIT_OPTIONS)?;
         Ok(Self {
             session,
             directory: directory.to_owned(),
@@ -128,7 +128,7 @@ impl FuseFile {
             size_bytes,
             access,
             in_flight: InFlight::new(),
-            hiders: Arc::default(),
+            discard_blockers: Arc::default(),
         })
     }
 
@@ -141,12 +141,12 @@ impl FuseFile {
     ///
     /// # Errors
     /// `InvalidData` if the record is malformed; otherwise from /dev/fuse.
-    pub fn resume(fd: OwnedFd, kept: &[u8]) -> io::Result<Self> {
-        let mut file = kept::decode(fd, kept)?;
-        if file.session.agreed().flags.contains(InitFlags::HAS_RESEND) {
+    pub fn resume(fd: OwnedFd, record: &[u8]) -> io::Result<Self> {
+        let mut file = handover::decode(fd, record)?;
+        if file.session.negotiated().flags.contains(InitFlags::HAS_RESEND) {
             file.session.notifier().resend()?;
         } else {
-            file.session = file.session.another()?;
+            file.session = file.session.try_clone()?;
         }
         file.session.transport().set_nonblocking(true)?;
         Ok(file)
@@ -154,8 +154,8 @@ impl FuseFile {
 
     /// Makes statfs(2) fail until the guard is dropped. The loop driver takes its discard granularity from
     /// statfs, and offers no discards without it.
-    pub fn hide_holes(&self) -> HiddenHoles {
-        HiddenHoles { _hider: Arc::clone(&self.hiders) }
+    pub fn block_discards(&self) -> DiscardBlocker {
+        DiscardBlocker { _token: Arc::clone(&self.discard_blockers) }
     }
 
     /// The /dev/fuse descriptor, which keeps the mount alive while any copy is open.
@@ -165,8 +165,8 @@ impl FuseFile {
 
     /// The record that [`resume`](Self::resume) needs in addition to the descriptor. Valid for the lifetime
     /// of the mount.
-    pub fn kept(&self) -> Vec<u8> {
-        kept::encode(self)
+    pub fn handover_record(&self) -> Vec<u8> {
+        handover::encode(self)
     }
 
     /// The path of the device file inside the mount.
@@ -237,7 +237,7 @@ impl FuseFile {
 
     /// Converts a FUSE `READ` to a device request. Returns `None` if it starts at or beyond the end of the
     /// file.
-    fn read(&self, read: &ReadIn) -> Result<Option<(Asked, Op)>, Errno> {
+    fn read(&self, read: &ReadIn) -> Result<Option<(PendingReply, Op)>, Errno> {
         if read.size > MAX_WRITE_BYTES {
             return Err(Errno::INVAL);
         }
@@ -246,12 +246,12 @@ impl FuseFile {
             return Ok(None);
         }
         let range = sectors(read.offset, length, self.size_bytes)?;
-        Ok(Some((Asked::Read { bytes: length as usize }, Op::Read(range))))
+        Ok(Some((PendingReply::Read { bytes: length as usize }, Op::Read(range))))
     }
 
     /// Converts `FALLOCATE` to a write-zeroes request. The loop driver punches a hole both for a discard and
     /// for zeroes that may be unmapped, so a hole must always read as zeroes.
-    fn fallocate(&self, allocate: &FallocateIn) -> Result<(Asked, Op), Errno> {
+    fn fallocate(&self, allocate: &FallocateIn) -> Result<(PendingReply, Op), Errno> {
         const KEEP_SIZE: u32 = libc::FALLOC_FL_KEEP_SIZE as u32;
         const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
         const ZERO_RANGE: u32 = libc::FALLOC_FL_ZERO_RANGE as u32;
@@ -263,7 +263,7 @@ impl FuseFile {
         };
         self.writable()?;
         let range = sectors(allocate.offset, allocate.length, self.size_bytes)?;
-        Ok((Asked::Plain, Op::WriteZeroes { range, may_unmap }))
+        Ok((PendingReply::Empty, Op::WriteZeroes { range, may_unmap }))
     }
 
     fn writable(&self) -> Result<(), Errno> {
@@ -271,7 +271,7 @@ impl FuseFile {
     }
 
     /// Handles one FUSE message: returns a device request, or replies directly.
-    fn take(&mut self, message: Message) -> io::Result<Option<Request>> {
+    fn handle_message(&mut self, message: Message) -> io::Result<Option<Request>> {
         let request = match message.request() {
             Ok(request) => request,
             Err(why) => {
@@ -283,28 +283,28 @@ impl FuseFile {
             }
         };
         let (unique, node) = (request.unique, request.node);
-        let asked = match request.operation {
+        let pending = match request.operation {
             Operation::Read(read) if node == FILE_ID => self.read(read),
             Operation::Write(write, _) if node == FILE_ID => self.writable().and_then(|()| {
                 let range = sectors(write.offset, u64::from(write.size), self.size_bytes)?;
-                Ok(Some((Asked::Write { bytes: write.size }, Op::Write { range, fua: false })))
+                Ok(Some((PendingReply::Write { bytes: write.size }, Op::Write { range, fua: false })))
             }),
-            Operation::Fsync(_) if node == FILE_ID => Ok(Some((Asked::Plain, Op::Flush))),
+            Operation::Fsync(_) if node == FILE_ID => Ok(Some((PendingReply::Empty, Op::Flush))),
             Operation::Fallocate(allocate) if node == FILE_ID => self.fallocate(allocate).map(Some),
-            other => return self.answer(unique, node, &other).map(|()| None),
+            other => return self.reply_directly(unique, node, &other).map(|()| None),
         };
-        match asked {
+        match pending {
             Ok(None) => self.session.reply(unique, &[]).map(|()| None),
             Err(error) => self.session.reply_error(unique, error).map(|()| None),
-            Ok(Some((asked, op))) => {
+            Ok(Some((pending, op))) => {
                 let payload = matches!(op, Op::Write { .. }).then(|| message.into_payload());
-                Ok(Some(Request { id: self.in_flight.insert((unique, asked)), op, payload }))
+                Ok(Some(Request { id: self.in_flight.insert((unique, pending)), op, payload }))
             }
         }
     }
 
     /// Replies to an operation that is not device I/O.
-    fn answer(&self, unique: Unique, node: u64, operation: &Operation<'_>) -> io::Result<()> {
+    fn reply_directly(&self, unique: Unique, node: u64, operation: &Operation<'_>) -> io::Result<()> {
         let session = &self.session;
         match operation {
             Operation::Forget(_) | Operation::BatchForget(_) => Ok(()),
@@ -319,7 +319,7 @@ impl FuseFile {
                 session.reply_structure(unique, &self.attributes_out(node))
             }
             Operation::Readdir(read) => session.reply(unique, self.list(read).as_bytes()),
-            Operation::Statfs if Arc::strong_count(&self.hiders) > 1 => {
+            Operation::Statfs if Arc::strong_count(&self.discard_blockers) > 1 => {
                 session.reply_error(unique, Errno::OPNOTSUPP)
             }
             Operation::Statfs => session.reply_structure(unique, &self.statfs()),
@@ -361,7 +361,7 @@ impl AsFd for FuseFile {
     }
 }
 
-impl Front for FuseFile {
+impl Frontend for FuseFile {
     /// Invalidates the kernel's cached size. A loop device on top picks up the new size through
     /// `LoopResizer::update_size`.
     fn resize(&mut self, size_bytes: u64) {
@@ -373,9 +373,9 @@ impl Front for FuseFile {
 
     /// Fails with `NotConnected` once the file system is unmounted or its connection aborted.
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
-        for _ in 0..TURN_REQUESTS_MAX {
+        for _ in 0..REQUESTS_PER_POLL_MAX {
             match self.session.receive()? {
-                Received::Message(message) => requests.extend(self.take(message)?),
+                Received::Message(message) => requests.extend(self.handle_message(message)?),
                 Received::Nothing => break,
                 Received::Ended => {
                     let what = format!("the file system on `{}` is unmounted", self.directory.display());
@@ -387,20 +387,20 @@ impl Front for FuseFile {
     }
 
     fn complete(&mut self, id: RequestId, outcome: Result<Option<block::Buffer>, Fault>) {
-        let Some((unique, asked)) = self.in_flight.remove(id) else {
+        let Some((unique, pending)) = self.in_flight.remove(id) else {
             tracing::error!(?id, "completion for a request that is not in flight");
             return;
         };
-        let sent = match (outcome, asked) {
+        let sent = match (outcome, pending) {
             (Err(fault), _) => self.session.reply_error(unique, errno(fault)),
-            (Ok(_), Asked::Plain) => self.session.reply(unique, &[]),
-            (Ok(_), Asked::Write { bytes }) => {
+            (Ok(_), PendingReply::Empty) => self.session.reply(unique, &[]),
+            (Ok(_), PendingReply::Write { bytes }) => {
                 self.session.reply_structure(unique, &WriteOut { size: bytes, padding: 0 })
             }
-            (Ok(Some(buffer)), Asked::Read { bytes }) if buffer.len() >= bytes => {
+            (Ok(Some(buffer)), PendingReply::Read { bytes }) if buffer.len() >= bytes => {
                 self.session.reply(unique, &buffer[..bytes])
             }
-            (Ok(_), Asked::Read { .. }) => self.session.reply_error(unique, Errno::IO),
+            (Ok(_), PendingReply::Read { .. }) => self.session.reply_error(unique, Errno::IO),
         };
         if let Err(why) = sent {
             tracing::error!(file = %self.path().display(), %why, "cannot send a FUSE reply to the kernel");

@@ -19,24 +19,24 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
-pub use supervise::{Ended, Lost, Stuck, supervise};
+pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise};
 pub use table::{Slot, Table};
 
 /// The environment variable that holds the number of the worker's socket to the supervisor.
-const ENVIRONMENT: &str = "LOCKSTEP_HOLDER";
+const SOCKET_VARIABLE: &str = "LOCKSTEP_HOLDER";
 
 /// How long to wait for the supervisor's reply. It only copies a few bytes, so a longer silence means that it
 /// is stopped or dead.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that a worker gets to send its last reply before it exits for an upgrade.
-const PARTING: Duration = Duration::from_millis(100);
+const EXIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Kills this process after a short delay that lets pending replies go out. The supervisor then starts the
 /// executable that is installed at that time.
-pub fn make_way() {
+pub fn exit_for_upgrade() {
     std::thread::spawn(|| {
-        std::thread::sleep(PARTING);
+        std::thread::sleep(EXIT_DELAY);
         observe::stop();
         // SAFETY: raises a signal in this process.
         unsafe { libc::raise(libc::SIGKILL) };
@@ -54,7 +54,7 @@ pub fn restart() -> ! {
 
 /// One named record that the supervisor keeps for the next worker.
 #[derive(Debug)]
-pub struct Kept {
+pub struct HandoverRecord {
     pub name: String,
     /// Opaque data that the worker needs to use the descriptors.
     pub data: Vec<u8>,
@@ -64,20 +64,23 @@ pub struct Kept {
 
 /// The worker's connection to its supervisor.
 #[derive(Debug)]
-pub struct Holder {
+pub struct Supervisor {
     socket: OwnedFd,
 }
 
-impl Holder {
+impl Supervisor {
     /// Connects to the supervisor that started this process, or returns `None` if there is none. Call it
     /// once, early, because it takes ownership of the inherited descriptor.
     ///
     /// # Errors
     /// `InvalidInput` if the environment names a descriptor that is not a socket to the parent process.
     pub fn from_env() -> io::Result<Option<Self>> {
-        let Ok(value) = std::env::var(ENVIRONMENT) else { return Ok(None) };
+        let Ok(value) = std::env::var(SOCKET_VARIABLE) else { return Ok(None) };
         let bad = |why: &str| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("environment `{ENVIRONMENT}={value}`: {why}"))
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("environment `{SOCKET_VARIABLE}={value}`: {why}"),
+            )
         };
         let number: RawFd = value.parse().map_err(|_| bad("not a descriptor number"))?;
         if number <= libc::STDERR_FILENO {
@@ -90,9 +93,9 @@ impl Holder {
         // SAFETY: the descriptor is open (checked above), and the supervisor passed it for this process to
         // own. Nothing else in the process knows its number.
         let socket = unsafe { OwnedFd::from_raw_fd(number) };
-        match Self::of_parent(&socket) {
+        match Self::is_connected_to_parent(&socket) {
             Ok(true) => {
-                sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_TIMEOUT))?;
+                sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(REPLY_TIMEOUT))?;
                 Ok(Some(Self { socket }))
             }
             // The variable was inherited from a more distant ancestor, so the descriptor is not ours to
@@ -104,13 +107,17 @@ impl Holder {
         }
     }
 
-    fn of_parent(socket: &OwnedFd) -> io::Result<bool> {
+    fn is_connected_to_parent(socket: &OwnedFd) -> io::Result<bool> {
         let peer = sockopt::socket_peercred(socket)?.pid;
         rustix::io::fcntl_setfd(socket, rustix::io::FdFlags::CLOEXEC)?;
         Ok(rustix::process::getppid() == Some(peer))
     }
 
-    fn ask(&mut self, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
+    fn exchange(
+        &mut self,
+        message: &Message<'_>,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
         message::send(&self.socket, message, fds)?;
         let mut bytes = Vec::new();
         let fds = message::receive(&self.socket, &mut bytes)?;
@@ -118,10 +125,10 @@ impl Holder {
     }
 
     /// Sends a request and checks that the reply is `DONE`.
-    fn order(&mut self, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        let (bytes, _) = self.ask(message, fds)?;
-        let answer = Message::decode(&bytes)?;
-        if answer.kind == Kind::DONE { Ok(()) } else { Err(answer.refusal()) }
+    fn request(&mut self, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+        let (bytes, _) = self.exchange(message, fds)?;
+        let reply = Message::decode(&bytes)?;
+        if reply.kind == Kind::DONE { Ok(()) } else { Err(reply.refusal()) }
     }
 
     /// Stores `data` and copies of `fds` under `name`, replacing any earlier record. Once this returns, they
@@ -131,15 +138,15 @@ impl Holder {
     /// `InvalidInput` if a limit is exceeded (255 bytes of name, 64 KiB of data, 16 descriptors, 1024
     /// records); a socket error if the supervisor is gone.
     pub fn store(&mut self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        self.order(&Message { kind: Kind::STORE, index: 0, name, data }, fds)
+        self.request(&Message { kind: Kind::STORE, index: 0, name, data }, fds)
     }
 
     /// Removes the record `name`, if it exists, and closes its descriptors.
     ///
     /// # Errors
     /// If the supervisor cannot be reached.
-    pub fn forget(&mut self, name: &str) -> io::Result<()> {
-        self.order(&Message { kind: Kind::FORGET, index: 0, name, data: &[] }, &[])
+    pub fn remove(&mut self, name: &str) -> io::Result<()> {
+        self.request(&Message { kind: Kind::REMOVE, index: 0, name, data: &[] }, &[])
     }
 
     /// Reports that the worker keeps running despite a stop signal, because its device or mount is in use.
@@ -147,26 +154,26 @@ impl Holder {
     ///
     /// # Errors
     /// If the supervisor cannot be reached.
-    pub fn stay(&mut self) -> io::Result<()> {
-        self.order(&Message { kind: Kind::STAY, index: 0, name: "", data: &[] }, &[])
+    pub fn cancel_stop(&mut self) -> io::Result<()> {
+        self.request(&Message { kind: Kind::CANCEL_STOP, index: 0, name: "", data: &[] }, &[])
     }
 
     /// Fetches copies of all records, sorted by name. The supervisor keeps its own.
     ///
     /// # Errors
     /// If the supervisor cannot be reached.
-    pub fn restore(&mut self) -> io::Result<Vec<Kept>> {
+    pub fn restore(&mut self) -> io::Result<Vec<HandoverRecord>> {
         let mut all = Vec::new();
         for index in 0.. {
             let fetch = Message { kind: Kind::FETCH, index, name: "", data: &[] };
-            let (bytes, fds) = self.ask(&fetch, &[])?;
-            let answer = Message::decode(&bytes)?;
-            match answer.kind {
-                Kind::KEPT => {
-                    all.push(Kept { name: answer.name.to_owned(), data: answer.data.to_vec(), fds })
+            let (bytes, fds) = self.exchange(&fetch, &[])?;
+            let reply = Message::decode(&bytes)?;
+            match reply.kind {
+                Kind::RECORD => {
+                    all.push(HandoverRecord { name: reply.name.to_owned(), data: reply.data.to_vec(), fds })
                 }
                 Kind::END => break,
-                _ => return Err(answer.refusal()),
+                _ => return Err(reply.refusal()),
             }
         }
         Ok(all)

@@ -18,7 +18,8 @@ impl<T> InFlight<T> {
     pub(crate) fn insert(&mut self, value: T) -> RequestId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
-            u32::try_from(self.slots.len() - 1).expect("frontends limit their requests in flight to far below 2^32")
+            u32::try_from(self.slots.len() - 1)
+                .expect("frontends limit their requests in flight to far below 2^32")
         });
         let (generation, slot) = &mut self.slots[index as usize];
         *slot = Some(value);
@@ -44,7 +45,7 @@ mod tests {
     use super::InFlight;
 
     #[test]
-    fn an_id_is_good_once() {
+    fn an_id_is_valid_only_once() {
         let mut table = InFlight::new();
         let [a, b] = ["a", "b"].map(|value| table.insert(value));
         assert_eq!(table.remove(a), Some("a"));

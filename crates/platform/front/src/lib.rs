@@ -13,6 +13,6 @@ pub mod nbd;
 mod request;
 
 pub use extent::Access;
-pub use fuse_file::{FuseFile, HiddenHoles};
-pub use loop_device::{LoopDevice, LoopError, LoopSizer, NotReleased, is_reserved_node, reserve_node};
-pub use request::{Fault, Front, Op, Request, RequestId};
+pub use fuse_file::{DiscardBlocker, FuseFile};
+pub use loop_device::{LoopDevice, LoopError, LoopResizer, ReleaseError, is_reserved_node, reserve_node};
+pub use request::{Fault, Frontend, Op, Request, RequestId};

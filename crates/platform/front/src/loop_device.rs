@@ -1,7 +1,7 @@
 //! A loop device with direct I/O on a backing file, available under a device node of the caller's choice.
 
 mod abi;
-mod kept;
+mod handover;
 mod node;
 
 use std::fs::{File, OpenOptions};
@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::extent::Access;
 use abi::{LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig};
-use node::Staged;
+use node::StagedNode;
 pub use node::{is_reserved_node, reserve_node};
 
 /// How many loop devices to try. Another process may take a free device before we bind it.
@@ -32,24 +32,16 @@ const LOOP_MAJOR: u32 = 7;
 pub enum LoopError {
     /// The device is open or mounted elsewhere. Nothing was changed.
     #[error("`{node}` is held open or mounted")]
-    Busy {
-        node: PathBuf,
-    },
+    Busy { node: PathBuf },
     /// The kernel bound the file without direct I/O.
     #[error("the kernel does not support direct I/O on `{backing}`")]
-    NoDirectIo {
-        backing: PathBuf,
-    },
+    NoDirectIo { backing: PathBuf },
     /// The loop device behind an inherited descriptor is no longer bound.
     #[error("`{node}`: its loop device is no longer bound")]
-    Unbound {
-        node: PathBuf,
-    },
+    Unbound { node: PathBuf },
     /// The node's path is occupied by something other than a block device.
     #[error("`{node}` exists and is not a block device")]
-    Taken {
-        node: PathBuf,
-    },
+    NodeOccupied { node: PathBuf },
     /// Every free loop device was taken by another process first.
     #[error("no free loop device in {ATTEMPTS_MAX} attempts")]
     NoneFree,
@@ -71,7 +63,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LoopEr
 /// The error of a failed release, which returns the device to the caller.
 #[derive(Debug, Error)]
 #[error("{why}")]
-pub struct NotReleased {
+pub struct ReleaseError {
     /// The device, still bound and usable.
     pub device: LoopDevice,
     #[source]
@@ -89,7 +81,7 @@ pub struct LoopDevice {
     number: u32,
     node: PathBuf,
     /// A failed flush does not prevent the release.
-    is_given_up: bool,
+    ignores_flush_errors: bool,
 }
 
 impl LoopDevice {
@@ -100,7 +92,7 @@ impl LoopDevice {
     /// # Errors
     /// After any error, nothing is bound and `node` is unchanged.
     pub fn bind(backing: &Path, node: &Path, block_bytes: u32, access: Access) -> Result<Self, LoopError> {
-        let staged = Staged::beside(node)?;
+        let staged = StagedNode::beside(node)?;
         let write = access == Access::ReadWrite;
         let file =
             OpenOptions::new().read(true).write(write).open(backing).map_err(failed("open", backing))?;
@@ -112,7 +104,7 @@ impl LoopDevice {
                 abi::free_device(&control_fd).map_err(failed("find a free loop device through", control))?;
             match Self::bind_number(number, &file, &staged, block_bytes, access) {
                 Ok(device) => {
-                    let device = Self { device, number, node: node.to_owned(), is_given_up: false };
+                    let device = Self { device, number, node: node.to_owned(), ignores_flush_errors: false };
                     device.check_direct_io(backing)?;
                     staged.rename_to(node)?;
                     device.limit_queue();
@@ -128,7 +120,7 @@ impl LoopDevice {
     fn bind_number(
         number: u32,
         file: &File,
-        staged: &Staged,
+        staged: &StagedNode,
         block_bytes: u32,
         access: Access,
     ) -> Result<File, LoopError> {
@@ -166,7 +158,7 @@ impl LoopDevice {
     /// Disables discards on kernels before 5.17, where
     /// [`FuseFile::block_discards`](crate::FuseFile::block_discards) has no effect. Does nothing if they are
     /// already disabled, because on later kernels the limit would outlast the binding.
-    pub fn withdraw_discard(&self) {
+    pub fn disable_discard(&self) {
         let limit = PathBuf::from(format!("/sys/block/loop{}/queue/discard_max_bytes", self.number));
         if std::fs::read_to_string(&limit).is_ok_and(|bytes| bytes.trim() != "0")
             && let Err(why) = std::fs::write(&limit, "0")
@@ -179,9 +171,10 @@ impl LoopDevice {
     ///
     /// # Errors
     /// `Io` with `InvalidData` if the record is malformed; `Unbound` if the device is no longer bound.
-    pub fn resume(fd: OwnedFd, kept: &[u8]) -> Result<Self, LoopError> {
-        let (number, node) = kept::decode(kept).map_err(failed("take over", Path::new("loop device")))?;
-        let device = Self { device: File::from(fd), number, node, is_given_up: false };
+    pub fn resume(fd: OwnedFd, record: &[u8]) -> Result<Self, LoopError> {
+        let (number, node) =
+            handover::decode(record).map_err(failed("take over", Path::new("loop device")))?;
+        let device = Self { device: File::from(fd), number, node, ignores_flush_errors: false };
         match abi::status(&device.device) {
             Ok(_) => Ok(device),
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NXIO) => {
@@ -192,8 +185,8 @@ impl LoopDevice {
     }
 
     /// Returns an object that can later update the device's size to that of the file `backing`.
-    pub fn sizer(&self, backing: PathBuf) -> LoopSizer {
-        LoopSizer { node: self.node.clone(), backing }
+    pub fn resizer(&self, backing: PathBuf) -> LoopResizer {
+        LoopResizer { node: self.node.clone(), backing }
     }
 
     /// The descriptor that keeps the device bound.
@@ -203,8 +196,8 @@ impl LoopDevice {
 
     /// The record that [`resume`](Self::resume) needs in addition to the descriptor. Valid for the lifetime
     /// of the binding.
-    pub fn kept(&self) -> Vec<u8> {
-        kept::encode(self.number, &self.node)
+    pub fn handover_record(&self) -> Vec<u8> {
+        handover::encode(self.number, &self.node)
     }
 
     /// The path of the device node given to [`bind`](Self::bind).
@@ -225,7 +218,7 @@ impl LoopDevice {
     /// # Errors
     /// `Busy` if the device is open or mounted elsewhere, `Io` if the flush fails. The device is then
     /// unchanged.
-    pub fn release(self) -> Result<(), Box<NotReleased>> {
+    pub fn release(self) -> Result<(), Box<ReleaseError>> {
         self.release_then(|node| drop(std::fs::remove_file(node)))
     }
 
@@ -234,7 +227,7 @@ impl LoopDevice {
     ///
     /// # Errors
     /// As for `release`.
-    pub fn release_and_reserve(self) -> Result<(), Box<NotReleased>> {
+    pub fn release_and_reserve(self) -> Result<(), Box<ReleaseError>> {
         self.release_then(|node| {
             if matches!(reserve_node(node), Err(LoopError::Io { .. })) {
                 drop(std::fs::remove_file(node));
@@ -242,7 +235,7 @@ impl LoopDevice {
         })
     }
 
-    fn release_then(self, withdraw: impl FnOnce(&Path)) -> Result<(), Box<NotReleased>> {
+    fn release_then(self, withdraw: impl FnOnce(&Path)) -> Result<(), Box<ReleaseError>> {
         match self.unbind() {
             Ok(()) => {
                 // Closing the last descriptor unbinds the device. Remove the node first, before the number
@@ -250,26 +243,26 @@ impl LoopDevice {
                 withdraw(&self.node);
                 Ok(())
             }
-            Err(why) => Err(Box::new(NotReleased { device: self, why })),
+            Err(why) => Err(Box::new(ReleaseError { device: self, why })),
         }
     }
 
     /// Declares that the backing file now fails on purpose, so that a failed flush no longer prevents a
     /// release.
-    pub fn give_up(&mut self) {
-        self.is_given_up = true;
+    pub fn ignore_flush_errors(&mut self) {
+        self.ignores_flush_errors = true;
     }
 
-    fn write_out(&self) -> Result<(), LoopError> {
+    fn flush(&self) -> Result<(), LoopError> {
         match self.device.sync_all() {
-            Err(why) if !self.is_given_up => Err(failed("flush", &self.node)(why)),
+            Err(why) if !self.ignores_flush_errors => Err(failed("flush", &self.node)(why)),
             _ => Ok(()),
         }
     }
 
     fn unbind(&self) -> Result<(), LoopError> {
-        self.refuse_claimed()?;
-        self.write_out()?;
+        self.check_unclaimed()?;
+        self.flush()?;
         // Refuse writes until the device is unbound or found busy. Otherwise data written to the page cache
         // after the flush would be lost, because an unbinding device accepts no writes.
         let was_read_only =
@@ -279,13 +272,14 @@ impl LoopDevice {
         if !was_read_only {
             // The flag belongs to the device, not the binding. If it stayed set, the next binding would be
             // read-only.
-            abi::set_read_only(&self.device, false).map_err(failed("clear the read-only flag of", &self.node))?;
+            abi::set_read_only(&self.device, false)
+                .map_err(failed("clear the read-only flag of", &self.node))?;
         }
         unbound
     }
 
     fn unbind_read_only(&self) -> Result<(), LoopError> {
-        self.write_out()?;
+        self.flush()?;
         abi::clear(&self.device).map_err(failed("unbind", &self.node))?;
         // If the device is open elsewhere, the kernel only marks it for autoclear, which is already set.
         match abi::status(&self.device) {
@@ -297,7 +291,7 @@ impl LoopDevice {
 
     /// Fails if a mounted file system or a volume manager has claimed the device. Checked first, so that such
     /// a user never sees it briefly read-only.
-    fn refuse_claimed(&self) -> Result<(), LoopError> {
+    fn check_unclaimed(&self) -> Result<(), LoopError> {
         match OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&self.node) {
             Err(e) if Errno::from_io_error(&e) == Some(Errno::BUSY) => {
                 Err(LoopError::Busy { node: self.node.clone() })
@@ -310,22 +304,22 @@ impl LoopDevice {
 
 /// Updates a loop device's size to the current size of its backing file.
 #[derive(Clone, Debug)]
-pub struct LoopSizer {
+pub struct LoopResizer {
     node: PathBuf,
     backing: PathBuf,
 }
 
-impl LoopSizer {
+impl LoopResizer {
     /// Makes the loop device adopt the backing file's size. Must not be called from the thread that serves
     /// the file.
     ///
     /// # Errors
     /// If the file or the device cannot be accessed.
-    pub fn take_size(&self) -> Result<(), LoopError> {
+    pub fn update_size(&self) -> Result<(), LoopError> {
         // The loop driver uses the kernel's cached file size, so refresh that first.
         std::fs::metadata(&self.backing).map_err(failed("stat", &self.backing))?;
         let device = File::open(&self.node).map_err(failed("open the loop device", &self.node))?;
-        abi::take_capacity(&device).map_err(failed("set the size of", &self.node))
+        abi::update_capacity(&device).map_err(failed("set the size of", &self.node))
     }
 }
 
@@ -340,10 +334,10 @@ fn open_device(path: &Path, access: Access) -> io::Result<File> {
 /// The `dev_t` of loop device `number`. Read from /sys, because minors are spaced out if the module was
 /// loaded with `max_part`.
 fn device_number(number: u32) -> u64 {
-    let told = std::fs::read_to_string(format!("/sys/block/loop{number}/dev")).ok().and_then(|dev| {
+    let from_sysfs = std::fs::read_to_string(format!("/sys/block/loop{number}/dev")).ok().and_then(|dev| {
         let (major, minor) = dev.trim().split_once(':')?;
         Some((major.parse().ok()?, minor.parse().ok()?))
     });
-    let (major, minor) = told.unwrap_or((LOOP_MAJOR, number));
+    let (major, minor) = from_sysfs.unwrap_or((LOOP_MAJOR, number));
     rustix::fs::makedev(major, minor)
 }

@@ -21,7 +21,7 @@ use rustix::io::Errno;
 
 use crate::extent::Access;
 use crate::inflight::InFlight;
-use crate::request::{Fault, Front, Op, Request, RequestId};
+use crate::request::{Fault, Frontend, Op, Request, RequestId};
 pub use client::NbdDisk;
 use connection::{Command, Connection, Cookie, Interest};
 use proto::NbdError;
@@ -60,7 +60,7 @@ impl Export {
 
 /// What is needed to build the reply to a request in flight.
 #[derive(Debug)]
-struct Asked {
+struct PendingReply {
     connection: u64,
     cookie: Cookie,
     op: Op,
@@ -76,12 +76,12 @@ pub struct NbdServer {
     export: Export,
     connections: BTreeMap<u64, (Connection, Interest)>,
     next_connection: u64,
-    in_flight: InFlight<Asked>,
+    in_flight: InFlight<PendingReply>,
     /// Requests still in flight for disconnected clients. No client is accepted until they complete, so that
     /// a crashed client's successor sees all of its writes and is not overtaken by one.
-    left: usize,
+    orphaned_requests: usize,
     /// Connections that have unsent replies.
-    answered: BTreeSet<u64>,
+    with_replies: BTreeSet<u64>,
     /// Flushes that implement FUA for completed requests, to be returned by the next `poll`.
     follow_ups: Vec<Request>,
     /// Connections that have buffered commands and have dropped below their limits again.
@@ -148,8 +148,8 @@ impl NbdServer {
             connections: BTreeMap::new(),
             next_connection: WAKE + 1,
             in_flight: InFlight::new(),
-            left: 0,
-            answered: BTreeSet::new(),
+            orphaned_requests: 0,
+            with_replies: BTreeSet::new(),
             follow_ups: Vec::new(),
             resumed: Vec::new(),
             wake,
@@ -193,33 +193,33 @@ impl NbdServer {
         let mut commands = Vec::new();
         let advanced = connection.advance(&self.export, &mut commands);
         for Command { cookie, op, payload, flush_after } in commands {
-            let id = self.in_flight.insert(Asked { connection: key, cookie, op, flush_after });
+            let id = self.in_flight.insert(PendingReply { connection: key, cookie, op, flush_after });
             requests.push(Request { id, op, payload });
         }
-        self.settle(key, advanced);
+        self.update_connection(key, advanced);
     }
 
     /// After an operation on a connection, drops it if it failed or is finished, and otherwise updates its
     /// epoll interest.
-    fn settle(&mut self, key: u64, done: io::Result<()>) {
-        let Some((connection, waited_for)) = self.connections.get_mut(&key) else { return };
+    fn update_connection(&mut self, key: u64, done: io::Result<()>) {
+        let Some((connection, registered)) = self.connections.get_mut(&key) else { return };
         if let Err(why) = &done {
             tracing::debug!(export = self.export.name, %why, "an NBD client disconnected");
         }
         let interest = connection.interest();
-        let over = done.is_err() || connection.is_over();
-        if !over && (interest == *waited_for || self.wait_for(key, interest)) {
+        let is_finished = done.is_err() || connection.is_finished();
+        if !is_finished && (interest == *registered || self.set_interest(key, interest)) {
             return;
         }
         // Its requests stay in flight; their replies will be discarded.
         let gone = self.connections.remove(&key);
-        self.left += gone.map_or(0, |(connection, _)| connection.commands());
-        self.listen();
+        self.orphaned_requests += gone.map_or(0, |(connection, _)| connection.commands());
+        self.update_listener();
     }
 
     /// Enables the listener only while no disconnected client has requests in flight.
-    fn listen(&self) {
-        let wanted = if self.left == 0 { EventFlags::IN } else { EventFlags::empty() };
+    fn update_listener(&self) {
+        let wanted = if self.orphaned_requests == 0 { EventFlags::IN } else { EventFlags::empty() };
         if let Err(why) = epoll::modify(&self.epoll, &self.listener, EventData::new_u64(LISTENER), wanted) {
             tracing::error!(export = self.export.name, %why, "cannot enable or disable the NBD server's listener");
         }
@@ -232,9 +232,9 @@ impl NbdServer {
         }
     }
 
-    fn wait_for(&mut self, key: u64, interest: Interest) -> bool {
-        let Some((connection, waited_for)) = self.connections.get_mut(&key) else { return false };
-        *waited_for = interest;
+    fn set_interest(&mut self, key: u64, interest: Interest) -> bool {
+        let Some((connection, registered)) = self.connections.get_mut(&key) else { return false };
+        *registered = interest;
         epoll::modify(&self.epoll, &*connection, EventData::new_u64(key), flags(interest)).is_ok()
     }
 }
@@ -262,7 +262,7 @@ impl AsFd for NbdServer {
     }
 }
 
-impl Front for NbdServer {
+impl Frontend for NbdServer {
     /// Only new clients see the new size, because NBD cannot notify connected ones.
     fn resize(&mut self, size_bytes: u64) {
         self.export.size_bytes = size_bytes;
@@ -271,14 +271,14 @@ impl Front for NbdServer {
     fn poll(&mut self, requests: &mut Vec<Request>) -> io::Result<()> {
         let none = Event { flags: EventFlags::empty(), data: EventData::new_u64(0) };
         let mut events = [none; CONNECTIONS_MAX + 2];
-        let mut somebody_comes = false;
+        let mut has_new_client = false;
         let count = match epoll::wait(&self.epoll, &mut events[..], Some(&Timespec::default())) {
             Err(Errno::INTR) => return Ok(()),
             count => count?,
         };
         for event in &events[..count] {
             match event.data.u64() {
-                LISTENER => somebody_comes = true,
+                LISTENER => has_new_client = true,
                 WAKE => {
                     rustix::io::read(&self.wake, &mut [0; 8])?;
                     requests.append(&mut self.follow_ups);
@@ -296,43 +296,43 @@ impl Front for NbdServer {
                     if hung_up && !readable {
                         // The client has gone while throttled: its remaining commands are not read, and it
                         // can receive no replies.
-                        self.settle(key, Err(io::ErrorKind::ConnectionReset.into()));
+                        self.update_connection(key, Err(io::ErrorKind::ConnectionReset.into()));
                     } else {
                         self.advance(key, requests);
                     }
                 }
             }
         }
-        if somebody_comes && self.left == 0 { self.accept() } else { Ok(()) }
+        if has_new_client && self.orphaned_requests == 0 { self.accept() } else { Ok(()) }
     }
 
     fn complete(&mut self, id: RequestId, outcome: Result<Option<block::Buffer>, Fault>) {
-        let Some(asked) = self.in_flight.remove(id) else {
+        let Some(pending) = self.in_flight.remove(id) else {
             tracing::error!(?id, "completion for a request that is not in flight");
             return;
         };
-        if asked.flush_after && outcome.is_ok() {
-            let id = self.in_flight.insert(Asked { flush_after: false, ..asked });
+        if pending.flush_after && outcome.is_ok() {
+            let id = self.in_flight.insert(PendingReply { flush_after: false, ..pending });
             self.follow_ups.push(Request { id, op: Op::Flush, payload: None });
             return self.wake();
         }
-        let Some((connection, _)) = self.connections.get_mut(&asked.connection) else {
-            self.left -= 1;
-            return self.listen();
+        let Some((connection, _)) = self.connections.get_mut(&pending.connection) else {
+            self.orphaned_requests -= 1;
+            return self.update_listener();
         };
-        connection.answer(asked.cookie, &asked.op, outcome.map_err(nbd_error));
-        self.answered.insert(asked.connection);
+        connection.queue_reply(pending.cookie, &pending.op, outcome.map_err(nbd_error));
+        self.with_replies.insert(pending.connection);
     }
 
-    fn send_answers(&mut self) {
-        while let Some(key) = self.answered.pop_first() {
+    fn send_replies(&mut self) {
+        while let Some(key) = self.with_replies.pop_first() {
             let Some((connection, _)) = self.connections.get_mut(&key) else { continue };
             let sent = connection.send();
             if connection.has_commands() {
                 self.resumed.push(key);
                 self.wake();
             }
-            self.settle(key, sent);
+            self.update_connection(key, sent);
         }
     }
 }

@@ -57,7 +57,7 @@ pub enum Fault {
 
 /// A source of block requests for one device. Its descriptor is readable whenever [`poll`](Self::poll) has
 /// work.
-pub trait Front: AsFd {
+pub trait Frontend: AsFd {
     /// Appends the clients' pending requests to `requests`, without blocking.
     ///
     /// # Errors
@@ -69,7 +69,7 @@ pub trait Front: AsFd {
 
     /// Sends the replies that [`complete`](Self::complete) has queued. Call it once per batch, before
     /// waiting.
-    fn send_answers(&mut self) {}
+    fn send_replies(&mut self) {}
 
     /// Changes the device's size. Clients that have it open are notified if the frontend's protocol allows
     /// that.

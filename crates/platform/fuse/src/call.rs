@@ -21,13 +21,13 @@ use crate::session::{Message, answer};
 pub struct Call {
     /// `None` once the request has been answered.
     message: Option<Message>,
-    way: Way,
-    answered: Answered,
+    channel: ReplyChannel,
+    reply_state: ReplyState,
 }
 
 /// Where the reply is sent.
 #[derive(Debug)]
-pub(crate) enum Way {
+pub(crate) enum ReplyChannel {
     /// To the /dev/fuse descriptor that delivered the request.
     Device(Arc<Device>),
     /// To the io_uring thread that received the request, together with the request's buffer.
@@ -35,11 +35,11 @@ pub(crate) enum Way {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Answered {
-    NotYet,
+enum ReplyState {
+    Pending,
     /// A reply is optional.
-    NeedNot,
-    Yes,
+    Optional,
+    Sent,
 }
 
 impl Call {
@@ -47,14 +47,14 @@ impl Call {
     ///
     /// # Errors
     /// If the message is malformed. It has then been failed with EIO.
-    pub(crate) fn new(message: Message, way: Way) -> Result<Self, Malformed> {
-        let mut call = Self { message: Some(message), way, answered: Answered::NotYet };
-        call.answered = match (call.message().request()?.operation, &call.way) {
+    pub(crate) fn new(message: Message, channel: ReplyChannel) -> Result<Self, Malformed> {
+        let mut call = Self { message: Some(message), channel, reply_state: ReplyState::Pending };
+        call.reply_state = match (call.message().request()?.operation, &call.channel) {
             // Every io_uring request needs a reply, to return its buffer.
-            (_, Way::Ring(_)) => Answered::NotYet,
-            (Operation::Forget(_) | Operation::BatchForget(_), _) => Answered::Yes,
-            (Operation::Interrupt(_), _) => Answered::NeedNot,
-            _ => Answered::NotYet,
+            (_, ReplyChannel::Ring(_)) => ReplyState::Pending,
+            (Operation::Forget(_) | Operation::BatchForget(_), _) => ReplyState::Sent,
+            (Operation::Interrupt(_), _) => ReplyState::Optional,
+            _ => ReplyState::Pending,
         };
         Ok(call)
     }
@@ -83,8 +83,8 @@ impl Call {
 
     /// Replies to a READ of `size` bytes. `read` fills a page-aligned buffer and returns the number of bytes.
     pub fn answer_read(mut self, size: u32, read: impl FnOnce(&mut [u8]) -> Result<usize, Errno>) {
-        match &self.way {
-            Way::Device(_) => {
+        match &self.channel {
+            ReplyChannel::Device(_) => {
                 // `Buffer` recycles its memory, because fresh pages cost more than the read itself.
                 let mut bytes = Buffer::new(size as usize);
                 match read(&mut bytes) {
@@ -92,38 +92,38 @@ impl Call {
                     Err(error) => self.send(Err(error)),
                 }
             }
-            Way::Ring(slot) => {
+            ReplyChannel::Ring(slot) => {
                 // Keep the message until `read` returns, so that a panic in it fails the request.
                 let outcome =
                     read(self.message.as_mut().expect("not answered yet").payload_mut(size as usize));
-                self.answered = Answered::Yes;
+                self.reply_state = ReplyState::Sent;
                 let payload = self.message.take().expect("not answered yet").into_payload();
-                slot.give(payload, outcome);
+                slot.reply_in_place(payload, outcome);
             }
         }
     }
 
     fn send(&mut self, outcome: Result<&[IoSlice<'_>], Errno>) {
-        if std::mem::replace(&mut self.answered, Answered::Yes) == Answered::Yes {
+        if std::mem::replace(&mut self.reply_state, ReplyState::Sent) == ReplyState::Sent {
             return;
         }
         let Some(message) = self.message.take() else { return };
-        match &self.way {
-            Way::Device(device) => {
+        match &self.channel {
+            ReplyChannel::Device(device) => {
                 let Some(unique) = message.unique() else { return };
                 if let Err(why) = answer(device, unique, outcome) {
                     let opcode = message.request().map_or(0, |request| request.opcode);
                     tracing::error!(operation = opcode::name(opcode), %why, "cannot send a FUSE reply to the kernel");
                 }
             }
-            Way::Ring(slot) => slot.copy(message.into_payload(), outcome),
+            ReplyChannel::Ring(slot) => slot.reply_with_copy(message.into_payload(), outcome),
         }
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if self.answered == Answered::NotYet {
+        if self.reply_state == ReplyState::Pending {
             self.send(Err(Errno::IO));
         }
     }

@@ -56,7 +56,7 @@ const HIGH: u64 = 4096;
 
 /// Moves a descriptor to a high number, so that it is released early at exit (see [`Device`]). Returns it
 /// unchanged if the limit leaves no space.
-pub fn raise(fd: OwnedFd) -> OwnedFd {
+pub fn raise_descriptor(fd: OwnedFd) -> OwnedFd {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
     let floor = (limit / 2).min(HIGH) as RawFd;
     rustix::io::fcntl_dupfd_cloexec(&fd, floor).unwrap_or(fd)
@@ -65,7 +65,7 @@ pub fn raise(fd: OwnedFd) -> OwnedFd {
 impl Device {
     fn open() -> io::Result<OwnedFd> {
         let fd = rustix::fs::open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(raise(fd))
+        Ok(raise_descriptor(fd))
     }
 
     /// Opens /dev/fuse without a file system; mount(2) attaches one.
@@ -77,8 +77,8 @@ impl Device {
     }
 
     /// Wraps a descriptor inherited from an earlier server of the session.
-    pub fn from_kept(fd: OwnedFd) -> Self {
-        Self(raise(fd))
+    pub fn from_inherited(fd: OwnedFd) -> Self {
+        Self(raise_descriptor(fd))
     }
 
     /// Opens another descriptor for the same session (`FUSE_DEV_IOC_CLONE`). A reply must go to the
@@ -87,7 +87,7 @@ impl Device {
     ///
     /// # Errors
     /// From open(2) and ioctl(2).
-    pub fn another(&self) -> io::Result<Self> {
+    pub fn try_clone(&self) -> io::Result<Self> {
         let fd = Self::open()?;
         let of = self.0.as_raw_fd().unsigned_abs();
         // SAFETY: FUSE_DEV_IOC_CLONE reads one u32, the descriptor to clone, through the pointer it is given.

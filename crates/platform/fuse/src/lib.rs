@@ -89,7 +89,7 @@ mod session;
 
 pub use answer::Answer;
 pub use call::Call;
-pub use device::{Device, Transport, raise};
+pub use device::{Device, Transport, raise_descriptor};
 pub use directory::{Directory, Entry};
 pub use mount::{FLAGS, Mount, abort, detach, remount, unmount};
 pub use notifier::Notifier;
@@ -97,4 +97,4 @@ pub use request::{Extensions, Label, Malformed, Offer, Operation, Request, Uniqu
 pub use rustix::io::Errno;
 pub use rustix::mount::MountFlags;
 pub use server::Server;
-pub use session::{Agreed, Message, Received, Session, WRITE_HEADROOM_BYTES, Wishes};
+pub use session::{InitOptions, Message, Negotiated, Received, Session, WRITE_HEADROOM_BYTES};

@@ -26,7 +26,7 @@ impl<T: Transport> Notifier<T> {
         Self(transport)
     }
 
-    fn tell(&self, code: i32, parts: [&[u8]; 3]) -> io::Result<()> {
+    fn notify(&self, code: i32, parts: [&[u8]; 3]) -> io::Result<()> {
         match send(&self.0, 0, code, &parts.map(IoSlice::new)) {
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NOENT) => Ok(()),
             sent => sent,
@@ -40,7 +40,7 @@ impl<T: Transport> Notifier<T> {
     /// From the transport.
     pub fn invalidate_inode(&self, node: u64, offset: i64, length: i64) -> io::Result<()> {
         let out = NotifyInvalInodeOut { ino: node, off: offset, len: length };
-        self.tell(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
+        self.notify(notify::INVAL_INODE, [out.as_bytes(), &[], &[]])
     }
 
     /// Raises the cached size of `node` to `size` by storing zero bytes of data at that offset.
@@ -49,7 +49,7 @@ impl<T: Transport> Notifier<T> {
     /// From the transport.
     pub fn extend(&self, node: u64, size: u64) -> io::Result<()> {
         let out = NotifyStoreOut { nodeid: node, offset: size, ..NotifyStoreOut::default() };
-        self.tell(notify::STORE, [out.as_bytes(), &[], &[]])
+        self.notify(notify::STORE, [out.as_bytes(), &[], &[]])
     }
 
     /// Whether the kernel has `node` in memory, in use or not. Its cached attributes are dropped.
@@ -66,7 +66,7 @@ impl<T: Transport> Notifier<T> {
 
     fn entry(&self, parent: u64, name: &OsStr, flags: u32) -> io::Result<()> {
         let out = NotifyInvalEntryOut { parent, namelen: length(name)?, flags };
-        self.tell(notify::INVAL_ENTRY, [out.as_bytes(), name.as_bytes(), &[0]])
+        self.notify(notify::INVAL_ENTRY, [out.as_bytes(), name.as_bytes(), &[0]])
     }
 
     /// Drops the cached entry `name` of the directory `parent`, and what is mounted below it.
@@ -93,7 +93,7 @@ impl<T: Transport> Notifier<T> {
     /// From the transport: ENOTEMPTY or EBUSY if the kernel still has children or a mount there.
     pub fn delete_entry(&self, parent: u64, child: u64, name: &OsStr) -> io::Result<()> {
         let out = NotifyDeleteOut { parent, child, namelen: length(name)?, padding: 0 };
-        self.tell(notify::DELETE, [out.as_bytes(), name.as_bytes(), &[0]])
+        self.notify(notify::DELETE, [out.as_bytes(), name.as_bytes(), &[0]])
     }
 
     /// Makes the kernel revalidate every entry before its next use (FUSE 7.44).
@@ -101,7 +101,7 @@ impl<T: Transport> Notifier<T> {
     /// # Errors
     /// From the transport: EINVAL on an older kernel.
     pub fn expire_all(&self) -> io::Result<()> {
-        self.tell(notify::INC_EPOCH, [&[], &[], &[]])
+        self.notify(notify::INC_EPOCH, [&[], &[], &[]])
     }
 
     /// Asks the kernel to drop those of `nodes` that are unused. It sends FORGET for each one dropped (FUSE
@@ -112,7 +112,7 @@ impl<T: Transport> Notifier<T> {
     pub fn prune(&self, nodes: &[u64]) -> io::Result<()> {
         let count = u32::try_from(nodes.len()).map_err(|_| io::Error::from(Errno::MSGSIZE))?;
         let out = NotifyPruneOut { count, ..NotifyPruneOut::default() };
-        self.tell(notify::PRUNE, [out.as_bytes(), nodes.as_bytes(), &[]])
+        self.notify(notify::PRUNE, [out.as_bytes(), nodes.as_bytes(), &[]])
     }
 
     /// Asks the kernel to resend every request that was read but not answered, marked with
@@ -121,7 +121,7 @@ impl<T: Transport> Notifier<T> {
     /// # Errors
     /// From the transport: EINVAL before FUSE 7.40 (see `InitFlags::HAS_RESEND`).
     pub fn resend(&self) -> io::Result<()> {
-        self.tell(notify::RESEND, [&[], &[], &[]])
+        self.notify(notify::RESEND, [&[], &[], &[]])
     }
 }
 

@@ -59,14 +59,10 @@ pub enum Malformed {
     },
     /// A name is empty or does not end with NUL.
     #[error("FUSE opcode {opcode}: empty or unterminated name")]
-    Name {
-        opcode: u32,
-    },
+    Name { opcode: u32 },
     /// An extension's contents exceed its length.
     #[error("FUSE opcode {opcode}: malformed extension")]
-    Extension {
-        opcode: u32,
-    },
+    Extension { opcode: u32 },
 }
 
 /// A decoded request that borrows from its [`Message`](crate::Message).

@@ -16,9 +16,9 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 use crate::abi::{InHeader, OutHeader};
-use crate::call::{Call, Way};
+use crate::call::{Call, ReplyChannel};
 use crate::device::Device;
-use crate::session::{Agreed, Message};
+use crate::session::{Message, Negotiated};
 
 /// The id and payload length of a queue entry (`struct fuse_uring_ent_in_out`).
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
@@ -87,7 +87,7 @@ fn processors(list: &str) -> Option<u16> {
 #[derive(Debug, Default)]
 pub struct Slot {
     answer: Mutex<Option<Reply>>,
-    given: Condvar,
+    replied: Condvar,
 }
 
 /// A reply whose body is in the buffer that held the request.
@@ -102,7 +102,7 @@ struct Reply {
 impl Slot {
     /// Replies with the first bytes of `payload`, the request's own buffer. `outcome` is their number or an
     /// error.
-    pub fn give(&self, payload: Buffer, outcome: Result<usize, Errno>) {
+    pub fn reply_in_place(&self, payload: Buffer, outcome: Result<usize, Errno>) {
         let (body_bytes, error) = match outcome {
             Ok(len) if len <= payload.capacity() => (len, 0),
             Ok(_) => (0, -Errno::MSGSIZE.raw_os_error()),
@@ -110,11 +110,11 @@ impl Slot {
         };
         *self.answer.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Reply { payload, body_bytes, error });
-        self.given.notify_one();
+        self.replied.notify_one();
     }
 
     /// Copies a reply body into the request's buffer `payload` and replies with it.
-    pub fn copy(&self, mut payload: Buffer, outcome: Result<&[IoSlice<'_>], Errno>) {
+    pub fn reply_with_copy(&self, mut payload: Buffer, outcome: Result<&[IoSlice<'_>], Errno>) {
         let copied = outcome.and_then(|parts| {
             let mut rest = payload.with_headroom_mut(0);
             let mut copied = 0;
@@ -125,7 +125,7 @@ impl Slot {
             }
             Ok(copied)
         });
-        self.give(payload, copied);
+        self.reply_in_place(payload, copied);
     }
 
     fn wait(&self) -> Reply {
@@ -133,7 +133,7 @@ impl Slot {
         loop {
             match answer.take() {
                 Some(reply) => return reply,
-                None => answer = self.given.wait(answer).unwrap_or_else(PoisonError::into_inner),
+                None => answer = self.replied.wait(answer).unwrap_or_else(PoisonError::into_inner),
             }
         }
     }
@@ -146,7 +146,7 @@ impl Slot {
 pub fn serve(
     device: &Device,
     queue: u16,
-    agreed: Agreed,
+    negotiated: Negotiated,
     handler: &(impl Fn(Call) + Sync),
 ) -> io::Result<()> {
     let mut processor = CpuSet::new();
@@ -154,7 +154,7 @@ pub fn serve(
     // Pinning fails for an offline CPU, whose queue gets no requests.
     let _ = sched_setaffinity(None, &processor);
 
-    let mut payload = Buffer::new(agreed.max_write_bytes as usize);
+    let mut payload = Buffer::new(negotiated.max_write_bytes as usize);
     let address = payload.as_ptr();
     // The kernel may write here at any time, so it is accessed only through a raw pointer.
     let headers = Box::into_raw(Box::new(Headers::new_zeroed()));
@@ -168,14 +168,14 @@ pub fn serve(
         let mut command = Command { flags: 0, commit_id: 0, queue, padding: [0; 6] };
         let register = sqe(device, REGISTER, &command, Some(&parts));
         // SAFETY: `headers`, the payload and, until it is taken, `parts` outlive the ring.
-        let mut asked = unsafe { exchange(&mut ring, &register) }?;
-        while asked {
+        let mut has_request = unsafe { exchange(&mut ring, &register) }?;
+        while has_request {
             // SAFETY: the kernel has filled it, and does not touch it before the next command.
             let taken = unsafe { headers.read() };
             command.commit_id = taken.entry.commit_id;
-            let message = message(&taken, payload, agreed);
+            let message = message(&taken, payload, negotiated);
             let unique = message.unique().map_or(0, |unique| unique.0);
-            match Call::new(message, Way::Ring(slot.clone())) {
+            match Call::new(message, ReplyChannel::Ring(slot.clone())) {
                 Ok(call) => handler(call),
                 Err(why) => tracing::error!(%why, "malformed FUSE request from the kernel"),
             }
@@ -194,7 +194,7 @@ pub fn serve(
             unsafe { headers.write(answer) };
             let commit = sqe(device, COMMIT_AND_FETCH, &command, None);
             // SAFETY: as above.
-            asked = unsafe { exchange(&mut ring, &commit) }?;
+            has_request = unsafe { exchange(&mut ring, &commit) }?;
         }
         Ok(())
     })();
@@ -245,7 +245,7 @@ unsafe fn exchange(ring: &mut IoUring<squeue::Entry128>, command: &squeue::Entry
 }
 
 /// Reassembles a request in the layout of /dev/fuse: header, argument structure, payload.
-fn message(taken: &Headers, mut payload: Buffer, agreed: Agreed) -> Message {
+fn message(taken: &Headers, mut payload: Buffer, negotiated: Negotiated) -> Message {
     const HEADER_BYTES: usize = size_of::<InHeader>();
     let len = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.len as usize);
     let before = len.saturating_sub(taken.entry.payload_bytes as usize);
@@ -255,7 +255,7 @@ fn message(taken: &Headers, mut payload: Buffer, agreed: Agreed) -> Message {
     front[..HEADER_BYTES].copy_from_slice(&taken.in_out[..HEADER_BYTES]);
     front[HEADER_BYTES..headroom].copy_from_slice(&taken.arguments[..arguments]);
     let len = headroom + (taken.entry.payload_bytes as usize).min(payload.capacity());
-    Message::new(payload, headroom, len, agreed.flags)
+    Message::new(payload, headroom, len, negotiated.flags)
 }
 
 #[cfg(test)]
@@ -280,8 +280,8 @@ mod tests {
         taken.entry.payload_bytes = 6;
         let mut payload = Buffer::new(4096);
         payload[..6].copy_from_slice(b"hello\0");
-        let agreed = Agreed { minor: 45, flags: InitFlags::default(), max_write_bytes: 4096 };
-        let message = message(&taken, payload, agreed);
+        let negotiated = Negotiated { minor: 45, flags: InitFlags::default(), max_write_bytes: 4096 };
+        let message = message(&taken, payload, negotiated);
         let request = message.request().unwrap();
         assert!(matches!(request.operation, Operation::Lookup(name) if name == "hello"));
     }

@@ -9,11 +9,11 @@ use std::task::Poll;
 use std::thread::{self, Scope};
 
 use crate::abi::InitFlags;
-use crate::call::{Call, Way};
+use crate::call::{Call, ReplyChannel};
 use crate::device::Device;
 use crate::notifier::Notifier;
 use crate::ring;
-use crate::session::{Agreed, Message, Received, Session, Wishes};
+use crate::session::{InitOptions, Message, Negotiated, Received, Session};
 
 /// Bounds on the number of permanent threads, otherwise one per CPU. A request may block on a disk or on
 /// another request, so extra threads are started whenever all are busy.
@@ -35,13 +35,13 @@ impl Server {
     ///
     /// # Errors
     /// As for `Session::start` and `Device::try_clone`.
-    pub fn start(device: Device, wishes: &Wishes) -> io::Result<Self> {
-        let mut wishes = *wishes;
-        if wishes.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
-            wishes.flags = wishes.flags.without(InitFlags::OVER_IO_URING);
+    pub fn start(device: Device, options: &InitOptions) -> io::Result<Self> {
+        let mut options = *options;
+        if options.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
+            options.flags = options.flags.without(InitFlags::OVER_IO_URING);
         }
-        let first = Session::negotiate(Arc::new(device), &wishes)?;
-        let threads = if first.agreed().flags.contains(InitFlags::OVER_IO_URING) {
+        let first = Session::negotiate(Arc::new(device), &options)?;
+        let threads = if first.negotiated().flags.contains(InitFlags::OVER_IO_URING) {
             // FORGET and INTERRUPT still arrive through /dev/fuse.
             1
         } else {
@@ -49,8 +49,8 @@ impl Server {
         };
         let mut sessions = vec![first];
         while sessions.len() < threads {
-            let device = sessions[0].transport().another()?;
-            sessions.push(Session::resume(Arc::new(device), sessions[0].agreed()));
+            let device = sessions[0].transport().try_clone()?;
+            sessions.push(Session::resume(Arc::new(device), sessions[0].negotiated()));
         }
         Ok(Self { sessions })
     }
@@ -61,10 +61,10 @@ impl Server {
     /// # Errors
     /// `InvalidInput` if there is no descriptor; EINVAL if the kernel cannot resend requests (see
     /// `InitFlags::HAS_RESEND`).
-    pub fn resume(descriptors: Vec<OwnedFd>, agreed: Agreed) -> io::Result<Self> {
+    pub fn resume(descriptors: Vec<OwnedFd>, negotiated: Negotiated) -> io::Result<Self> {
         let sessions: Vec<_> = descriptors
             .into_iter()
-            .map(|fd| Session::resume(Arc::new(Device::from_kept(fd)), agreed))
+            .map(|fd| Session::resume(Arc::new(Device::from_inherited(fd)), negotiated))
             .collect();
         let Some(first) = sessions.first() else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a FUSE session without a descriptor"));
@@ -74,8 +74,8 @@ impl Server {
     }
 
     /// The parameters negotiated in INIT.
-    pub fn agreed(&self) -> Agreed {
-        self.sessions[0].agreed()
+    pub fn negotiated(&self) -> Negotiated {
+        self.sessions[0].negotiated()
     }
 
     /// The descriptors that a supervisor must keep open for [`resume`](Self::resume). All are needed, because
@@ -119,8 +119,8 @@ impl Server {
     /// # Errors
     /// From the device, and from starting threads.
     pub fn run(self, handler: impl Fn(Call) + Sync) -> io::Result<()> {
-        let (handler, agreed) = (&handler, self.agreed());
-        let queues = if agreed.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };
+        let (handler, negotiated) = (&handler, self.negotiated());
+        let queues = if negotiated.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let idle = &AtomicUsize::new(0);
         let queue_threads = (THREADS.end() / processors).clamp(*QUEUE_THREADS.start(), *QUEUE_THREADS.end());
@@ -129,8 +129,9 @@ impl Server {
             for number in 0..usize::from(queues) * queue_threads {
                 let (queue, device) = ((number / queue_threads) as u16, self.sessions[0].transport().clone());
                 let thread = thread::Builder::new().name(format!("fuse/cpu{queue}"));
-                threads
-                    .push(thread.spawn_scoped(scope, move || ring::serve(&device, queue, agreed, handler))?);
+                threads.push(
+                    thread.spawn_scoped(scope, move || ring::serve(&device, queue, negotiated, handler))?,
+                );
             }
             for (number, session) in self.sessions.into_iter().enumerate() {
                 let thread = thread::Builder::new().name(format!("fuse/{number}"));
@@ -145,7 +146,7 @@ impl Server {
 }
 
 fn call(session: &Session<Arc<Device>>, message: Message) -> Option<Call> {
-    let call = Call::new(message, Way::Device(session.transport().clone()));
+    let call = Call::new(message, ReplyChannel::Device(session.transport().clone()));
     call.inspect_err(|why| tracing::error!(%why, "malformed FUSE request from the kernel")).ok()
 }
 
@@ -169,7 +170,7 @@ fn serve<'scope>(
         match received? {
             Received::Message(message) => {
                 if was_last {
-                    let another = Session::resume(session.transport().clone(), session.agreed());
+                    let another = Session::resume(session.transport().clone(), session.negotiated());
                     let thread = thread::Builder::new().name("fuse/more".to_owned());
                     // If no thread can be started, requests wait until a running one is free.
                     let _ = thread.spawn_scoped(scope, move || serve(scope, another, idle, handler, true));

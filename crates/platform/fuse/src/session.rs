@@ -1,7 +1,7 @@
 //! A FUSE session, from INIT until the file system is unmounted.
 
-mod agreed;
 mod message;
+mod negotiation;
 mod outgoing;
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -12,9 +12,9 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use zerocopy::{Immutable, IntoBytes};
 
-use agreed::MAX_WRITE_BYTES_MAX;
-pub use agreed::{Agreed, Wishes};
 pub use message::Message;
+use negotiation::MAX_WRITE_BYTES_MAX;
+pub use negotiation::{InitOptions, Negotiated};
 pub(crate) use outgoing::{answer, send};
 
 use crate::abi::InitFlags;
@@ -50,7 +50,7 @@ pub enum Received {
 #[derive(Debug)]
 pub struct Session<T: Transport = Device> {
     transport: T,
-    agreed: Agreed,
+    negotiated: Negotiated,
     /// The buffers for the next read (see [`SMALL_BYTES`]).
     small: Option<Buffer>,
     large: Option<Buffer>,
@@ -62,19 +62,19 @@ impl<T: Transport> Session<T> {
     /// # Errors
     /// `Unsupported` for a kernel older than FUSE 7.31; `InvalidData` if the first request is not INIT;
     /// `TimedOut` if none arrives; otherwise from the transport.
-    pub fn start(transport: T, wishes: &Wishes) -> io::Result<Self> {
-        let flags = wishes.flags.without(InitFlags::OVER_IO_URING);
-        Self::negotiate(transport, &Wishes { flags, ..*wishes })
+    pub fn start(transport: T, options: &InitOptions) -> io::Result<Self> {
+        let flags = options.flags.without(InitFlags::OVER_IO_URING);
+        Self::negotiate(transport, &InitOptions { flags, ..*options })
     }
 
     /// Like `start`, but may negotiate io_uring. The kernel then waits for the queues to be registered.
-    pub(crate) fn negotiate(transport: T, wishes: &Wishes) -> io::Result<Self> {
+    pub(crate) fn negotiate(transport: T, options: &InitOptions) -> io::Result<Self> {
         let mut waiting = [PollFd::new(&transport, PollFlags::IN)];
         if rustix::io::retry_on_intr(|| rustix::event::poll(&mut waiting, Some(&INIT_TIMEOUT)))? == 0 {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the kernel sent no FUSE INIT"));
         }
         let unknown =
-            Agreed { minor: 0, flags: InitFlags::default(), max_write_bytes: wishes.max_write_bytes };
+            Negotiated { minor: 0, flags: InitFlags::default(), max_write_bytes: options.max_write_bytes };
         let mut session = Self::resume(transport, unknown);
         let Received::Message(message) = session.receive()? else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "no FUSE INIT on a new mount"));
@@ -86,10 +86,10 @@ impl<T: Transport> Session<T> {
                 "the first FUSE request of a mount is not INIT",
             ));
         };
-        match Agreed::on(&offer, wishes) {
-            Ok(agreed) => {
-                session.reply_structure(request.unique, &agreed.answer(&offer, wishes))?;
-                session.agreed = agreed;
+        match Negotiated::negotiate(&offer, options) {
+            Ok(negotiated) => {
+                session.reply_structure(request.unique, &negotiated.init_reply(&offer, options))?;
+                session.negotiated = negotiated;
                 // The buffer was sized for the requested `max_write`, which may have been reduced.
                 session.large = None;
                 Ok(session)
@@ -102,13 +102,13 @@ impl<T: Transport> Session<T> {
     }
 
     /// Continues a session whose INIT has already been answered, possibly by another process.
-    pub fn resume(transport: T, agreed: Agreed) -> Self {
-        Self { transport, agreed, small: None, large: None }
+    pub fn resume(transport: T, negotiated: Negotiated) -> Self {
+        Self { transport, negotiated, small: None, large: None }
     }
 
     /// The parameters negotiated in INIT.
-    pub fn agreed(&self) -> Agreed {
-        self.agreed
+    pub fn negotiated(&self) -> Negotiated {
+        self.negotiated
     }
 
     pub fn transport(&self) -> &T {
@@ -140,7 +140,8 @@ impl<T: Transport> Session<T> {
     }
 
     fn receive_once(&mut self) -> io::Result<usize> {
-        let large_bytes = (self.agreed.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
+        let large_bytes =
+            (self.negotiated.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
         let small = self.small.get_or_insert_with(|| Buffer::new(SMALL_BYTES));
         let large = self.large.get_or_insert_with(|| Buffer::new(large_bytes));
         let mut parts = [
@@ -157,14 +158,14 @@ impl<T: Transport> Session<T> {
         let in_small = WRITE_HEADROOM_BYTES + SMALL_BYTES;
         if len <= in_small {
             let buffer = self.small.take().unwrap_or_else(|| Buffer::new(SMALL_BYTES));
-            return Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.agreed.flags);
+            return Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.negotiated.flags);
         }
         let mut buffer = self.large.take().unwrap_or_else(|| Buffer::new(len));
         if let Some(small) = &self.small {
             buffer.with_headroom_mut(WRITE_HEADROOM_BYTES)[..in_small]
                 .copy_from_slice(&small.with_headroom(WRITE_HEADROOM_BYTES)[..in_small]);
         }
-        Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.agreed.flags)
+        Message::new(buffer, WRITE_HEADROOM_BYTES, len, self.negotiated.flags)
     }
 
     /// Replies with a body, which may be empty.
@@ -197,8 +198,8 @@ impl Session<Device> {
     ///
     /// # Errors
     /// As for `Device::try_clone`.
-    pub fn another(&self) -> io::Result<Self> {
-        Ok(Self::resume(self.transport.another()?, self.agreed))
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self::resume(self.transport.try_clone()?, self.negotiated))
     }
 }
 

@@ -11,14 +11,14 @@ use std::path::Path;
 use std::thread::JoinHandle;
 
 use fuse::abi::{Attr, AttrOut, EntryOut, InitFlags, OpenOut, ROOT_ID, WriteOut};
-use fuse::{Device, Directory, Entry, Message, Operation, Received, Session, Unique, Wishes};
+use fuse::{Device, Directory, Entry, InitOptions, Message, Operation, Received, Session, Unique};
 use kernel::{attach, can_mount};
 use rustix::io::Errno;
 
 const FILE_ID: u64 = 2;
 const FILE_BYTES: usize = 4 << 20;
 
-const WISHES: Wishes = Wishes {
+const INIT_OPTIONS: InitOptions = InitOptions {
     flags: InitFlags::ASYNC_READ
         .or(InitFlags::ASYNC_DIO)
         .or(InitFlags::PARALLEL_DIROPS)
@@ -34,7 +34,7 @@ const WISHES: Wishes = Wishes {
 };
 
 fn mount_on(directory: &Path) -> Session {
-    Session::start(attach(directory, true), &WISHES).unwrap()
+    Session::start(attach(directory, true), &INIT_OPTIONS).unwrap()
 }
 
 fn attributes(node: u64) -> Attr {
@@ -134,8 +134,8 @@ fn a_directory_and_a_file() {
     }
     let directory = tempfile::tempdir().unwrap();
     let session = mount_on(directory.path());
-    assert!(session.agreed().minor >= 31);
-    assert_eq!(session.agreed().max_write_bytes, 1 << 20);
+    assert!(session.negotiated().minor >= 31);
+    assert_eq!(session.negotiated().max_write_bytes, 1 << 20);
     let server = std::thread::spawn(|| Memory(vec![0; FILE_BYTES]).serve_to_the_end(session));
 
     let names: Vec<_> =
@@ -170,7 +170,7 @@ fn resend_to_a_successor() {
     }
     let directory = tempfile::tempdir().unwrap();
     let mut first = mount_on(directory.path());
-    if !first.agreed().flags.contains(InitFlags::HAS_RESEND) {
+    if !first.negotiated().flags.contains(InitFlags::HAS_RESEND) {
         eprintln!("skip resend_to_a_successor: the kernel does not know FUSE_NOTIFY_RESEND");
         fuse::detach(directory.path()).unwrap();
         return;
@@ -182,9 +182,9 @@ fn resend_to_a_successor() {
     assert!(!unique.is_resent());
 
     let kept = first.as_fd().try_clone_to_owned().unwrap();
-    let agreed = first.agreed();
+    let agreed = first.negotiated();
     drop(first);
-    let mut second = Session::resume(Device::from_kept(kept), agreed);
+    let mut second = Session::resume(Device::from_inherited(kept), agreed);
     second.notifier().resend().unwrap();
     let Received::Message(again) = second.receive().unwrap() else { panic!("no request") };
     let resent = again.request().unwrap().unique;
@@ -204,8 +204,8 @@ fn cloned_descriptors_and_notifications() {
     }
     let directory = tempfile::tempdir().unwrap();
     let session = mount_on(directory.path());
-    let other = session.another().unwrap();
-    let notifier = session.another().unwrap();
+    let other = session.try_clone().unwrap();
+    let notifier = session.try_clone().unwrap();
     let servers = [session, other]
         .map(|session| std::thread::spawn(|| Memory(vec![9; FILE_BYTES]).serve_to_the_end(session)));
     let path = directory.path().join("disk");

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use block::Buffer;
 use fuse::abi::InitFlags;
-use fuse::{Extensions, Malformed, Message, Operation, Received, Request, Session, Transport, Wishes};
+use fuse::{Extensions, InitOptions, Malformed, Message, Operation, Received, Request, Session, Transport};
 use proptest::prelude::*;
 
 /// Pairs of lines: a request in hexadecimal, and its expected decoding.
@@ -66,7 +66,7 @@ impl Transport for Tape {
     }
 }
 
-const WISHES: Wishes = Wishes {
+const INIT_OPTIONS: InitOptions = InitOptions {
     flags: InitFlags::ASYNC_DIO
         .or(InitFlags::HAS_RESEND)
         .or(InitFlags::SETXATTR_EXT)
@@ -83,7 +83,7 @@ fn init() -> Vec<u8> {
 }
 
 fn session(requests: impl IntoIterator<Item = Vec<u8>>) -> Session<Tape> {
-    Session::start(Tape::new([init()].into_iter().chain(requests)), &WISHES).unwrap()
+    Session::start(Tape::new([init()].into_iter().chain(requests)), &INIT_OPTIONS).unwrap()
 }
 
 fn next(session: &mut Session<Tape>) -> Message {
@@ -110,11 +110,11 @@ fn the_kernels_requests_are_understood() {
 }
 
 #[test]
-fn init_takes_what_is_offered_and_wished() {
+fn init_negotiates_the_common_features() {
     let session = session([]);
-    let agreed = session.agreed();
+    let agreed = session.negotiated();
     assert_eq!((agreed.minor, agreed.max_write_bytes), (45, 1 << 20));
-    assert!(agreed.flags.contains(WISHES.flags.or(InitFlags::MAX_PAGES)));
+    assert!(agreed.flags.contains(INIT_OPTIONS.flags.or(InitFlags::MAX_PAGES)));
     assert!(!agreed.flags.contains(InitFlags::WRITEBACK_CACHE));
     let answer = &session.transport().answers.lock().unwrap()[0];
     assert_eq!(answer.len(), 16 + 64);
@@ -131,7 +131,7 @@ fn init_takes_what_is_offered_and_wished() {
 fn an_old_kernel_is_refused() {
     let mut old = init();
     old[44..48].copy_from_slice(&30_u32.to_ne_bytes());
-    let refused = Session::start(Tape::new([old]), &WISHES).map(|_| ()).unwrap_err();
+    let refused = Session::start(Tape::new([old]), &INIT_OPTIONS).map(|_| ()).unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::Unsupported);
 }
 

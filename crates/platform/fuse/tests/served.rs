@@ -9,10 +9,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fuse::abi::{Attr, AttrOut, EntryOut, InitFlags, ROOT_ID};
-use fuse::{Answer, Call, Errno, Operation, Server, Wishes};
+use fuse::{Answer, Call, Errno, InitOptions, Operation, Server};
 use kernel::{attach, can_mount};
 
-const WISHES: Wishes = Wishes {
+const INIT_OPTIONS: InitOptions = InitOptions {
     flags: InitFlags::PARALLEL_DIROPS
         .or(InitFlags::NO_OPEN_SUPPORT)
         .or(InitFlags::NO_OPENDIR_SUPPORT)
@@ -25,7 +25,7 @@ const WISHES: Wishes = Wishes {
 };
 
 fn mount_on(directory: &Path) -> Server {
-    Server::start(attach(directory, false), &WISHES).unwrap()
+    Server::start(attach(directory, false), &INIT_OPTIONS).unwrap()
 }
 
 fn attributes(ino: u64) -> Attr {
@@ -86,7 +86,7 @@ fn lock(locks: &Mutex<Locks>, call: Call) {
     }
 }
 
-extern "C" fn noted(_: libc::c_int) {}
+extern "C" fn ignore_signal(_: libc::c_int) {}
 
 #[test]
 fn an_answer_can_wait() {
@@ -124,18 +124,20 @@ fn an_answer_can_wait() {
     // SAFETY: the handler does nothing, so it may run at any time.
     unsafe {
         let mut nothing: libc::sigaction = std::mem::zeroed();
-        nothing.sa_sigaction = noted as *const () as usize;
+        nothing.sa_sigaction = ignore_signal as *const () as usize;
         libc::sigaction(libc::SIGUSR1, &nothing, std::ptr::null_mut());
     }
     std::thread::scope(|scope| {
-        let (tell, told) = std::sync::mpsc::channel();
+        let (tid_sender, tid_receiver) = std::sync::mpsc::channel();
         let blocked = scope.spawn(move || {
-            tell.send(rustix::thread::gettid().as_raw_nonzero().get()).unwrap();
+            tid_sender.send(rustix::thread::gettid().as_raw_nonzero().get()).unwrap();
             lock(&open(), libc::F_WRLCK)
         });
         waiting(1);
         // SAFETY: no pointers are involved.
-        unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), told.recv().unwrap(), libc::SIGUSR1) };
+        unsafe {
+            libc::syscall(libc::SYS_tgkill, libc::getpid(), tid_receiver.recv().unwrap(), libc::SIGUSR1)
+        };
         let interrupted = blocked.join().unwrap().unwrap_err();
         assert_eq!(interrupted.kind(), std::io::ErrorKind::Interrupted);
     });

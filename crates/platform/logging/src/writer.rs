@@ -110,7 +110,7 @@ mod tests {
     use crate::settings::{Format, Target};
 
     #[test]
-    fn a_stalled_log_blocks_nobody_and_every_record_is_written_or_counted() {
+    fn a_stalled_log_does_not_block_and_every_record_is_written_or_counted() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("fifo");
         mkfifoat(CWD, &path, Mode::RWXU).unwrap();

@@ -39,7 +39,8 @@ impl AtomicFile {
     /// Creates the temporary file, whose path is `target` with its extension replaced by `extension`.
     pub fn create(target: &Path, extension: &str, mode: u32) -> io::Result<Self> {
         let temporary: PathBuf = target.with_extension(extension);
-        let file: File = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
+        let file: File =
+            File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
         Ok(Self { file, temporary, target: target.to_owned() })
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use interop::loop_device::LoopDevice;
-use memory_fs::{Manner, MemoryFs};
+use memory_fs::{Features, MemoryFs};
 
 use crate::program::output;
 
@@ -73,8 +73,8 @@ pub struct Contender {
 
 impl Contender {
     /// Creates a file system and mounts it.
-    pub fn new(kind: Kind, folder: &Path) -> anyhow::Result<Self> {
-        let directory = folder.join(format!("{kind:?}"));
+    pub fn new(kind: Kind, parent: &Path) -> anyhow::Result<Self> {
+        let directory = parent.join(format!("{kind:?}"));
         fs::create_dir(&directory)?;
         let disk = if kind == Kind::Floor { None } else { Some(disk(&directory.with_extension("img"))?) };
         if let Some(disk) = &disk {
@@ -146,8 +146,8 @@ impl Contender {
     }
 
     /// Drops all caches and remounts, so that nothing of a disk-backed file system stays in memory.
-    pub fn forget(&mut self) -> anyhow::Result<()> {
-        super::forget(&self.directory)?;
+    pub fn drop_caches(&mut self) -> anyhow::Result<()> {
+        super::drop_caches(&self.directory)?;
         if self.disk.is_some() {
             self.unmount()?;
             self.mount()?;
@@ -191,7 +191,7 @@ fn disk(file: &Path) -> anyhow::Result<LoopDevice> {
 
 /// Serves the in-memory file system of [`Kind::Floor`] until it is unmounted.
 pub fn serve_floor(directory: &Path) -> anyhow::Result<()> {
-    let floor = MemoryFs::new(Manner { stateless: false, writeback: true });
-    let server = fuse::Server::start(MemoryFs::attach(directory)?, &floor.wishes())?;
+    let floor = MemoryFs::new(Features { stateless: false, writeback: true });
+    let server = fuse::Server::start(MemoryFs::attach(directory)?, &floor.init_options())?;
     Ok(server.run(|call| floor.serve(call))?)
 }

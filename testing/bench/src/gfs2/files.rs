@@ -17,7 +17,7 @@ const FILES_PER_DIRECTORY: usize = 200;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The size of the workloads.
-pub struct Amount {
+pub struct Scale {
     /// The number of directories, each with [`FILES_PER_DIRECTORY`] small files.
     pub directories: usize,
     /// The size of the large file.
@@ -28,9 +28,9 @@ pub struct Amount {
     pub tree_files: usize,
 }
 
-impl Amount {
-    pub fn of(effort: Effort, folder: &Path) -> anyhow::Result<Self> {
-        let tree = folder.join("tree.tar");
+impl Scale {
+    pub fn of(effort: Effort, directory: &Path) -> anyhow::Result<Self> {
+        let tree = directory.join("tree.tar");
         let mut tar = Command::new("tar");
         tar.arg("-cf").arg(&tree).args(["--exclude=./target", "--exclude=./.git", "-C"]);
         output(tar.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")).arg("."))?;
@@ -61,7 +61,7 @@ pub struct Step {
     pub unit: &'static str,
     /// Whether caches are dropped first.
     pub is_cold: bool,
-    work: fn(&Path, &Amount) -> anyhow::Result<()>,
+    work: fn(&Path, &Scale) -> anyhow::Result<()>,
     /// The contenders that skip this step.
     pub without: &'static [Kind],
     pub goals: &'static [(&'static str, f64)],
@@ -79,13 +79,13 @@ const RATE: &str = "MiB/s";
 const fn step(
     what: &'static str,
     is_cold: bool,
-    work: fn(&Path, &Amount) -> anyhow::Result<()>,
+    work: fn(&Path, &Scale) -> anyhow::Result<()>,
     goals: &'static [(&'static str, f64)],
 ) -> Step {
     Step { what, unit: "s", is_cold, work, without: &[], goals }
 }
 
-const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Amount) -> anyhow::Result<()>) -> Step {
+const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Scale) -> anyhow::Result<()>) -> Step {
     let without = &[Kind::Floor, Kind::Fuse2fs];
     Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.8)] }
 }
@@ -109,34 +109,34 @@ pub const STEPS: &[Step] = &[
 ];
 
 /// Runs a step on a contender, dropping caches first if the step requires it.
-pub fn measure(step: &Step, contender: &mut Contender, amount: &Amount) -> anyhow::Result<f64> {
+pub fn measure(step: &Step, contender: &mut Contender, scale: &Scale) -> anyhow::Result<f64> {
     if step.is_cold {
-        contender.forget()?;
+        contender.drop_caches()?;
     }
-    take(step, contender.directory(), amount)
+    run_step(step, contender.directory(), scale)
 }
 
 /// Runs a step in `directory`, and returns its duration in seconds or its rate in MiB/s.
-pub fn take(step: &Step, directory: &Path, amount: &Amount) -> anyhow::Result<f64> {
+pub fn run_step(step: &Step, directory: &Path, scale: &Scale) -> anyhow::Result<f64> {
     let begun = Instant::now();
-    (step.work)(directory, amount)?;
+    (step.work)(directory, scale)?;
     let seconds = begun.elapsed().as_secs_f64();
     // Flush deferred work, so that the next step does not pay for it.
     rustix::fs::syncfs(File::open(directory)?)?;
-    Ok(if step.is_rate() { amount.large_mib as f64 / seconds } else { seconds })
+    Ok(if step.is_rate() { scale.large_mib as f64 / seconds } else { seconds })
 }
 
-fn small_files(directory: &Path, amount: &Amount) -> impl Iterator<Item = PathBuf> {
-    let folder = directory.join("small");
-    (0..amount.directories * FILES_PER_DIRECTORY)
-        .map(move |file| folder.join(format!("{}/{file}", file / FILES_PER_DIRECTORY)))
+fn small_files(directory: &Path, scale: &Scale) -> impl Iterator<Item = PathBuf> {
+    let small = directory.join("small");
+    (0..scale.directories * FILES_PER_DIRECTORY)
+        .map(move |file| small.join(format!("{}/{file}", file / FILES_PER_DIRECTORY)))
 }
 
-fn create(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
-    for number in 0..amount.directories {
+fn create(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
+    for number in 0..scale.directories {
         fs::create_dir_all(directory.join(format!("small/{number}")))?;
     }
-    create_files(small_files(directory, amount))
+    create_files(small_files(directory, scale))
 }
 
 /// Creates each file with 4 KiB of data.
@@ -147,48 +147,48 @@ pub fn create_files(paths: impl Iterator<Item = PathBuf>) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn stat(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
-    small_files(directory, amount).try_for_each(|path| path.metadata().map(drop)).map_err(Into::into)
+fn stat(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
+    small_files(directory, scale).try_for_each(|path| path.metadata().map(drop)).map_err(Into::into)
 }
 
-fn list(directory: &Path, _: &Amount) -> anyhow::Result<()> {
+fn list(directory: &Path, _: &Scale) -> anyhow::Result<()> {
     run(Command::new("ls").arg("-lR").arg(directory.join("small")))
 }
 
-fn read(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
+fn read(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     let mut bytes = [0; FILE_BYTES];
-    small_files(directory, amount)
+    small_files(directory, scale)
         .try_for_each(|path| File::open(path)?.read_exact(&mut bytes))
         .map_err(Into::into)
 }
 
-fn remove(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
-    small_files(directory, amount).try_for_each(fs::remove_file)?;
+fn remove(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
+    small_files(directory, scale).try_for_each(fs::remove_file)?;
     fs::remove_dir_all(directory.join("small")).map_err(Into::into)
 }
 
 /// Unpacks the source tree.
-pub fn untar(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
+pub fn untar(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     let into = directory.join("tree");
     fs::create_dir(&into)?;
-    run(Command::new("tar").arg("-xf").arg(&amount.tree).arg("-C").arg(into))
+    run(Command::new("tar").arg("-xf").arg(&scale.tree).arg("-C").arg(into))
 }
 
-fn remove_tree(directory: &Path, _: &Amount) -> anyhow::Result<()> {
+fn remove_tree(directory: &Path, _: &Scale) -> anyhow::Result<()> {
     run(Command::new("rm").arg("-rf").arg(directory.join("tree")))
 }
 
-fn write_large(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
+fn write_large(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     let mut file = File::create(directory.join("large"))?;
     let chunk = vec![b'x'; CHUNK_BYTES];
-    (0..amount.large_mib).try_for_each(|_| file.write_all(&chunk))?;
+    (0..scale.large_mib).try_for_each(|_| file.write_all(&chunk))?;
     Ok(file.sync_all()?)
 }
 
-fn read_large(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
+fn read_large(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     let (path, mut chunk) = (directory.join("large"), vec![0; CHUNK_BYTES]);
     let mut file = File::open(&path)?;
-    (0..amount.large_mib).try_for_each(|_| file.read_exact(&mut chunk))?;
+    (0..scale.large_mib).try_for_each(|_| file.read_exact(&mut chunk))?;
     Ok(fs::remove_file(path)?)
 }
 

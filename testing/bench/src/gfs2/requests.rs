@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use super::files::{self, Amount};
+use super::files::{self, Scale};
 use crate::figure::{Figure, Goal};
 
 /// The number of operations to average over.
@@ -64,11 +64,11 @@ impl Drop for Trace {
 }
 
 /// Counts the requests for create, stat, listing and untar. Fails if the kernel lacks the FUSE tracepoints.
-pub fn count(directory: &Path, amount: &Amount) -> anyhow::Result<Vec<Figure>> {
+pub fn count(directory: &Path, amount: &Scale) -> anyhow::Result<Vec<Figure>> {
     let trace = Trace::begin(directory)?;
-    let folder = directory.join("counted");
-    fs::create_dir(&folder)?;
-    let paths = |count: usize| (0..count).map(|number| folder.join(number.to_string()));
+    let counted = directory.join("counted");
+    fs::create_dir(&counted)?;
+    let paths = |count: usize| (0..count).map(|number| counted.join(number.to_string()));
     let figure = |what: &str, requests: usize, times: usize, goal: f64| {
         Figure::once(
             format!("requests: {what}"),
@@ -85,9 +85,9 @@ pub fn count(directory: &Path, amount: &Amount) -> anyhow::Result<Vec<Figure>> {
     for path in paths(TIMES).skip(LISTED) {
         fs::remove_file(path)?;
     }
-    super::forget(directory)?;
+    super::drop_caches(directory)?;
     let listed = trace.during(|| {
-        for entry in fs::read_dir(&folder)? {
+        for entry in fs::read_dir(&counted)? {
             entry?.metadata()?;
         }
         Ok(())

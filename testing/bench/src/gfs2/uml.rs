@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use interop::side::Side;
-use interop::tutorial::Seat;
+use interop::drbd_node::DrbdNode;
+use interop::tutorial::Host;
 use interop::uml::{Node, Segment};
 
-use super::files::{self, Amount, STEPS};
+use super::files::{self, STEPS, Scale};
 use crate::race::Race;
 
 const DISK_BYTES: u64 = 2 << 30;
@@ -18,28 +18,28 @@ const DISK_BYTES: u64 = 2 << 30;
 const TURN_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Each contender's label, and its command to mount on `$top`.
-const MAKERS: [(&str, &str); 2] = [
+const IMPLEMENTATIONS: [(&str, &str); 2] = [
     ("ours", "/mailbox/lockstep mount.gfs2 /dev/ubda $top"),
     ("the kernel's", "mount -i -t gfs2 /dev/ubda $top"),
 ];
 
 /// Runs the warm-cache steps on both implementations for `rounds` rounds.
-pub fn race(segment: &Segment, rounds: usize, folder: &Path, amount: &Amount) -> anyhow::Result<Vec<Race>> {
-    let (disk, shelf) = (folder.join("uml.img"), folder.join("uml"));
+pub fn race(segment: &Segment, rounds: usize, directory: &Path, amount: &Scale) -> anyhow::Result<Vec<Race>> {
+    let (disk, shelf) = (directory.join("uml.img"), directory.join("uml"));
     File::create(&disk)?.set_len(DISK_BYTES)?;
-    let mut node = Node::boot(segment, Seat::First, &shelf, &disk)?;
+    let mut node = Node::boot(segment, Host::First, &shelf, &disk)?;
     // The node cannot see all of the host's paths.
     fs::copy(interop::program_under_test(), shelf.join("lockstep"))?;
     fs::copy(std::env::current_exe()?, shelf.join("bench"))?;
     fs::copy(&amount.tree, shelf.join("tree.tar"))?;
     node.run("modprobe fuse && modprobe gfs2 && mkdir -p /run/top")?;
 
-    let makers = MAKERS.map(|(maker, _)| maker);
+    let makers = IMPLEMENTATIONS.map(|(maker, _)| maker);
     let mut races = super::warm_races("in User Mode Linux: ", &makers);
     for round in 0..rounds {
-        for turn in 0..MAKERS.len() {
-            let index = (turn + round) % MAKERS.len();
-            let (maker, mount) = MAKERS[index];
+        for turn in 0..IMPLEMENTATIONS.len() {
+            let index = (turn + round) % IMPLEMENTATIONS.len();
+            let (maker, mount) = IMPLEMENTATIONS[index];
             let script = format!(
                 "set -e; top=/run/top; mkfs.gfs2 -O -q -p lock_nolock -J 32 /dev/ubda >&2; {mount}\n\
                  /mailbox/bench files $top /mailbox/tree.tar {} {}; umount $top",
@@ -54,9 +54,9 @@ pub fn race(segment: &Segment, rounds: usize, folder: &Path, amount: &Amount) ->
 }
 
 /// Runs each step that needs no cold cache in `directory`, and prints one result per line.
-pub fn measure(directory: &Path, amount: &Amount) -> anyhow::Result<()> {
+pub fn measure(directory: &Path, amount: &Scale) -> anyhow::Result<()> {
     for step in STEPS.iter().filter(|step| !step.is_cold) {
-        println!("{}", files::take(step, directory, amount).context(step.what)?);
+        println!("{}", files::run_step(step, directory, amount).context(step.what)?);
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use interop::suites::gluster_servers::{Maker, Pool};
+use interop::suites::gluster_servers::{Implementation, Pool};
 
 use super::steps::{COLD, Measure, STEPS, Step};
 use crate::Effort;
-use crate::fio::{self, Subject};
+use crate::fio::{self, Target};
 
 /// The number of servers, as in the tutorial.
 const SERVERS: usize = 4;
@@ -29,7 +29,7 @@ pub enum Contender {
     /// An in-memory FUSE file system.
     Floor,
     /// A volume on four servers, with the given server and client implementations.
-    Volume { servers: Maker, client: Maker },
+    Volume { servers: Implementation, client: Implementation },
 }
 
 pub struct Deployment {
@@ -99,9 +99,9 @@ impl Deployment {
             Measure::Seconds => self.seconds(step.script),
             Measure::Rate(amount, _) => Ok(amount / self.seconds(step.script)?),
             Measure::Fio(work, words) => {
-                let fio = fio::measuring(&Subject::Path("/mnt/webData/big".into()), *work, effort.seconds)
+                let fio = fio::run_arguments(&Target::Path("/mnt/webData/big".into()), *work, effort.seconds)
                     .join(" ");
-                Ok(fio::read_answer(
+                Ok(fio::parse_report(
                     &self.pool.run_at_client(&format!("fio {fio} {}", words.join(" ")))?,
                     *work,
                 )?

@@ -1,6 +1,6 @@
 //! The workloads of the GlusterFS benchmarks, and their targets.
 
-use crate::fio::{READ_16, WRITE_1, WRITE_16, Work};
+use crate::fio::{READ_16, WRITE_1, WRITE_16, Workload};
 
 /// The metric that a step reports.
 pub enum Measure {
@@ -9,7 +9,7 @@ pub enum Measure {
     /// This amount divided by the script's duration, with its unit.
     Rate(f64, &'static str),
     /// The IOPS of an fio workload, with extra arguments.
-    Fio(Work, &'static [&'static str]),
+    Fio(Workload, &'static [&'static str]),
     /// The CPU time of the previous step: of all bricks, plus the client if clients are compared.
     Processor,
     /// The throughput of siege against an nginx that serves the volume. The script holds siege's arguments.

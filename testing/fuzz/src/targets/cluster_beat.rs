@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use cluster_engine::{Config, Event, Membership, Witness};
-use cluster_format::Beat;
+use cluster_format::Heartbeat;
 use units::Instant;
 
 /// Checks that a decoded heartbeat survives a round trip, and that a node and a witness handle it without
 /// panicking.
 pub fn run(input: &[u8]) {
-    let Ok(beat) = Beat::decode(input) else { return };
-    assert_eq!(Beat::decode(&beat.encode()), Ok(beat.clone()));
+    let Ok(beat) = Heartbeat::decode(input) else { return };
+    assert_eq!(Heartbeat::decode(&beat.encode()), Ok(beat.clone()));
     let token = Duration::from_secs(1);
     let config = Config {
         votes: (1..=3).map(|node| (node, 1)).collect(),
@@ -18,7 +18,7 @@ pub fn run(input: &[u8]) {
         expected_votes: 0,
         token,
         consensus: token,
-        beat_interval: token / 10,
+        heartbeat_interval: token / 10,
         waits_for_all: false,
     };
     let mut witness = Witness::new(config.clone(), 1, Instant(0), Default::default());
@@ -26,7 +26,7 @@ pub fn run(input: &[u8]) {
     let mut actions = Vec::new();
     for seconds in 1..5 {
         let now = Instant(0) + token * seconds;
-        let _ = witness.answer(now, beat.clone());
-        node.handle(now, Event::Beat(beat.clone()), &mut actions);
+        let _ = witness.handle_heartbeat(now, beat.clone());
+        node.handle(now, Event::Heartbeat(beat.clone()), &mut actions);
     }
 }

@@ -44,8 +44,8 @@ mod tests {
     #[test]
     fn the_checksum_that_is_put_in_fits() {
         let mut block = Transaction::initialized().encode();
-        let there = block[CHECKSUM_AT..CHECKSUM_AT + 4].to_vec();
+        let expected = block[CHECKSUM_AT..CHECKSUM_AT + 4].to_vec();
         block[CHECKSUM_AT..CHECKSUM_AT + 4].fill(0);
-        assert_eq!(checksum(&block).to_vec(), there);
+        assert_eq!(checksum(&block).to_vec(), expected);
     }
 }

@@ -12,9 +12,9 @@ use drbd_conf::{dump, load_from};
 const MAIN: &str = "/etc/drbd.conf";
 
 /// An in-memory set of configuration files, by path.
-struct Held(BTreeMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(BTreeMap<PathBuf, Vec<u8>>);
 
-impl Held {
+impl MemoryFiles {
     fn of(input: &[u8]) -> Self {
         let name = |at: usize| if at == 0 { MAIN.into() } else { format!("/etc/drbd.d/r{at}.res").into() };
         let parts = input.split(|&byte| byte == 0).enumerate();
@@ -22,7 +22,7 @@ impl Held {
     }
 }
 
-impl Files for Held {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
         let bytes = self.0.get(&self.identity(path)).ok_or(io::ErrorKind::NotFound)?;
         Ok(bytes[..bytes.len().min(bytes_max as usize)].to_vec())
@@ -56,7 +56,7 @@ impl Files for Held {
 
 /// Loads the configuration, and renders either its resources or its errors.
 pub fn run(input: &[u8]) {
-    match load_from(&Held::of(input), Path::new(MAIN)) {
+    match load_from(&MemoryFiles::of(input), Path::new(MAIN)) {
         Ok(config) => {
             for resource in &config.resources {
                 dump::resource(&config, resource, "drbd0");
@@ -68,16 +68,16 @@ pub fn run(input: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Held, MAIN, load_from};
+    use super::{MAIN, MemoryFiles, load_from};
 
     #[test]
     fn what_is_included_is_read() {
         let input = b"include \"drbd.d/*.res\";\0resource r1 { on a { device /dev/drbd1; disk /dev/x; \
                       address 10.0.0.1:7789; meta-disk internal; } }";
-        let config = load_from(&Held::of(input), MAIN.as_ref()).expect("a configuration");
+        let config = load_from(&MemoryFiles::of(input), MAIN.as_ref()).expect("a configuration");
         assert_eq!(config.resources.len(), 1);
         assert!(
-            load_from(&Held::of(b"include \"drbd.d/../drbd.conf\";"), MAIN.as_ref()).is_err(),
+            load_from(&MemoryFiles::of(b"include \"drbd.d/../drbd.conf\";"), MAIN.as_ref()).is_err(),
             "an include cycle"
         );
     }

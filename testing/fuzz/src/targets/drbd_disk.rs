@@ -6,7 +6,7 @@ use std::io;
 use drbd_engine::Instant;
 use drbd_engine::Resource;
 use drbd_engine::admin::DiskOptions;
-use drbd_engine::event::{Event, Order, Ticket};
+use drbd_engine::event::{AdminCommand, CommandId, Event};
 use drbd_format::meta::{DiskSizes, Placement, SUPER_BLOCK_BYTES};
 use drbd_node::attach;
 
@@ -39,12 +39,14 @@ pub fn run(input: &[u8]) {
         Ok(())
     };
     let sizes = DiskSizes { data_bytes: bytes, meta_bytes: bytes };
-    let Ok((superblock, layout)) = attach::superblock(&mut read, placement, bytes, bytes) else { return };
+    let Ok((superblock, layout)) = attach::read_superblock(&mut read, placement, bytes, bytes) else {
+        return;
+    };
     assert!(layout.usable_sectors * 512 <= bytes, "{layout:?} on {bytes} bytes");
-    let found = attach::found_disk(&mut read, superblock, placement, sizes, &layout, 512, 4096);
+    let found = attach::read_disk_state(&mut read, superblock, placement, sizes, &layout, 512, 4096);
     let Ok(disk) = found else { return };
     let mut engine = Resource::new("r0", Box::new(|bytes| bytes.fill(7)));
     engine.add_volume(0, 0);
-    let order = Order::Attach { volume: 0, disk: Box::new(disk), options: DiskOptions::default() };
-    engine.handle(Instant(1), Event::Admin { ticket: Ticket(1), order }, &mut Vec::new());
+    let command = AdminCommand::Attach { volume: 0, disk: Box::new(disk), options: DiskOptions::default() };
+    engine.handle(Instant(1), Event::Admin { ticket: CommandId(1), command }, &mut Vec::new());
 }

@@ -5,12 +5,12 @@
 //! that did not happen.
 
 mod honest;
+mod invariants;
 mod node;
-mod promises;
 mod script;
 
-use drbd_engine::admin::{Meeting, NetOptions, ReplicationProtocol, SizeWish};
-use drbd_engine::event::{Event, FrontOp, Order};
+use drbd_engine::admin::{ConnectParams, NetOptions, ReplicationProtocol, ResizeParams};
+use drbd_engine::event::{AdminCommand, Event, IoRequest};
 use drbd_format::wire::{BlockAck, BlockRequest, Command, Data, DataFlags, Packet, StateWord};
 use units::SectorRange;
 
@@ -26,7 +26,7 @@ const REPEATED_MAX: usize = 64;
 
 /// Runs the input as a script, then disconnects and checks that the node releases its buffers.
 pub fn run(input: &[u8]) {
-    play(input).wind_up();
+    play(input).shut_down();
 }
 
 fn play(input: &[u8]) -> Node {
@@ -35,19 +35,22 @@ fn play(input: &[u8]) -> Node {
     let mut peer = Peer::new(&mut script);
     let options = options(&mut script);
     let promotes = script.byte();
-    node.order(Order::Connect {
+    node.order(AdminCommand::Connect {
         local: ([127, 0, 0, 1], 1).into(),
         peer: ([127, 0, 0, 1], 2).into(),
         options,
-        meeting: Meeting { discard_my_data: promotes & 0x40 != 0, tentative: promotes & 0x80 != 0 },
+        connect_params: ConnectParams {
+            discard_my_data: promotes & 0x40 != 0,
+            tentative: promotes & 0x80 != 0,
+        },
     });
-    node.meet();
+    node.connect();
     for _ in 0..usize::from(script.byte()).min(HONEST_ROUNDS_MAX) {
         node.end_disk_operations();
-        node.be_honest(&mut peer);
+        node.answer_all(&mut peer);
     }
     if promotes & 1 != 0 {
-        node.order(Order::Primary { volume: 0, force: promotes & 2 != 0 });
+        node.order(AdminCommand::Primary { volume: 0, force: promotes & 2 != 0 });
     }
     while !script.is_over() {
         step(&mut node, &mut peer, &mut script);
@@ -77,7 +80,7 @@ fn step(node: &mut Node, peer: &mut Peer, script: &mut Script<'_>) {
     match script.byte() % 20 {
         0 | 1 => {
             node.end_disk_operations();
-            node.be_honest(peer);
+            node.answer_all(peer);
         }
         2 | 3 => node.answer_one(peer, None, script),
         4 | 5 => {
@@ -85,20 +88,20 @@ fn step(node: &mut Node, peer: &mut Peer, script: &mut Script<'_>) {
             node.answer_one(peer, lie, script);
         }
         6..=9 => {
-            let (on_meta, said) = invented(node, script);
-            node.say(on_meta, said);
+            let (on_meta, outgoing) = invented(node, script);
+            node.deliver(on_meta, outgoing);
         }
         10 => {
             let times = usize::from(script.byte()) % REPEATED_MAX;
-            let (on_meta, said) = invented(node, script);
+            let (on_meta, outgoing) = invented(node, script);
             for _ in 0..times {
-                node.say(on_meta, said.clone());
+                node.deliver(on_meta, outgoing.clone());
             }
         }
         11 => {
             let on_meta = script.byte() & 1 != 0;
             let bytes = script.bytes();
-            node.say_bytes(on_meta, bytes);
+            node.deliver_bytes(on_meta, bytes);
         }
         12 | 13 => {
             let (which, fails) = (script.byte(), script.byte() > 200);
@@ -112,8 +115,8 @@ fn step(node: &mut Node, peer: &mut Peer, script: &mut Script<'_>) {
         17 => node.order(order(script)),
         18 => {
             node.hang_up(script.byte());
-            peer.forget();
-            node.meet();
+            peer.reset_connection();
+            node.connect();
         }
         _ => match script.byte() % 5 {
             0 => node.end_handler(script.byte()),
@@ -125,40 +128,41 @@ fn step(node: &mut Node, peer: &mut Peer, script: &mut Script<'_>) {
     }
 }
 
-fn front_op(script: &mut Script<'_>) -> FrontOp {
+fn front_op(script: &mut Script<'_>) -> IoRequest {
     let range = SectorRange::new(script.sector(), u64::from(script.bytes_count() / 512).clamp(1, 2048));
     match script.byte() % 8 {
-        0 | 1 => FrontOp::Read(range),
-        2 => FrontOp::Flush,
-        3 => FrontOp::Discard(range),
-        4 => FrontOp::WriteZeroes { range, may_unmap: script.byte() & 1 == 0 },
-        5 => FrontOp::Write { range, fua: true },
-        _ => FrontOp::Write { range, fua: false },
+        0 | 1 => IoRequest::Read(range),
+        2 => IoRequest::Flush,
+        3 => IoRequest::Discard(range),
+        4 => IoRequest::WriteZeroes { range, may_unmap: script.byte() & 1 == 0 },
+        5 => IoRequest::Write { range, fua: true },
+        _ => IoRequest::Write { range, fua: false },
     }
 }
 
-fn order(script: &mut Script<'_>) -> Order {
+fn order(script: &mut Script<'_>) -> AdminCommand {
     let volume = 0;
     match script.byte() % 16 {
-        0 => Order::Primary { volume, force: true },
-        1 => Order::Secondary { volume },
-        2 => Order::Verify { volume, start_sector: Some(script.sector()), stop_sector: None },
-        3 => Order::Verify { volume, start_sector: None, stop_sector: Some(script.sector()) },
-        4 => Order::Invalidate { volume },
-        5 => Order::InvalidateRemote { volume },
-        6 => Order::PauseSync { volume, paused: true },
-        7 => Order::PauseSync { volume, paused: false },
-        8 => Order::Detach { volume },
-        9 => Order::ForceDetach { volume },
-        10 => Order::SuspendIo,
-        11 => Order::ResumeIo { volume },
-        12 if script.byte() & 1 == 0 => Order::GiveUp,
-        12 => Order::Outdate { volume },
-        13 => Order::NewCurrentUuid { volume, clear_bitmap: script.byte() & 1 == 0 },
-        14 => {
-            Order::Resize { volume, wish: SizeWish { size_sectors: script.sector(), ..SizeWish::default() } }
-        }
-        _ => Order::Disconnect { force: script.byte() & 1 == 0 },
+        0 => AdminCommand::Primary { volume, force: true },
+        1 => AdminCommand::Secondary { volume },
+        2 => AdminCommand::Verify { volume, start_sector: Some(script.sector()), stop_sector: None },
+        3 => AdminCommand::Verify { volume, start_sector: None, stop_sector: Some(script.sector()) },
+        4 => AdminCommand::Invalidate { volume },
+        5 => AdminCommand::InvalidateRemote { volume },
+        6 => AdminCommand::PauseSync { volume, paused: true },
+        7 => AdminCommand::PauseSync { volume, paused: false },
+        8 => AdminCommand::Detach { volume },
+        9 => AdminCommand::ForceDetach { volume },
+        10 => AdminCommand::SuspendIo,
+        11 => AdminCommand::ResumeIo { volume },
+        12 if script.byte() & 1 == 0 => AdminCommand::FailSuspendedIo,
+        12 => AdminCommand::Outdate { volume },
+        13 => AdminCommand::NewCurrentUuid { volume, clear_bitmap: script.byte() & 1 == 0 },
+        14 => AdminCommand::Resize {
+            volume,
+            resize_params: ResizeParams { size_sectors: script.sector(), ..ResizeParams::default() },
+        },
+        _ => AdminCommand::Disconnect { force: script.byte() & 1 == 0 },
     }
 }
 
@@ -169,7 +173,7 @@ fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
     let block_id = node.known_id(script.byte());
     let number = u32::from(script.byte());
     let ack = BlockAck { sector, block_id, blksize, seq_num: number };
-    let ask = BlockRequest { sector, block_id, blksize };
+    let request = BlockRequest { sector, block_id, blksize };
     let flags = DataFlags([256, 0, 128, 256 | 16, 256 | 32, 256 | 64, 256 | 1024, 4][number as usize % 8]);
     let data = Data { sector, block_id, seq_num: number, flags };
     let (low, high) = (script.byte(), script.byte());
@@ -198,12 +202,12 @@ fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
         Packet::DataReply(data),
         Packet::RsDataReply(data),
         Packet::Barrier { barrier: number },
-        Packet::DataRequest(ask),
-        Packet::RsDataRequest(ask),
-        Packet::RsThinReq(ask),
-        Packet::CsumRsRequest(ask),
-        Packet::OvRequest(ask),
-        Packet::OvReply(ask),
+        Packet::DataRequest(request),
+        Packet::RsDataRequest(request),
+        Packet::RsThinReq(request),
+        Packet::CsumRsRequest(request),
+        Packet::OvRequest(request),
+        Packet::OvReply(request),
         Packet::OutOfSync { sector, blksize },
         Packet::RsDeallocated { sector, blksize },
         Packet::Trim { data, size: blksize },

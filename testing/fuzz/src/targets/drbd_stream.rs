@@ -3,11 +3,11 @@
 
 use drbd_format::auth::Digest;
 use drbd_format::wire::{Agreed, PAYLOAD_BYTES_MAX};
-use drbd_node::{Incoming, Received};
+use drbd_node::{PacketDecoder, ReceivedPacket};
 
 /// The packets decoded from a stream, and whether decoding ended in an error. The error's details may depend
 /// on fragmentation.
-type Read = (Vec<Received>, bool);
+type Read = (Vec<ReceivedPacket>, bool);
 
 /// Checks that a stream decodes to the same packets however it is fragmented.
 pub fn run(input: &[u8]) {
@@ -20,7 +20,7 @@ pub fn run(input: &[u8]) {
 }
 
 fn read(stream: &[u8], agreed: Agreed, integrity: Option<Digest>, piece: impl Fn(usize) -> usize) -> Read {
-    let mut incoming = Incoming::new(agreed);
+    let mut incoming = PacketDecoder::new(agreed);
     incoming.integrity = integrity;
     let (mut packets, mut rest, mut turn) = (Vec::new(), stream, 0);
     while !rest.is_empty() {

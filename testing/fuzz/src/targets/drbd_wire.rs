@@ -21,14 +21,14 @@ pub fn run(input: &[u8]) {
         if let Ok(packet) = packet
             && payload_length <= agreed.bio_bytes_max() as usize
         {
-            again(&packet, &header, payload_length, &agreed);
+            check_round_trip(&packet, &header, payload_length, &agreed);
         }
         let Some((_, rest)) = rest.split_at_checked(payload_length) else { return };
         bytes = rest;
     }
 }
 
-fn again(packet: &Packet, header: &Header, payload_length: usize, agreed: &Agreed) {
+fn check_round_trip(packet: &Packet, header: &Header, payload_length: usize, agreed: &Agreed) {
     let mut written = Vec::new();
     packet.encode(header.volume, payload_length, agreed, &mut written);
     let (second, header_bytes) =

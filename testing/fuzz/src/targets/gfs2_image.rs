@@ -8,10 +8,12 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use block::Device;
-use gfs2_format::group_plan::{GROUP_MIB_MAX, Stripe};
-use gfs2_format::resource_group::GroupHeader;
+use gfs2_format::resource_group::RgrpHeader;
+use gfs2_format::rgrp_plan::{GROUP_MIB_MAX, Stripe};
 use gfs2_format::{BlockKind, BlockSize};
-use gfs2_fs::{Error, FileSystem, FileType, Namespace, NewInode, Options, QuotaMode, Renaming, Setting};
+use gfs2_fs::{
+    Error, FileSystem, FileType, Namespace, NewInode, Options, QuotaMode, RenameMode, SetXattrMode,
+};
 use gfs2_tools::make::{Image, NewFileSystem};
 use gfs2_tools::show;
 use zerocopy::{FromBytes, IntoBytes};
@@ -21,7 +23,7 @@ const BLOCKS: usize = 16 << 10;
 
 /// Maximum number of directory entries visited per input, so that a cycle in the metadata cannot hang the
 /// walk.
-const LOOKS_MAX: u32 = 400;
+const VISITS_MAX: u32 = 400;
 
 struct Template {
     bytes: Vec<u8>,
@@ -157,7 +159,7 @@ fn fill(fs: &FileSystem) -> Result<(), Error> {
     let file = fs.create(root, b"file", &new(FileType::Regular, b""))?.ino;
     fs.write(file, 0, b"stuffed")?;
     for (name, bytes) in [("small", 10), ("large", 3000)] {
-        fs.set_xattr(file, Namespace::User, name.as_bytes(), &vec![3; bytes], Setting::Any)?;
+        fs.set_xattr(file, Namespace::User, name.as_bytes(), &vec![3; bytes], SetXattrMode::Any)?;
     }
     fs.create(root, b"link", &new(FileType::Symlink, b"file"))?;
     fs.unlink(large, b"a name that takes some room 7", false)?;
@@ -186,36 +188,36 @@ pub fn run(input: &[u8]) {
         let block = template.metadata[number(0) % template.metadata.len()];
         let place = number(2) % (BLOCK_BYTES - 3);
         disk.write_at(&change[4..8], (block + place) as u64).expect("inside");
-        seal(&disk, block as u64);
+        fix_checksum(&disk, block as u64);
         // A read error is an acceptable result.
         let _ = show(&disk, Some(&(block / BLOCK_BYTES).to_string())).map(|page| page.text());
     }
     let Ok(fs) = FileSystem::open(Box::new(disk), &options()) else { return };
-    let mut looks = LOOKS_MAX;
-    let _ = fs.root().and_then(|root| look(&fs, root, &mut looks));
+    let mut visits_left = VISITS_MAX;
+    let _ = fs.root().and_then(|root| walk(&fs, root, &mut visits_left));
     let _ = change(&fs);
     let _ = fs.close();
 }
 
 /// Recomputes a resource group header's checksum, which would otherwise reject the corruption immediately.
-fn seal(disk: &Disk, block: u64) {
+fn fix_checksum(disk: &Disk, block: u64) {
     let mut bytes = [0; BLOCK_BYTES];
     disk.read_at(&mut bytes, block).expect("inside");
     if BlockKind::of(&bytes) != Some(BlockKind::ResourceGroup) {
         return;
     }
-    if let Ok((header, _)) = GroupHeader::mut_from_prefix(&mut bytes) {
+    if let Ok((header, _)) = RgrpHeader::mut_from_prefix(&mut bytes) {
         header.crc = header.checksum().into();
         disk.write_at(header.as_bytes(), block).expect("inside");
     }
 }
 
-fn look(fs: &FileSystem, dir: u64, looks: &mut u32) -> Result<(), Error> {
+fn walk(fs: &FileSystem, dir: u64, visits_left: &mut u32) -> Result<(), Error> {
     for entry in fs.list(dir, 0, usize::MAX)? {
-        if *looks == 0 {
+        if *visits_left == 0 {
             return Ok(());
         }
-        *looks -= 1;
+        *visits_left -= 1;
         let Ok(inode) = fs.attributes(entry.ino) else { continue };
         for name in fs.xattr_names(entry.ino).unwrap_or_default() {
             if let Some((space, name)) = Namespace::split(&name) {
@@ -224,7 +226,7 @@ fn look(fs: &FileSystem, dir: u64, looks: &mut u32) -> Result<(), Error> {
         }
         match inode.file_type() {
             Some(FileType::Directory) if !matches!(&entry.name[..], b"." | b"..") => {
-                let _ = look(fs, entry.ino, looks);
+                let _ = walk(fs, entry.ino, visits_left);
             }
             Some(FileType::Symlink) => drop(fs.read_link(entry.ino)),
             _ => drop(fs.read(entry.ino, inode.size.saturating_sub(5000), &mut [0; 6000])),
@@ -237,15 +239,15 @@ fn change(fs: &FileSystem) -> Result<(), Error> {
     let root = fs.root()?;
     let made = fs.create(root, b"new", &new(FileType::Regular, b""))?;
     fs.write(made.ino, 70_000, &[5; 9000])?;
-    fs.set_xattr(made.ino, Namespace::User, b"x", &[1; 2000], Setting::Any)?;
+    fs.set_xattr(made.ino, Namespace::User, b"x", &[1; 2000], SetXattrMode::Any)?;
     let large = fs.lookup(root, b"large")?.ino;
-    let _ = fs.rename((root, b"new"), (large, b"a name that takes some room 9"), Renaming::Replace);
+    let _ = fs.rename((root, b"new"), (large, b"a name that takes some room 9"), RenameMode::Replace);
     for name in [&b"deep"[..], b"file"] {
         if let Ok((ino, true)) = fs.unlink(root, name, false) {
-            let _ = fs.free(ino);
+            let _ = fs.delete_unlinked(ino);
         }
     }
-    let left = fs.next_nameless().ok().flatten();
-    left.into_iter().flatten().for_each(|ino| drop(fs.free(ino)));
+    let left = fs.scan_next_rgrp_for_unlinked().ok().flatten();
+    left.into_iter().flatten().for_each(|ino| drop(fs.delete_unlinked(ino)));
     fs.sync_quotas()
 }

@@ -34,7 +34,7 @@ pub fn run(input: &[u8]) {
             let _ = lease::Statement::take(&mut from.clone());
             let Ok(compound) = lease::Compound::read(&mut from) else { return };
             for (_, request, _) in compound.deferred.0.iter().flat_map(|deferred| deferred.unpack()) {
-                assert!(request.reach().is_none_or(|reach| reach.inodes().count() > 0));
+                assert!(request.footprint().is_none_or(|reach| reach.inodes().count() > 0));
             }
         }
         program::HANDSHAKE => dictionary(SetVolume::read(&mut from).map(|request| request.dict)),

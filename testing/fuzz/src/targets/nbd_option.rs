@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 
 use block::Buffer;
 use front::nbd::{Export, NbdServer};
-use front::{Access, Front, Op};
+use front::{Access, Frontend, Op};
 
 /// The size of the export, small enough that mutations produce ranges beyond it.
 const EXPORT_BYTES: u64 = 1 << 20;
@@ -75,7 +75,7 @@ fn answer_all(server: &mut NbdServer) -> usize {
             };
             server.complete(request.id, Ok(data));
         }
-        server.send_answers();
+        server.send_replies();
     }
 }
 

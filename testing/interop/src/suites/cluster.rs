@@ -20,7 +20,7 @@ const COROSYNC: &[Need] = &[Need::All(NEEDS), Need::Program("corosync")];
 const PACEMAKER: &[Need] = &[Need::All(COROSYNC), Need::Program("pacemakerd")];
 
 /// The site that the previous scenario left running, and its cluster stack.
-type Stage = Option<(Stack, Site)>;
+type CachedSite = Option<(Stack, Site)>;
 
 macro_rules! breaks {
     ($name:literal, $quick:literal) => {
@@ -32,7 +32,7 @@ macro_rules! breaks {
 }
 
 /// The scenario names match those in [`FAULTS`].
-const SCENARIOS: &[Scenario<Stage>] = &[
+const SCENARIOS: &[Scenario<CachedSite>] = &[
     breaks!("power-cut", true),
     breaks!("killed-server", false),
     breaks!("partition", false),
@@ -57,7 +57,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
         name: "configuration-survives-any-node",
         quick: true,
         needs: NEEDS,
-        run: |stage| on(stage, Stack::Ours, |site| site.remembers()),
+        run: |stage| with_site(stage, Stack::Ours, |site| site.check_configuration_survives()),
     },
     breaks!("own-agents-power-cut", false, "power-cut", Stack::OursAlone, NEEDS),
     breaks!("own-agents-web-server-killed", false, "web-server-killed", Stack::OursAlone, NEEDS),
@@ -69,7 +69,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
         quick: false,
         needs: PACEMAKER,
         run: |stage| {
-            let gap = on(stage, Stack::Pacemaker, |site| site.changes_hands())?;
+            let gap = with_site(stage, Stack::Pacemaker, |site| site.hand_over_and_back())?;
             anyhow::ensure!(gap.as_millis() < 1000, "nothing was acknowledged for {gap:?}");
             Ok(())
         },
@@ -85,22 +85,23 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(None))
 }
 
-fn breaks(stage: &mut Stage, stack: Stack, name: &str) -> anyhow::Result<()> {
+fn breaks(cached: &mut CachedSite, stack: Stack, name: &str) -> anyhow::Result<()> {
     let fault = FAULTS.iter().find(|fault| fault.name == name).context("there is no such fault")?;
-    let gap = on(stage, stack, |site| site.survives(fault))?;
+    let gap = with_site(cached, stack, |site| site.survives(fault))?;
     println!("    {:.2} s without an acknowledgement", gap.as_secs_f64());
     Ok(())
 }
 
 /// Runs `act` on a site with the given stack, reusing the cached one if possible. A site on which a scenario
 /// failed is discarded.
-fn on<T>(stage: &mut Stage, stack: Stack, act: impl FnOnce(&Site) -> T) -> anyhow::Result<T> {
+fn with_site<T>(cached: &mut CachedSite, stack: Stack, act: impl FnOnce(&Site) -> T) -> anyhow::Result<T> {
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let left = stage.take().filter(|(theirs, _)| *theirs == stack);
+        let left = cached.take().filter(|(theirs, _)| *theirs == stack);
         let site = left.map_or_else(|| Site::up("site", stack), |(_, site)| site);
         (act(&site), site)
     }));
-    let (value, site) = result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
-    *stage = Some((stack, site));
+    let (value, site) =
+        result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
+    *cached = Some((stack, site));
     Ok(value)
 }

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::lockstep;
 use crate::loop_device::LoopDevice;
-use crate::program::output;
 use crate::scenario::{self, Need, Scenario, Selection};
+use crate::subprocess::output;
 
 /// The disk sizes to test: small ones, whole MiB and GiB, one that does not fill a bitmap word, and some just
 /// off a 4 KiB boundary.
@@ -45,15 +45,15 @@ struct Disk {
 }
 
 impl Disk {
-    fn new(folder: &Path, name: &str, bytes: u64) -> anyhow::Result<Self> {
-        let file = folder.join(name);
+    fn new(directory: &Path, name: &str, bytes: u64) -> anyhow::Result<Self> {
+        let file = directory.join(name);
         File::create(&file)?.set_len(bytes)?;
         Ok(Self { device: LoopDevice::bind(&file)?, file })
     }
 
-    fn drbdmeta(&self, words: &[&str]) -> anyhow::Result<String> {
+    fn drbdmeta(&self, args: &[&str]) -> anyhow::Result<String> {
         let disk = ["--force", "0", "v08", self.device.path(), "internal"];
-        output(Command::new("drbdmeta").args(disk).args(words))
+        output(Command::new("drbdmeta").args(disk).args(args))
     }
 
     /// Runs Lockstep's drbdadm with a configuration that uses this disk.
@@ -101,10 +101,10 @@ fn comparable(dump: &str) -> String {
 }
 
 /// Checks that both tools create identical metadata, apart from the random device UUID.
-fn same_bytes(folder: &mut TempDir) -> anyhow::Result<()> {
+fn same_bytes(directory: &mut TempDir) -> anyhow::Result<()> {
     for &bytes in DISK_BYTES {
-        let theirs = Disk::new(folder.path(), "theirs", bytes)?;
-        let ours = Disk::new(folder.path(), "ours", bytes)?;
+        let theirs = Disk::new(directory.path(), "theirs", bytes)?;
+        let ours = Disk::new(directory.path(), "ours", bytes)?;
         theirs.drbdmeta(&["create-md"])?;
         ours.drbdadm("create-md")?;
         let dump = theirs.drbdmeta(&["dump-md"])?;
@@ -127,9 +127,9 @@ fn same_bytes(folder: &mut TempDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn drbdmeta_reads_ours(folder: &mut TempDir) -> anyhow::Result<()> {
+fn drbdmeta_reads_ours(directory: &mut TempDir) -> anyhow::Result<()> {
     for &bytes in DISK_BYTES {
-        let disk = Disk::new(folder.path(), "ours", bytes)?;
+        let disk = Disk::new(directory.path(), "ours", bytes)?;
         disk.drbdadm("create-md")?;
         let theirs = disk.drbdmeta(&["dump-md"]).with_context(|| format!("disk of {bytes} bytes"))?;
         let ours = disk.drbdadm("dump-md")?;
@@ -141,9 +141,9 @@ fn drbdmeta_reads_ours(folder: &mut TempDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn we_read_drbdmetas(folder: &mut TempDir) -> anyhow::Result<()> {
+fn we_read_drbdmetas(directory: &mut TempDir) -> anyhow::Result<()> {
     for &bytes in DISK_BYTES {
-        let disk = Disk::new(folder.path(), "theirs", bytes)?;
+        let disk = Disk::new(directory.path(), "theirs", bytes)?;
         disk.drbdmeta(&["create-md"])?;
         let theirs = disk.drbdmeta(&["dump-md"])?;
         let ours = disk.drbdadm("dump-md").with_context(|| format!("disk of {bytes} bytes"))?;

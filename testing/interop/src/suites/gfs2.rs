@@ -10,14 +10,14 @@ mod mounts;
 mod power;
 mod quotas;
 mod stage;
-mod totals;
+mod statfs;
 mod turns;
 
 use crate::scenario::{self, Need, Scenario, Selection};
 use crate::uml::{KERNEL, Segment};
 
-use stage::{Maker, Stage};
-use turns::{Medium, alternate};
+use stage::{Implementation, Stage};
+use turns::{Setup, alternate};
 
 const NEEDS: &[Need] = &[
     Need::Personality("mount.gfs2"),
@@ -48,32 +48,33 @@ const fn needing(needs: &'static [Need], scenario: Scenario<Stage>) -> Scenario<
     Scenario { needs, ..scenario }
 }
 
-const PLAIN: Medium = Medium { made: "-J 8", mounted: "" };
+const PLAIN: Setup = Setup { mkfs_options: "-J 8", mount_options: "" };
 
 /// A file system made for two `lock_dlm` nodes, but mounted by one with `lock_nolock`.
-const CLUSTERS: Medium = Medium { made: "-J 8 -j 2 -p lock_dlm -t pcmk:g", mounted: "lockproto=lock_nolock" };
+const CLUSTERED: Setup =
+    Setup { mkfs_options: "-J 8 -j 2 -p lock_dlm -t pcmk:g", mount_options: "lockproto=lock_nolock" };
 
 const SCENARIOS: &[Scenario<Stage>] = &[
-    quick("filled-by-the-kernel", |s| images::filled_by(s, Maker::Kernel, 4096)),
-    scenario("filled-by-the-kernel-2048", |s| images::filled_by(s, Maker::Kernel, 2048)),
-    scenario("filled-by-the-kernel-1024", |s| images::filled_by(s, Maker::Kernel, 1024)),
-    scenario("filled-by-the-kernel-512", |s| images::filled_by(s, Maker::Kernel, 512)),
-    scenario("filled-by-us", |s| images::filled_by(s, Maker::Ours, 4096)),
-    scenario("filled-by-us-2048", |s| images::filled_by(s, Maker::Ours, 2048)),
-    scenario("filled-by-us-1024", |s| images::filled_by(s, Maker::Ours, 1024)),
-    scenario("filled-by-us-512", |s| images::filled_by(s, Maker::Ours, 512)),
+    quick("filled-by-the-kernel", |s| images::filled_by(s, Implementation::Kernel, 4096)),
+    scenario("filled-by-the-kernel-2048", |s| images::filled_by(s, Implementation::Kernel, 2048)),
+    scenario("filled-by-the-kernel-1024", |s| images::filled_by(s, Implementation::Kernel, 1024)),
+    scenario("filled-by-the-kernel-512", |s| images::filled_by(s, Implementation::Kernel, 512)),
+    scenario("filled-by-us", |s| images::filled_by(s, Implementation::Ours, 4096)),
+    scenario("filled-by-us-2048", |s| images::filled_by(s, Implementation::Ours, 2048)),
+    scenario("filled-by-us-1024", |s| images::filled_by(s, Implementation::Ours, 1024)),
+    scenario("filled-by-us-512", |s| images::filled_by(s, Implementation::Ours, 512)),
     quick("in-turns", |s| alternate(s, 1, PLAIN, 4)),
     scenario("in-turns-for-long", |s| alternate(s, 2, PLAIN, 30)),
-    scenario("in-turns-2048", |s| alternate(s, 3, Medium { made: "-J 8 -b 2048", ..PLAIN }, 10)),
-    scenario("in-turns-1024", |s| alternate(s, 4, Medium { made: "-J 8 -b 1024", ..PLAIN }, 10)),
-    scenario("in-turns-512", |s| alternate(s, 5, Medium { made: "-J 8 -b 512", ..PLAIN }, 10)),
-    scenario("in-turns-with-quotas", |s| alternate(s, 6, Medium { mounted: "quota=on", ..PLAIN }, 10)),
-    scenario("in-turns-on-a-clusters-disk", |s| alternate(s, 7, CLUSTERS, 10)),
-    quick("the-kernel-loses-power", |s| power::cut_short(s, Maker::Kernel, 11, 300, "")),
-    scenario("the-kernel-loses-power-later", |s| power::cut_short(s, Maker::Kernel, 12, 4_000, "")),
+    scenario("in-turns-2048", |s| alternate(s, 3, Setup { mkfs_options: "-J 8 -b 2048", ..PLAIN }, 10)),
+    scenario("in-turns-1024", |s| alternate(s, 4, Setup { mkfs_options: "-J 8 -b 1024", ..PLAIN }, 10)),
+    scenario("in-turns-512", |s| alternate(s, 5, Setup { mkfs_options: "-J 8 -b 512", ..PLAIN }, 10)),
+    scenario("in-turns-with-quotas", |s| alternate(s, 6, Setup { mount_options: "quota=on", ..PLAIN }, 10)),
+    scenario("in-turns-on-a-clusters-disk", |s| alternate(s, 7, CLUSTERED, 10)),
+    quick("the-kernel-loses-power", |s| power::cut_short(s, Implementation::Kernel, 11, 300, "")),
+    scenario("the-kernel-loses-power-later", |s| power::cut_short(s, Implementation::Kernel, 12, 4_000, "")),
     scenario("two-nodes-lose-power", cluster::both_lose_power),
-    quick("we-lose-power", |s| power::cut_short(s, Maker::Ours, 13, 300, "")),
-    scenario("we-lose-power-later", |s| power::cut_short(s, Maker::Ours, 14, 4_000, "")),
+    quick("we-lose-power", |s| power::cut_short(s, Implementation::Ours, 13, 300, "")),
+    scenario("we-lose-power-later", |s| power::cut_short(s, Implementation::Ours, 14, 4_000, "")),
     scenario("full-of-data", |s| full::filled_with(s, "dd if=/dev/zero of=$top/full/data bs=64k conv=fsync")),
     scenario("full-of-small-files", |s| {
         full::filled_with(s, "i=0; while echo $i >$top/full/$i; do i=$((i + 1)); done")
@@ -81,18 +82,18 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario("full-of-directories", |s| full::filled_with(s, "cd $top/full; seq 20000 | xargs mkdir; cd /")),
     quick("grown-alike", grow::grown_alike),
     scenario("journals-added", grow::journals_added),
-    scenario("our-limit", |s| quotas::limit_holds(s, Maker::Ours)),
+    scenario("our-limit", |s| quotas::limit_holds(s, Implementation::Ours)),
     needing(
         &[Need::All(NEEDS), Need::Program("setquota")],
-        scenario("the-kernels-limit", |s| quotas::limit_holds(s, Maker::Kernel)),
+        scenario("the-kernels-limit", |s| quotas::limit_holds(s, Implementation::Kernel)),
     ),
     scenario("a-copy-while-frozen", freeze::copied),
-    scenario("totals", totals::same_after_the_same_work),
+    scenario("totals", statfs::same_after_the_same_work),
     quick("the-tutorials-line", mounts::by_fstab),
     quick("remounted", mounts::remounted),
     scenario("mistakes", mounts::refused),
-    scenario("the-kernels-journal-is-dirty", |s| mounts::with_a_dirty_journal(s, Maker::Kernel)),
-    scenario("our-journal-is-dirty", |s| mounts::with_a_dirty_journal(s, Maker::Ours)),
+    scenario("the-kernels-journal-is-dirty", |s| mounts::with_a_dirty_journal(s, Implementation::Kernel)),
+    scenario("our-journal-is-dirty", |s| mounts::with_a_dirty_journal(s, Implementation::Ours)),
     needing(
         &[Need::All(NEEDS), Need::Path("/usr/lib/ocf/resource.d/heartbeat/Filesystem")],
         scenario("the-clusters-agent", mounts::by_agent),
@@ -100,7 +101,7 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario("a-bit-of-a-journal", flips::journal),
     scenario("a-bit-of-the-superblock", |s| flips::survived(s, &flips::SUPERBLOCK)),
     scenario("a-bit-of-the-group-index", |s| flips::survived(s, &flips::GROUP_INDEX)),
-    scenario("a-bit-of-the-totals", |s| flips::survived(s, &flips::TOTALS)),
+    scenario("a-bit-of-the-totals", |s| flips::survived(s, &flips::STATFS_CHANGE)),
     scenario("a-bit-of-the-quota-changes", |s| flips::survived(s, &flips::QUOTA_CHANGES)),
     scenario("a-bit-of-the-quotas", |s| flips::survived(s, &flips::QUOTAS)),
     scenario("a-bit-of-a-group", |s| flips::survived(s, &flips::GROUP)),

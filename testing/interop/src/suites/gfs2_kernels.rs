@@ -11,10 +11,10 @@ use anyhow::{Context, bail, ensure};
 use history::{Event, Kind, check, counter};
 use tempfile::TempDir;
 
-use crate::program::output;
+use crate::drbd_node::DrbdNode;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::subprocess::output;
+use crate::tutorial::Host;
 use crate::uml::{KERNEL, MAILBOX, Node, Segment};
 
 const NEEDS: &[Need] = &[
@@ -38,12 +38,17 @@ const CALIBRATION: Duration = Duration::from_millis(200);
 
 macro_rules! kind {
     ($name:literal, $quick:literal, $kind:ident, $differs:expr) => {
-        Scenario { name: $name, quick: $quick, needs: NEEDS, run: |table| table.judge(Kind::$kind, $differs) }
+        Scenario {
+            name: $name,
+            quick: $quick,
+            needs: NEEDS,
+            run: |table| table.run_workload(Kind::$kind, $differs),
+        }
     };
 }
 
 /// One scenario per workload, each with its known violation of linearizability, if any.
-const SCENARIOS: &[Scenario<Table>] = &[
+const SCENARIOS: &[Scenario<KernelCluster>] = &[
     kind!("data", true, Data, None),
     kind!("mapped", false, Mapped, None),
     // The kernel reads the file's size before it takes the glock.
@@ -59,11 +64,11 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         return scenario::run(SCENARIOS, selection, || bail!("not root"));
     }
     let segment = Segment::enter()?;
-    scenario::run(SCENARIOS, selection, || Table::new(&segment))
+    scenario::run(SCENARIOS, selection, || KernelCluster::new(&segment))
 }
 
 /// A two-node Corosync cluster of kernel nodes with a shared disk.
-struct Table {
+struct KernelCluster {
     nodes: Vec<Node>,
     folder: TempDir,
     khz: u64,
@@ -72,7 +77,7 @@ struct Table {
 /// Generates corosync.conf for the two servers of the Pacemaker tutorial.
 fn configuration() -> String {
     let nodes: String = (1..)
-        .zip(Seat::ALL)
+        .zip(Host::ALL)
         .map(|(id, seat)| {
             format!(
                 "  node {{\n    name: {}\n    nodeid: {id}\n    ring0_addr: {}\n  }}\n",
@@ -88,18 +93,18 @@ fn configuration() -> String {
     )
 }
 
-impl Table {
+impl KernelCluster {
     fn new(segment: &Segment) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let disk = folder.path().join("disk");
+        let directory = tempfile::tempdir()?;
+        let disk = directory.path().join("disk");
         File::create(&disk)?.set_len(DISK_BYTES)?;
-        let boot = |seat: Seat| {
-            let place = folder.path().join(seat.name());
-            fs::create_dir(&place)?;
-            Node::boot(segment, seat, &place, &disk)
+        let boot = |seat: Host| {
+            let node_directory = directory.path().join(seat.name());
+            fs::create_dir(&node_directory)?;
+            Node::boot(segment, seat, &node_directory, &disk)
         };
         let mut nodes = std::thread::scope(|scope| {
-            let nodes = Seat::ALL.map(|seat| scope.spawn(move || boot(seat)));
+            let nodes = Host::ALL.map(|seat| scope.spawn(move || boot(seat)));
             nodes
                 .into_iter()
                 .map(|node| node.join().expect("the thread does not panic"))
@@ -122,12 +127,12 @@ impl Table {
         on_all(&mut nodes, |_| {
             "for try in $(seq 300); do [ $(corosync-quorumtool -l | grep -c drbd) = 2 ] && exit 0; sleep 0.1; done; exit 1".to_owned()
         })?;
-        Ok(Self { nodes, folder, khz: counter::khz(CALIBRATION) })
+        Ok(Self { nodes, folder: directory, khz: counter::khz(CALIBRATION) })
     }
 
     /// Runs one workload on both nodes and checks its history. `differs` describes a known violation, which
     /// is printed instead of failing.
-    fn judge(&mut self, kind: Kind, differs: Option<&str>) -> anyhow::Result<()> {
+    fn run_workload(&mut self, kind: Kind, differs: Option<&str>) -> anyhow::Result<()> {
         let interop = std::env::current_exe()?;
         let interop = interop.display();
         self.nodes[0].run("mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t pacemaker:pcmk /dev/ubda")?;
@@ -145,9 +150,9 @@ impl Table {
         ensure!(begun.elapsed() > Duration::from_millis(WORK_MS), "the workers exited early");
         on_all(&mut self.nodes, |_| "umount /clustered".to_owned())?;
         let mut events: Vec<Event> = Vec::new();
-        for seat in Seat::ALL {
-            let said = fs::read_to_string(self.folder.path().join(seat.name()).join(&name))?;
-            for line in said.lines() {
+        for seat in Host::ALL {
+            let log = fs::read_to_string(self.folder.path().join(seat.name()).join(&name))?;
+            for line in log.lines() {
                 events.push(serde_json::from_str(line).with_context(|| line.to_owned())?);
             }
         }

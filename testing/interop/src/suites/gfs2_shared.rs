@@ -14,7 +14,7 @@ use crate::uml::KERNEL;
 use faults::FAULTS;
 
 pub use faults::{Fault, NOTHING};
-pub use stage::{Course, Stage};
+pub use stage::{Stage, TestPlan};
 
 const NEEDS: &[Need] = &[
     Need::Root,
@@ -31,7 +31,7 @@ const ALL: &[Kind] = &[Kind::Data, Kind::Mapped, Kind::Log, Kind::Names, Kind::L
 
 /// The cluster and kernel reader that a scenario can reuse from the previous one.
 #[derive(Default)]
-struct Left {
+struct Reusable {
     stage: Option<Stage>,
     reader: Option<KernelReader>,
 }
@@ -43,7 +43,7 @@ macro_rules! together {
             name: $name,
             quick: $quick,
             needs: NEEDS,
-            run: |left| on(left, &Course { nodes: $nodes, kinds: $kinds, fault: &NOTHING }),
+            run: |left| run_scenario(left, &TestPlan { nodes: $nodes, kinds: $kinds, fault: &NOTHING }),
         }
     };
 }
@@ -61,13 +61,13 @@ macro_rules! breaks {
             run: |left| {
                 let fault = FAULTS.iter().find(|fault| $name.starts_with(fault.name));
                 let fault = fault.ok_or_else(|| anyhow::anyhow!("there is no such fault"))?;
-                on(left, &Course { nodes: $nodes, kinds: $kinds, fault })
+                run_scenario(left, &TestPlan { nodes: $nodes, kinds: $kinds, fault })
             },
         }
     };
 }
 
-const SCENARIOS: &[Scenario<Left>] = &[
+const SCENARIOS: &[Scenario<Reusable>] = &[
     together!("data", true, 2, &[Kind::Data]),
     together!("mapped", true, 2, &[Kind::Mapped]),
     together!("log", false, 2, &[Kind::Log]),
@@ -108,18 +108,19 @@ const SCENARIOS: &[Scenario<Left>] = &[
 
 /// Runs the selected scenarios of the `gfs2-shared` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
-    scenario::run(SCENARIOS, selection, || Ok(Left::default()))
+    scenario::run(SCENARIOS, selection, || Ok(Reusable::default()))
 }
 
 /// Runs one scenario. Its cluster is kept for the next scenario only if it passes.
-fn on(left: &mut Left, course: &Course) -> anyhow::Result<()> {
+fn run_scenario(left: &mut Reusable, course: &TestPlan) -> anyhow::Result<()> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let stage = left.stage.take().filter(|stage| stage.is_for(course));
         let stage = stage.unwrap_or_else(|| Stage::up(course));
         (stage.run(course), stage)
     }));
-    let (summary, stage) = result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
-    let summary = summary.inspect_err(|_| stage.tell())?;
+    let (summary, stage) =
+        result.map_err(|_| anyhow::anyhow!("the scenario panicked; see the message above"))?;
+    let summary = summary.inspect_err(|_| stage.print_logs())?;
     println!("    {} operations, {} with unknown outcome", summary.done, summary.unknown);
     let reader = match &mut left.reader {
         Some(reader) => reader,

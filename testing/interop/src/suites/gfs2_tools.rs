@@ -14,8 +14,8 @@ use tempfile::TempDir;
 
 use crate::lockstep;
 use crate::loop_device::LoopDevice;
-use crate::program::{finish, output};
 use crate::scenario::{self, Need, Scenario, Selection};
+use crate::subprocess::{finish, output};
 use crate::uml::Segment;
 
 const MKFS: &str = "mkfs.gfs2";
@@ -30,7 +30,7 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
         name: "mkfs-words",
         quick: true,
         needs: &[Need::Program(MKFS), Need::Personality(MKFS)],
-        run: mkfs_words,
+        run: mkfs_output,
     },
     Scenario {
         name: "mkfs-fsck",
@@ -42,13 +42,13 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
         name: "tunegfs2-words",
         quick: true,
         needs: &[Need::Program(TUNE), Need::Personality(TUNE)],
-        run: tunegfs2_words,
+        run: tunegfs2_output,
     },
     Scenario {
         name: "grow-and-jadd-words",
         quick: true,
         needs: &[Need::Program("gfs2_grow"), Need::Personality("gfs2_grow")],
-        run: of_nothing_mounted,
+        run: grow_and_jadd_output,
     },
     Scenario { name: "quota-and-freeze", quick: true, needs: MOUNTS, run: quota_and_freeze },
     Scenario {
@@ -224,7 +224,7 @@ const JADD_LINES: &[&str] = &[
 ];
 
 /// Creates the files `image`, `empty` and `link` in one implementation's working directory.
-fn furnish(folder: &Path) -> anyhow::Result<()> {
+fn create_files(folder: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder)?;
     for (name, bytes) in [("image", 200 << 20), ("empty", 0)] {
         File::create(folder.join(name))?.set_len(bytes)?;
@@ -237,7 +237,7 @@ fn furnish(folder: &Path) -> anyhow::Result<()> {
 
 /// Runs a command with the arguments `line` and the input `typed`, and returns its output and exit status as
 /// one text.
-fn said(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow::Result<String> {
+fn transcript(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow::Result<String> {
     command.args(line.split_whitespace()).current_dir(folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = command.spawn()?;
@@ -246,34 +246,34 @@ fn said(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow:
     let output = program.wait_with_output()?;
     let [stdout, stderr] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    let said = format!("{stdout}-- stderr\n{stderr}-- {}\n", output.status);
-    Ok(said.replace(&folder.display().to_string(), "FOLDER"))
+    let combined = format!("{stdout}-- stderr\n{stderr}-- {}\n", output.status);
+    Ok(combined.replace(&folder.display().to_string(), "FOLDER"))
 }
 
 /// Runs the same command line with gfs2-utils and with Lockstep, and requires identical output and status.
 fn compare(folder: &TempDir, program: &str, line: &str, typed: &str) -> anyhow::Result<()> {
     let mut original = Command::new(format!("/usr/sbin/{program}"));
     original.arg0(program);
-    let theirs = said(original, &folder.path().join("theirs"), line, typed)?;
-    let ours = said(lockstep::personality(program), &folder.path().join("ours"), line, typed)?;
+    let theirs = transcript(original, &folder.path().join("theirs"), line, typed)?;
+    let ours = transcript(lockstep::personality(program), &folder.path().join("ours"), line, typed)?;
     ensure!(theirs == ours, "{program} {line}: the original says\n{theirs}\nand ours\n{ours}");
     Ok(())
 }
 
-fn mkfs_words(folder: &mut TempDir) -> anyhow::Result<()> {
+fn mkfs_output(folder: &mut TempDir) -> anyhow::Result<()> {
     const UUID: &str = "-U 11111111-2222-3333-4444-555555555555";
     for (typed, line) in MKFS_LINES {
         for side in ["theirs", "ours"] {
-            furnish(&folder.path().join(side))?;
+            create_files(&folder.path().join(side))?;
         }
         compare(folder, MKFS, &format!("{UUID} {line}"), typed)?;
     }
     compare(folder, MKFS, "-O -p lock_nolock -U nonsense image", "")
 }
 
-fn of_nothing_mounted(folder: &mut TempDir) -> anyhow::Result<()> {
+fn grow_and_jadd_output(folder: &mut TempDir) -> anyhow::Result<()> {
     for side in ["theirs", "ours"] {
-        furnish(&folder.path().join(side))?;
+        create_files(&folder.path().join(side))?;
         std::fs::create_dir(folder.path().join(side).join("folder"))?;
     }
     let lines = GROW_LINES.iter().map(|line| ("gfs2_grow", line));
@@ -305,10 +305,10 @@ fn superblock(folder: &Path) -> anyhow::Result<[u8; SUPERBLOCK_BYTES]> {
     Ok(bytes)
 }
 
-fn tunegfs2_words(folder: &mut TempDir) -> anyhow::Result<()> {
+fn tunegfs2_output(folder: &mut TempDir) -> anyhow::Result<()> {
     let [theirs, ours] = ["theirs", "ours"].map(|side| folder.path().join(side));
-    furnish(&theirs)?;
-    furnish(&ours)?;
+    create_files(&theirs)?;
+    create_files(&ours)?;
     let image = theirs.join("image");
     output(
         lockstep::personality(MKFS)
@@ -375,7 +375,7 @@ fn image(folder: &TempDir) -> anyhow::Result<PathBuf> {
 }
 
 /// Checks that `fsck.gfs2 -n` finds no errors. `when` labels the failure message.
-fn is_whole(image: &Path, when: &str) -> anyhow::Result<()> {
+fn fsck(image: &Path, when: &str) -> anyhow::Result<()> {
     let found = output(Command::new("/usr/sbin/fsck.gfs2").arg("-nq").arg(image))?;
     ensure!(found.is_empty(), "{when}: fsck.gfs2 says\n{found}");
     Ok(())
@@ -383,15 +383,15 @@ fn is_whole(image: &Path, when: &str) -> anyhow::Result<()> {
 
 /// Runs a bash script that mounts a new file system, then checks the result with fsck.gfs2.
 fn script(folder: &mut TempDir, script: &str) -> anyhow::Result<()> {
-    const PATIENCE: Duration = Duration::from_secs(120);
+    const TIMEOUT: Duration = Duration::from_secs(120);
     let (image, directory) = (image(folder)?, folder.path().join("mounted"));
     std::fs::create_dir_all(&directory)?;
     let device = LoopDevice::bind(&image)?;
     let mut bash = Command::new("bash");
     bash.args(["-euc", script, "script"]).arg(lockstep::path()).arg(device.path()).arg(directory);
-    let finished = finish(bash.env("LOCKSTEP_RUN", folder.path().join("run")), PATIENCE)?;
+    let finished = finish(bash.env("LOCKSTEP_RUN", folder.path().join("run")), TIMEOUT)?;
     ensure!(finished.status == Some(0), "{}{}", finished.stdout, finished.stderr);
-    is_whole(&image, "unmounted")
+    fsck(&image, "unmounted")
 }
 
 fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
@@ -403,8 +403,11 @@ fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
     chown(&file, Some(USER), None)?;
     std::fs::write(&file, vec![1; 1 << 20])?;
     mounted.mount("remount,quota=on")?;
-    let wrong = mounted.gfs2("quota check MOUNT").map_or_else(|why| why.to_string(), |_| String::new());
-    ensure!(wrong.contains("user 4711: 0 bytes"), "usage was not accounted, but `quota check` prints {wrong:?}");
+    let message = mounted.gfs2("quota check MOUNT").map_or_else(|why| why.to_string(), |_| String::new());
+    ensure!(
+        message.contains("user 4711: 0 bytes"),
+        "usage was not accounted, but `quota check` prints {message:?}"
+    );
     mounted.gfs2("quota check MOUNT --repair")?;
     mounted.gfs2("quota check MOUNT")?;
     mounted.gfs2("quota limit MOUNT --user 4711 2M")?;
@@ -422,7 +425,7 @@ fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
         mounted.gfs2("freeze MOUNT").is_err_and(|why| why.to_string().contains("frozen already")),
         "frozen twice"
     );
-    is_whole(&image, "frozen")?;
+    fsck(&image, "frozen")?;
     let late = mounted.directory.join("late");
     let writer = std::thread::spawn(move || std::fs::write(late, "late"));
     std::thread::sleep(Duration::from_millis(300));
@@ -430,5 +433,5 @@ fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
     mounted.gfs2("thaw MOUNT")?;
     writer.join().expect("writing does not panic")?;
     drop(mounted);
-    is_whole(&image, "unmounted")
+    fsck(&image, "unmounted")
 }

@@ -4,8 +4,8 @@ mod durability;
 mod healing;
 mod layouts;
 mod linearizable;
+mod migration;
 mod mounting;
-mod moving;
 mod rebalance;
 mod settings;
 mod workloads;
@@ -17,44 +17,60 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::gluster_servers::cases::{CASES, Volumes};
-use super::gluster_servers::volume::{Maker, Setup, Volume};
+use super::gluster_servers::volume::{Implementation, Setup, Volume};
 use super::gluster_servers::{self as servers, Ground, Pool, posix, scenario};
-use crate::program::output;
 use crate::scenario::{Scenario, Selection};
+use crate::subprocess::output;
 
 const CLIENTS: &[Scenario<Ground>] = &[
     scenario("one-real-brick", false, |_| {
-        posix::life(&Volume::start_with(&[Maker::Original], ours())?.mount())
+        posix::run_workload(&Volume::start_with(&[Implementation::GlusterFs], ours())?.mount())
     }),
-    scenario("real-replicas", true, |_| servers::replicas([Maker::Original, Maker::Original], ours())),
-    scenario("replicas-of-ours", false, |_| servers::replicas([Maker::Ours, Maker::Ours], ours())),
-    scenario("a-real-replica-and-ours", false, |_| servers::replicas([Maker::Original, Maker::Ours], ours())),
+    scenario("real-replicas", true, |_| {
+        servers::replicas([Implementation::GlusterFs, Implementation::GlusterFs], ours())
+    }),
+    scenario("replicas-of-ours", false, |_| {
+        servers::replicas([Implementation::Lockstep, Implementation::Lockstep], ours())
+    }),
+    scenario("a-real-replica-and-ours", false, |_| {
+        servers::replicas([Implementation::GlusterFs, Implementation::Lockstep], ours())
+    }),
     scenario("healed-by-the-real-client", true, |_| {
-        servers::heals([Maker::Original, Maker::Original], ours())
+        servers::heals([Implementation::GlusterFs, Implementation::GlusterFs], ours())
     }),
     scenario("healed-by-the-real-daemon", false, |_| {
-        servers::heals_by_itself([Maker::Original, Maker::Original], ours())
+        servers::heals_by_itself([Implementation::GlusterFs, Implementation::GlusterFs], ours())
     }),
     scenario("healed-by-the-real-daemon-on-ours", false, |_| {
-        servers::heals_by_itself([Maker::Ours, Maker::Ours], ours())
+        servers::heals_by_itself([Implementation::Lockstep, Implementation::Lockstep], ours())
     }),
     scenario("healed-by-our-daemon", true, |_| {
-        servers::heals_by_itself([Maker::Original, Maker::Original], our_healer())
+        servers::heals_by_itself([Implementation::GlusterFs, Implementation::GlusterFs], our_healer())
     }),
     scenario("healed-by-our-daemon-on-ours", false, |_| {
-        servers::heals_by_itself([Maker::Ours, Maker::Ours], our_healer())
+        servers::heals_by_itself([Implementation::Lockstep, Implementation::Lockstep], our_healer())
     }),
-    scenario("an-arbiter", false, |_| servers::arbitrated([Maker::Original; 3], ours())),
-    scenario("both-clients-at-once", true, |_| both_at_once([Maker::Original, Maker::Original])),
-    scenario("both-clients-at-once-on-ours", false, |_| both_at_once([Maker::Ours, Maker::Ours])),
-    scenario("taken-over-under-load", false, |_| servers::exchange(Maker::Original, Maker::Ours, ours())),
-    scenario("open-files-outlive-bricks", true, |_| outlive([Maker::Original, Maker::Original])),
-    scenario("open-files-outlive-bricks-of-ours", false, |_| outlive([Maker::Ours, Maker::Ours])),
+    scenario("an-arbiter", false, |_| servers::arbitrated([Implementation::GlusterFs; 3], ours())),
+    scenario("both-clients-at-once", true, |_| {
+        both_at_once([Implementation::GlusterFs, Implementation::GlusterFs])
+    }),
+    scenario("both-clients-at-once-on-ours", false, |_| {
+        both_at_once([Implementation::Lockstep, Implementation::Lockstep])
+    }),
+    scenario("taken-over-under-load", false, |_| {
+        servers::switch_under_load(Implementation::GlusterFs, Implementation::Lockstep, ours())
+    }),
+    scenario("open-files-outlive-bricks", true, |_| {
+        outlive([Implementation::GlusterFs, Implementation::GlusterFs])
+    }),
+    scenario("open-files-outlive-bricks-of-ours", false, |_| {
+        outlive([Implementation::Lockstep, Implementation::Lockstep])
+    }),
     scenario("bricks-come-and-go", false, |_| grows_and_shrinks()),
-    scenario("bricks-come-on-ours", true, |_| grows(Maker::Ours).map(drop)),
-    scenario("written-while-moved", false, |_| moving::written_while_moved()),
-    scenario("distributed", false, |_| distributed(Maker::Original)),
-    scenario("distributed-on-ours", true, |_| distributed(Maker::Ours)),
+    scenario("bricks-come-on-ours", true, |_| grows(Implementation::Lockstep).map(drop)),
+    scenario("written-while-moved", false, |_| migration::written_while_moved()),
+    scenario("distributed", false, |_| distributed(Implementation::GlusterFs)),
+    scenario("distributed-on-ours", true, |_| distributed(Implementation::Lockstep)),
 ];
 
 /// The shell scripts that run on a distributed-replicated volume, by name.
@@ -87,15 +103,15 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 }
 
 fn ours() -> Setup {
-    Setup { client: Maker::Ours, ..Setup::default() }
+    Setup { client: Implementation::Lockstep, ..Setup::default() }
 }
 
 fn our_healer() -> Setup {
-    Setup { healer: Maker::Ours, ..ours() }
+    Setup { healer: Implementation::Lockstep, ..ours() }
 }
 
 /// Our client and upstream's change one directory and append to one file under locks. Nothing may be lost.
-fn both_at_once(makers: [Maker; 2]) -> anyhow::Result<()> {
+fn both_at_once(makers: [Implementation; 2]) -> anyhow::Result<()> {
     const LINES: usize = 300;
     let volume = Volume::start_with(&makers, ours())?;
     let work = format!(
@@ -146,22 +162,22 @@ while os.path.exists(sys.argv[1]):
 print(count)";
 
 /// A program writes through one open, locked file while each brick in turn is restarted.
-fn outlive(makers: [Maker; 2]) -> anyhow::Result<()> {
+fn outlive(makers: [Implementation; 2]) -> anyhow::Result<()> {
     const RIVAL: &str = "import fcntl
 log = open('log', 'a')
 fcntl.lockf(log, fcntl.LOCK_EX | fcntl.LOCK_NB, 5, 0)
 try: fcntl.lockf(log, fcntl.LOCK_EX | fcntl.LOCK_NB, 5, 12); print('free')
 except BlockingIOError: print('locked')";
     let mut volume = Volume::start_with(&makers, ours())?;
-    let told = tempfile::NamedTempFile::new()?;
+    let control = tempfile::NamedTempFile::new()?;
     let mut writer = Command::new("python3");
-    writer.args(["-c", WRITER]).arg(told.path()).current_dir(volume.mount());
+    writer.args(["-c", WRITER]).arg(control.path()).current_dir(volume.mount());
     let writer = std::thread::spawn(move || output(&mut writer));
     for (number, maker) in makers.into_iter().enumerate() {
-        std::fs::write(told.path(), "go on")?;
-        volume.exchange(number, maker)?;
+        std::fs::write(control.path(), "go on")?;
+        volume.switch_brick(number, maker)?;
         std::thread::sleep(Duration::from_millis(300));
-        std::fs::write(told.path(), "")?;
+        std::fs::write(control.path(), "")?;
         volume.heal()?;
     }
     let rival = |_: &Path, second: &Path| {
@@ -170,7 +186,7 @@ except BlockingIOError: print('locked')";
         Ok(())
     };
     let rivals = volume.with_second_mount(rival);
-    told.close()?;
+    control.close()?;
     let count = writer.join().expect("no panic").with_context(|| volume.client_log())?;
     rivals?;
     let there = std::fs::read_to_string(volume.mount().join("log"))?;
@@ -183,22 +199,22 @@ except BlockingIOError: print('locked')";
 const FILES: u32 = 40;
 
 /// Adds two bricks to a mounted volume while a program writes to an open, locked file.
-fn grows(maker: Maker) -> anyhow::Result<Pool> {
+fn grows(maker: Implementation) -> anyhow::Result<Pool> {
     let pool = Pool::joined(&[maker, maker])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", pair(0)))?;
     pool.run(0, "gluster volume start v")?;
-    pool.mount("v", Maker::Ours)?;
-    let again = pool.mount("v", Maker::Ours).err().map(|why| format!("{why:#}"));
+    pool.mount("v", Implementation::Lockstep)?;
+    let again = pool.mount("v", Implementation::Lockstep).err().map(|why| format!("{why:#}"));
     ensure!(again.is_some_and(|why| why.contains("already mounted")), "it is mounted twice");
     pool.run_at_client("mkdir -p /mnt/v/before/deep")?;
-    let (told, script) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
-    std::fs::write(told.path(), "go on")?;
+    let (control, script) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+    std::fs::write(control.path(), "go on")?;
     std::fs::write(script.path(), WRITER)?;
-    let write = format!("cd /mnt/v; python3 {} {}", script.path().display(), told.path().display());
+    let write = format!("cd /mnt/v; python3 {} {}", script.path().display(), control.path().display());
     let count = std::thread::scope(|scope| {
         let writer = scope.spawn(|| pool.run_at_client(&write));
         let done = add_bricks(&pool);
-        told.close()?;
+        control.close()?;
         done.and(writer.join().expect("no panic"))
     })?;
     let log = pool.run_at_client("cat /mnt/v/log")?;
@@ -240,7 +256,7 @@ subprocess.run(['bash', '-c', sys.argv[1]], check=True)
 print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.name for entry in names]))";
     /// The number of files, enough with long names to need several READDIR requests.
     const MANY: u32 = 400;
-    let pool = grows(Maker::Original)?;
+    let pool = grows(Implementation::GlusterFs)?;
     pool.run_at_client(&format!(
         "mkdir /mnt/v/many; cd /mnt/v/many; for n in $(seq {MANY}); do echo > $(printf %0200d $n); done"
     ))?;
@@ -273,21 +289,21 @@ fn pair(number: u32) -> String {
 
 /// Runs the scripts on a 2 x 2 volume through our client, and checks that upstream's client then sees the
 /// same tree.
-fn distributed(maker: Maker) -> anyhow::Result<()> {
+fn distributed(maker: Implementation) -> anyhow::Result<()> {
     let pool = Pool::joined(&[maker, maker])?;
     let bricks: String = (0..4).map(|n| format!(" gluster-0{}-servers:/srv/b{n}", n % 2)).collect();
     pool.run(0, &format!("gluster --mode=script volume create v replica 2{bricks} force"))?;
     pool.run(0, "gluster volume start v")?;
-    pool.mount("v", Maker::Ours)?;
+    pool.mount("v", Implementation::Lockstep)?;
     for (name, script) in SCRIPTS {
         pool.run_at_client(&format!("mkdir /mnt/v/{name}; cd /mnt/v/{name}\n{script}"))?;
     }
-    let told =
+    let control =
         "find . -printf '%P %y %m %u %g %s %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0 md5sum";
-    let ours = pool.run_at_client(&format!("cd /mnt/v; {told}"))?;
+    let ours = pool.run_at_client(&format!("cd /mnt/v; {control}"))?;
     pool.run_at_client("umount /mnt/v")?;
-    pool.mount("v", Maker::Original)?;
-    let real = pool.run_at_client(&format!("cd /mnt/v; {told}"))?;
+    pool.mount("v", Implementation::GlusterFs)?;
+    let real = pool.run_at_client(&format!("cd /mnt/v; {control}"))?;
     ensure!(ours == real, "with our client:\n{ours}\nwith the real one:\n{real}");
     Ok(())
 }

@@ -22,8 +22,8 @@ use anyhow::{Context, bail, ensure};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::program::{finish, output};
 use crate::scenario::{self, Need, Scenario, Selection};
+use crate::subprocess::{finish, output};
 use crate::uml::{KERNEL, Segment};
 
 use cases::{CASES, Volumes};
@@ -32,7 +32,7 @@ use options::TRIALS;
 use volume::{Disk, Setup, Volume};
 
 pub use pool::Pool;
-pub use volume::Maker;
+pub use volume::Implementation;
 
 const NEEDS: &[Need] = &[
     Need::Root,
@@ -63,7 +63,7 @@ const LOGICAL_VOLUMES: &[Need] = &[
 pub(super) struct Ground {
     segment: Segment,
     /// Starts the volumes that the shell cases compare.
-    begin: fn() -> anyhow::Result<Volumes>,
+    start_volumes: fn() -> anyhow::Result<Volumes>,
     volumes: Option<Volumes>,
     pools: Option<Pools>,
 }
@@ -77,45 +77,77 @@ pub(super) const fn scenario(
 }
 
 const BRICKS: &[Scenario<Ground>] = &[
-    scenario("one-brick", true, |_| posix::life(&Volume::start(&[Maker::Ours])?.mount())),
-    scenario("two-replicas-of-ours", true, |_| replicas([Maker::Ours, Maker::Ours], Setup::default())),
-    scenario("a-brick-that-was-dead", true, |_| heals([Maker::Ours, Maker::Ours], Setup::default())),
-    scenario("a-brick-that-was-dead-beside-the-originals", true, |_| {
-        heals([Maker::Original, Maker::Ours], Setup::default())
+    scenario("one-brick", true, |_| {
+        posix::run_workload(&Volume::start(&[Implementation::Lockstep])?.mount())
     }),
-    scenario("ours-and-the-originals", true, |_| replicas([Maker::Ours, Maker::Original], Setup::default())),
-    scenario("the-originals-and-ours", true, |_| replicas([Maker::Original, Maker::Ours], Setup::default())),
-    scenario("bricks-change-hands", true, |_| change_hands()),
-    scenario("one-brick-on-xfs", false, |_| on(Disk::Xfs, &[Maker::Ours])),
-    scenario("replicas-on-xfs", false, |_| on(Disk::Xfs, &[Maker::Original, Maker::Ours])),
-    scenario("replicas-on-btrfs", false, |_| on(Disk::Btrfs, &[Maker::Ours, Maker::Original])),
+    scenario("two-replicas-of-ours", true, |_| {
+        replicas([Implementation::Lockstep, Implementation::Lockstep], Setup::default())
+    }),
+    scenario("a-brick-that-was-dead", true, |_| {
+        heals([Implementation::Lockstep, Implementation::Lockstep], Setup::default())
+    }),
+    scenario("a-brick-that-was-dead-beside-the-originals", true, |_| {
+        heals([Implementation::GlusterFs, Implementation::Lockstep], Setup::default())
+    }),
+    scenario("ours-and-the-originals", true, |_| {
+        replicas([Implementation::Lockstep, Implementation::GlusterFs], Setup::default())
+    }),
+    scenario("the-originals-and-ours", true, |_| {
+        replicas([Implementation::GlusterFs, Implementation::Lockstep], Setup::default())
+    }),
+    scenario("bricks-change-hands", true, |_| swap_implementations()),
+    scenario("one-brick-on-xfs", false, |_| on_file_system(Disk::Xfs, &[Implementation::Lockstep])),
+    scenario("replicas-on-xfs", false, |_| {
+        on_file_system(Disk::Xfs, &[Implementation::GlusterFs, Implementation::Lockstep])
+    }),
+    scenario("replicas-on-btrfs", false, |_| {
+        on_file_system(Disk::Btrfs, &[Implementation::Lockstep, Implementation::GlusterFs])
+    }),
     scenario("bricks-in-one-process", true, |_| share_a_process()),
-    scenario("an-arbiter", true, |_| arbitrated([Maker::Ours, Maker::Ours, Maker::Ours], Setup::default())),
+    scenario("an-arbiter", true, |_| {
+        arbitrated(
+            [Implementation::Lockstep, Implementation::Lockstep, Implementation::Lockstep],
+            Setup::default(),
+        )
+    }),
     scenario("an-arbiter-beside-the-originals", false, |_| {
-        arbitrated([Maker::Original, Maker::Original, Maker::Ours], Setup::default())
+        arbitrated(
+            [Implementation::GlusterFs, Implementation::GlusterFs, Implementation::Lockstep],
+            Setup::default(),
+        )
     }),
     scenario("many-open-files", false, |_| open_many()),
     scenario("a-disk-that-fails", true, |_| lose_a_disk()),
-    scenario("told-of-changes", false, |_| options::told_of_changes(Maker::Ours)),
-    scenario("told-of-changes-by-the-original", false, |_| options::told_of_changes(Maker::Original)),
+    scenario("told-of-changes", false, |_| options::cache_invalidation(Implementation::Lockstep)),
+    scenario("told-of-changes-by-the-original", false, |_| {
+        options::cache_invalidation(Implementation::GlusterFs)
+    }),
     scenario("healed-by-the-daemon", false, |_| {
-        heals_by_itself([Maker::Ours, Maker::Ours], Setup::default())
+        heals_by_itself([Implementation::Lockstep, Implementation::Lockstep], Setup::default())
     }),
     scenario("healed-by-the-daemon-beside-the-originals", false, |_| {
-        heals_by_itself([Maker::Original, Maker::Ours], Setup::default())
+        heals_by_itself([Implementation::GlusterFs, Implementation::Lockstep], Setup::default())
     }),
-    scenario("mixed-load", false, |_| mixed([Maker::Ours, Maker::Ours])),
-    scenario("mixed-load-beside-the-originals", false, |_| mixed([Maker::Original, Maker::Ours])),
-    scenario("pieces-of-files", false, |_| pieces()),
-    scenario("source-tree", false, |_| source_tree([Maker::Ours, Maker::Ours])),
-    scenario("taken-over-under-load", false, |_| exchange(Maker::Original, Maker::Ours, Setup::default())),
-    scenario("handed-back-under-load", false, |_| exchange(Maker::Ours, Maker::Original, Setup::default())),
+    scenario("mixed-load", false, |_| mixed([Implementation::Lockstep, Implementation::Lockstep])),
+    scenario("mixed-load-beside-the-originals", false, |_| {
+        mixed([Implementation::GlusterFs, Implementation::Lockstep])
+    }),
+    scenario("pieces-of-files", false, |_| sharded_writes()),
+    scenario("source-tree", false, |_| source_tree([Implementation::Lockstep, Implementation::Lockstep])),
+    scenario("taken-over-under-load", false, |_| {
+        switch_under_load(Implementation::GlusterFs, Implementation::Lockstep, Setup::default())
+    }),
+    scenario("handed-back-under-load", false, |_| {
+        switch_under_load(Implementation::Lockstep, Implementation::GlusterFs, Setup::default())
+    }),
     scenario("a-pool-taken-over-and-handed-back", false, |_| takeover::there_and_back()),
     scenario("options-have-classes", true, |_| options::have_classes()),
-    scenario("options-while-served", true, |_| follows_options(Maker::Ours)),
-    scenario("options-while-served-by-the-original", false, |_| follows_options(Maker::Original)),
-    scenario("pool-of-ours", true, |_| bricks_outlive_glusterd(Maker::Ours)),
-    scenario("pool-of-the-originals", false, |_| bricks_outlive_glusterd(Maker::Original)),
+    scenario("options-while-served", true, |_| options_reach_mounted_clients(Implementation::Lockstep)),
+    scenario("options-while-served-by-the-original", false, |_| {
+        options_reach_mounted_clients(Implementation::GlusterFs)
+    }),
+    scenario("pool-of-ours", true, |_| bricks_outlive_glusterd(Implementation::Lockstep)),
+    scenario("pool-of-the-originals", false, |_| bricks_outlive_glusterd(Implementation::GlusterFs)),
     Scenario {
         name: "logical-volumes",
         quick: false,
@@ -134,7 +166,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 pub(super) fn run_all(
     scenarios: Vec<&Scenario<Ground>>,
     selection: &Selection,
-    begin: fn() -> anyhow::Result<Volumes>,
+    start_volumes: fn() -> anyhow::Result<Volumes>,
 ) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(scenarios, selection, || bail!("not root"));
@@ -143,31 +175,31 @@ pub(super) fn run_all(
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(1024), ..files })?;
     let segment = Segment::enter()?;
-    scenario::run(scenarios, selection, || Ok(Ground { segment, begin, volumes: None, pools: None }))
+    scenario::run(scenarios, selection, || Ok(Ground { segment, start_volumes, volumes: None, pools: None }))
 }
 
 /// After a POSIX workload, both replicas must have the same files, attributes and handles.
-pub(super) fn replicas(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
-    let volume = Volume::start_with(&makers, setup)?;
-    posix::life(&volume.mount())?;
+pub(super) fn replicas(implementations: [Implementation; 2], setup: Setup) -> anyhow::Result<()> {
+    let volume = Volume::start_with(&implementations, setup)?;
+    posix::run_workload(&volume.mount())?;
     volume.compare()
 }
 
 /// Runs the POSIX workload on bricks with this file system, and compares the replicas.
-fn on(disk: Disk, makers: &[Maker]) -> anyhow::Result<()> {
-    let volume = Volume::start_with(makers, Setup { disk, ..Setup::default() })?;
-    posix::life(&volume.mount())?;
-    if makers.len() > 1 { volume.compare() } else { Ok(()) }
+fn on_file_system(disk: Disk, implementations: &[Implementation]) -> anyhow::Result<()> {
+    let volume = Volume::start_with(implementations, Setup { disk, ..Setup::default() })?;
+    posix::run_workload(&volume.mount())?;
+    if implementations.len() > 1 { volume.compare() } else { Ok(()) }
 }
 
 /// A changed volume option must take effect for a client that is already mounted.
-fn follows_options(maker: Maker) -> anyhow::Result<()> {
-    let pool = Pool::joined(&[maker])?;
+fn options_reach_mounted_clients(implementation: Implementation) -> anyhow::Result<()> {
+    let pool = Pool::joined(&[implementation])?;
     pool.run(
         0,
         "gluster --mode=script volume create v gluster-00-servers:/srv/b force; gluster volume start v",
     )?;
-    pool.mount("v", Maker::Original)?;
+    pool.mount("v", Implementation::GlusterFs)?;
     for (option, becomes) in [
         ("features.read-only on", "! echo 1 > /mnt/v/f"),
         ("features.read-only off", "echo 2 > /mnt/v/f && [ $(cat /mnt/v/f) = 2 ]"),
@@ -183,7 +215,7 @@ fn follows_options(maker: Maker) -> anyhow::Result<()> {
 /// A brick must keep more files open than the limit that it inherited.
 fn open_many() -> anyhow::Result<()> {
     const FILES: usize = 3000;
-    let volume = Volume::start(&[Maker::Ours])?;
+    let volume = Volume::start(&[Implementation::Lockstep])?;
     let path = |number: usize| volume.mount().join(number.to_string());
     let own = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: own.maximum, ..own })?;
@@ -194,16 +226,19 @@ fn open_many() -> anyhow::Result<()> {
     setrlimit(Resource::Nofile, own)?;
     written?;
     for number in [0, FILES - 1] {
-        ensure!(fs::read_to_string(path(number))? == number.to_string(), "file {number} has the wrong content");
+        ensure!(
+            fs::read_to_string(path(number))? == number.to_string(),
+            "file {number} has the wrong content"
+        );
     }
     Ok(())
 }
 
 /// One process serves two bricks, and one of them is detached while the other continues.
 fn share_a_process() -> anyhow::Result<()> {
-    let makers = [Maker::Ours, Maker::Ours];
-    let volume = Volume::start_with(&makers, Setup { is_shared: true, ..Setup::default() })?;
-    posix::life(&volume.mount())?;
+    let implementations = [Implementation::Lockstep, Implementation::Lockstep];
+    let volume = Volume::start_with(&implementations, Setup { is_shared: true, ..Setup::default() })?;
+    posix::run_workload(&volume.mount())?;
     volume.compare()?;
     volume.detach(1)?;
     fs::write(volume.mount().join("later"), "written to the other one")?;
@@ -213,16 +248,16 @@ fn share_a_process() -> anyhow::Result<()> {
 }
 
 /// With an arbiter, writes continue while a data brick is down, and the arbiter stores no data.
-pub(super) fn arbitrated(makers: [Maker; 3], setup: Setup) -> anyhow::Result<()> {
-    let mut volume = Volume::start_with(&makers, Setup { has_arbiter: true, ..setup })?;
+pub(super) fn arbitrated(implementations: [Implementation; 3], setup: Setup) -> anyhow::Result<()> {
+    let mut volume = Volume::start_with(&implementations, Setup { has_arbiter: true, ..setup })?;
     volume.wait_until_connected()?;
     load::mixed(&volume.mount())?;
-    volume.lose_brick(1)?;
+    volume.kill_brick(1)?;
     shell(
         &volume.mount(),
         "mkdir meanwhile; echo new > meanwhile/f; dd if=/dev/urandom of=large bs=1M count=3 status=none",
     )?;
-    volume.restart(&makers)?;
+    volume.restart(&implementations)?;
     volume.heal()?;
     let sizes = volume.arbiter_bytes()?;
     ensure!(sizes == "0\n", "the arbiter has non-empty files, with these sizes:\n{sizes}");
@@ -232,10 +267,13 @@ pub(super) fn arbitrated(makers: [Maker; 3], setup: Setup) -> anyhow::Result<()>
 /// A brick whose disk fails must exit, and the client must continue with the other replica.
 fn lose_a_disk() -> anyhow::Result<()> {
     let options = &[("storage/posix", "health-check-interval", "1")];
-    let mut volume = Volume::start_with(&[Maker::Ours, Maker::Ours], Setup { options, ..Setup::default() })?;
+    let mut volume = Volume::start_with(
+        &[Implementation::Lockstep, Implementation::Lockstep],
+        Setup { options, ..Setup::default() },
+    )?;
     fs::write(volume.mount().join("before"), "on both")?;
     volume.break_disk(1)?;
-    volume.wait_for_end(1)?;
+    volume.wait_for_exit(1)?;
     fs::write(volume.mount().join("after"), "on one")?;
     let found = shell(&volume.mount(), "cat before after")?;
     ensure!(found == "on bothon one", "{found}");
@@ -243,8 +281,8 @@ fn lose_a_disk() -> anyhow::Result<()> {
 }
 
 /// The second brick is down while a client writes. The self-heal daemon alone must then heal it.
-pub(super) fn heals_by_itself(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
-    let mut volume = Volume::start_with(&makers, setup)?;
+pub(super) fn heals_by_itself(implementations: [Implementation; 2], setup: Setup) -> anyhow::Result<()> {
+    let mut volume = Volume::start_with(&implementations, setup)?;
     let before = "for d in 1 2 3; do mkdir d$d; for f in $(seq 20); do echo $d$f > d$d/f$f; done; done; mkfifo d1/pipe";
     let meanwhile = "rm -r d1; mkdir d1; mv d2/f1 d1/moved; chmod 640 d1/moved; echo new > d1/f1; ln d2/f2 d1/link; chmod 600 d1/link; ln -s f1 d1/soft
         for f in $(seq 20); do echo again >> d3/f$f; done; chmod 700 d3; chown 7:8 d3/f1; setfattr -n user.k -v v d3/f2
@@ -252,21 +290,21 @@ pub(super) fn heals_by_itself(makers: [Maker; 2], setup: Setup) -> anyhow::Resul
     shell(&volume.mount(), before)?;
     lose_second_brick(&mut volume)?;
     shell(&volume.mount(), meanwhile)?;
-    volume.restart(&makers)?;
+    volume.restart(&implementations)?;
     volume.heal_by_daemon()
 }
 
-fn mixed(makers: [Maker; 2]) -> anyhow::Result<()> {
-    let volume = Volume::start(&makers)?;
+fn mixed(implementations: [Implementation; 2]) -> anyhow::Result<()> {
+    let volume = Volume::start(&implementations)?;
     load::mixed(&volume.mount())?;
     volume.compare()
 }
 
 /// Several processes write to one sharded file (`features.shard`), whose size the client derives from the
 /// bricks' replies.
-fn pieces() -> anyhow::Result<()> {
+fn sharded_writes() -> anyhow::Result<()> {
     let options = &[("features/shard", "shard-block-size", "4MB")];
-    let volume = Volume::start_with(&[Maker::Ours], Setup { options, ..Setup::default() })?;
+    let volume = Volume::start_with(&[Implementation::Lockstep], Setup { options, ..Setup::default() })?;
     let script = "for n in $(seq 0 7); do dd if=/dev/urandom of=part$n bs=64k count=40 status=none; done
         for n in $(seq 0 7); do
             (for k in $(seq 0 39); do
@@ -281,14 +319,14 @@ fn pieces() -> anyhow::Result<()> {
     shell(&volume.mount(), script).map(drop)
 }
 
-fn source_tree(makers: [Maker; 2]) -> anyhow::Result<()> {
+fn source_tree(implementations: [Implementation; 2]) -> anyhow::Result<()> {
     /// Compiling is slow on a busy machine.
-    const PATIENCE: Duration = Duration::from_secs(600);
-    let volume = Volume::start(&makers)?;
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    let volume = Volume::start(&implementations)?;
     let local = tempfile::tempdir()?;
     let mut script = Command::new("bash");
     script.args(["-euc", include_str!("gluster_servers/tree.sh"), "tree"]).arg(local.path());
-    let finished = finish(script.current_dir(volume.mount()), PATIENCE)?;
+    let finished = finish(script.current_dir(volume.mount()), TIMEOUT)?;
     ensure!(finished.status == Some(0), "{}{}", finished.stdout, finished.stderr);
     volume.compare()
 }
@@ -297,29 +335,29 @@ fn source_tree(makers: [Maker; 2]) -> anyhow::Result<()> {
 /// one to be killed.
 fn lose_second_brick(volume: &mut Volume) -> anyhow::Result<()> {
     volume.wait_until_connected()?;
-    volume.lose_brick(1)
+    volume.kill_brick(1)
 }
 
 /// The second brick is down while a client writes. Lookups by a client must then heal it.
-pub(super) fn heals(makers: [Maker; 2], setup: Setup) -> anyhow::Result<()> {
-    let mut volume = Volume::start_with(&makers, setup)?;
+pub(super) fn heals(implementations: [Implementation; 2], setup: Setup) -> anyhow::Result<()> {
+    let mut volume = Volume::start_with(&implementations, setup)?;
     let before = "mkdir d; echo old > d/changed; echo old > d/removed; setfattr -n user.old -v 1 d/changed";
     let meanwhile = "echo new > d/changed; chmod 640 d/changed; setfattr -x user.old d/changed; rm d/removed
         setfattr -n user.new -v 2 d/changed; echo new > d/made; mkdir d/below; ln -s made d/link";
     shell(&volume.mount(), before)?;
     lose_second_brick(&mut volume)?;
     shell(&volume.mount(), meanwhile)?;
-    volume.restart(&makers)?;
+    volume.restart(&implementations)?;
     volume.heal()
 }
 
 /// Each implementation must serve a brick that the other has written.
-fn change_hands() -> anyhow::Result<()> {
-    let mut volume = Volume::start(&[Maker::Original, Maker::Ours])?;
-    posix::life(&volume.mount())?;
+fn swap_implementations() -> anyhow::Result<()> {
+    let mut volume = Volume::start(&[Implementation::GlusterFs, Implementation::Lockstep])?;
+    posix::run_workload(&volume.mount())?;
     let before = volume.contents()?;
     ensure!(before.lines().count() > 5, "the workload left too few files:\n{before}");
-    volume.restart(&[Maker::Ours, Maker::Original])?;
+    volume.restart(&[Implementation::Lockstep, Implementation::GlusterFs])?;
     let after = volume.contents()?;
     ensure!(before == after, "before:\n{before}\nafter:\n{after}");
     fs::write(volume.mount().join("later"), "written after the exchange")?;
@@ -328,15 +366,19 @@ fn change_hands() -> anyhow::Result<()> {
 
 /// Switches the bricks to the other implementation one by one under a writer, which must see no error and
 /// lose no line.
-pub(super) fn exchange(from: Maker, to: Maker, setup: Setup) -> anyhow::Result<()> {
+pub(super) fn switch_under_load(
+    from: Implementation,
+    to: Implementation,
+    setup: Setup,
+) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&[from, from], setup)?;
     let mut written = 0;
     for number in 0..2 {
-        let (mount, ends) = (volume.mount(), AtomicBool::new(false));
+        let (mount, stop) = (volume.mount(), AtomicBool::new(false));
         written = std::thread::scope(|scope| {
-            let writer = scope.spawn(|| write_lines(&mount, written, &ends));
-            let exchanged = volume.exchange(number, to);
-            ends.store(true, Ordering::Relaxed);
+            let writer = scope.spawn(|| write_lines(&mount, written, &stop));
+            let exchanged = volume.switch_brick(number, to);
+            stop.store(true, Ordering::Relaxed);
             let written = writer.join().expect("no panic");
             exchanged.and(written)
         })?;
@@ -349,12 +391,12 @@ pub(super) fn exchange(from: Maker, to: Maker, setup: Setup) -> anyhow::Result<(
 }
 
 /// A client keeps working while every `glusterd` restarts, and the brick processes stay the same.
-fn bricks_outlive_glusterd(maker: Maker) -> anyhow::Result<()> {
-    let pool = Pool::joined(&[maker, maker])?;
+fn bricks_outlive_glusterd(implementation: Implementation) -> anyhow::Result<()> {
+    let pool = Pool::joined(&[implementation, implementation])?;
     let bricks = "gluster-00-servers:/srv/brick gluster-01-servers:/srv/brick";
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {bricks}"))?;
     pool.run(0, "gluster volume start v")?;
-    pool.mount("v", Maker::Original)?;
+    pool.mount("v", Implementation::GlusterFs)?;
     let processes = "gluster volume status v | grep -o 'Brick.* Y .*'";
     let before = pool.run(0, processes)?;
     for server in 0..2 {
@@ -362,7 +404,7 @@ fn bricks_outlive_glusterd(maker: Maker) -> anyhow::Result<()> {
     }
     pool.run_at_client("echo alone >/mnt/v/file; cat /mnt/v/file")?;
     for server in 0..2 {
-        pool.start_glusterd(server, maker)?;
+        pool.start_glusterd(server, implementation)?;
     }
     pool.wait_for(0, "[ $(gluster pool list | grep -c ' *Connected') = 2 ]")?;
     let after = pool.run(0, processes)?;
@@ -371,12 +413,12 @@ fn bricks_outlive_glusterd(maker: Maker) -> anyhow::Result<()> {
 }
 
 /// Appends consecutive numbers to several files, syncing each, until `stop` is set. Returns the next number.
-fn write_lines(folder: &Path, first: u64, ends: &AtomicBool) -> anyhow::Result<u64> {
+fn write_lines(directory: &Path, first: u64, stop: &AtomicBool) -> anyhow::Result<u64> {
     /// The number of files, which are written in rotation.
     const FILES: u64 = 5;
     let mut number = first;
-    while !ends.load(Ordering::Relaxed) {
-        let path: PathBuf = folder.join(format!("lines-{}", number % FILES));
+    while !stop.load(Ordering::Relaxed) {
+        let path: PathBuf = directory.join(format!("lines-{}", number % FILES));
         let mut file = fs::File::options().create(true).append(true).open(&path)?;
         writeln!(file, "{number}")
             .and_then(|()| file.sync_all())
@@ -387,6 +429,6 @@ fn write_lines(folder: &Path, first: u64, ends: &AtomicBool) -> anyhow::Result<u
 }
 
 /// Runs a shell script in a directory and returns its standard output.
-fn shell(folder: &Path, script: &str) -> anyhow::Result<String> {
-    output(Command::new("sh").arg("-euc").arg(script).current_dir(folder))
+fn shell(directory: &Path, script: &str) -> anyhow::Result<String> {
+    output(Command::new("sh").arg("-euc").arg(script).current_dir(directory))
 }

@@ -36,7 +36,7 @@ const NO_SOURCE: &[Need] = &[Need::Absent(
 )];
 
 /// The time limit of one script.
-const PATIENCE: Duration = Duration::from_secs(400);
+const TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Extra time for setting up and tearing down a server.
 const MARGIN: Duration = Duration::from_secs(60);
@@ -90,23 +90,23 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     // The namespaces ensure that all servers die with this process.
     let _segment = Segment::enter()?;
     let source = fs::canonicalize(source)?;
-    let folder = std::env::temp_dir().join("lockstep-gluster-tests");
-    scenario::run(SCRIPTS, selection, || Ok(Stage { source, folder, rows: Vec::new() }))
+    let directory = std::env::temp_dir().join("lockstep-gluster-tests");
+    scenario::run(SCRIPTS, selection, || Ok(Stage { source, directory, rows: Vec::new() }))
 }
 
 /// The suite's context: the source tree and the results so far.
 struct Stage {
     source: PathBuf,
     /// Keeps the transcript and logs of each failed script.
-    folder: PathBuf,
+    directory: PathBuf,
     rows: Vec<[String; 4]>,
 }
 
 impl Stage {
     fn compare(&mut self, script: &str) -> anyhow::Result<()> {
         let (original, ours) = std::thread::scope(|scope| {
-            let original = scope.spawn(|| self.play(script, "original", ""));
-            let ours = self.play(script, "ours", &lockstep::path().display().to_string());
+            let original = scope.spawn(|| self.run_script(script, "original", ""));
+            let ours = self.run_script(script, "ours", &lockstep::path().display().to_string());
             (original.join().expect("no panic"), ours)
         });
         let (original, ours) = (original?, ours?);
@@ -117,13 +117,13 @@ impl Stage {
         }
         match ours.fault {
             None => Ok(()),
-            Some(fault) => bail!("{fault}\nsee {}", self.folder.join(script).display()),
+            Some(fault) => bail!("{fault}\nsee {}", self.directory.join(script).display()),
         }
     }
 
     /// Runs a script in a new container. An empty `program` selects GlusterFS's servers.
-    fn play(&self, script: &str, who: &str, program: &str) -> anyhow::Result<Outcome> {
-        let folder = self.folder.join(script).join(who);
+    fn run_script(&self, script: &str, label: &str, program: &str) -> anyhow::Result<Outcome> {
+        let folder = self.directory.join(script).join(label);
         if folder.exists() {
             fs::remove_dir_all(&folder)?;
         }
@@ -135,9 +135,9 @@ impl Stage {
             &[&text(&self.source), &text(&logs), program],
         )?;
         let command =
-            format!("cd /run/tree; exec timeout -k 5 {} bash tests/{script} 2>&1", PATIENCE.as_secs());
+            format!("cd /run/tree; exec timeout -k 5 {} bash tests/{script} 2>&1", TIMEOUT.as_secs());
         let bricks = ("B0", "/mnt/disk/backends".to_owned());
-        let finished = server.finish(&command, PATIENCE + MARGIN, &[bricks])?;
+        let finished = server.finish(&command, TIMEOUT + MARGIN, &[bricks])?;
         let outcome = Outcome::read(&finished.stdout, finished.status);
         let transcript = folder.join("transcript");
         fs::write(&transcript, finished.stdout).with_context(|| text(&transcript))?;

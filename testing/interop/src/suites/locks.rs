@@ -11,16 +11,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use cluster_engine::dlm::status::{Reply, Request};
-use cluster_engine::dlm::{Answer, Change, Flags, Mode, News, Order, State, Told, VALUE_BYTES};
+use cluster_engine::dlm::{
+    ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, LockspaceCommand, LockspaceUpdate, Mode,
+};
 use cluster_format::dlm::lockspace_id;
-use cluster_node::Locks;
+use cluster_node::DlmService;
 use control::{Client, frame};
 use tempfile::TempDir;
 
-use crate::kernel_locks::SPACE;
+use crate::drbd_node::DrbdNode;
+use crate::kernel_locks::LOCKSPACE;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::tutorial::Host;
 use crate::uml::{KERNEL, MAILBOX, Node, Segment};
 
 const NEEDS: &[Need] = &[
@@ -32,7 +34,7 @@ const NEEDS: &[Need] = &[
 ];
 
 /// The timeout for any expected event, which is longer than a recovery takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node id and address of Lockstep's lock manager.
 const OURS: (u32, &str) = (3, "172.16.16.5");
@@ -40,13 +42,13 @@ const OURS: (u32, &str) = (3, "172.16.16.5");
 const fn scenario(
     name: &'static str,
     quick: bool,
-    run: fn(&mut Table) -> anyhow::Result<()>,
-) -> Scenario<Table> {
+    run: fn(&mut Fixture) -> anyhow::Result<()>,
+) -> Scenario<Fixture> {
     Scenario { name, quick, needs: NEEDS, run }
 }
 
-const SCENARIOS: &[Scenario<Table>] = &[
-    scenario("a-kernel-and-ours-give-way-to-each-other", true, give_way),
+const SCENARIOS: &[Scenario<Fixture>] = &[
+    scenario("a-kernel-and-ours-give-way-to-each-other", true, blocking_callbacks),
     scenario("a-kernel-dies", false, kernel_dies),
     scenario("a-kernel-leaves-and-comes-back", false, kernel_leaves),
     scenario("ours-dies-among-two-kernels", false, ours_dies),
@@ -59,52 +61,52 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         return scenario::run(SCENARIOS, selection, || bail!("not root"));
     }
     let segment = Segment::enter()?;
-    segment.sit_at(OURS.1)?;
-    let folder = tempfile::tempdir()?;
+    segment.add_address(OURS.1)?;
+    let directory = tempfile::tempdir()?;
     // SAFETY: no thread has been started.
-    unsafe { std::env::set_var("LOCKSTEP_RUN", folder.path()) };
-    scenario::run(SCENARIOS, selection, || Ok(Table { segment, folder, scenes: 0 }))
+    unsafe { std::env::set_var("LOCKSTEP_RUN", directory.path()) };
+    scenario::run(SCENARIOS, selection, || Ok(Fixture { segment, directory, kernels_booted: 0 }))
 }
 
 /// The network segment and scratch directory that all scenarios share.
-struct Table {
+struct Fixture {
     segment: Segment,
-    folder: TempDir,
-    scenes: u32,
+    directory: TempDir,
+    kernels_booted: u32,
 }
 
 /// A User Mode Linux node that runs the kernel's DLM.
 struct Kernel {
     node: Node,
     id: u32,
-    said: PathBuf,
+    output: PathBuf,
     /// The indexes of the output lines that have already been matched.
-    heard: BTreeSet<usize>,
+    consumed: BTreeSet<usize>,
 }
 
 /// Lockstep's lock manager, with one client connected to it.
 struct Ours {
-    locks: Arc<Locks>,
-    program: Option<(UnixStream, BufReader<UnixStream>)>,
+    dlm: Arc<DlmService>,
+    client: Option<(UnixStream, BufReader<UnixStream>)>,
     /// The nodes that count as alive.
     nodes: Vec<u32>,
 }
 
-fn number(seat: Seat) -> u32 {
+fn node_id(seat: Host) -> u32 {
     seat as u32 + 1
 }
 
-impl Table {
-    fn kernel(&mut self, seat: Seat) -> anyhow::Result<Kernel> {
-        self.scenes += 1;
-        let folder = self.folder.path().join(self.scenes.to_string());
-        fs::create_dir_all(&folder)?;
-        let disk = folder.join("disk");
+impl Fixture {
+    fn kernel(&mut self, seat: Host) -> anyhow::Result<Kernel> {
+        self.kernels_booted += 1;
+        let directory = self.directory.path().join(self.kernels_booted.to_string());
+        fs::create_dir_all(&directory)?;
+        let disk = directory.join("disk");
         File::create(&disk)?.set_len(1 << 20)?;
-        let mut node = Node::boot(&self.segment, seat, &folder, &disk)?;
+        let mut node = Node::boot(&self.segment, seat, &directory, &disk)?;
         let nodes: Vec<String> =
-            Seat::ALL.map(|seat| format!("{}:{}", number(seat), seat.address())).into_iter().collect();
-        let (me, id, interop) = (number(seat), lockspace_id(SPACE), std::env::current_exe()?);
+            Host::ALL.map(|seat| format!("{}:{}", node_id(seat), seat.address())).into_iter().collect();
+        let (me, id, interop) = (node_id(seat), lockspace_id(LOCKSPACE), std::env::current_exe()?);
         node.run(&format!(
             "set -e; modprobe dlm; mount -t configfs configfs /sys/kernel/config; mkfifo /run/orders
              {{ sleep 100000 >/run/orders & }} 2>/dev/null
@@ -114,39 +116,39 @@ impl Table {
             OURS.0,
             OURS.1,
         ))?;
-        let mut kernel = Kernel { said: folder.join("said"), node, id: me, heard: BTreeSet::new() };
-        kernel.hear("ready")?;
+        let mut kernel = Kernel { output: directory.join("said"), node, id: me, consumed: BTreeSet::new() };
+        kernel.expect_line("ready")?;
         Ok(kernel)
     }
 
     fn ours(&self) -> anyhow::Result<Ours> {
-        let seats = Seat::ALL.map(|seat| (number(seat), seat.address()));
+        let seats = Host::ALL.map(|seat| (node_id(seat), seat.address()));
         let addresses = seats.into_iter().chain([OURS]);
         let addresses = addresses.map(|(id, address)| Ok((id, vec![address.parse::<IpAddr>()?])));
-        let locks =
-            Locks::new(OURS.0, addresses.collect::<anyhow::Result<BTreeMap<_, _>>>()?, || (u64::MAX, 0));
-        let mut ours = Ours { locks, program: None, nodes: vec![1, 2, 3] };
+        let dlm =
+            DlmService::new(OURS.0, addresses.collect::<anyhow::Result<BTreeMap<_, _>>>()?, || (u64::MAX, 0));
+        let mut ours = Ours { dlm, client: None, nodes: vec![1, 2, 3] };
         ours.join()?;
         Ok(ours)
     }
 }
 
 impl Kernel {
-    fn order(&mut self, line: &str) -> anyhow::Result<()> {
+    fn send(&mut self, line: &str) -> anyhow::Result<()> {
         self.node.run(&format!("echo '{line}' >/run/orders")).map(drop)
     }
 
     /// Waits for an unmatched output line with the given prefix, and returns the rest of that line.
-    fn hear(&mut self, begin: &str) -> anyhow::Result<String> {
-        let until = Instant::now() + PATIENCE;
+    fn expect_line(&mut self, prefix: &str) -> anyhow::Result<String> {
+        let until = Instant::now() + TIMEOUT;
         loop {
-            let said = fs::read_to_string(&self.said).unwrap_or_default();
-            let mut news = said.lines().enumerate().filter(|(at, _)| !self.heard.contains(at));
-            if let Some((at, line)) = news.find(|(_, line)| line.starts_with(begin)) {
-                self.heard.insert(at);
-                return Ok(line[begin.len()..].trim().to_owned());
+            let output = fs::read_to_string(&self.output).unwrap_or_default();
+            let mut unread = output.lines().enumerate().filter(|(at, _)| !self.consumed.contains(at));
+            if let Some((at, line)) = unread.find(|(_, line)| line.starts_with(prefix)) {
+                self.consumed.insert(at);
+                return Ok(line[prefix.len()..].trim().to_owned());
             }
-            ensure!(Instant::now() < until, "node {} did not print `{begin}`, but:\n{said}", self.id);
+            ensure!(Instant::now() < until, "node {} did not print `{prefix}`, but:\n{output}", self.id);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -155,61 +157,63 @@ impl Kernel {
 impl Ours {
     /// Starts the lock manager, and connects a client that joins the lockspace.
     fn join(&mut self) -> anyhow::Result<()> {
-        match self.locks.answer(Request::Start) {
+        match self.dlm.handle_request(Request::Start) {
             Reply::Done => {}
             other => bail!("{other:?}"),
         }
-        let client = Client::connect(&cluster_conf::programs_socket(), PATIENCE)?;
+        let client = Client::connect(&cluster_conf::dlm_client_socket(), TIMEOUT)?;
         let stream = client.into_stream();
-        stream.set_read_timeout(Some(PATIENCE))?;
-        self.program = Some((stream.try_clone()?, BufReader::new(stream)));
-        self.order(&Order::Join(SPACE.to_owned()))?;
-        let until = Instant::now() + PATIENCE;
-        while self.locks.parts().1.is_empty() {
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        self.client = Some((stream.try_clone()?, BufReader::new(stream)));
+        self.send(&ClientRequest::Join(LOCKSPACE.to_owned()))?;
+        let until = Instant::now() + TIMEOUT;
+        while self.dlm.reports().1.is_empty() {
             ensure!(Instant::now() < until, "the client does not join the lockspace");
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
     }
 
-    fn order(&mut self, order: &Order) -> anyhow::Result<()> {
-        let (to, _) = self.program.as_mut().context("no client is connected")?;
-        Ok(frame::send(to, "order", None, order)?)
+    fn send(&mut self, request: &ClientRequest) -> anyhow::Result<()> {
+        let (to, _) = self.client.as_mut().context("no client is connected")?;
+        Ok(frame::send(to, "order", None, request)?)
     }
 
-    fn hear(&mut self) -> anyhow::Result<News> {
-        let (_, from) = self.program.as_mut().context("no client is connected")?;
-        let bytes = frame::receive(from, "news", Some(PATIENCE))?;
+    fn receive(&mut self) -> anyhow::Result<ClientEvent> {
+        let (_, from) = self.client.as_mut().context("no client is connected")?;
+        let bytes = frame::receive(from, "news", Some(TIMEOUT))?;
         Ok(frame::decode("news", &bytes)?)
     }
 
-    fn change(&mut self, change: Change) {
-        let own = self.locks.parts().0;
-        let life = |node: u32| if node == OURS.0 { own } else { 0 };
-        let lives = self.nodes.iter().map(|node| (*node, life(*node))).collect();
-        let changes = BTreeMap::from([(SPACE.to_owned(), change)]);
-        self.locks.change(Told { number: 0, lives, changes });
+    fn change(&mut self, change: LockspaceCommand) {
+        let own = self.dlm.reports().0;
+        let incarnation = |node: u32| if node == OURS.0 { own } else { 0 };
+        let incarnations = self.nodes.iter().map(|node| (*node, incarnation(*node))).collect();
+        let changes = BTreeMap::from([(LOCKSPACE.to_owned(), change)]);
+        self.dlm.apply_update(LockspaceUpdate { number: 0, incarnations, changes });
     }
 
     fn lock(&mut self, lock: u64, name: &str, mode: Mode) -> anyhow::Result<()> {
         let name = name.as_bytes().to_vec();
-        self.order(&Order::Lock { lock, name, mode, flags: Flags::VALUE, wants_notice: true })
+        self.send(&ClientRequest::Lock { lock, name, mode, flags: Flags::VALBLK, wants_bast: true })
     }
 
     fn convert(&mut self, lock: u64, mode: Mode, value: &str) -> anyhow::Result<()> {
-        let mut bytes = [0; VALUE_BYTES];
+        let mut bytes = [0; LVB_BYTES];
         bytes[..value.len()].copy_from_slice(value.as_bytes());
-        self.order(&Order::Convert { lock, mode, flags: Flags::VALUE, value: bytes })
+        self.send(&ClientRequest::Convert { lock, mode, flags: Flags::VALBLK, lvb: bytes })
     }
 
     /// Waits until a lock's request is granted, and returns its status block.
-    fn done(&mut self, lock: u64) -> anyhow::Result<State> {
+    fn await_grant(&mut self, lock: u64) -> anyhow::Result<Lksb> {
         loop {
-            match self.hear()? {
-                News::Done { lock: done, answer: Answer::Granted, state: Some(state) } if done == lock => {
+            match self.receive()? {
+                ClientEvent::Completion { lock: done, result: LockResult::Granted, state: Some(state) }
+                    if done == lock =>
+                {
                     return Ok(state);
                 }
-                News::Blocking { lock: other, .. } if other != lock => {}
+                ClientEvent::Blocking { lock: other, .. } if other != lock => {}
                 other => bail!("{other:?}"),
             }
         }
@@ -219,14 +223,14 @@ impl Ours {
 impl Drop for Ours {
     /// Stops the lock manager, because the next scenario needs its port.
     fn drop(&mut self) {
-        self.locks.abandon();
-        let ended = self.locks.answer(Request::Stop);
+        self.dlm.abandon();
+        let ended = self.dlm.handle_request(Request::Stop);
         assert!(matches!(ended, Reply::Done), "{ended:?}");
     }
 }
 
-fn value(state: &State) -> String {
-    state.value.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect()
+fn value(state: &Lksb) -> String {
+    state.lvb.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect()
 }
 
 /// Starts the lockspace on all given nodes, with them as its members.
@@ -235,69 +239,69 @@ fn start(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result
     members.extend(ours.as_ref().map(|_| OURS.0));
     let line: String = members.iter().map(|node| format!(" {node}")).collect();
     for kernel in kernels {
-        kernel.order(&format!("start{line}"))?;
+        kernel.send(&format!("start{line}"))?;
     }
     if let Some(ours) = ours {
-        ours.change(Change::Start { members, new: Vec::new(), first: 0 });
+        ours.change(LockspaceCommand::Start { members, new: Vec::new(), initial_sequence: 0 });
     }
     Ok(())
 }
 
 fn stop(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<()> {
     for kernel in kernels {
-        kernel.order("stop")?;
+        kernel.send("stop")?;
     }
     if let Some(ours) = ours {
-        ours.change(Change::Stop);
+        ours.change(LockspaceCommand::Stop);
     }
     Ok(())
 }
 
 /// Sets up one kernel node and Lockstep as the members of a running lockspace.
-fn pair(table: &mut Table) -> anyhow::Result<(Kernel, Ours)> {
-    let (mut kernel, mut ours) = (table.kernel(Seat::First)?, table.ours()?);
+fn pair(fixture: &mut Fixture) -> anyhow::Result<(Kernel, Ours)> {
+    let (mut kernel, mut ours) = (fixture.kernel(Host::First)?, fixture.ours()?);
     start(&mut [&mut kernel], Some(&mut ours))?;
-    kernel.hear("joined")?;
-    ensure!(matches!(ours.hear()?, News::Joined { slot: 1.. }));
+    kernel.expect_line("joined")?;
+    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.. }));
     Ok((kernel, ours))
 }
 
 /// Enough resource names that each side is the directory node of some.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-fn give_way(table: &mut Table) -> anyhow::Result<()> {
-    let (mut kernel, mut ours) = pair(table)?;
+fn blocking_callbacks(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (mut kernel, mut ours) = pair(fixture)?;
     take_turns(&mut kernel, &mut ours)
 }
 
 /// Each side in turn blocks the other's request, gets a callback, and passes a value block on.
 fn take_turns(kernel: &mut Kernel, ours: &mut Ours) -> anyhow::Result<()> {
     for (name, lock) in NAMES.into_iter().zip(1..) {
-        kernel.order(&format!("lock {name} EX"))?;
-        ensure!(kernel.hear(&format!("{name} done"))?.starts_with('0'));
+        kernel.send(&format!("lock {name} EX"))?;
+        ensure!(kernel.expect_line(&format!("{name} done"))?.starts_with('0'));
         ours.lock(lock, name, Mode::Pr)?;
-        ensure!(kernel.hear(&format!("{name} blocks"))? == "PR");
-        kernel.order(&format!("convert {name} CR kernel-{name}"))?;
-        let state = ours.done(lock)?;
+        ensure!(kernel.expect_line(&format!("{name} blocks"))? == "PR");
+        kernel.send(&format!("convert {name} CR kernel-{name}"))?;
+        let state = ours.await_grant(lock)?;
         ensure!(value(&state) == format!("kernel-{name}"), "{state:?}");
         ours.convert(lock, Mode::Ex, "")?;
-        ensure!(kernel.hear(&format!("{name} blocks"))? == "EX");
-        kernel.order(&format!("convert {name} NL"))?;
-        ours.done(lock)?;
-        kernel.order(&format!("convert {name} PW"))?;
-        match ours.hear()? {
-            News::Blocking { lock: blocking, mode: Mode::Pw } if blocking == lock => {}
+        ensure!(kernel.expect_line(&format!("{name} blocks"))? == "EX");
+        kernel.send(&format!("convert {name} NL"))?;
+        ours.await_grant(lock)?;
+        kernel.send(&format!("convert {name} PW"))?;
+        match ours.receive()? {
+            ClientEvent::Blocking { lock: blocking, mode: Mode::Pw } if blocking == lock => {}
             other => bail!("{other:?}"),
         }
         ours.convert(lock, Mode::Nl, &format!("ours-{name}"))?;
-        ours.done(lock)?;
-        kernel.hear(&format!("{name} done 0 ours-{name}"))?;
+        ours.await_grant(lock)?;
+        kernel.expect_line(&format!("{name} done 0 ours-{name}"))?;
     }
     Ok(())
 }
 
-fn kernel_dies(table: &mut Table) -> anyhow::Result<()> {
-    let (mut kernel, mut ours) = pair(table)?;
+fn kernel_dies(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (mut kernel, mut ours) = pair(fixture)?;
     take_turns(&mut kernel, &mut ours)?;
     // The kernel holds all locks in PW.
     for lock in 1..=NAMES.len() as u64 {
@@ -308,9 +312,9 @@ fn kernel_dies(table: &mut Table) -> anyhow::Result<()> {
     stop(&mut [], Some(&mut ours))?;
     start(&mut [], Some(&mut ours))?;
     for _ in NAMES {
-        match ours.hear()? {
-            News::Done { answer: Answer::Granted, state: Some(state), .. } => {
-                ensure!(state.mode == Some(Mode::Ex) && state.is_value_invalid, "{state:?}");
+        match ours.receive()? {
+            ClientEvent::Completion { result: LockResult::Granted, state: Some(state), .. } => {
+                ensure!(state.mode == Some(Mode::Ex) && state.is_lvb_invalid, "{state:?}");
             }
             other => bail!("{other:?}"),
         }
@@ -318,75 +322,75 @@ fn kernel_dies(table: &mut Table) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn kernel_leaves(table: &mut Table) -> anyhow::Result<()> {
-    let (mut kernel, mut ours) = pair(table)?;
+fn kernel_leaves(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (mut kernel, mut ours) = pair(fixture)?;
     take_turns(&mut kernel, &mut ours)?;
-    kernel.order("leave")?;
+    kernel.send("leave")?;
     stop(&mut [], Some(&mut ours))?;
     start(&mut [], Some(&mut ours))?;
     // The kernel waits three minutes if its FIN is not answered.
-    kernel.hear("left")?;
+    kernel.expect_line("left")?;
     ours.convert(1, Mode::Ex, "")?;
-    ours.done(1)?;
-    kernel.hear("ready")?;
+    ours.await_grant(1)?;
+    kernel.expect_line("ready")?;
     stop(&mut [], Some(&mut ours))?;
     start(&mut [&mut kernel], Some(&mut ours))?;
-    kernel.hear("joined")?;
-    kernel.order("lock a CR")?;
-    ours.hear()?;
+    kernel.expect_line("joined")?;
+    kernel.send("lock a CR")?;
+    ours.receive()?;
     ours.convert(1, Mode::Nl, "again")?;
-    ours.done(1)?;
-    kernel.hear("a done 0 again").map(drop)
+    ours.await_grant(1)?;
+    kernel.expect_line("a done 0 again").map(drop)
 }
 
-fn ours_dies(table: &mut Table) -> anyhow::Result<()> {
-    let (mut first, mut ours) = pair(table)?;
-    let mut second = table.kernel(Seat::Second)?;
+fn ours_dies(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (mut first, mut ours) = pair(fixture)?;
+    let mut second = fixture.kernel(Host::Second)?;
     stop(&mut [&mut first], Some(&mut ours))?;
     start(&mut [&mut first, &mut second], Some(&mut ours))?;
-    second.hear("joined")?;
+    second.expect_line("joined")?;
     for (name, lock) in NAMES.into_iter().zip(1..) {
         ours.lock(lock, name, Mode::Ex)?;
-        ours.done(lock)?;
+        ours.await_grant(lock)?;
         let waits = if lock % 2 == 0 { &mut first } else { &mut second };
-        waits.order(&format!("lock {name} PR"))?;
+        waits.send(&format!("lock {name} PR"))?;
     }
-    ours.locks.abandon();
+    ours.dlm.abandon();
     stop(&mut [&mut first, &mut second], None)?;
     for kernel in [&mut first, &mut second] {
-        kernel.order(&format!("lose {}", OURS.0))?;
+        kernel.send(&format!("lose {}", OURS.0))?;
     }
     start(&mut [&mut first, &mut second], None)?;
     for (name, lock) in NAMES.into_iter().zip(1..) {
         let waits = if lock % 2 == 0 { &mut first } else { &mut second };
-        ensure!(waits.hear(&format!("{name} done"))?.starts_with('0'));
+        ensure!(waits.expect_line(&format!("{name} done"))?.starts_with('0'));
     }
     Ok(())
 }
 
-fn ours_leaves(table: &mut Table) -> anyhow::Result<()> {
-    let (mut kernel, mut ours) = pair(table)?;
+fn ours_leaves(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (mut kernel, mut ours) = pair(fixture)?;
     take_turns(&mut kernel, &mut ours)?;
-    ours.program = None;
-    let until = Instant::now() + PATIENCE;
-    while !ours.locks.used_lockspaces().is_empty() {
+    ours.client = None;
+    let until = Instant::now() + TIMEOUT;
+    while !ours.dlm.used_lockspaces().is_empty() {
         ensure!(Instant::now() < until, "a client's locks outlive it");
         std::thread::sleep(Duration::from_millis(10));
     }
     stop(&mut [&mut kernel], Some(&mut ours))?;
-    ours.change(Change::Drop);
+    ours.change(LockspaceCommand::Drop);
     start(&mut [&mut kernel], None)?;
-    match ours.locks.answer(Request::Stop) {
+    match ours.dlm.handle_request(Request::Stop) {
         Reply::Done => {}
         other => bail!("{other:?}"),
     }
     ours.join()?;
     stop(&mut [&mut kernel], None)?;
     start(&mut [&mut kernel], Some(&mut ours))?;
-    ensure!(matches!(ours.hear()?, News::Joined { slot: 1.. }));
+    ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.. }));
     // The kernel held the lock throughout, so the value block is still valid.
     ours.lock(1, "a", Mode::Cr)?;
-    let state = ours.done(1)?;
-    ensure!(!state.is_value_invalid && value(&state) == "ours-a", "{state:?}");
+    let state = ours.await_grant(1)?;
+    ensure!(!state.is_lvb_invalid && value(&state) == "ours-a", "{state:?}");
     Ok(())
 }

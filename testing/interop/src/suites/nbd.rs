@@ -8,11 +8,11 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use crate::ours::Ours;
-use crate::program::output;
+use crate::drbd_node::DrbdNode;
+use crate::lockstep_node::LockstepNode;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::side::Side;
-use crate::tutorial::{DISK_BYTES, Seat, USABLE_BYTES, Wish};
+use crate::subprocess::output;
+use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 use crate::uml::Segment;
 
 /// The common prerequisites, plus one client program.
@@ -31,7 +31,7 @@ macro_rules! needs {
     };
 }
 
-const SCENARIOS: &[Scenario<Served>] = &[
+const SCENARIOS: &[Scenario<NbdExport>] = &[
     Scenario { name: "nbdinfo", quick: true, needs: needs!("nbdinfo"), run: nbdinfo },
     Scenario { name: "nbdcopy-in-and-out", quick: true, needs: needs!("nbdcopy"), run: nbdcopy_in_and_out },
     Scenario { name: "qemu-img-convert", quick: true, needs: needs!("qemu-img"), run: qemu_img_convert },
@@ -40,10 +40,10 @@ const SCENARIOS: &[Scenario<Served>] = &[
 ];
 
 /// The suite's context: a node with a Primary resource, and a directory for files.
-struct Served {
-    ours: Ours,
+struct NbdExport {
+    node: LockstepNode,
     socket: String,
-    folder: TempDir,
+    directory: TempDir,
     _segment: Segment,
 }
 
@@ -53,19 +53,19 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));
     }
     let segment = Segment::enter()?;
-    scenario::run(SCENARIOS, selection, || Served::start(segment))
+    scenario::run(SCENARIOS, selection, || NbdExport::start(segment))
 }
 
-impl Served {
+impl NbdExport {
     fn start(segment: Segment) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let disk = folder.path().join("disk.img");
+        let directory = tempfile::tempdir()?;
+        let disk = directory.path().join("disk.img");
         File::create(&disk)?.set_len(DISK_BYTES)?;
-        let mut ours = Ours::sit(&segment, Seat::Second, folder.path(), &disk)?;
-        ours.configure(&Wish::TUTORIAL)?;
-        ours.run("drbdadm create-md --force r0 && drbdadm up r0 && drbdadm primary --force r0")?;
-        let socket = ours.nbd_socket()?;
-        Ok(Self { ours, socket, folder, _segment: segment })
+        let mut node = LockstepNode::start(&segment, Host::Second, directory.path(), &disk)?;
+        node.configure(&ResourceConfig::TUTORIAL)?;
+        node.run("drbdadm create-md --force r0 && drbdadm up r0 && drbdadm primary --force r0")?;
+        let socket = node.nbd_socket()?;
+        Ok(Self { node, socket, directory, _segment: segment })
     }
 
     fn uri(&self) -> String {
@@ -74,7 +74,7 @@ impl Served {
 
     /// Creates a file of the export's size with non-repeating pseudo-random content.
     fn random_file(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         let mut file = File::create(&path)?;
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut block = Vec::with_capacity(4096);
@@ -92,15 +92,15 @@ impl Served {
     }
 
     fn fetch(&self, name: &str) -> anyhow::Result<Vec<u8>> {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         let _ = fs::remove_file(&path);
         output(Command::new("nbdcopy").arg(self.uri()).arg(&path))?;
         fs::read(&path).context("what nbdcopy wrote")
     }
 }
 
-fn nbdinfo(served: &mut Served) -> anyhow::Result<()> {
-    let text = output(Command::new("nbdinfo").arg(served.uri()))?;
+fn nbdinfo(export: &mut NbdExport) -> anyhow::Result<()> {
+    let text = output(Command::new("nbdinfo").arg(export.uri()))?;
     let wanted = [
         format!("export-size: {USABLE_BYTES}"),
         "newstyle-fixed".to_owned(),
@@ -117,16 +117,16 @@ fn nbdinfo(served: &mut Served) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn nbdcopy_in_and_out(served: &mut Served) -> anyhow::Result<()> {
-    let source = served.random_file("source")?;
-    output(Command::new("nbdcopy").arg("--flush").arg(&source).arg(served.uri()))?;
-    ensure!(fs::read(&source)? == served.fetch("back")?, "what came back differs from what went in");
+fn nbdcopy_in_and_out(export: &mut NbdExport) -> anyhow::Result<()> {
+    let source = export.random_file("source")?;
+    output(Command::new("nbdcopy").arg("--flush").arg(&source).arg(export.uri()))?;
+    ensure!(fs::read(&source)? == export.fetch("back")?, "what came back differs from what went in");
     Ok(())
 }
 
-fn qemu_img_convert(served: &mut Served) -> anyhow::Result<()> {
-    let source = served.random_file("source")?;
-    let target = format!("nbd+unix:///drbd0?socket={}", served.socket);
+fn qemu_img_convert(export: &mut NbdExport) -> anyhow::Result<()> {
+    let source = export.random_file("source")?;
+    let target = format!("nbd+unix:///drbd0?socket={}", export.socket);
     output(
         Command::new("qemu-img").args(["convert", "-n", "-f", "raw", "-O", "raw"]).arg(&source).arg(&target),
     )?;
@@ -135,26 +135,26 @@ fn qemu_img_convert(served: &mut Served) -> anyhow::Result<()> {
 }
 
 /// Random writes with flushes, each block verified by its checksum and offset.
-fn fio_verify(served: &mut Served) -> anyhow::Result<()> {
+fn fio_verify(export: &mut NbdExport) -> anyhow::Result<()> {
     output(
         Command::new("fio")
             .args(["--name=verify", "--ioengine=nbd", "--rw=randwrite", "--bsrange=512-64k", "--iodepth=16"])
             .args(["--size=32m", "--verify=crc32c", "--do_verify=1", "--verify_state_save=0", "--fsync=64"])
-            .arg(format!("--uri={}", served.uri())),
+            .arg(format!("--uri={}", export.uri())),
     )?;
     Ok(())
 }
 
 /// Data written through the socket must be readable from /dev/drbd0, and the reverse.
-fn same_as_the_device(served: &mut Served) -> anyhow::Result<()> {
-    let source = served.random_file("source")?;
-    output(Command::new("nbdcopy").arg("--flush").arg(&source).arg(served.uri()))?;
-    let device = served.folder.path().join("device");
-    served.ours.run(&format!("dd if=/dev/drbd0 of={} bs=1M iflag=direct 2>&1", device.display()))?;
+fn same_as_the_device(export: &mut NbdExport) -> anyhow::Result<()> {
+    let source = export.random_file("source")?;
+    output(Command::new("nbdcopy").arg("--flush").arg(&source).arg(export.uri()))?;
+    let device = export.directory.path().join("device");
+    export.node.run(&format!("dd if=/dev/drbd0 of={} bs=1M iflag=direct 2>&1", device.display()))?;
     ensure!(fs::read(&source)? == fs::read(&device)?, "/dev/drbd0 differs from what went in over NBD");
-    served.ours.run("dd if=/dev/zero of=/dev/drbd0 bs=64k seek=5 count=1 oflag=direct 2>&1")?;
+    export.node.run("dd if=/dev/zero of=/dev/drbd0 bs=64k seek=5 count=1 oflag=direct 2>&1")?;
     let mut expected = fs::read(&source)?;
     expected[5 << 16..6 << 16].fill(0);
-    ensure!(served.fetch("back")? == expected, "what NBD reads differs from what was written to /dev/drbd0");
+    ensure!(export.fetch("back")? == expected, "what NBD reads differs from what was written to /dev/drbd0");
     Ok(())
 }

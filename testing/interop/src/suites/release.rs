@@ -2,9 +2,9 @@
 //! by one under load, and old and new nodes, clients and tools must interoperate.
 
 mod cluster;
+mod drbd;
 mod gfs2;
 mod gluster;
-mod mirror;
 mod site;
 pub mod stored;
 mod writer;
@@ -77,12 +77,12 @@ const SCENARIOS: &[Scenario<Release>] = &[
     scenario!("stored-pool-unsupported", |r| r.stored(&stored::POOL_UNSUPPORTED)),
     scenario!("stored-cluster", |r| r.stored(&stored::CLUSTER)),
     scenario!("stored-cib-unsupported", |r| r.stored(&stored::CIB_UNSUPPORTED)),
-    scenario!("upgrade-mirror", |r| mirror::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-mirror", |r| drbd::upgrade(&r.old, &r.current)),
     scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current)),
     scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current)),
     scenario!("upgrade-gluster", |r| gluster::upgrade(&r.old, &r.current)),
-    scenario!("mixed-mirror-old-new", |r| mirror::mixed(&r.old, &r.current)),
-    scenario!("mixed-mirror-new-old", |r| mirror::mixed(&r.current, &r.old)),
+    scenario!("mixed-mirror-old-new", |r| drbd::mixed(&r.old, &r.current)),
+    scenario!("mixed-mirror-new-old", |r| drbd::mixed(&r.current, &r.old)),
     scenario!("mixed-cluster-old-new", |r| cluster::mixed(&r.old, &r.current)),
     scenario!("mixed-cluster-new-old", |r| cluster::mixed(&r.current, &r.old)),
     scenario!("mixed-gfs2-old-new", |r| gfs2::mixed(&r.old, &r.current)),

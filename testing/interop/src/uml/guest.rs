@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
 
-use crate::program::{output, words};
+use crate::subprocess::{output, words};
 
 /// The variable that holds the node's name. The kernel passes unknown parameters to init in its environment.
 pub const GUEST_VARIABLE: &str = "lockstep_guest";
@@ -31,14 +31,14 @@ pub fn guest_main(name: &OsStr) -> ! {
         // Child processes must not take themselves for init.
         std::env::remove_var(GUEST_VARIABLE);
     }
-    if let Err(error) = live(&name.to_string_lossy()) {
+    if let Err(error) = run(&name.to_string_lossy()) {
         eprintln!("node: {error:#}");
     }
     let _ = Command::new("poweroff").arg("-f").status();
     std::process::exit(1)
 }
 
-fn live(name: &str) -> anyhow::Result<()> {
+fn run(name: &str) -> anyhow::Result<()> {
     output(&mut words("mount -t proc proc /proc"))?;
     let parameters = fs::read_to_string("/proc/cmdline").context("the kernel's parameters")?;
     let parameter = |key: &str| {

@@ -12,9 +12,9 @@ use anyhow::{Context, bail};
 
 use super::guest::MAILBOX;
 use super::{GUEST_VARIABLE, KERNEL, Segment};
-use crate::program::Finished;
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::drbd_node::DrbdNode;
+use crate::subprocess::Finished;
+use crate::tutorial::Host;
 
 /// The directory of the kernel's modules, with one subdirectory per release.
 const MODULES: &str = "/usr/lib/uml/modules";
@@ -27,7 +27,7 @@ const BOOT_TIME_MAX: Duration = Duration::from_secs(240);
 
 /// The replies received from the node so far.
 #[derive(Default)]
-struct Given {
+struct Replies {
     /// The exit status by script id. The empty id stands for the node's "ready".
     statuses: HashMap<String, i32>,
     /// The serial line has closed.
@@ -35,38 +35,38 @@ struct Given {
 }
 
 #[derive(Default)]
-struct Answers {
-    given: Mutex<Given>,
+struct ReplyQueue {
+    replies: Mutex<Replies>,
     changed: Condvar,
 }
 
-impl Answers {
-    fn change(&self, change: impl FnOnce(&mut Given)) {
-        change(&mut self.given.lock().unwrap_or_else(PoisonError::into_inner));
+impl ReplyQueue {
+    fn change(&self, change: impl FnOnce(&mut Replies)) {
+        change(&mut self.replies.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_all();
     }
 
     fn status(&self, script: &str, status: i32) {
-        self.change(|given| {
-            given.statuses.insert(script.to_owned(), status);
+        self.change(|replies| {
+            replies.statuses.insert(script.to_owned(), status);
         });
     }
 }
 
 /// A running node. Dropping it cuts its power and removes its tap device.
 pub struct Node {
-    seat: Seat,
-    folder: PathBuf,
+    seat: Host,
+    directory: PathBuf,
     uml: Child,
     line: ChildStdin,
-    answers: Arc<Answers>,
+    answers: Arc<ReplyQueue>,
     scripts: u32,
 }
 
 impl Node {
     /// Boots a node on the segment. `directory` holds its mailbox and console log, and `disk` becomes
     /// /dev/ubda.
-    pub fn boot(segment: &Segment, seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
+    pub fn boot(segment: &Segment, seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
         for part in ["in", "out", "umid"] {
             fs::create_dir_all(folder.join(part))?;
         }
@@ -83,36 +83,37 @@ impl Node {
             .spawn()
             .context("cannot run `unshare`")?;
         let line = uml.stdin.take().context("the serial line")?;
-        let answers = Arc::new(Answers::default());
+        let answers = Arc::new(ReplyQueue::default());
         if let Some(stdout) = uml.stdout.take() {
             let answers = Arc::clone(&answers);
             // The thread exits when the node does.
             std::thread::spawn(move || listen(stdout, &answers));
         }
-        let node = Self { seat, folder: folder.to_owned(), uml, line, answers, scripts: 0 };
-        node.await_answer("", BOOT_TIME_MAX).with_context(|| node.last_words())?;
+        let node = Self { seat, directory: folder.to_owned(), uml, line, answers, scripts: 0 };
+        node.await_answer("", BOOT_TIME_MAX).with_context(|| node.console_tail())?;
         Ok(node)
     }
 
     fn await_answer(&self, id: &str, limit: Duration) -> anyhow::Result<i32> {
-        let begun = Instant::now();
-        let mut given = self.answers.given.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = Instant::now();
+        let mut replies = self.answers.replies.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
-            if let Some(status) = given.statuses.remove(id) {
+            if let Some(status) = replies.statuses.remove(id) {
                 return Ok(status);
             }
-            let Some(left) = limit.checked_sub(begun.elapsed()) else {
+            let Some(left) = limit.checked_sub(started.elapsed()) else {
                 bail!("no answer within {} s", limit.as_secs());
             };
-            if given.off {
+            if replies.off {
                 bail!("the node has powered off");
             }
-            given = self.answers.changed.wait_timeout(given, left).unwrap_or_else(PoisonError::into_inner).0;
+            replies =
+                self.answers.changed.wait_timeout(replies, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
-    fn last_words(&self) -> String {
-        let console = fs::read(self.folder.join("console")).unwrap_or_default();
+    fn console_tail(&self) -> String {
+        let console = fs::read(self.directory.join("console")).unwrap_or_default();
         let console = String::from_utf8_lossy(&console);
         let lines: Vec<&str> = console.lines().collect();
         format!(
@@ -123,28 +124,28 @@ impl Node {
     }
 }
 
-impl Side for Node {
-    fn seat(&self) -> Seat {
+impl DrbdNode for Node {
+    fn seat(&self) -> Host {
         self.seat
     }
 
-    fn shelf(&self) -> &Path {
-        &self.folder
+    fn shared_dir(&self) -> &Path {
+        &self.directory
     }
 
-    fn shelf_inside(&self) -> String {
+    fn shared_dir_inside(&self) -> String {
         MAILBOX.to_owned()
     }
 
     fn finish(&mut self, script: &str, limit: Duration) -> anyhow::Result<Finished> {
         self.scripts += 1;
         let id = self.scripts.to_string();
-        fs::write(self.folder.join("in").join(&id), script)?;
+        fs::write(self.directory.join("in").join(&id), script)?;
         self.line.write_all(format!("{id}\n").as_bytes()).context("the node is off")?;
         let status = self
             .await_answer(&id, limit)
-            .with_context(|| format!("{}: {script}\n{}", self.seat.name(), self.last_words()))?;
-        let out = |what: &str| fs::read(self.folder.join("out").join(format!("{id}.{what}")));
+            .with_context(|| format!("{}: {script}\n{}", self.seat.name(), self.console_tail()))?;
+        let out = |what: &str| fs::read(self.directory.join("out").join(format!("{id}.{what}")));
         let text = |what: &str| out(what).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Ok(Finished { status: Some(status), stdout: text("out")?, stderr: text("err")? })
     }
@@ -158,11 +159,11 @@ impl Drop for Node {
     }
 }
 
-fn tap(seat: Seat) -> String {
+fn tap(seat: Host) -> String {
     format!("t-{}", seat.name())
 }
 
-fn parameters(seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Vec<String>> {
+fn parameters(seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Vec<String>> {
     let (name, address) = (seat.name(), seat.address());
     let octets: Vec<u8> =
         address.split('.').map(str::parse).collect::<Result<_, _>>().context("an IPv4 address")?;
@@ -195,7 +196,7 @@ fn parameters(seat: Seat, folder: &Path, disk: &Path) -> anyhow::Result<Vec<Stri
 }
 
 /// Reads the node's replies from its serial line until the line closes.
-fn listen(line: ChildStdout, answers: &Answers) {
+fn listen(line: ChildStdout, answers: &ReplyQueue) {
     for answer in BufReader::new(line).lines().map_while(Result::ok) {
         let answer = answer.trim();
         if answer == "ready" {
@@ -205,5 +206,5 @@ fn listen(line: ChildStdout, answers: &Answers) {
             answers.status(id, status);
         }
     }
-    answers.change(|given| given.off = true);
+    answers.change(|replies| replies.off = true);
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::program::{output, words};
+use crate::subprocess::{output, words};
 
 /// The environment variable that marks the process inside the namespaces.
 const INSIDE: &str = "LOCKSTEP_INTEROP_INSIDE";
@@ -41,7 +41,7 @@ impl Segment {
     }
 
     /// Gives this process an address on the segment.
-    pub fn sit_at(&self, address: &str) -> anyhow::Result<()> {
+    pub fn add_address(&self, address: &str) -> anyhow::Result<()> {
         output(&mut words(&format!("ip addr replace {address}/24 dev br0")))?;
         Ok(())
     }

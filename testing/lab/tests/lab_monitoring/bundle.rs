@@ -3,7 +3,7 @@
 use serde_json::Value;
 use testing_lab::TestLab;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// Plants secrets that all start with `planted`. Generated secrets are listed in /root/secrets and leaked
 /// into a log.
@@ -35,8 +35,8 @@ pub fn check(lab: &TestLab) {
         "umask 0; cd /root/out; lockstep bundle -o ../b.tar.gz && tar xf ../b.tar.gz --strip-components 1",
     );
     assert_eq!(lab.inside("a", "stat -c %a /root/b.tar.gz"), "600\n");
-    assert!(lab.refused("a", "lockstep bundle -o /root/b.tar.gz", 1).contains("exists"));
-    lab.refused("a", "grep -raF -e planted -f /root/secrets /root/out", 1);
+    assert!(lab.expect_status("a", "lockstep bundle -o /root/b.tar.gz", 1).contains("exists"));
+    lab.expect_status("a", "grep -raF -e planted -f /root/secrets /root/out", 1);
     the_rest_is_there(lab);
     a_hung_mount_delays_it_and_an_interruption_leaves_nothing(lab);
 }
@@ -89,9 +89,9 @@ fn a_hung_mount_delays_it_and_an_interruption_leaves_nothing(lab: &TestLab) {
     );
     let bundle = "cd /root/empty; lockstep bundle --root /root/copy";
     let interrupt = "until test -n \"$(ls -A)\"; do sleep 0.05; done; kill -INT $!; wait $!";
-    assert!(lab.refused("a", &format!("{bundle} & {interrupt}"), 130).contains("interrupted"));
+    assert!(lab.expect_status("a", &format!("{bundle} & {interrupt}"), 130).contains("interrupted"));
     assert_eq!(lab.inside("a", "ls -A /root/empty"), "");
     let timed_out = format!("{bundle} --timeout 1 2>&1 | grep '/etc/hosts: timed out' && tar tf *.tar.gz");
-    lab.inside_within(PATIENCE / 3, "a", &timed_out);
+    lab.inside_with_timeout(TIMEOUT / 3, "a", &timed_out);
     lab.inside("a", &format!("kill -CONT {brick}"));
 }

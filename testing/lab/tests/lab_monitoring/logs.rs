@@ -3,7 +3,7 @@
 use serde_json::Value;
 use testing_lab::TestLab;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const LOGROTATE: &str = include_str!("../../../../crates/platform/logging/lockstep.logrotate");
 
@@ -23,7 +23,7 @@ pub fn configure(lab: &TestLab) {
 
 pub fn check(lab: &TestLab) {
     records_have_fields(lab);
-    sighup_reopens_and_kills_nobody(lab);
+    sighup_reopens_logs_and_kills_no_daemon(lab);
     logrotate_works_beside_the_original_configuration(lab);
     a_stalled_journal_and_a_full_disk_block_nothing(lab);
 }
@@ -35,7 +35,7 @@ fn records_have_fields(lab: &TestLab) {
         "-u corosync -t lockstep-cluster",
         "-t mount.gfs2 LOCKSTEP_INSTANCE=/dev/drbd0",
     ] {
-        lab.within(PATIENCE, "a", &format!("journalctl -q {matches} _TRANSPORT=journal | grep ."));
+        lab.wait_until(TIMEOUT, "a", &format!("journalctl -q {matches} _TRANSPORT=journal | grep ."));
     }
     let lines = lab.inside("b", "cd /var/log; cat lockstep/*.log glusterfs/*.log glusterfs/bricks/*.log");
     let records: Vec<Value> = lines.lines().map(|line| line.parse().expect(line)).collect();
@@ -45,11 +45,11 @@ fn records_have_fields(lab: &TestLab) {
     assert!(records.iter().any(|record| record["fields"]["version"] == version), "{lines}");
 }
 
-fn sighup_reopens_and_kills_nobody(lab: &TestLab) {
+fn sighup_reopens_logs_and_kills_no_daemon(lab: &TestLab) {
     // On `a`: three supervisors with their workers, the cluster daemon, glusterd, two bricks, self-heal and
     // rebalance.
     for (server, count) in [("a", 12), ("w", 1)] {
-        lab.within(PATIENCE, server, &format!("test $(cat /proc/*/task/*/comm | grep -cx log) = {count}"));
+        lab.wait_until(TIMEOUT, server, &format!("test $(cat /proc/*/task/*/comm | grep -cx log) = {count}"));
     }
     let processes = || ["a", "w"].map(|server| lab.inside(server, DAEMONS));
     let before = processes();
@@ -62,7 +62,7 @@ fn sighup_reopens_and_kills_nobody(lab: &TestLab) {
         lab.inside(server, &format!("kill -HUP $({DAEMONS})"));
     }
     // The timeout is shorter than the interval at which an idle daemon reopens its log by itself.
-    lab.within(PATIENCE / 3, "a", "! ls -l /proc/*/fd/ | grep log.old");
+    lab.wait_until(TIMEOUT / 3, "a", "! ls -l /proc/*/fd/ | grep log.old");
     assert_eq!(
         lab.inside("a", "stat -c %a /var/log/glusterfs/*.log /var/log/glusterfs/bricks/*.log"),
         "600\n".repeat(6)
@@ -75,8 +75,8 @@ fn logrotate_works_beside_the_original_configuration(lab: &TestLab) {
     lab.inside("b", &format!("cat > /etc/logrotate.d/00-lockstep <<'END'\n{LOGROTATE}END"));
     lab.inside("b", "logrotate --force /etc/logrotate.d/00-lockstep /etc/logrotate.d/glusterfs-common");
     lab.inside("b", "drbdadm pause-sync r0 && drbdadm resume-sync r0");
-    lab.within(
-        PATIENCE,
+    lab.wait_until(
+        TIMEOUT,
         "b",
         "cd /var/log; grep PausedSync lockstep/drbd.log && ls glusterfs/glusterd.log glusterfs/glusterd.log.1",
     );
@@ -90,9 +90,9 @@ fn a_stalled_journal_and_a_full_disk_block_nothing(lab: &TestLab) {
     let send = "echo MESSAGE=x | timeout 0.3 socat -u - UNIX-SENDTO:/run/systemd/journal/socket";
     lab.inside("a", &format!("while {send}; do :; done"));
     let work = "drbdadm pause-sync r0 && drbdadm resume-sync r0 && echo y > /mnt/shared/file && sync /mnt/shared/file";
-    lab.inside_within(PATIENCE, "a", work);
+    lab.inside_with_timeout(TIMEOUT, "a", work);
     lab.inside("a", "systemctl kill -s CONT systemd-journald");
-    lab.within(PATIENCE, "a", "journalctl -t lockstep-drbd | grep user_isp");
+    lab.wait_until(TIMEOUT, "a", "journalctl -t lockstep-drbd | grep user_isp");
     lab.inside("b", &format!("rm /var/log/lockstep/filler; kill -HUP $({DAEMONS})"));
-    lab.within(PATIENCE, "b", "grep 'log records were lost' /var/log/lockstep/drbd.log");
+    lab.wait_until(TIMEOUT, "b", "grep 'log records were lost' /var/log/lockstep/drbd.log");
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use testing_lab::cluster::{self, Witness};
 use testing_lab::{TestLab, can_run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A DRBD resource whose initial sync is slow enough to outlast the test.
 const RESOURCE: &str = r#"resource r0 {
@@ -59,10 +59,10 @@ fn start_gfs2_on_a_mirror(lab: &TestLab) {
         lab.inside(server, &format!("rm -f /etc/drbd.d/*.res; echo '{RESOURCE}' > /etc/drbd.d/r0.res"));
         lab.inside(server, "drbdadm create-md r0 && drbdadm up r0");
     }
-    lab.within(PATIENCE, "a", "corosync-quorumtool | grep 'Quorate: *Yes'");
-    lab.within(PATIENCE, "a", "crm configure property stonith-enabled=false");
+    lab.wait_until(TIMEOUT, "a", "corosync-quorumtool | grep 'Quorate: *Yes'");
+    lab.wait_until(TIMEOUT, "a", "crm configure property stonith-enabled=false");
     lab.inside("a", "crm configure primitive dlm ocf:pacemaker:controld && crm configure clone dlms dlm");
-    lab.within(PATIENCE, "a", "crm status | grep 'Started: . a b'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep 'Started: . a b'");
     lab.inside(
         "a",
         "set -e; drbdadm wait-connect r0; drbdadm primary --force r0

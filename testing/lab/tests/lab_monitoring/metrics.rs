@@ -2,7 +2,7 @@
 
 use testing_lab::TestLab;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const DOCS: &str = include_str!("../../../../docs/metrics.md");
 const SYSUSERS: &str = include_str!("../../../../crates/lockstep/units/lockstep.sysusers");
@@ -13,9 +13,9 @@ pub fn check(lab: &TestLab) {
     lab.inside("a", "chmod 600 /etc/drbd.d/r0.res; systemctl start lockstep-metrics");
     let process = lab.inside("a", "cat /proc/$(systemctl show -P MainPID lockstep-metrics)/status");
     assert!(!process.contains("Uid:\t0") && process.contains("CapBnd:\t0000000000000000"), "{process}");
-    lab.refused("b", "curl -sS http://10.1.0.2:9954/metrics", 7);
+    lab.expect_status("b", "curl -sS http://10.1.0.2:9954/metrics", 7);
 
-    lab.within(PATIENCE, "a", &format!("{SCRAPE} | grep ^lockstep_progress_remaining_seconds"));
+    lab.wait_until(TIMEOUT, "a", &format!("{SCRAPE} | grep ^lockstep_progress_remaining_seconds"));
     lab.inside("a", &format!("{SCRAPE} | promtool check metrics"));
     let exported = lab.inside("a", SCRAPE) + &lab.inside("w", "lockstep metrics witness --format prometheus");
     let documented = DOCS
@@ -32,18 +32,18 @@ pub fn check(lab: &TestLab) {
         one.contains("filesystem=\"/mnt/shared\"") && !one.contains("www") && one.ends_with("# EOF\n"),
         "{one}"
     );
-    assert!(lab.refused("a", "lockstep metrics drdb", 1).contains("it has: drbd, cluster"));
+    assert!(lab.expect_status("a", "lockstep metrics drdb", 1).contains("it has: drbd, cluster"));
 
     lab.inside("a", "pkill -STOP -f '^lockstep glustershd'");
-    lab.within(PATIENCE, "a", &format!("{SCRAPE} | grep '^lockstep_daemon_up.*glustershd.* 0$'"));
+    lab.wait_until(TIMEOUT, "a", &format!("{SCRAPE} | grep '^lockstep_daemon_up.*glustershd.* 0$'"));
     lab.inside("a", "pkill -CONT -f '^lockstep glustershd'");
 }
 
 /// Checks that the exporter's sandbox, a mount namespace with a copy of every mount, does not keep unmounted
 /// file systems alive.
 pub fn the_exporter_keeps_no_mount_alive(lab: &TestLab) {
-    lab.within(PATIENCE, "a", "umount /mnt/www");
+    lab.wait_until(TIMEOUT, "a", "umount /mnt/www");
     lab.inside("a", "umount /mnt/shared");
-    lab.within(PATIENCE, "a", "! pgrep -f '^[^ ]*lockstep mount'");
+    lab.wait_until(TIMEOUT, "a", "! pgrep -f '^[^ ]*lockstep mount'");
     lab.inside("a", "systemctl is-active lockstep-metrics");
 }

@@ -2,13 +2,14 @@
 
 use testing_lab::TestLab;
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 const WATCH: &str = "lockstep status --watch --interval 0.2";
 
 pub fn check(lab: &TestLab) {
-    assert!(lab.refused("a", WATCH, 3).contains("needs a terminal"));
-    let shows = |text: &str| lab.within(PATIENCE, "a", &format!("tmux capture-pane -p | grep -E '{text}'"));
+    assert!(lab.expect_status("a", WATCH, 3).contains("needs a terminal"));
+    let shows =
+        |text: &str| lab.wait_until(TIMEOUT, "a", &format!("tmux capture-pane -p | grep -E '{text}'"));
     let terminal = || {
         lab.inside(
             "a",
@@ -37,5 +38,5 @@ pub fn check(lab: &TestLab) {
     lab.inside("a", "tmux resize-window -x 30 -y 4");
     shows("Needs 40x6");
     lab.inside("a", "tmux kill-server");
-    lab.within(PATIENCE, "a", &format!("! pgrep -xf '{WATCH}'"));
+    lab.wait_until(TIMEOUT, "a", &format!("! pgrep -xf '{WATCH}'"));
 }

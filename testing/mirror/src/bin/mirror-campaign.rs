@@ -60,8 +60,8 @@ fn main() -> ExitCode {
     let begun = Instant::now();
     match what {
         What::PowerCuts => {
-            let wish = PowerCuts { name: "campaign", volume_type: "volatile", rounds: count, seed };
-            power_cuts::run(wish, &mirror_load);
+            let options = PowerCuts { name: "campaign", volume_type: "volatile", rounds: count, seed };
+            power_cuts::run(options, &mirror_load);
         }
         What::Kills => {
             let mut random = SplitMix64(seed);

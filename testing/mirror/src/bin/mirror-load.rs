@@ -72,11 +72,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn is_going_on() -> bool {
+fn is_running() -> bool {
     !ENDING.load(Ordering::Relaxed)
 }
 
-fn say(text: &str) -> io::Result<()> {
+fn report(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush()
@@ -110,7 +110,7 @@ fn stamp_slots(
     let mut memory = vec![0_u8; slot_bytes + BLOCK_BYTES];
     let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
     let slots = blocks / SLOT_BLOCKS / THREADS;
-    while is_going_on() {
+    while is_running() {
         let first = (random.below(slots) * THREADS + thread) * SLOT_BLOCKS;
         let count = 1 + random.below(SLOT_BLOCKS);
         let stamp = next.fetch_add(1, Ordering::Relaxed);
@@ -119,12 +119,12 @@ fn stamp_slots(
             fill(bytes, block, stamp);
         }
         file.write_all_at(bytes, first * BLOCK_BYTES as u64)?;
-        say(&format!("w {first} {count} {stamp}\n"))?;
+        report(&format!("w {first} {count} {stamp}\n"))?;
         if random.below(WRITES_PER_FLUSH) == 0 {
             let number = next.fetch_add(1, Ordering::Relaxed);
-            say(&format!("s {number}\n"))?;
+            report(&format!("s {number}\n"))?;
             file.sync_data()?;
-            say(&format!("f {number}\n"))?;
+            report(&format!("f {number}\n"))?;
         }
     }
     Ok(())
@@ -133,12 +133,12 @@ fn stamp_slots(
 fn append(path: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;
     for number in 0_u64.. {
-        if !is_going_on() {
+        if !is_running() {
             break;
         }
         writeln!(file, "{number}")?;
         file.sync_all()?;
-        say(&format!("{number}\n"))?;
+        report(&format!("{number}\n"))?;
     }
     Ok(())
 }
@@ -147,22 +147,22 @@ fn append(path: &str) -> io::Result<()> {
 fn files(directory: &Path, first: u64) -> io::Result<()> {
     let mut log = OpenOptions::new().create(true).append(true).open(directory.join("log"))?;
     for number in first.. {
-        if !is_going_on() {
+        if !is_running() {
             break;
         }
-        let folder = directory.join((number / FILES_PER_DIRECTORY).to_string());
-        std::fs::create_dir_all(&folder)?;
-        let new = folder.join("new");
+        let subdirectory = directory.join((number / FILES_PER_DIRECTORY).to_string());
+        std::fs::create_dir_all(&subdirectory)?;
+        let new = subdirectory.join("new");
         let mut file = File::create(&new)?;
         writeln!(file, "{number}")?;
         file.sync_all()?;
-        std::fs::rename(&new, folder.join(number.to_string()))?;
-        for folder in [&folder, directory] {
-            File::open(folder)?.sync_all()?;
+        std::fs::rename(&new, subdirectory.join(number.to_string()))?;
+        for subdirectory in [&subdirectory, directory] {
+            File::open(subdirectory)?.sync_all()?;
         }
         writeln!(log, "{number}")?;
         log.sync_all()?;
-        say(&format!("{number}\n"))?;
+        report(&format!("{number}\n"))?;
     }
     Ok(())
 }

@@ -5,33 +5,33 @@ use std::fmt::Debug;
 use super::world::World;
 
 /// A workload that depends on the cluster's membership and write leases.
-pub trait Load: Sized {
+pub trait Workload: Sized {
     /// The workload's own events in the simulation's queue.
     type Event: Debug;
 
     /// Handles one of the workload's events when it is due.
-    fn happen(world: &mut World<Self>, event: Self::Event);
+    fn handle(world: &mut World<Self>, event: Self::Event);
 
     /// Called when the cluster daemon on machine `at` has started.
-    fn started(world: &mut World<Self>, at: usize);
+    fn daemon_started(world: &mut World<Self>, at: usize);
 
     /// Called when the daemon on machine `at` has died. With `is_off`, the whole machine has.
-    fn ended(world: &mut World<Self>, at: usize, is_off: bool);
+    fn daemon_stopped(world: &mut World<Self>, at: usize, is_off: bool);
 
     /// Called when a node has installed a view, has its first write lease in one, or has learned that it was
     /// evicted.
-    fn stands(world: &mut World<Self>, at: usize, was_lost: bool);
+    fn membership_changed(world: &mut World<Self>, at: usize, was_lost: bool);
 }
 
 /// The empty workload, for simulating membership alone.
-impl Load for () {
+impl Workload for () {
     type Event = ();
 
-    fn happen(_: &mut World<Self>, (): ()) {}
+    fn handle(_: &mut World<Self>, (): ()) {}
 
-    fn started(_: &mut World<Self>, _: usize) {}
+    fn daemon_started(_: &mut World<Self>, _: usize) {}
 
-    fn ended(_: &mut World<Self>, _: usize, _: bool) {}
+    fn daemon_stopped(_: &mut World<Self>, _: usize, _: bool) {}
 
-    fn stands(_: &mut World<Self>, _: usize, _: bool) {}
+    fn membership_changed(_: &mut World<Self>, _: usize, _: bool) {}
 }

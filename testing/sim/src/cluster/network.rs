@@ -37,7 +37,7 @@ impl Network {
     }
 
     /// The delay of each delivered copy of a datagram: none if it is lost, two if it is duplicated.
-    pub fn travels(&self, from: usize, to: usize, rng: &mut Rng) -> Vec<u64> {
+    pub fn delivery_delays(&self, from: usize, to: usize, rng: &mut Rng) -> Vec<u64> {
         if self.cuts.contains(&(from, to)) || rng.chance(self.loss_percent) {
             return Vec::new();
         }

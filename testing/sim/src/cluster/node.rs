@@ -1,16 +1,16 @@
 //! A simulated machine: its daemon, its clock and its persistent state.
 
-use cluster_engine::{Lease, Membership, Permit, View, Witness};
-use cluster_format::{History, ViewId};
+use cluster_engine::{DiskLease, Membership, View, Witness, WriteLease};
+use cluster_format::{ViewHistory, ViewId};
 use units::Instant;
 
 use crate::clock::Clock;
 
 /// The cluster software that runs on a machine.
 #[derive(Debug)]
-pub enum Program {
+pub enum Daemon {
     /// The machine is off, or its daemon is dead.
-    Nothing,
+    Stopped,
     /// A cluster node's membership state machine.
     Node(Box<Membership>),
     /// The network witness's state machine.
@@ -21,24 +21,24 @@ pub enum Program {
 #[derive(Debug)]
 pub struct Machine {
     /// A random id that changes at each boot.
-    pub life: u64,
-    pub program: Program,
+    pub incarnation: u64,
+    pub daemon: Daemon,
     /// The machine's monotonic clock, which may drift.
     pub clock: Clock,
     /// The simulation time until which the machine is frozen.
     pub paused_until: u64,
     /// The node's latest write lease, and the view that it was granted in.
-    pub permit: (Permit, View),
+    pub write_lease: (WriteLease, View),
     /// A view without this node has held a write lease, and the node has not learned of that yet.
-    pub is_passed_over: bool,
+    pub is_evicted: bool,
     /// The node has held a write lease since it last started or learned of an eviction.
     pub has_written: bool,
     /// The witness's persistent state, which survives a restart.
-    pub served: History,
+    pub witness_history: ViewHistory,
     /// The node's persistent state, which survives a restart.
-    pub permitted: ViewId,
+    pub persisted_view: ViewId,
     /// The node's state machine for the witness disk, if the cluster has one.
-    pub lease: Option<Lease>,
+    pub disk_lease: Option<DiskLease>,
     /// The simulation time at which the node's timer is due.
     pub timer_at: u64,
 }
@@ -46,33 +46,33 @@ pub struct Machine {
 impl Machine {
     /// Creates a machine that is powered off.
     pub fn new(clock: Clock) -> Self {
-        let permit = (Permit::default(), View::default());
+        let write_lease = (WriteLease::default(), View::default());
         Self {
-            life: 0,
-            program: Program::Nothing,
+            incarnation: 0,
+            daemon: Daemon::Stopped,
             clock,
             paused_until: 0,
-            permit,
-            is_passed_over: false,
+            write_lease,
+            is_evicted: false,
             has_written: false,
-            served: History::default(),
-            permitted: ViewId::default(),
-            lease: None,
+            witness_history: ViewHistory::default(),
+            persisted_view: ViewId::default(),
+            disk_lease: None,
             timer_at: 0,
         }
     }
 
     /// The membership state machine, if a node daemon runs on this machine.
     pub fn node(&self) -> Option<&Membership> {
-        match &self.program {
-            Program::Node(node) => Some(node),
+        match &self.daemon {
+            Daemon::Node(node) => Some(node),
             _ => None,
         }
     }
 
     /// The view in which this machine holds an unexpired write lease, if any.
     pub fn writes_in(&self) -> Option<&View> {
-        let (permit, view) = &self.permit;
+        let (permit, view) = &self.write_lease;
         (self.node().is_some() && permit.until > self.now()).then_some(view)
     }
 

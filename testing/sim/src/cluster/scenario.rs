@@ -1,21 +1,31 @@
 //! One seeded run: the cluster boots, suffers random faults, and must converge once they end.
 
-use super::faults::{everybody, loss, one_cable, one_way, partition, pause, power};
-use super::load::Load;
-use super::world::{Happening, World, show};
+use super::faults::{cut_one_link, cut_one_way, packet_loss, partition, pause, power_cut_all, restart};
+use super::load::Workload;
+use super::world::{World, WorldEvent, format_view};
 use crate::world::S;
 
 /// Injects one fault.
 type Step = fn(&mut World<()>);
 
-const STEPS: [Step; 10] =
-    [power, power, everybody, pause, pause, partition, partition, one_way, one_cable, loss];
+const STEPS: [Step; 10] = [
+    restart,
+    restart,
+    power_cut_all,
+    pause,
+    pause,
+    partition,
+    partition,
+    cut_one_way,
+    cut_one_link,
+    packet_loss,
+];
 
 /// Runs the scenario. Any violation is left in `world.fault`.
 pub fn run(world: &mut World<()>) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 10 * S) };
-        world.plan(delay, Happening::Boots { at });
+        world.schedule(delay, WorldEvent::Boots { at });
     }
     world.run_for(2 * S);
     for _ in 0..world.rng.within(2, 12) {
@@ -25,12 +35,12 @@ pub fn run(world: &mut World<()>) {
         let pause = world.rng.within(0, 4 * token);
         world.run_for(pause);
         if world.rng.chance(40) {
-            world.note(|| "the network is healed".into());
+            world.trace(|| "the network is healed".into());
             world.network.heal();
         }
         if world.rng.chance(30) {
             let at = world.rng.below(world.machines.len() as u64) as usize;
-            world.plan(0, Happening::Boots { at });
+            world.schedule(0, WorldEvent::Boots { at });
         }
     }
     if world.fault.is_none() {
@@ -39,24 +49,24 @@ pub fn run(world: &mut World<()>) {
 }
 
 /// The token timeouts allowed for convergence. Two nodes that gave up on each other retry after about ten.
-const PATIENCE_TOKENS: u64 = 20;
+const SETTLE_TOKENS: u64 = 20;
 
 /// Ends all faults: heals the network, disables fencing and boots all machines. Frozen machines resume by
 /// themselves.
-pub fn mend<L: Load>(world: &mut World<L>) {
-    world.note(|| "all faults have ended".into());
+pub fn heal_all<L: Workload>(world: &mut World<L>) {
+    world.trace(|| "all faults have ended".into());
     world.network.heal();
     world.fencing_ns = None;
     for at in 0..world.machines.len() {
-        world.plan(0, Happening::Boots { at });
+        world.schedule(0, WorldEvent::Boots { at });
     }
 }
 
 /// Ends all faults, then checks that all nodes reach one view with write leases and stay in it.
 fn settle(world: &mut World<()>) {
-    mend(world);
+    heal_all(world);
     let token = world.config.token.as_nanos() as u64;
-    for _ in 0..PATIENCE_TOKENS {
+    for _ in 0..SETTLE_TOKENS {
         world.run_for(token);
         if unsettled(world).is_none() {
             break;
@@ -64,7 +74,8 @@ fn settle(world: &mut World<()>) {
     }
     let unsettled_at_first = unsettled(world);
     world.run_for(3 * token);
-    let why = unsettled_at_first.or_else(|| unsettled(world).map(|why| format!("the cluster is not stable: {why}")));
+    let why = unsettled_at_first
+        .or_else(|| unsettled(world).map(|why| format!("the cluster is not stable: {why}")));
     world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
 }
 
@@ -75,7 +86,10 @@ fn unsettled(world: &World<()>) -> Option<String> {
     let is_whole = views.len() == world.nodes().len()
         && views.iter().all(|view| *view == views[0] && view.members.len() == views.len());
     if !is_whole {
-        return Some(format!("the views are {}", views.into_iter().map(show).collect::<Vec<_>>().join(", ")));
+        return Some(format!(
+            "the views are {}",
+            views.into_iter().map(format_view).collect::<Vec<_>>().join(", ")
+        ));
     }
     let may_not = world.nodes().find(|at| world.machines[*at].writes_in() != Some(views[0]));
     may_not.map(|at| format!("{at} may not write"))

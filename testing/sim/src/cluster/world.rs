@@ -5,12 +5,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster_engine::{Action, Config, Event, Lease, Membership, View, WITNESS, Witness};
-use cluster_format::{Beat, LeaseRecord, Member};
+use cluster_engine::{Action, Config, DiskLease, Event, Membership, View, WITNESS, Witness};
+use cluster_format::{Heartbeat, LeaseRecord, Member};
 
-use super::load::Load;
+use super::load::Workload;
 use super::network::Network;
-use super::node::{Machine, Program};
+use super::node::{Daemon, Machine};
 use crate::clock::Clock;
 use crate::queue::Queue;
 use crate::rng::Rng;
@@ -24,17 +24,23 @@ const FENCE_INTERVAL: u64 = 500 * MS;
 
 /// An event in the simulation's queue. `E` is the workload's event type.
 #[derive(Debug)]
-pub enum Happening<E> {
+pub enum WorldEvent<E> {
     /// A datagram arrives at a machine.
     Arrives { to: usize, bytes: Rc<[u8]> },
     /// A node's membership timer fires.
-    Timer { at: usize, life: u64, due: u64 },
+    Timer { at: usize, incarnation: u64, due: u64 },
     /// A node starts a read of the witness disk.
-    Looks { at: usize, life: u64 },
+    DiskRead { at: usize, incarnation: u64 },
     /// A write takes effect on the witness disk, even if its sender has died since.
-    Lands(LeaseRecord),
+    DiskWriteLands(LeaseRecord),
     /// A node's read of the witness disk completes, or its write if `written` is set.
-    DiskDone { at: usize, life: u64, began: units::Instant, written: Option<LeaseRecord>, found: LeaseRecord },
+    DiskDone {
+        at: usize,
+        incarnation: u64,
+        began: units::Instant,
+        written: Option<LeaseRecord>,
+        found: LeaseRecord,
+    },
     /// A machine boots, unless it is already running.
     Boots { at: usize },
     /// A fence agent tries to power off the target's machine.
@@ -42,15 +48,15 @@ pub enum Happening<E> {
     /// The fence agent reports success to the node that ran it.
     Fenced { by: (usize, u64), target: Member },
     /// An event of the workload.
-    Load(E),
+    Workload(E),
 }
 
 /// The whole simulated cluster. All randomness derives from the seed, so a run can be replayed exactly.
-pub struct World<L: Load> {
+pub struct World<L: Workload> {
     now: Rc<Cell<u64>>,
-    queue: Queue<Happening<L::Event>>,
+    queue: Queue<WorldEvent<L::Event>>,
     /// The state of the workload on top of membership.
-    pub load: L,
+    pub workload: L,
     /// The witness's machine, followed by those of the nodes.
     pub machines: Vec<Machine>,
     pub network: Network,
@@ -73,13 +79,13 @@ pub struct World<L: Load> {
     /// The number of events processed so far.
     pub events: u64,
     /// The number of write leases granted or extended so far.
-    pub permits: u64,
+    pub leases_granted: u64,
     /// A hash over the run's events, for checking that a seed replays identically.
     pub trace_hash: u64,
     tracing: bool,
 }
 
-impl<L: Load> World<L> {
+impl<L: Workload> World<L> {
     /// Builds a cluster from `seed`, with all machines off. The node count is drawn from `sizes`, and clocks
     /// drift by up to `drift_permille`. The last argument builds the workload for a number of machines.
     pub fn new(
@@ -99,7 +105,7 @@ impl<L: Load> World<L> {
             expected_votes: 0,
             token,
             consensus: token * 6 / 5,
-            beat_interval: token / rng.pick(&[5, 10]),
+            heartbeat_interval: token / rng.pick(&[5, 10]),
             waits_for_all: rng.chance(20),
         };
         let now = Rc::new(Cell::new(0));
@@ -117,7 +123,7 @@ impl<L: Load> World<L> {
         Self {
             now,
             queue: Queue::default(),
-            load: load(1 + nodes as usize),
+            workload: load(1 + nodes as usize),
             disk: (has_witness && disk_rng.chance(40)).then(LeaseRecord::default),
             disk_rng,
             machines,
@@ -129,7 +135,7 @@ impl<L: Load> World<L> {
             rng,
             fault: None,
             events: 0,
-            permits: 0,
+            leases_granted: 0,
             trace_hash: 0,
             tracing,
         }
@@ -151,14 +157,14 @@ impl<L: Load> World<L> {
     }
 
     /// Prints a line with the simulation time, if tracing is on.
-    pub fn note(&self, what: impl FnOnce() -> String) {
+    pub fn trace(&self, what: impl FnOnce() -> String) {
         if self.tracing {
             println!("{:10.3} ms  {}", self.now.get() as f64 / 1e6, what());
         }
     }
 
     /// Queues an event to occur `in_ns` nanoseconds from now.
-    pub fn plan(&mut self, in_ns: u64, what: Happening<L::Event>) {
+    pub fn schedule(&mut self, in_ns: u64, what: WorldEvent<L::Event>) {
         self.queue.add(self.now.get() + in_ns, what);
     }
 
@@ -172,28 +178,28 @@ impl<L: Load> World<L> {
             self.now.set(time);
             self.events += 1;
             self.trace_hash = self.trace_hash.rotate_left(5) ^ time;
-            self.happen(what);
+            self.handle(what);
         }
         if self.fault.is_none() {
             self.now.set(end);
         }
     }
 
-    fn happen(&mut self, what: Happening<L::Event>) {
+    fn handle(&mut self, what: WorldEvent<L::Event>) {
         let at = match &what {
-            Happening::Arrives { to, .. } => *to,
-            Happening::Timer { at, .. } => *at,
-            Happening::Fenced { by, .. } => by.0,
-            Happening::Looks { at, .. } | Happening::DiskDone { at, .. } => *at,
-            Happening::Lands(record) => {
+            WorldEvent::Arrives { to, .. } => *to,
+            WorldEvent::Timer { at, .. } => *at,
+            WorldEvent::Fenced { by, .. } => by.0,
+            WorldEvent::DiskRead { at, .. } | WorldEvent::DiskDone { at, .. } => *at,
+            WorldEvent::DiskWriteLands(record) => {
                 self.disk = Some(*record);
                 return;
             }
-            Happening::Boots { at } => return self.boot(*at),
-            Happening::Fences { by, target } => return self.fence(*by, *target),
-            Happening::Load(_) => {
-                let Happening::Load(event) = what else { unreachable!("just seen") };
-                return L::happen(self, event);
+            WorldEvent::Boots { at } => return self.boot(*at),
+            WorldEvent::Fences { by, target } => return self.fence(*by, *target),
+            WorldEvent::Workload(_) => {
+                let WorldEvent::Workload(event) = what else { unreachable!("just seen") };
+                return L::handle(self, event);
             }
         };
         let paused_until = self.machines[at].paused_until;
@@ -201,22 +207,28 @@ impl<L: Load> World<L> {
             return self.queue.add(paused_until, what);
         }
         match what {
-            Happening::Arrives { to, bytes } => match Beat::decode(&bytes) {
-                Ok(beat) => self.hear(to, beat),
+            WorldEvent::Arrives { to, bytes } => match Heartbeat::decode(&bytes) {
+                Ok(heartbeat) => self.deliver(to, heartbeat),
                 Err(why) => self.fault = Some(format!("a heartbeat does not decode: {why}")),
             },
-            Happening::Timer { at, life, due } => {
+            WorldEvent::Timer { at, incarnation, due } => {
                 let machine = &self.machines[at];
-                if machine.life == life && machine.timer_at == due {
-                    self.tell(at, Event::Timeout);
+                if machine.incarnation == incarnation && machine.timer_at == due {
+                    self.drive_node(at, Event::Timeout);
                 }
             }
-            Happening::Looks { at, life } if self.machines[at].life == life => self.look(at),
-            Happening::DiskDone { at, life, began, written, found } if self.machines[at].life == life => {
+            WorldEvent::DiskRead { at, incarnation } if self.machines[at].incarnation == incarnation => {
+                self.read_disk(at)
+            }
+            WorldEvent::DiskDone { at, incarnation, began, written, found }
+                if self.machines[at].incarnation == incarnation =>
+            {
                 self.disk_done(at, began, written, found);
             }
-            Happening::Fenced { by: (at, life), target } if self.machines[at].life == life => {
-                self.tell(at, Event::Fenced(target));
+            WorldEvent::Fenced { by: (at, incarnation), target }
+                if self.machines[at].incarnation == incarnation =>
+            {
+                self.drive_node(at, Event::Fenced(target));
             }
             _ => {}
         }
@@ -224,52 +236,59 @@ impl<L: Load> World<L> {
 
     /// Boots a machine with a new incarnation, unless it is already running.
     fn boot(&mut self, at: usize) {
-        if !matches!(self.machines[at].program, Program::Nothing) {
+        if !matches!(self.machines[at].daemon, Daemon::Stopped) {
             return;
         }
-        self.note(|| format!("{at} boots"));
+        self.trace(|| format!("{at} boots"));
         // Incarnations are random, so the engine cannot rely on their order.
-        let life = self.rng.next() | 1;
+        let incarnation = self.rng.next() | 1;
         let (config, machine) = (self.config.clone(), &mut self.machines[at]);
         let now = machine.now();
-        machine.life = life;
+        machine.incarnation = incarnation;
         machine.paused_until = 0;
-        machine.permit = Default::default();
-        (machine.has_written, machine.is_passed_over) = (false, false);
+        machine.write_lease = Default::default();
+        (machine.has_written, machine.is_evicted) = (false, false);
         machine.timer_at = 0;
         if at == WITNESS_AT && self.disk.is_some() {
             // A witness disk needs no machine.
         } else if at == WITNESS_AT {
-            machine.program = Program::Witness(Box::new(Witness::new(config, life, now, machine.served)));
+            machine.daemon =
+                Daemon::Witness(Box::new(Witness::new(config, incarnation, now, machine.witness_history)));
         } else {
-            machine.lease = self.disk.map(|_| Lease::new(config.clone(), Member { node: at as u32, life }));
-            machine.program =
-                Program::Node(Box::new(Membership::new(config, at as u32, life, now, machine.permitted)));
-            self.tell(at, Event::Timeout);
+            machine.disk_lease =
+                self.disk.map(|_| DiskLease::new(config.clone(), Member { node: at as u32, incarnation }));
+            machine.daemon = Daemon::Node(Box::new(Membership::new(
+                config,
+                at as u32,
+                incarnation,
+                now,
+                machine.persisted_view,
+            )));
+            self.drive_node(at, Event::Timeout);
             if self.disk.is_some() {
-                self.plan(0, Happening::Looks { at, life });
+                self.schedule(0, WorldEvent::DiskRead { at, incarnation });
             }
-            L::started(self, at);
+            L::daemon_started(self, at);
         }
     }
 
     /// Cuts a machine's power, which ends its daemon and its workload.
     pub fn power_off(&mut self, at: usize) {
-        self.note(|| format!("{at} is off"));
-        self.machines[at].program = Program::Nothing;
-        L::ended(self, at, true);
+        self.trace(|| format!("{at} is off"));
+        self.machines[at].daemon = Daemon::Stopped;
+        L::daemon_stopped(self, at, true);
     }
 
     /// Kills the cluster or witness daemon on a machine, leaving the workload running.
     pub fn kill(&mut self, at: usize) {
-        self.note(|| format!("the daemon of {at} is killed"));
-        self.machines[at].program = Program::Nothing;
-        L::ended(self, at, false);
+        self.trace(|| format!("the daemon of {at} is killed"));
+        self.machines[at].daemon = Daemon::Stopped;
+        L::daemon_stopped(self, at, false);
     }
 
     /// Freezes a machine for `ns` nanoseconds. Its events are postponed, but its clock keeps running.
     pub fn pause(&mut self, at: usize, ns: u64) {
-        self.note(|| format!("{at} is frozen for {} ms", ns / MS));
+        self.trace(|| format!("{at} is frozen for {} ms", ns / MS));
         self.machines[at].paused_until = self.now.get() + ns;
     }
 
@@ -283,13 +302,13 @@ impl<L: Load> World<L> {
         }
     }
 
-    fn look(&mut self, at: usize) {
-        let (began, life) = (self.machines[at].now(), self.machines[at].life);
+    fn read_disk(&mut self, at: usize) {
+        let (began, incarnation) = (self.machines[at].now(), self.machines[at].incarnation);
         if self.machines[at].node().is_none() {
             return;
         }
         let (found, delay) = (self.disk.unwrap_or_default(), self.disk_latency());
-        self.plan(delay, Happening::DiskDone { at, life, began, written: None, found });
+        self.schedule(delay, WorldEvent::DiskDone { at, incarnation, began, written: None, found });
     }
 
     fn disk_done(
@@ -300,55 +319,59 @@ impl<L: Load> World<L> {
         found: LeaseRecord,
     ) {
         let machine = &mut self.machines[at];
-        let (now, life) = (machine.now(), machine.life);
-        let Program::Node(node) = &machine.program else { return };
-        let (view, lease) = (node.view(), machine.lease.as_mut().expect("every node has one with a disk"));
+        let (now, incarnation) = (machine.now(), machine.incarnation);
+        let Daemon::Node(node) = &machine.daemon else { return };
+        let (view, lease) =
+            (node.view(), machine.disk_lease.as_mut().expect("every node has one with a disk"));
         let (write, vote) = match written {
-            Some(record) => (None, lease.wrote(record, now, view)),
-            None => lease.read(began, now, found, view, 0),
+            Some(record) => (None, lease.handle_write(record, now, view)),
+            None => lease.handle_read(began, now, found, view, 0),
         };
         if let Some(vote) = vote {
-            self.tell(at, Event::Beat(vote));
+            self.drive_node(at, Event::Heartbeat(vote));
         }
         if let Some(record) = write {
             let (there, back) = (self.disk_latency(), self.disk_latency());
-            self.plan(there, Happening::Lands(record));
-            self.plan(there + back, Happening::DiskDone { at, life, began, written: write, found });
+            self.schedule(there, WorldEvent::DiskWriteLands(record));
+            self.schedule(
+                there + back,
+                WorldEvent::DiskDone { at, incarnation, began, written: write, found },
+            );
         } else {
-            let interval = self.config.beat_interval.as_nanos() as u64;
-            self.plan(interval, Happening::Looks { at, life });
+            let interval = self.config.heartbeat_interval.as_nanos() as u64;
+            self.schedule(interval, WorldEvent::DiskRead { at, incarnation });
         }
     }
 
     fn fence(&mut self, by: (usize, u64), target: Member) {
         // The requesting node may have died, or the target may have rejoined.
-        let fencer = self.machines[by.0].node().filter(|_| self.machines[by.0].life == by.1);
+        let fencer = self.machines[by.0].node().filter(|_| self.machines[by.0].incarnation == by.1);
         let is_wanted =
             fencer.is_some_and(|node| !node.view().members.iter().any(|member| member.node == target.node));
         if !is_wanted || self.fencing_ns.is_none() {
             return;
         }
         if self.rng.chance(self.fencing_fails_percent) {
-            self.note(|| format!("{} fails to fence {}", by.0, target.node));
-            return self.plan(FENCE_INTERVAL, Happening::Fences { by, target });
+            self.trace(|| format!("{} fails to fence {}", by.0, target.node));
+            return self.schedule(FENCE_INTERVAL, WorldEvent::Fences { by, target });
         }
-        self.note(|| format!("{} fences {}", by.0, target.node));
+        self.trace(|| format!("{} fences {}", by.0, target.node));
         self.power_off(target.node as usize);
         let (answer, boot) = (self.rng.within(MS, 100 * MS), self.rng.within(100 * MS, 20 * S));
-        self.plan(answer, Happening::Fenced { by, target });
-        self.plan(boot, Happening::Boots { at: target.node as usize });
+        self.schedule(answer, WorldEvent::Fenced { by, target });
+        self.schedule(boot, WorldEvent::Boots { at: target.node as usize });
     }
 
-    fn hear(&mut self, to: usize, beat: Beat) {
-        let from = beat.from.node as usize;
+    fn deliver(&mut self, to: usize, heartbeat: Heartbeat) {
+        let from = heartbeat.from.node as usize;
         let machine = &mut self.machines[to];
         let now = machine.now();
-        match &mut machine.program {
-            Program::Nothing => {}
-            Program::Node(_) => self.tell(to, Event::Beat(beat)),
-            Program::Witness(witness) => {
-                let answer = witness.answer(now, beat);
-                machine.served = witness.served();
+        match &mut machine.daemon {
+            Daemon::Stopped => {}
+            Daemon::Node(_) => self.drive_node(to, Event::Heartbeat(heartbeat)),
+            Daemon::Witness(witness) => {
+                let answer = witness.handle_heartbeat(now, heartbeat);
+                machine.witness_history = witness.write_history();
                 if let Some(answer) = answer {
                     self.send(to, from, &answer.encode().into());
                 }
@@ -357,118 +380,125 @@ impl<L: Load> World<L> {
     }
 
     fn send(&mut self, from: usize, to: usize, bytes: &Rc<[u8]>) {
-        for delay in self.network.travels(from, to, &mut self.net_rng) {
-            self.plan(delay, Happening::Arrives { to, bytes: Rc::clone(bytes) });
+        for delay in self.network.delivery_delays(from, to, &mut self.net_rng) {
+            self.schedule(delay, WorldEvent::Arrives { to, bytes: Rc::clone(bytes) });
         }
     }
 
     /// Passes an event to a node's state machine, performs its actions and checks the invariants.
-    pub fn tell(&mut self, at: usize, event: Event) {
+    pub fn drive_node(&mut self, at: usize, event: Event) {
         let machine = &mut self.machines[at];
-        let (now, life) = (machine.now(), machine.life);
-        let Program::Node(node) = &mut machine.program else { return };
+        let (now, incarnation) = (machine.now(), machine.incarnation);
+        let Daemon::Node(node) = &mut machine.daemon else { return };
         let before = node.view().clone();
-        let (view_before, mut has_lost) = (machine.permit.0.view, false);
+        let (view_before, mut is_evicted) = (machine.write_lease.0.view, false);
         let mut actions = Vec::new();
         node.handle(now, event, &mut actions);
-        if node.permitted() != machine.permitted {
-            node.handle(now, Event::Remembered(node.permitted()), &mut actions);
+        if node.last_write_view() != machine.persisted_view {
+            node.handle(now, Event::Persisted(node.last_write_view()), &mut actions);
         }
-        let is_news = std::mem::replace(&mut machine.permitted, node.permitted()) != node.permitted();
-        let permitted_view = (is_news && node.permitted() == node.view().id).then(|| node.view().clone());
+        let is_new_view =
+            std::mem::replace(&mut machine.persisted_view, node.last_write_view()) != node.last_write_view();
+        let permitted_view =
+            (is_new_view && node.last_write_view() == node.view().id).then(|| node.view().clone());
         let (deadline, may_fence) = (node.deadline(), node.may_fence());
-        let due = machine.clock.shows(deadline).max(self.now.get() + 1);
+        let due = machine.clock.world_time_of(deadline).max(self.now.get() + 1);
         if machine.timer_at != due {
             machine.timer_at = due;
-            self.queue.add(due, Happening::Timer { at, life, due });
+            self.queue.add(due, WorldEvent::Timer { at, incarnation, due });
         }
-        permitted_view.into_iter().for_each(|view| self.pass_over(&view));
+        permitted_view.into_iter().for_each(|view| self.mark_evicted(&view));
         for action in actions {
             match action {
-                Action::Send(beat) => {
-                    let bytes: Rc<[u8]> = beat.encode().into();
+                Action::Send(heartbeat) => {
+                    let bytes: Rc<[u8]> = heartbeat.encode().into();
                     self.trace_hash ^= bytes.len() as u64;
                     let first = usize::from(self.config.witness_votes == 0);
                     for to in (first..self.machines.len()).filter(|to| *to != at) {
                         self.send(at, to, &bytes);
                     }
                 }
-                Action::Install { view, was_lost } => {
-                    self.note(|| {
-                        format!("{at} is in {}{}", show(&view), if was_lost { ", was evicted" } else { "" })
+                Action::Install { view, was_evicted } => {
+                    self.trace(|| {
+                        format!(
+                            "{at} is in {}{}",
+                            format_view(&view),
+                            if was_evicted { ", was evicted" } else { "" }
+                        )
                     });
-                    has_lost |= was_lost;
-                    if was_lost {
+                    is_evicted |= was_evicted;
+                    if was_evicted {
                         let machine = &mut self.machines[at];
-                        (machine.has_written, machine.is_passed_over) = (false, false);
+                        (machine.has_written, machine.is_evicted) = (false, false);
                     }
                     if may_fence {
                         self.fence_lost(at, &before, &view);
                     }
                 }
-                Action::Permit(permit) => {
+                Action::WriteLease(write_lease) => {
                     let view = self.machines[at].node().map(|node| node.view().clone()).unwrap_or_default();
-                    if self.machines[at].permit.1 != view {
-                        self.note(|| format!("{at} may write in {}", show(&view)));
+                    if self.machines[at].write_lease.1 != view {
+                        self.trace(|| format!("{at} may write in {}", format_view(&view)));
                     }
-                    self.machines[at].permit = (permit, view);
+                    self.machines[at].write_lease = (write_lease, view);
                     self.machines[at].has_written = true;
-                    self.permits += 1;
-                    if self.machines[at].is_passed_over {
+                    self.leases_granted += 1;
+                    if self.machines[at].is_evicted {
                         let why = "has not learned of its eviction";
                         self.fault = Some(format!("{at} may write, and {why}"));
                     }
-                    self.check_permit(at);
+                    self.check_write_leases(at);
                 }
             }
         }
         let machine = &self.machines[at];
         let view = machine.node().map(|node| node.view().id);
-        if has_lost || (view, machine.permit.0.view) != (Some(before.id), view_before) {
-            L::stands(self, at, has_lost);
+        if is_evicted || (view, machine.write_lease.0.view) != (Some(before.id), view_before) {
+            L::membership_changed(self, at, is_evicted);
         }
     }
 
     fn fence_lost(&mut self, at: usize, before: &View, view: &View) {
         let Some((low, high)) = self.fencing_ns else { return };
-        let by = (at, self.machines[at].life);
+        let by = (at, self.machines[at].incarnation);
         for &target in before.members.iter().filter(|member| !view.members.contains(member)) {
             let is_back = view.members.iter().any(|member| member.node == target.node);
             if !is_back {
                 let delay = self.rng.within(low, high);
-                self.plan(delay, Happening::Fences { by, target });
+                self.schedule(delay, WorldEvent::Fences { by, target });
             }
         }
     }
 
     /// Marks the nodes outside `view` as evicted, once all its members know of a write lease in it. Those
     /// nodes must learn of the eviction before they write again.
-    fn pass_over(&mut self, view: &View) {
+    fn mark_evicted(&mut self, view: &View) {
         let is_known = |member: &Member| {
             let machine = &self.machines[member.node as usize];
             // A member that learns of the lease only in a later view does not count.
-            machine.permitted == view.id && machine.node().is_some_and(|node| node.view().id == view.id)
+            machine.persisted_view == view.id && machine.node().is_some_and(|node| node.view().id == view.id)
         };
         if !view.members.iter().all(is_known) {
             return;
         }
         for at in self.nodes() {
             let machine = &mut self.machines[at];
-            let is_outside = !view.members.contains(&Member { node: at as u32, life: machine.life });
-            machine.is_passed_over |= is_outside && machine.has_written;
+            let is_outside =
+                !view.members.contains(&Member { node: at as u32, incarnation: machine.incarnation });
+            machine.is_evicted |= is_outside && machine.has_written;
         }
     }
 
     /// Checks the central invariant: of two nodes with write leases, the later view contains both.
-    fn check_permit(&mut self, at: usize) {
+    fn check_write_leases(&mut self, at: usize) {
         let Some(mine) = self.machines[at].writes_in() else { return };
         for other in self.nodes().filter(|other| *other != at) {
             let Some(theirs) = self.machines[other].writes_in() else { continue };
             let (later, outsider) = if theirs.id > mine.id { (theirs, at) } else { (mine, other) };
-            let life = self.machines[outsider].life;
-            let is_inside = later.members.contains(&Member { node: outsider as u32, life });
+            let incarnation = self.machines[outsider].incarnation;
+            let is_inside = later.members.contains(&Member { node: outsider as u32, incarnation });
             if !is_inside {
-                let (mine, theirs) = (show(mine), show(theirs));
+                let (mine, theirs) = (format_view(mine), format_view(theirs));
                 self.fault = Some(format!("{at} may write in {mine}, and {other} in {theirs}"));
                 return;
             }
@@ -477,7 +507,7 @@ impl<L: Load> World<L> {
 }
 
 /// Formats a view as its number, coordinator and members, for traces and failure messages.
-pub fn show(view: &View) -> String {
+pub fn format_view(view: &View) -> String {
     let nodes: Vec<_> = view.members.iter().map(|member| member.node.to_string()).collect();
-    format!("view {} of {} {{{}}}", view.id.number, view.id.representative.node, nodes.join(" "))
+    format!("view {} of {} {{{}}}", view.id.number, view.id.coordinator.node, nodes.join(" "))
 }

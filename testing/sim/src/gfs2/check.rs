@@ -11,7 +11,7 @@ impl World {
     /// count.
     fn may_write(&self, at: usize) -> bool {
         let clock_ns = self.machines[at].now().0;
-        self.load.mounts[at].as_ref().is_some_and(|mount| mount.may_write(clock_ns))
+        self.workload.mounts[at].as_ref().is_some_and(|mount| mount.may_write(clock_ns))
     }
 
     /// Checks that no two mounts with write leases hold conflicting locks.
@@ -20,8 +20,10 @@ impl World {
             return;
         }
         for other in self.nodes().filter(|other| *other != at) {
-            let theirs = self.load.mounts[other].as_ref().and_then(|mount| mount.mode(name));
-            if let Some(theirs) = theirs.filter(|theirs| !theirs.allows(mode) && self.may_write(other)) {
+            let theirs = self.workload.mounts[other].as_ref().and_then(|mount| mount.mode(name));
+            if let Some(theirs) =
+                theirs.filter(|theirs| !theirs.is_compatible_with(mode) && self.may_write(other))
+            {
                 self.fault = Some(format!(
                     "{at} holds {name:?} in {mode:?}, which conflicts with {other} holding it in {theirs:?}"
                 ));
@@ -31,9 +33,10 @@ impl World {
 
     /// Checks that a mount with a write lease never sees stale contents of a block.
     pub fn check_block(&mut self, at: usize, block: u64, content: Content) {
-        let latest = self.load.disk.latest(block);
+        let latest = self.workload.disk.latest(block);
         if self.may_write(at) && content != latest {
-            self.fault = Some(format!("{at} sees {content:x} in block {block}, but the latest content is {latest:x}"));
+            self.fault =
+                Some(format!("{at} sees {content:x} in block {block}, but the latest content is {latest:x}"));
         }
     }
 }

@@ -8,18 +8,18 @@ pub struct Connection {
     /// The machine and incarnation of the initiator and of the acceptor.
     ends: [(usize, u64); 2],
     /// The arrival time of the latest message at each end.
-    latest: [Cell<u64>; 2],
+    last_arrival: [Cell<u64>; 2],
     is_broken: Cell<bool>,
 }
 
 impl Connection {
     /// Opens a connection between two daemons, each given as machine and incarnation.
     pub fn new(caller: (usize, u64), called: (usize, u64)) -> Self {
-        Self { ends: [caller, called], latest: Default::default(), is_broken: Cell::new(false) }
+        Self { ends: [caller, called], last_arrival: Default::default(), is_broken: Cell::new(false) }
     }
 
     /// Breaks the connection, which drops all messages in flight.
-    pub fn end(&self) {
+    pub fn close(&self) {
         self.is_broken.set(true);
     }
 
@@ -39,8 +39,8 @@ impl Connection {
     }
 
     /// The arrival time of a message that would be due at `time`, delayed if needed to keep the order.
-    pub fn arrives(&self, to: usize, time: u64) -> u64 {
-        let latest = &self.latest[usize::from(self.ends[1].0 == to)];
+    pub fn arrival_time(&self, to: usize, time: u64) -> u64 {
+        let latest = &self.last_arrival[usize::from(self.ends[1].0 == to)];
         latest.set(time.max(latest.get()));
         latest.get()
     }

@@ -39,14 +39,14 @@ pub enum Io {
     /// Appends a transaction to a journal.
     Commit(u64, Transaction),
     /// Empties a journal after a checkpoint, and sets whether it stays dirty (still mounted).
-    Empty(u64, bool),
+    ResetJournal(u64, bool),
 }
 
 /// The result of a disk request.
 #[derive(Clone, Debug)]
-pub enum Found {
+pub enum IoResult {
     /// A write has completed.
-    Nothing,
+    Written,
     /// The contents of the block that was read.
     Block(Content),
     /// The contents of the journal that was read.
@@ -99,10 +99,10 @@ impl Disk {
     ///
     /// # Errors
     /// If a commit overwrites contents that its writer has not seen (a lost update).
-    pub fn take(&mut self, io: &Io) -> Result<Found, String> {
+    pub fn perform(&mut self, io: &Io) -> Result<IoResult, String> {
         match io {
-            Io::Read(block) => return Ok(Found::Block(self.blocks[*block as usize])),
-            Io::ReadJournal(number) => return Ok(Found::Journal(self.journals[*number as usize].clone())),
+            Io::Read(block) => return Ok(IoResult::Block(self.blocks[*block as usize])),
+            Io::ReadJournal(number) => return Ok(IoResult::Journal(self.journals[*number as usize].clone())),
             Io::Write(block, content) => self.blocks[*block as usize] = *content,
             Io::Commit(number, transaction) => {
                 for (block, change) in transaction {
@@ -110,11 +110,11 @@ impl Disk {
                 }
                 self.journals[*number as usize].transactions.push(transaction.clone());
             }
-            Io::Empty(number, is_dirty) => {
+            Io::ResetJournal(number, is_dirty) => {
                 self.journals[*number as usize] = Journal { transactions: Vec::new(), is_dirty: *is_dirty };
             }
         }
-        Ok(Found::Nothing)
+        Ok(IoResult::Written)
     }
 
     fn supersede(&mut self, block: u64, change: Change) -> Result<(), String> {
@@ -130,7 +130,7 @@ impl Disk {
     }
 
     /// Describes a block or journal that is wrong after all nodes have unmounted, if there is one.
-    pub fn disorder(&self) -> Option<String> {
+    pub fn inconsistency(&self) -> Option<String> {
         let lost = (0..self.blocks.len()).find(|block| self.blocks[*block] != self.latest[*block]);
         if let Some(block) = lost {
             return Some(format!("block {block} has {:x}, not {:x}", self.blocks[block], self.latest[block]));

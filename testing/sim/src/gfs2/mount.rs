@@ -16,35 +16,35 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use cluster_engine::dlm::{self, Answer, Mode, News, Order};
+use cluster_engine::dlm::{self, ClientEvent, ClientRequest, LockResult, Mode};
 use gfs2_fs::{LockKind, LockName};
 
-use super::disk::{Content, Found, Io, Transaction};
+use super::disk::{Content, Io, IoResult, Transaction};
 use crate::rng::Rng;
-use locks::Holding;
+use locks::Glock;
 
 /// The block with the statfs counters, which every journal replay changes.
-const TOTALS: u64 = 0;
+const STATFS_BLOCK: u64 = 0;
 
 /// A request from a mount to the simulation, or an observation for the invariant checks.
 #[derive(Debug)]
 pub enum Out {
     /// Sends a request to the lock manager.
-    Order(Order),
+    Request(ClientRequest),
     /// Submits a disk request with this id.
     Io(u64, Io),
     /// Asks to be polled again at this simulation time.
     Wake(u64),
     /// The mount now relies on holding this lock in this mode.
-    Has(LockName, Mode),
+    Acquired(LockName, Mode),
     /// A valid lock value block claims these contents for the block.
-    Value(u64, Content),
+    Lvb(u64, Content),
     /// The mount read these contents from a block that has no local changes.
     Saw(u64, Content),
     /// A file system operation has completed.
     Done,
     /// The mount has unmounted cleanly.
-    Left,
+    Unmounted,
 }
 
 type Thread = Pin<Box<dyn Future<Output = ()>>>;
@@ -62,26 +62,26 @@ struct State {
     out: Vec<Out>,
     /// A thread made progress, so all must be polled again.
     is_busy: bool,
-    begun: Vec<Begun>,
+    spawned: Vec<ThreadKind>,
 
     has_joined: bool,
-    permitted_until_ns: u64,
+    lease_until_ns: u64,
     /// For each lock, its id at the lock manager and the mode that this node holds.
     locks: BTreeMap<LockName, (u64, Option<Mode>)>,
     names: BTreeMap<u64, LockName>,
     latest_lock: u64,
-    answers: BTreeMap<u64, (Answer, Option<dlm::State>)>,
+    completions: BTreeMap<u64, (LockResult, Option<dlm::Lksb>)>,
     /// The number of `NodeFailed` events received, each of which needs journal recovery.
-    gone: u32,
+    failures: u32,
     /// How many of those failures have been recovered.
     recovered: u32,
 
-    held: BTreeMap<LockName, Holding>,
+    held: BTreeMap<LockName, Glock>,
     wanted: BTreeMap<LockName, Mode>,
 
     cache: BTreeMap<u64, Content>,
     /// The contents to store in each block's lock value block.
-    values: BTreeMap<u64, Content>,
+    lvbs: BTreeMap<u64, Content>,
     /// Changes that are not committed to the journal yet.
     changed: Transaction,
     /// Changes that are committed, or being committed, but not yet written to their home locations.
@@ -90,22 +90,22 @@ struct State {
     /// The number of this node's journal, or `None` while mounting.
     journal: Option<u64>,
     is_mounted: bool,
-    found: BTreeMap<u64, Found>,
+    io_results: BTreeMap<u64, IoResult>,
     latest_io: u64,
     latest_content: Content,
     /// The number of worker threads that are still running.
     operations: u32,
     /// The workers are to finish, and the last one unmounts.
-    ends: bool,
+    should_unmount: bool,
     /// The unmount has begun, so no locks are used any more.
-    leaves: bool,
+    is_unmounting: bool,
 }
 
 /// The kind of a thread that is to be spawned.
 #[derive(Debug)]
-enum Begun {
+enum ThreadKind {
     Worker,
-    Giver,
+    Demoter,
 }
 
 /// One mount of the file system on one node, with its threads.
@@ -154,16 +154,16 @@ impl Fs {
     }
 
     /// Performs a disk request. A write first waits for a write lease.
-    async fn io(&self, io: Io) -> Found {
+    async fn io(&self, io: Io) -> IoResult {
         if io.writes() {
-            self.wait(|state| (state.permitted_until_ns > state.clock_ns).then_some(())).await;
+            self.wait(|state| (state.lease_until_ns > state.clock_ns).then_some(())).await;
         }
         let number = self.with(|state| {
             state.latest_io += 1;
             state.out.push(Out::Io(state.latest_io, io));
             state.latest_io
         });
-        self.wait(|state| state.found.remove(&number)).await
+        self.wait(|state| state.io_results.remove(&number)).await
     }
 }
 
@@ -176,69 +176,74 @@ impl Mount {
             rng,
             blocks,
             journals,
-            out: vec![Out::Order(Order::Join("gfs2".to_owned())), Out::Order(Order::Guard)],
+            out: vec![
+                Out::Request(ClientRequest::Join("gfs2".to_owned())),
+                Out::Request(ClientRequest::RequireRecovery),
+            ],
             is_busy: false,
-            begun: Vec::new(),
+            spawned: Vec::new(),
             has_joined: false,
-            permitted_until_ns: 0,
+            lease_until_ns: 0,
             locks: BTreeMap::new(),
             names: BTreeMap::new(),
             latest_lock: 0,
-            answers: BTreeMap::new(),
-            gone: 0,
+            completions: BTreeMap::new(),
+            failures: 0,
             recovered: 0,
             held: BTreeMap::new(),
             wanted: BTreeMap::new(),
             cache: BTreeMap::new(),
-            values: BTreeMap::new(),
+            lvbs: BTreeMap::new(),
             changed: Transaction::new(),
             committed: BTreeMap::new(),
             is_committing: false,
             journal: None,
             is_mounted: false,
-            found: BTreeMap::new(),
+            io_results: BTreeMap::new(),
             latest_io: 0,
             latest_content: number << 20,
             operations: 0,
-            ends: false,
-            leaves: false,
+            should_unmount: false,
+            is_unmounting: false,
         };
         let fs = Fs(Rc::new(RefCell::new(state)));
-        let threads: Vec<Thread> = vec![Box::pin(fs.clone().open()), Box::pin(fs.clone().recover())];
+        let threads: Vec<Thread> = vec![Box::pin(fs.clone().mount()), Box::pin(fs.clone().recover())];
         Self { number, daemon, threads, fs }
     }
 
     /// Records an event from the lock manager for the mount's threads.
-    pub fn hear(&mut self, news: News) {
-        self.fs.with(|state| match news {
-            News::Joined { .. } => state.has_joined = true,
-            News::Permit(until_ns) => state.permitted_until_ns = until_ns,
-            News::Done { lock, answer, state: is } => drop(state.answers.insert(lock, (answer, is))),
-            News::Blocking { lock, mode } => {
+    pub fn handle_event(&mut self, event: ClientEvent) {
+        self.fs.with(|state| match event {
+            ClientEvent::Joined { .. } => state.has_joined = true,
+            ClientEvent::WriteLease(until_ns) => state.lease_until_ns = until_ns,
+            ClientEvent::Completion { lock, result, state: is } => {
+                drop(state.completions.insert(lock, (result, is)))
+            }
+            ClientEvent::Blocking { lock, mode } => {
                 if let Some(name) = state.names.get(&lock) {
                     let wanted = state.wanted.entry(*name).or_insert(mode);
                     *wanted = mode.max(*wanted);
                 }
             }
-            News::Gone => state.gone += 1,
-            News::Range { .. } => unreachable!("the model mount uses no plocks"),
-            News::Refused(why) => panic!("the lock manager refuses a request: {why}"),
+            ClientEvent::NodeFailed => state.failures += 1,
+            ClientEvent::PlockCompletion { .. } => unreachable!("the model mount uses no plocks"),
+            ClientEvent::Refused(why) => panic!("the lock manager refuses a request: {why}"),
         });
     }
 
     /// Records the result of the disk request with id `io`.
-    pub fn found(&mut self, io: u64, found: Found) {
-        self.fs.with(|state| state.found.insert(io, found));
+    pub fn complete_io(&mut self, io: u64, found: IoResult) {
+        self.fs.with(|state| state.io_results.insert(io, found));
     }
 
     /// Asks the mount to finish its operations and unmount cleanly.
-    pub fn end(&mut self) {
-        self.fs.with(|state| state.ends = true);
+    pub fn request_unmount(&mut self) {
+        self.fs.with(|state| state.should_unmount = true);
     }
 
     /// Whether the mount's write lease is still valid at `clock_ns`.
     pub fn may_write(&self, clock_ns: u64) -> bool {
-        self.fs.0.borrow().permitted_until_ns > clock_ns
+        self.fs.0.borrow().lease_until_ns > clock_ns
     }
 
     /// The mode in which the mount relies on a lock, if any.
@@ -252,7 +257,7 @@ impl Mount {
         loop {
             let mut context = Context::from_waker(Waker::noop());
             self.threads.retain_mut(|thread| thread.as_mut().poll(&mut context).is_pending());
-            let begun = self.fs.with(|state| std::mem::take(&mut state.begun));
+            let begun = self.fs.with(|state| std::mem::take(&mut state.spawned));
             let is_busy = self.fs.with(|state| std::mem::take(&mut state.is_busy));
             if begun.is_empty() && !is_busy {
                 return self.fs.with(|state| std::mem::take(&mut state.out));
@@ -260,8 +265,8 @@ impl Mount {
             for thread in begun {
                 let fs = self.fs.clone();
                 self.threads.push(match thread {
-                    Begun::Worker => Box::pin(fs.work()),
-                    Begun::Giver => Box::pin(fs.give_way()),
+                    ThreadKind::Worker => Box::pin(fs.work()),
+                    ThreadKind::Demoter => Box::pin(fs.run_demoter()),
                 });
             }
         }

@@ -23,14 +23,14 @@ mod replication;
 
 use std::ops::Range;
 
-use gluster_client::{BrickPlace, Errno};
+use gluster_client::{BrickPosition, Errno};
 
 use super::mount::Mount;
+use super::runner::{Runner, rebalance};
 use super::shape::{Phase, Replication, Shape};
-use super::stage::{Stage, rebalance};
-use super::workload::{Action, Entry, Use};
-use super::world::{Shared, World};
-use super::{MS, play};
+use super::workload::{Action, Entry, FileOp};
+use super::world::{SharedWorld, World};
+use super::{MS, simulate};
 
 const TIMINGS: u64 = 120;
 
@@ -58,7 +58,10 @@ fn check(shape: &Shape, script: &'static str) {
     for seed in 0..TIMINGS {
         let mut run = |is_traced| {
             let shape = Shape { leasing: if seed % 2 == 0 { 0 } else { u64::MAX }, ..shape.clone() };
-            play(&Shared::new(shape, seed, is_traced), |stage| is_complete |= stage.follow(script)).fault
+            simulate(&SharedWorld::new(shape, seed, is_traced), |stage| {
+                is_complete |= stage.run_script(script)
+            })
+            .fault
         };
         if let Some(fault) = run(false).and_then(|_| run(true)) {
             panic!("timing {seed}: {fault}");
@@ -72,37 +75,37 @@ fn number(word: &str) -> usize {
     word[1..].parse().expect("a letter and a number")
 }
 
-impl Stage {
+impl Runner {
     /// Runs until a call whose trace line contains `text` is served. Returns false if none is within five
     /// seconds.
     fn wait_for(&mut self, text: String) -> bool {
-        self.world.lock().ambush = Some(Box::new(move |_, line, _, _| line.contains(&text)));
+        self.world.lock().fault_trigger = Some(Box::new(move |_, line, _, _| line.contains(&text)));
         let until = self.world.lock().now + 5000 * MS;
-        while self.world.lock().ambush.is_some() && self.step(until) {}
-        self.world.lock().ambush.take().is_none()
+        while self.world.lock().fault_trigger.is_some() && self.step(until) {}
+        self.world.lock().fault_trigger.take().is_none()
     }
 
     /// Executes a script. Returns whether all of its scripted faults were triggered.
-    fn follow(&mut self, script: &'static str) -> bool {
+    fn run_script(&mut self, script: &'static str) -> bool {
         let mut is_complete = true;
-        self.on(0, "the first mount", Mount::root).expect("no fault has been injected yet");
+        self.run_job(0, "the first mount", Mount::root).expect("no fault has been injected yet");
         self.wait(40 * MS);
-        self.world.lock().befall("sync", None);
-        self.world.lock().is_stormy = true;
+        self.world.lock().apply_step("sync", None);
+        self.world.lock().injects_faults = true;
         for step in script.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty()) {
             self.world.lock().note(|| format!("## {step}"));
             let words: Vec<&str> = step.trim_end_matches(['&', '!']).split_whitespace().collect();
             match words[0] {
-                "on" | "within" => is_complete &= self.world.lock().lie_in_wait(step),
+                "on" | "within" => is_complete &= self.world.lock().arm_fault(step),
                 "until" => is_complete &= self.wait_for(words[1..].join(" ")),
                 "remount" => self.remount(Phase::During),
                 "c0" | "c1" | "c2" | "c3" => self.start(number(words[0]), async move |mount| {
-                    if let Err(errno) = mount.obey(&words[1..]).await {
+                    if let Err(errno) = mount.run_step(&words[1..]).await {
                         assert!(!step.ends_with('!'), "{step} fails with {errno:?}");
-                        mount.excuse(errno);
+                        mount.check_error_has_cause(errno);
                     }
                 }),
-                _ => self.world.lock().befall(step, None),
+                _ => self.world.lock().apply_step(step, None),
             }
             if !step.ends_with('&') {
                 self.finish(step);
@@ -110,14 +113,14 @@ impl Stage {
             }
         }
         let mut world = self.world.lock();
-        world.befall("mend", None);
-        world.ambush.take().is_none() && is_complete
+        world.apply_step("mend", None);
+        world.fault_trigger.take().is_none() && is_complete
     }
 }
 
 impl World {
     /// Arms a scripted fault. Returns whether the previous one had been triggered.
-    fn lie_in_wait(&mut self, step: &'static str) -> bool {
+    fn arm_fault(&mut self, step: &'static str) -> bool {
         let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
         let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
         let mut left = 1 + self.rng.below(calls);
@@ -125,16 +128,16 @@ impl World {
             left -=
                 u64::from(when.strip_prefix("on ").map_or(!changes.is_empty(), |text| line.contains(text)));
             if left == 0 {
-                faults.split(", ").for_each(|fault| world.befall(fault, Some((brick, changes.clone()))));
+                faults.split(", ").for_each(|fault| world.apply_step(fault, Some((brick, changes.clone()))));
             }
             left == 0
         };
-        self.ambush.replace(Box::new(ambush)).is_none()
+        self.fault_trigger.replace(Box::new(ambush)).is_none()
     }
 
     /// Executes one fault or environment step. `call` is the call being served, as its brick and its range of
     /// disk changes.
-    fn befall(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
+    fn apply_step(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
         self.had_fault |= !step.starts_with("sync") && step != "mend";
         match step.split(' ').collect::<Vec<_>>()[..] {
             ["sync"] => {
@@ -167,12 +170,12 @@ impl World {
 }
 
 impl Mount {
-    async fn obey(&self, words: &[&str]) -> Result<(), Errno> {
+    async fn run_step(&self, words: &[&str]) -> Result<(), Errno> {
         match *words {
             ["rebalance"] => rebalance(self).await.map(drop),
             ["heal", brick, ref full @ ..] => {
                 let (brick, replicas) = (number(brick), self.world().shape.replicas());
-                let place = BrickPlace { subvolume: brick / replicas, member: brick % replicas };
+                let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
                 self.volume.heal(place, !full.is_empty()).await.map(drop)
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),
@@ -181,18 +184,18 @@ impl Mount {
             }
             ["Write", path, ref uses @ ..] => {
                 let read = |word: &&str| match &word[..1] {
-                    "w" => Use::Write(number(word) as u32),
-                    "t" => Use::Truncate(number(word) as u32),
-                    "s" => Use::Sync { data_only: false },
-                    _ => Use::Read,
+                    "w" => FileOp::Write(number(word) as u32),
+                    "t" => FileOp::Truncate(number(word) as u32),
+                    "s" => FileOp::Sync { data_only: false },
+                    _ => FileOp::Read,
                 };
-                let uses: Vec<Use> = uses.iter().map(read).collect();
+                let uses: Vec<FileOp> = uses.iter().map(read).collect();
                 self.act_on(Action::Write, &self.entry_at(path).await?, None, Some(&uses)).await
             }
             [action, path, ref second @ ..] => {
                 let action = Action::ALL.into_iter().find(|known| format!("{known:?}") == action);
                 if path.starts_with('#') {
-                    let kept = self.kept(number(path) as u32).expect("an inode that was looked up");
+                    let kept = self.cached_inode(number(path) as u32).expect("an inode that was looked up");
                     return self.act_on_inode(action.expect("an action"), &kept).await;
                 }
                 let entry = self.entry_at(path).await?;

@@ -27,14 +27,14 @@ impl Fault {
 
 /// A scripted fault. It is called with each call's trace line, brick and range of disk changes, and returns
 /// true once it has fired.
-pub type Ambush = Box<dyn FnMut(&mut World, &str, usize, Range<usize>) -> bool + Send>;
+pub type FaultTrigger = Box<dyn FnMut(&mut World, &str, usize, Range<usize>) -> bool + Send>;
 
 impl World {
     /// Injects a random fault with the shape's probability. The call on `connection` has just made `changes`
     /// to its brick's disk.
-    pub fn strike(&mut self, connection: usize, changes: Range<usize>) {
+    pub fn maybe_inject_fault(&mut self, connection: usize, changes: Range<usize>) {
         let period = self.shape.fault_period * if changes.is_empty() { READ_PERIODS } else { 1 };
-        if !self.is_stormy || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
+        if !self.injects_faults || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
             return;
         }
         self.had_fault = true;
@@ -110,7 +110,7 @@ impl World {
         let horizon = self.horizon(client);
         self.history.abandon(client, horizon);
         let delay = self.rng.below(self.shape.outage);
-        self.plan(delay, Event::Restart { client });
+        self.schedule_in(delay, Event::Restart { client });
     }
 
     pub fn kill_brick(&mut self, brick: usize) {
@@ -128,7 +128,7 @@ impl World {
             }
         }
         let delay = self.rng.below(self.shape.outage);
-        self.plan(delay.max(known_at - self.now), Event::Boot { brick });
+        self.schedule_in(delay.max(known_at - self.now), Event::Boot { brick });
     }
 
     /// Undoes a random suffix of the `changes` of a killed brick's last call.

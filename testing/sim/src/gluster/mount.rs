@@ -7,12 +7,12 @@ use std::pin::pin;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use gluster_client::{Errno, Graph, Handle, Inode, Port, Volume};
+use gluster_client::{Errno, Graph, Handle, Inode, Transport, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::history::{Id, Key, NOTHING, Value, View, id};
-use super::port::Line;
+use super::transport::SimTransport;
 use super::world::World;
 
 /// The size of a simulated block, which holds the number of the operation that wrote it.
@@ -48,7 +48,7 @@ impl Found {
 }
 
 pub struct Mount {
-    line: Line,
+    transport: SimTransport,
     pub volume: Arc<Volume>,
     pub caller: Caller<'static>,
     /// Keeps inodes alive as the kernel would, and with them the client's cached state.
@@ -58,14 +58,20 @@ pub struct Mount {
 }
 
 impl Mount {
-    pub fn new(line: Line, graph: &Graph) -> Self {
+    pub fn new(transport: SimTransport, graph: &Graph) -> Self {
         let bricks: Vec<usize> = (0..graph.bricks.len()).collect();
-        let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(line.clone())));
-        Self { line, volume, caller: Caller::default(), inodes: RefCell::default(), seen: RefCell::default() }
+        let volume = Arc::new(Volume::new(graph, &bricks, Arc::new(transport.clone())));
+        Self {
+            transport,
+            volume,
+            caller: Caller::default(),
+            inodes: RefCell::default(),
+            seen: RefCell::default(),
+        }
     }
 
     pub fn world(&self) -> MutexGuard<'_, World> {
-        self.line.world.lock()
+        self.transport.world.lock()
     }
 
     pub fn now(&self) -> u64 {
@@ -81,7 +87,7 @@ impl Mount {
     }
 
     pub async fn sleep(&self, time: u64) {
-        self.line.sleep(Duration::from_nanos(time)).await.expect("timers fire");
+        self.transport.sleep(Duration::from_nanos(time)).await.expect("timers fire");
     }
 
     /// The writes that a read starting now must see. AFR learns only at a lookup that another client has left
@@ -91,13 +97,13 @@ impl Mount {
         let is_replicated: bool = self.world().shape.replicas() > 1;
         move || View {
             since: if is_replicated && self.world().had_fault { found.at } else { now },
-            own: Some((self.line.client, now)),
+            own: Some((self.transport.client, now)),
         }
     }
 
     pub fn observe(&self, how: &str, key: Key, view: View, value: Id) {
         let possible = self.world().history.possible(key, view);
-        let client = self.line.client;
+        let client = self.transport.client;
         assert!(
             possible.contains(&value) || self.world().may_come_back(key, value),
             "{how} by c{client}: {key:?} is {value}, and can be {possible:?}"
@@ -106,9 +112,9 @@ impl Mount {
     }
 
     /// Asserts that an error is explained by a fault or by a concurrent operation.
-    pub fn excuse(&self, errno: Errno) {
+    pub fn check_error_has_cause(&self, errno: Errno) {
         let world = self.world();
-        world.note(|| format!("-- c{} gets {errno:?}", self.line.client));
+        world.note(|| format!("-- c{} gets {errno:?}", self.transport.client));
         assert!(world.had_fault || REFUSALS.contains(&errno), "{errno:?} without a fault");
     }
 
@@ -118,7 +124,7 @@ impl Mount {
         writes: Vec<(Key, Value)>,
         run: impl AsyncFnOnce(Id) -> Result<T, Errno>,
     ) -> Result<(Id, T), Errno> {
-        let (client, now) = (self.line.client, self.now());
+        let (client, now) = (self.transport.client, self.now());
         let id = self.world().history.begin(client, now, writes.clone());
         self.world().note(|| format!("-- c{client} begins {id}: {writes:?}"));
         let mut running = pin!(run(id));
@@ -139,31 +145,31 @@ impl Mount {
     /// Ends an operation as unacknowledged. Before the first fault it must have had no effect.
     pub fn fail(&self, id: Id) {
         let mut world = self.world();
-        let end = world.horizon(self.line.client);
+        let end = world.horizon(self.transport.client);
         world.history.end(id, end, false);
         if !world.had_fault {
             world.history.retract(id);
         }
     }
 
-    pub fn keep(&self, inode: Arc<Inode>, at: u64) -> Found {
+    pub fn cache_inode(&self, inode: Arc<Inode>, at: u64) -> Found {
         self.inodes.borrow_mut().insert(id(&inode.gfid), Arc::clone(&inode));
         Found { inode, at }
     }
 
     /// An inode that the kernel still has cached, and would use without another lookup.
-    pub fn kept(&self, id: Id) -> Option<Found> {
+    pub fn cached_inode(&self, id: Id) -> Option<Found> {
         self.inodes.borrow().get(&id).map(|inode| Found { inode: Arc::clone(inode), at: 0 })
     }
 
     pub async fn look_up_root(&self) -> Result<Found, Errno> {
         let at = self.now();
-        Ok(self.keep(self.volume.root(&self.caller).await?.0, at))
+        Ok(self.cache_inode(self.volume.root(&self.caller).await?.0, at))
     }
 
     /// The root directory, which is looked up only once, as the kernel does.
     pub async fn root(&self) -> Result<Found, Errno> {
-        match self.kept(0) {
+        match self.cached_inode(0) {
             Some(root) => Ok(root),
             None => self.look_up_root().await,
         }
@@ -176,10 +182,10 @@ impl Mount {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
-                Ok(Some(self.keep(inode, at)))
+                Ok(Some(self.cache_inode(inode, at)))
             }
             Err(Errno::NOENT) => {
-                let is_stormy = self.world().is_stormy;
+                let is_stormy = self.world().injects_faults;
                 if !(is_stormy && self.world().may_be_half_healed(key, view)) {
                     self.observe("lookup", key, view, NOTHING);
                 }
@@ -193,7 +199,7 @@ impl Mount {
     /// any subvolume answers while its MDS is down.
     pub fn has_current_metadata(&self, inode: &Inode) -> bool {
         let world = self.world();
-        !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.is_stormy)
+        !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.injects_faults)
     }
 
     fn observe_attributes(&self, how: &str, inode: &Inode, view: View, attributes: &Iatt) {
@@ -237,29 +243,29 @@ impl Mount {
     /// Lists a directory and checks the result. Returns each name with the inode that READDIRPLUS would
     /// supply.
     pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
-        let (view, epoch) = (self.view(directory), self.line.epoch());
-        let listing = self.volume.list(Arc::clone(&directory.inode))?;
+        let (view, epoch) = (self.view(directory), self.transport.epoch());
+        let listing = self.volume.open_dir(Arc::clone(&directory.inode))?;
         let mut names = Vec::new();
         let mut more = Ok(true);
         while more == Ok(true) {
             let from = names.len() as u64;
-            let take = |_, named: &gluster_client::Named| {
+            let take = |_, named: &gluster_client::DirEntry| {
                 assert_eq!(named.name.len(), 1, "{} is listed", named.name.escape_ascii());
                 names.push((
                     char::from(named.name[0]),
-                    self.volume.listed(named).map(|inode| id(&inode.gfid)),
+                    self.volume.inode_of_entry(named).map(|inode| id(&inode.gfid)),
                 ));
                 true
             };
-            more = self.volume.read_list(&self.caller, &listing, from, take).await;
+            more = self.volume.read_dir(&self.caller, &listing, from, take).await;
         }
-        self.volume.end_list(&listing).await;
+        self.volume.close_dir(&listing).await;
         more?;
         // Like upstream's, a listing omits unreachable subvolumes.
-        let is_whole =
-            self.line.epoch() == epoch && self.world().links[self.line.client].to.iter().all(Option::is_some);
+        let is_whole = self.transport.epoch() == epoch
+            && self.world().links[self.transport.client].to.iter().all(Option::is_some);
         // A listing comes from one brick, and nothing marks a brick that has lost names in a power cut.
-        if self.world().had_power_cut && self.world().is_stormy {
+        if self.world().had_power_cut && self.world().injects_faults {
             return Ok(names);
         }
         let view = view();

@@ -100,12 +100,12 @@ impl World {
     }
 
     /// Whether a data brick has parked the inode in its anonymous inode directory.
-    pub fn is_rescued(&self, inode: Id) -> bool {
-        let name = format!("{}{VOLUME_ID}", brick::RESCUED);
+    pub fn is_parked(&self, inode: Id) -> bool {
+        let name = format!("{}{VOLUME_ID}", brick::ANONYMOUS_INODE_DIR_PREFIX);
         let keeps = |image: &Image| {
             let gfid = image.nodes.iter().find(|node| id_of(node) == Some(inode))?.xattr(brick::GFID)?;
-            let folder = &image.nodes[image.nodes[ROOT].entry(name.as_bytes())?];
-            folder.entry(uuid::Uuid::from_slice(gfid).ok()?.to_string().as_bytes())
+            let directory = &image.nodes[image.nodes[ROOT].entry(name.as_bytes())?];
+            directory.entry(uuid::Uuid::from_slice(gfid).ok()?.to_string().as_bytes())
         };
         (0..self.servers.len())
             .any(|brick| !self.shape.is_arbiter(brick) && self.servers[brick].disk.inspect(keeps).is_some())

@@ -128,10 +128,10 @@ impl Shape {
     }
 
     pub const fn clients(&self) -> usize {
-        self.mover() + self.rebalance.is_some() as usize
+        self.rebalancer() + self.rebalance.is_some() as usize
     }
 
-    pub const fn mover(&self) -> usize {
+    pub const fn rebalancer(&self) -> usize {
         self.mounts + 1
     }
 

@@ -68,7 +68,7 @@ pub struct Entry {
 
 /// An operation on an open file. Numbers are block indices.
 #[derive(Clone, Copy)]
-pub enum Use {
+pub enum FileOp {
     Read,
     Write(u32),
     Truncate(u32),
@@ -88,7 +88,7 @@ impl Mount {
     /// Runs one application until the workload's steps are used up.
     pub async fn work(&self) {
         loop {
-            self.pause_for_mover(6 * MS).await;
+            self.pause_for_rebalance(6 * MS).await;
             let (action, outage) = {
                 let world = &mut *self.world();
                 let Some(left) = world.steps_left.checked_sub(1) else { return };
@@ -96,17 +96,17 @@ impl Mount {
                 (world.rng.pick(&world.shape.actions), world.shape.outage)
             };
             if let Err(errno) = self.act(action).await {
-                self.excuse(errno);
+                self.check_error_has_cause(errno);
                 self.pause(outage).await;
             }
         }
     }
 
     /// Pauses, and also waits out the rebalance's own pause, so that the few steps overlap with its work.
-    pub async fn pause_for_mover(&self, longest: u64) {
+    pub async fn pause_for_rebalance(&self, longest: u64) {
         let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
         self.pause(longest).await;
-        let (now, mover_wakes) = (self.now(), self.world().mover_wakes);
+        let (now, mover_wakes) = (self.now(), self.world().rebalance_wakes_at);
         if mover_wakes > now {
             self.sleep(mover_wakes - now + self.random(longest)).await;
         }
@@ -156,7 +156,7 @@ impl Mount {
         action: Action,
         entry: &Entry,
         second: Option<Entry>,
-        uses: Option<&[Use]>,
+        uses: Option<&[FileOp]>,
     ) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
         let is_directory = DIRECTORIES.contains(&entry.name[0].into());
@@ -209,7 +209,7 @@ impl Mount {
         }
     }
 
-    async fn create(&self, entry: &Entry, uses: Option<&[Use]>) -> Result<(), Errno> {
+    async fn create(&self, entry: &Entry, uses: Option<&[FileOp]>) -> Result<(), Errno> {
         let flags = OFlags::CREATE | OFlags::RDWR | self.world().rng.pick(&[OFlags::EXCL, OFlags::empty()]);
         let at = self.now();
         let run = async |_| {
@@ -223,7 +223,7 @@ impl Mount {
             before = id(&handle.inode.gfid);
         }
         self.observe("create", entry.key, View::since(at), before);
-        self.use_file(&self.keep(Arc::clone(&handle.inode), at), &handle, uses).await
+        self.use_file(&self.cache_inode(Arc::clone(&handle.inode), at), &handle, uses).await
     }
 
     async fn mkdir(&self, entry: &Entry) -> Result<(), Errno> {
@@ -232,7 +232,7 @@ impl Mount {
             async |_| self.volume.mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)).await;
         let (_, (inode, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         self.observe("mkdir", entry.key, View::since(at), NOTHING);
-        self.keep(inode, at);
+        self.cache_inode(inode, at);
         Ok(())
     }
 
@@ -268,26 +268,26 @@ impl Mount {
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }
 
-    fn random_use(&self) -> Use {
+    fn random_use(&self) -> FileOp {
         let at = self.random(BLOCKS.into()) as u32;
         let action: Action = {
             let world = &mut *self.world();
             world.rng.pick(&world.shape.actions)
         };
         match self.random(10) {
-            5.. if action.is_on_xattrs() => Use::Metadata(action),
-            0 | 1 => Use::Read,
-            2 => Use::Truncate(at),
-            3 | 4 => Use::Sync { data_only: at == 0 },
-            _ => Use::Write(at),
+            5.. if action.is_on_xattrs() => FileOp::Metadata(action),
+            0 | 1 => FileOp::Read,
+            2 => FileOp::Truncate(at),
+            3 | 4 => FileOp::Sync { data_only: at == 0 },
+            _ => FileOp::Write(at),
         }
     }
 
-    async fn use_file(&self, file: &Found, handle: &Handle, uses: Option<&[Use]>) -> Result<(), Errno> {
-        for turn in 0..uses.map_or_else(|| 1 + self.random(4) as usize, <[Use]>::len) {
+    async fn use_file(&self, file: &Found, handle: &Handle, uses: Option<&[FileOp]>) -> Result<(), Errno> {
+        for turn in 0..uses.map_or_else(|| 1 + self.random(4) as usize, <[FileOp]>::len) {
             let how = uses.map_or_else(|| self.random_use(), |uses| uses[turn]);
             if let Err(errno) = self.use_once(file, handle, how).await {
-                self.excuse(errno);
+                self.check_error_has_cause(errno);
             }
             // Occasionally pause for longer than a client keeps an idle eager lock.
             self.pause(if self.random(30) == 0 { 3 * S } else { 3 * MS }).await;
@@ -297,26 +297,26 @@ impl Mount {
         flushed
     }
 
-    async fn use_once(&self, file: &Found, handle: &Handle, how: Use) -> Result<(), Errno> {
+    async fn use_once(&self, file: &Found, handle: &Handle, how: FileOp) -> Result<(), Errno> {
         let (volume, caller) = (&self.volume, &self.caller);
         let offset = |at| u64::from(at * BLOCK_BYTES);
         match how {
-            Use::Read => self.read(file, handle).await,
-            Use::Metadata(action) => self.act_on_inode(action, file).await,
-            Use::Truncate(at) => self
+            FileOp::Read => self.read(file, handle).await,
+            FileOp::Metadata(action) => self.act_on_inode(action, file).await,
+            FileOp::Truncate(at) => self
                 .record(truncation(file, at), async |_| {
                     volume.truncate_open(caller, handle, offset(at)).await
                 })
                 .await
                 .map(drop),
-            Use::Sync { data_only } => {
+            FileOp::Sync { data_only } => {
                 let begun = self.now();
-                volume.sync(caller, handle, data_only).await?;
+                volume.fsync(caller, handle, data_only).await?;
                 self.world().note(|| format!("-- #{} is synced", file.id()));
                 self.world().history.synced(file.id(), begun);
                 Ok(())
             }
-            Use::Write(at) => {
+            FileOp::Write(at) => {
                 let mut writes = vec![(Key::Block(file.id(), at), Value::Own)];
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
                 self.record(writes, async |own| {

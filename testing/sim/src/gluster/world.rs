@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use gluster_brick::{Brick, Call, Client, ClientId, Notice, Options, Policy, TICK, Ticket};
-use gluster_client::{Answer, Sent, Session, Task};
+use gluster_brick::{Brick, BrickConfig, Call, Client, ClientId, PendingReply, Policy, TICK, Upcall};
+use gluster_client::{InFlightCall, RawReply, Session, Task};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::program::Fop;
@@ -17,10 +17,10 @@ use gluster_format::rpc::Caller;
 use gluster_format::xdr::Reader;
 
 use super::disk::Disk;
-use super::faults::Ambush;
+use super::faults::FaultTrigger;
 use super::history::{History, Id};
 use super::shape::{Shape, VOLUME_ID};
-use super::{MS, story};
+use super::{MS, trace};
 use crate::queue::Queue;
 use crate::rng::Rng;
 
@@ -38,9 +38,9 @@ pub struct Message {
 pub enum Event {
     Call(usize, Message),
     Reply(usize, u32, Vec<u8>),
-    Notice(usize, Notice),
+    Notice(usize, Upcall),
     /// The client returns a recalled lease.
-    GiveBack(usize, Gfid),
+    ReturnLease(usize, Gfid),
     /// The client sends the requests that are still deferred.
     Linger(usize),
     /// A tick of the lease timer, with its sequence number.
@@ -77,7 +77,7 @@ pub struct Connection {
     pub brick: usize,
     /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
-    pub waiting: Vec<(u32, oneshot::Sender<Answer>, Option<Sent>)>,
+    pub waiting: Vec<(u32, oneshot::Sender<RawReply>, Option<InFlightCall>)>,
     /// The client's lease session, if leases were negotiated.
     pub session: Option<Session>,
     pub is_lingering: bool,
@@ -119,7 +119,7 @@ pub struct World {
     /// The operation being polled, whose number goes into new gfids.
     pub creator: Option<Id>,
     /// When the rebalance's latest sleep ends.
-    pub mover_wakes: u64,
+    pub rebalance_wakes_at: u64,
     /// The latest rebalance finished without failures.
     pub is_rebalanced: bool,
     /// The counter from which xids and lock owners are taken.
@@ -127,7 +127,7 @@ pub struct World {
     /// The number of workload steps that have not started yet.
     pub steps_left: u64,
     /// Faults may currently be injected.
-    pub is_stormy: bool,
+    pub injects_faults: bool,
     /// At least one fault has been injected.
     pub had_fault: bool,
     pub had_power_cut: bool,
@@ -137,7 +137,7 @@ pub struct World {
     pub uncreated: Vec<Id>,
     /// Pairs of client and brick that a script has partitioned.
     pub cuts: Vec<(usize, usize)>,
-    pub ambush: Option<Ambush>,
+    pub fault_trigger: Option<FaultTrigger>,
     is_traced: bool,
     pub trace_hash: u64,
     pub events: u64,
@@ -146,9 +146,9 @@ pub struct World {
 
 /// The world, shared by the runner and all transports. No client code runs while it is locked.
 #[derive(Clone)]
-pub struct Shared(Arc<Mutex<World>>);
+pub struct SharedWorld(Arc<Mutex<World>>);
 
-impl Shared {
+impl SharedWorld {
     pub fn new(shape: Shape, seed: u64, is_traced: bool) -> Self {
         let world = World {
             now: 0,
@@ -161,17 +161,17 @@ impl Shared {
             spawned: Vec::new(),
             history: History::new(shape.subvolumes > 1),
             creator: None,
-            mover_wakes: 0,
+            rebalance_wakes_at: 0,
             is_rebalanced: false,
             serial: 0,
             steps_left: shape.steps,
-            is_stormy: false,
+            injects_faults: false,
             had_fault: false,
             had_power_cut: false,
             uncreated: Vec::new(),
             once_removed: Vec::new(),
             cuts: Vec::new(),
-            ambush: None,
+            fault_trigger: None,
             is_traced,
             trace_hash: 0,
             events: 0,
@@ -200,7 +200,7 @@ impl World {
         self.now
     }
 
-    pub fn plan(&mut self, delay: u64, event: Event) {
+    pub fn schedule_in(&mut self, delay: u64, event: Event) {
         self.queue.add(self.now + delay, event);
     }
 
@@ -219,7 +219,7 @@ impl World {
     }
 
     /// Whether the client's end of a connection is open.
-    fn is_heard(&self, connection: usize) -> bool {
+    fn is_open_at_client(&self, connection: usize) -> bool {
         let Connection { client, brick, .. } = self.connections[connection];
         self.links[client].to[brick] == Some(connection)
     }
@@ -237,8 +237,8 @@ impl World {
             Event::Call(connection, message) => self.serve(connection, &message),
             Event::Reply(connection, xid, record) => self.receive(connection, xid, record),
             Event::Notice(connection, notice) => self.recall(connection, &notice),
-            Event::GiveBack(connection, gfid) => self.renew(connection, |session| {
-                session.give_back(gfid);
+            Event::ReturnLease(connection, gfid) => self.renew(connection, |session| {
+                session.return_lease(gfid);
                 true
             }),
             Event::Linger(connection) => {
@@ -279,28 +279,28 @@ impl World {
         };
         let changes = before..disk.changes();
         let (client, brick) = (*client, *brick);
-        let line = || format!("c{client}>b{brick} {}", story::tell(message, answer.reply.as_deref()));
+        let line = || format!("c{client}>b{brick} {}", trace::format_call(message, answer.reply.as_deref()));
         self.note(line);
         assert!(broken.is_none(), "b{brick} disconnects c{client}: {broken:?}");
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
         (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
-        if let Some(mut ambush) = self.ambush.take() {
-            self.ambush = (!ambush(self, &line(), brick, changes.clone())).then_some(ambush);
+        if let Some(mut trigger) = self.fault_trigger.take() {
+            self.fault_trigger = (!trigger(self, &line(), brick, changes.clone())).then_some(trigger);
         }
-        self.strike(connection, changes);
-        self.notify(answer.notices);
+        self.maybe_inject_fault(connection, changes);
+        self.notify(answer.upcalls);
         if let Some(mut reply) = answer.reply {
             reply.extend(answer.payload);
-            self.tell(connection, Event::Reply(connection, message.xid, reply));
+            self.deliver_to_client(connection, Event::Reply(connection, message.xid, reply));
         }
-        self.grant(answer.turns);
+        self.grant(answer.unblocked);
     }
 
-    fn notify(&mut self, notices: Vec<Notice>) {
+    fn notify(&mut self, notices: Vec<Upcall>) {
         for notice in notices {
             let to = notice.client.0 as usize;
-            self.tell(to, Event::Notice(to, notice));
+            self.deliver_to_client(to, Event::Notice(to, notice));
         }
     }
 
@@ -312,31 +312,31 @@ impl World {
             assert!(overdue.is_empty(), "a lease of b{brick} is not returned");
             self.notify(notices);
         }
-        if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL.as_nanos()) {
+        if (TICK * count).as_nanos().is_multiple_of(Session::RENEWAL_INTERVAL.as_nanos()) {
             (0..self.connections.len())
                 .for_each(|connection| self.renew(connection, |session| !session.is_idle()));
         }
-        self.plan(TICK.as_nanos() as u64, Event::Tick(count + 1));
+        self.schedule_in(TICK.as_nanos() as u64, Event::Tick(count + 1));
     }
 
     /// Sends an event to a connection's client, unless the brick has closed the connection or died.
-    fn tell(&mut self, connection: usize, event: Event) {
+    fn deliver_to_client(&mut self, connection: usize, event: Event) {
         if self.connections[connection].peer.is_some() {
             self.send(connection, TO_CLIENT, event);
         }
     }
 
     /// Replies to blocked lock requests that have been granted.
-    fn grant(&mut self, mut turns: Vec<Ticket>) {
+    fn grant(&mut self, mut turns: Vec<PendingReply>) {
         // Sort for determinism: the brick keeps locks in hash tables.
         turns.sort_by_key(|ticket| ticket.xid);
-        for Ticket { client, xid, answer } in turns {
-            self.tell(client.0 as usize, Event::Reply(client.0 as usize, xid, answer));
+        for PendingReply { client, xid, reply } in turns {
+            self.deliver_to_client(client.0 as usize, Event::Reply(client.0 as usize, xid, reply));
         }
     }
 
     pub fn boot(&mut self, brick: usize) {
-        let options = Options {
+        let options = BrickConfig {
             directory: format!("/brick{brick}").into(),
             volume_id: VOLUME_ID,
             volume: "v".into(),
@@ -344,15 +344,15 @@ impl World {
             server: None,
         };
         // Any other pause would depend on the host's clock.
-        let contention_pause = Some(Duration::ZERO);
+        let contention_interval = Some(Duration::ZERO);
         let policy =
-            Policy { is_arbiter: self.shape.is_arbiter(brick), contention_pause, ..Policy::default() };
+            Policy { is_arbiter: self.shape.is_arbiter(brick), contention_interval, ..Policy::default() };
         let server = &mut self.servers[brick];
         server.brick = Some(Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts"));
         self.note(|| format!("== b{brick} boots"));
         for client in 0..self.links.len() {
             let delay = self.rng.below(self.shape.outage / 2);
-            self.plan(delay, Event::Connect { client, brick });
+            self.schedule_in(delay, Event::Connect { client, brick });
         }
     }
 
@@ -383,13 +383,13 @@ impl World {
     pub fn end_at_brick(&mut self, connection: usize) {
         let Connection { brick, peer, .. } = &mut self.connections[connection];
         if let (Some(peer), Some(served)) = (peer.take(), &self.servers[*brick].brick) {
-            self.grant(served.forget(&peer));
+            self.grant(served.release_client(&peer));
         }
     }
 
     /// Closes the client's end of a connection: its calls fail, and it reconnects later.
     pub fn end_at_client(&mut self, connection: usize) {
-        if !self.is_heard(connection) {
+        if !self.is_open_at_client(connection) {
             return;
         }
         let Connection { client, brick, .. } = self.connections[connection];
@@ -400,6 +400,6 @@ impl World {
         self.effects.push((client, Effect::Woken));
         self.note(|| format!("== c{client} loses b{brick}"));
         let delay = self.rng.below(self.shape.outage);
-        self.plan(delay, Event::Connect { client, brick });
+        self.schedule_in(delay, Event::Connect { client, brick });
     }
 }

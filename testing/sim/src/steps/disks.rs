@@ -9,7 +9,7 @@ pub const IO_ERROR: Step = Step { name: "io_error", run: World::io_error };
 
 impl World {
     /// Cancels the scheduled failures of both disks.
-    pub(crate) fn disks_are_sound(&mut self) {
+    pub(crate) fn cancel_disk_failures(&mut self) {
         for node in &mut self.nodes {
             node.disk.failures.next = None;
         }

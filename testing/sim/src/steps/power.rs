@@ -57,7 +57,7 @@ impl World {
                 let checked = check::disk_holds_promises(model, &self.nodes[node], node);
                 self.expect(checked.map_err(|(_, why)| ("the_survivor_holds_every_acknowledged_write", why)));
             }
-            self.run_until(self.patience(), |w| w.nodes[node].connection() < C::Connected);
+            self.run_until(self.sync_timeout(), |w| w.nodes[node].connection() < C::Connected);
             if self.may_be_promoted(node) && self.promote(node, false) {
                 self.start_work(node);
                 self.pause();

@@ -16,7 +16,7 @@ impl World {
         }
         let Some(node) = self.primary().filter(|&node| !self.nodes[1 - node].is_primary()) else { return };
         let other = 1 - node;
-        self.disks_are_sound();
+        self.cancel_disk_failures();
         self.resume_io();
         self.cut_network([true; 2]);
         let apart = |w: &Self| w.nodes.iter().all(|n| n.connection() < C::Connected);
@@ -29,7 +29,7 @@ impl World {
         // The other node's writes go into a separate model, because they will probably be discarded.
         let kept = self.model.clone();
         if let Some(model) = &mut self.model {
-            model.surrenders_to(other);
+            model.keep_only(other);
         }
         if self.promote(other, false) {
             self.start_work(other);
@@ -37,8 +37,8 @@ impl World {
             self.demote(other);
         }
         self.stop_work();
-        self.front_is_gone(other);
-        self.front_is_gone(node);
+        self.abandon_requests(other);
+        self.abandon_requests(node);
         self.rival = std::mem::replace(&mut self.model, kept).map(|mut model| {
             model.disk_left(node);
             (other, model)

@@ -1,6 +1,6 @@
 //! A step that runs the pair in dual-primary mode.
 
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
 use crate::scenario::Step;
@@ -34,10 +34,10 @@ impl World {
             8 => self.power_cut(victim),
             9 => self.kill_daemon(victim),
             10 => {
-                self.ordered(victim, Order::Detach { volume: VOLUME });
+                self.run_command(victim, AdminCommand::Detach { volume: VOLUME });
             }
             _ => {
-                self.ordered(victim, Order::Disconnect { force: false });
+                self.run_command(victim, AdminCommand::Disconnect { force: false });
             }
         }
         self.pause();

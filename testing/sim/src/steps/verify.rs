@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
 use crate::image::Sector;
@@ -60,7 +60,7 @@ impl World {
             return;
         };
         let victim = 1 - primary;
-        self.disks_are_sound();
+        self.cancel_disk_failures();
         self.run_for(S);
         // Writes in flight could hide a planted difference or look like one.
         self.stop_work();
@@ -78,12 +78,13 @@ impl World {
         let source = self.rng.below(2) as usize;
         let connections = self.connections.len();
         let start_sector = Some(0);
-        let answer = self.ordered(source, Order::Verify { volume: VOLUME, start_sector, stop_sector: None });
+        let answer = self
+            .run_command(source, AdminCommand::Verify { volume: VOLUME, start_sector, stop_sector: None });
         if matches!(answer, Some(Ok(_))) {
             if self.rng.chance(20) {
-                self.interrupt_and_go_on(source);
+                self.interrupt_and_resume(source);
             }
-            let patience = self.plan.patience().as_nanos() as u64;
+            let patience = self.plan.sync_timeout().as_nanos() as u64;
             let over = |w: &Self| !w.nodes.iter().any(is_verifying);
             if !self.run_until(patience, over) && self.fault.is_none() {
                 return self.expect(Err(("a_verify_ends", "it does not".to_owned())));
@@ -105,7 +106,7 @@ impl World {
 
     /// Overwrites the corrupted disk by a full resync, retrying if a handler refuses it.
     fn make_equal(&mut self, victim: usize) {
-        let patience = self.plan.patience().as_nanos() as u64;
+        let patience = self.plan.sync_timeout().as_nanos() as u64;
         let mut is_ordered = false;
         for _ in 0..6 {
             self.stop_work();
@@ -116,7 +117,7 @@ impl World {
                 return;
             }
             if !is_ordered {
-                let answer = self.ordered(victim, Order::Invalidate { volume: VOLUME });
+                let answer = self.run_command(victim, AdminCommand::Invalidate { volume: VOLUME });
                 is_ordered = matches!(answer, Some(Ok(_)));
                 if is_ordered {
                     self.disk_left(victim);
@@ -127,15 +128,21 @@ impl World {
     }
 
     /// Stops the running verify early, and starts another that continues from there.
-    fn interrupt_and_go_on(&mut self, source: usize) {
+    fn interrupt_and_resume(&mut self, source: usize) {
         let time = self.rng.within(1, 30 * MS);
         self.run_for(time);
         if !is_verifying(&self.nodes[source]) {
             return;
         }
-        self.ordered(source, Order::Verify { volume: VOLUME, start_sector: None, stop_sector: Some(BLOCK) });
+        self.run_command(
+            source,
+            AdminCommand::Verify { volume: VOLUME, start_sector: None, stop_sector: Some(BLOCK) },
+        );
         if self.run_until(60 * S, |w| !w.nodes.iter().any(is_verifying)) {
-            self.ordered(source, Order::Verify { volume: VOLUME, start_sector: None, stop_sector: None });
+            self.run_command(
+                source,
+                AdminCommand::Verify { volume: VOLUME, start_sector: None, stop_sector: None },
+            );
         }
     }
 

@@ -4,7 +4,7 @@ use fastrand::Rng;
 use rustix::fs::IFlags;
 
 use super::model::{Id, Model, TOP};
-use super::operation::{New, Operation, Renaming, Target, Way};
+use super::operation::{NewKind, Operation, RenameMode, Target, WriteMode};
 
 /// The limit on data in all files. Above it, only truncations and unlinks are generated.
 const WRITTEN_BYTES_MAX: u64 = 24 << 20;
@@ -41,13 +41,13 @@ pub fn draw(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
 fn draw_naming(random: &mut Rng, model: &Model) -> Operation {
     let mode = random.u32(..0o1000);
     match random.u32(..48) {
-        0..15 => Operation::Make { path: new_path(random, model), new: New::File, mode },
-        15..20 => Operation::Make { path: new_path(random, model), new: New::Directory, mode },
+        0..15 => Operation::Make { path: new_path(random, model), new: NewKind::File, mode },
+        15..20 => Operation::Make { path: new_path(random, model), new: NewKind::Directory, mode },
         20..24 => {
             let new = match random.u32(..4) {
-                0 => New::Fifo,
-                1 => New::Device,
-                _ => New::Symlink("t".repeat(random.usize(1..200))),
+                0 => NewKind::Fifo,
+                1 => NewKind::Device,
+                _ => NewKind::Symlink("t".repeat(random.usize(1..200))),
             };
             Operation::Make { path: new_path(random, model), new, mode }
         }
@@ -57,9 +57,9 @@ fn draw_naming(random: &mut Rng, model: &Model) -> Operation {
         38..40 => hold(random, model),
         _ => {
             let how = match random.u32(..4) {
-                0 => Renaming::NoReplace,
-                1 => Renaming::Exchange,
-                _ => Renaming::Over,
+                0 => RenameMode::NoReplace,
+                1 => RenameMode::Exchange,
+                _ => RenameMode::Replace,
             };
             // Rename onto an existing name or to a new one.
             let to = if random.bool() { path(random, model) } else { new_path(random, model) };
@@ -82,7 +82,7 @@ fn draw_content(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
         file(random, model).map(Target::Path)
     };
     let Some(file) = target else {
-        return Operation::Make { path: new_path(random, model), new: New::File, mode: 0o644 };
+        return Operation::Make { path: new_path(random, model), new: NewKind::File, mode: 0o644 };
     };
     // Small offsets keep files stuffed; an occasional huge one makes the block map grow.
     let offset = match random.u32(..20) {
@@ -95,7 +95,8 @@ fn draw_content(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
     let is_journaled = model.target(&file).is_ok_and(|id| model.node(id).has(IFlags::JOURNALING));
     match random.u32(..if is_journaled { 28 } else { 34 }) {
         0..14 => {
-            let way = [Way::Plain, Way::Plain, Way::Append, Way::Synced][random.usize(..4)];
+            let way =
+                [WriteMode::Plain, WriteMode::Plain, WriteMode::Append, WriteMode::Synced][random.usize(..4)];
             Operation::Write { file, offset, bytes, stamp, way }
         }
         14..22 => Operation::Read { file, offset, bytes },

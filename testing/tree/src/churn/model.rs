@@ -8,7 +8,7 @@ use rustix::fs::IFlags;
 use rustix::io::Errno;
 
 use super::extents::Extents;
-use super::operation::{New, Operation, Target, Way};
+use super::operation::{NewKind, Operation, Target, WriteMode};
 use crate::manifest::{ANYTHING, Fields, Manifest, attribute_field, digest_of, flag_letters};
 use crate::pattern;
 
@@ -24,7 +24,10 @@ pub enum Body {
     /// A regular file and its data.
     File(Extents),
     /// A directory, with its entries and its parent.
-    Directory { names: BTreeMap<String, Id>, parent: Id },
+    Directory {
+        names: BTreeMap<String, Id>,
+        parent: Id,
+    },
     /// A symbolic link and its target.
     Symlink(String),
     Fifo,
@@ -136,7 +139,7 @@ impl Model {
     }
 
     /// Splits a path into its parent directory's ID and its last component.
-    fn place<'p>(&self, path: &'p str) -> Result<(Id, &'p str), Errno> {
+    fn split_parent<'p>(&self, path: &'p str) -> Result<(Id, &'p str), Errno> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let parent = self.find(parent)?;
         self.names(parent).ok_or(Errno::NOTDIR)?;
@@ -179,7 +182,7 @@ impl Model {
                 Ok(())
             }
             Operation::Write { file, offset, bytes, stamp, way } => {
-                let appends = *way == Way::Append;
+                let appends = *way == WriteMode::Append;
                 self.change(file, appends, |extents| {
                     extents.write(if appends { extents.size() } else { *offset }, *bytes, *stamp);
                 })
@@ -213,17 +216,17 @@ impl Model {
         }
     }
 
-    fn make(&mut self, path: &str, new: &New, mode: u32) -> Result<(), Errno> {
-        let (parent, name) = self.place(path)?;
+    fn make(&mut self, path: &str, new: &NewKind, mode: u32) -> Result<(), Errno> {
+        let (parent, name) = self.split_parent(path)?;
         if self.find(path).is_ok() {
             return Err(Errno::EXIST);
         }
         let (body, mode) = match new {
-            New::File => (Body::File(Extents::default()), mode),
-            New::Directory => (Body::Directory { names: BTreeMap::new(), parent }, mode),
-            New::Symlink(target) => (Body::Symlink(target.clone()), 0o777),
-            New::Fifo => (Body::Fifo, mode),
-            New::Device => (Body::Device, mode),
+            NewKind::File => (Body::File(Extents::default()), mode),
+            NewKind::Directory => (Body::Directory { names: BTreeMap::new(), parent }, mode),
+            NewKind::Symlink(target) => (Body::Symlink(target.clone()), 0o777),
+            NewKind::Fifo => (Body::Fifo, mode),
+            NewKind::Device => (Body::Device, mode),
         };
         let id = self.next;
         self.next += 1;
@@ -232,12 +235,12 @@ impl Model {
             self.node_mut(parent).links += 1;
         }
         self.nodes.insert(id, node);
-        self.enter(parent, name, id);
+        self.add_entry(parent, name, id);
         Ok(())
     }
 
     /// Adds the entry `name` to `parent`, replacing any existing one.
-    fn enter(&mut self, parent: Id, name: &str, id: Id) {
+    fn add_entry(&mut self, parent: Id, name: &str, id: Id) {
         self.names_mut(parent).insert(name.to_owned(), id);
         self.node_mut(parent).mtime = None;
         let node = self.node_mut(id);

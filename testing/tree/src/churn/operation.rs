@@ -11,7 +11,7 @@ pub enum Target {
 
 /// The type of inode that `Operation::Make` creates.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum New {
+pub enum NewKind {
     File,
     Directory,
     /// A symbolic link with this target.
@@ -23,9 +23,9 @@ pub enum New {
 
 /// The behavior of a rename when the destination exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Renaming {
+pub enum RenameMode {
     /// Replace the destination.
-    Over,
+    Replace,
     /// Fail with EEXIST (`RENAME_NOREPLACE`).
     NoReplace,
     /// Swap source and destination (`RENAME_EXCHANGE`).
@@ -34,7 +34,7 @@ pub enum Renaming {
 
 /// The system calls that perform a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Way {
+pub enum WriteMode {
     /// A pwrite(2) at the given offset.
     Plain,
     /// A write with `O_APPEND`, which ignores the offset.
@@ -47,31 +47,92 @@ pub enum Way {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
     /// Creates a new inode at `path`.
-    Make { path: String, new: New, mode: u32 },
+    Make {
+        path: String,
+        new: NewKind,
+        mode: u32,
+    },
     /// Creates the hard link `to` for the file `from`.
-    Link { from: String, to: String },
-    Unlink { path: String },
-    RemoveDirectory { path: String },
-    Rename { from: String, to: String, how: Renaming },
+    Link {
+        from: String,
+        to: String,
+    },
+    Unlink {
+        path: String,
+    },
+    RemoveDirectory {
+        path: String,
+    },
+    Rename {
+        from: String,
+        to: String,
+        how: RenameMode,
+    },
     /// Opens a file and keeps it open until the end of the turn.
-    Hold { path: String },
+    Hold {
+        path: String,
+    },
     /// Writes `bytes` bytes of the pattern `stamp`.
-    Write { file: Target, offset: u64, bytes: u64, stamp: u64, way: Way },
+    Write {
+        file: Target,
+        offset: u64,
+        bytes: u64,
+        stamp: u64,
+        way: WriteMode,
+    },
     /// Reads a range and compares it with the model.
-    Read { file: Target, offset: u64, bytes: u64 },
-    Resize { file: Target, size: u64 },
-    Allocate { file: Target, offset: u64, bytes: u64, keeps_size: bool },
+    Read {
+        file: Target,
+        offset: u64,
+        bytes: u64,
+    },
+    Resize {
+        file: Target,
+        size: u64,
+    },
+    Allocate {
+        file: Target,
+        offset: u64,
+        bytes: u64,
+        keeps_size: bool,
+    },
     /// Deallocates a range with `FALLOC_FL_PUNCH_HOLE`.
-    Punch { file: Target, offset: u64, bytes: u64 },
-    SetMode { path: String, mode: u32 },
-    SetOwner { path: String, user: u32, group: u32 },
+    Punch {
+        file: Target,
+        offset: u64,
+        bytes: u64,
+    },
+    SetMode {
+        path: String,
+        mode: u32,
+    },
+    SetOwner {
+        path: String,
+        user: u32,
+        group: u32,
+    },
     /// Sets the modification time as given, and the access time to 1.
-    SetTimes { path: String, s: i64, ns: i64 },
+    SetTimes {
+        path: String,
+        s: i64,
+        ns: i64,
+    },
     /// Sets an extended attribute to `bytes` bytes of the pattern `stamp`.
-    SetAttribute { path: String, name: String, stamp: u64, bytes: usize },
-    RemoveAttribute { path: String, name: String },
+    SetAttribute {
+        path: String,
+        name: String,
+        stamp: u64,
+        bytes: usize,
+    },
+    RemoveAttribute {
+        path: String,
+        name: String,
+    },
     /// Sets a regular file's chattr(1) flags with `FS_IOC_SETFLAGS`.
-    SetFlags { path: String, flags: u32 },
+    SetFlags {
+        path: String,
+        flags: u32,
+    },
     /// Makes all earlier steps durable with syncfs(2).
     Sync,
 }

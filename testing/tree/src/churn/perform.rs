@@ -9,7 +9,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::operation::{New, Operation, Renaming, Target, Way};
+use super::operation::{NewKind, Operation, RenameMode, Target, WriteMode};
 use crate::pattern;
 
 /// The major and minor number of the device nodes that the workload creates.
@@ -66,9 +66,9 @@ impl Performer {
             Operation::RemoveDirectory { path } => rustix::fs::rmdir(self.path(path)),
             Operation::Rename { from, to, how } => {
                 let flags = match how {
-                    Renaming::Over => RenameFlags::empty(),
-                    Renaming::NoReplace => RenameFlags::NOREPLACE,
-                    Renaming::Exchange => RenameFlags::EXCHANGE,
+                    RenameMode::Replace => RenameFlags::empty(),
+                    RenameMode::NoReplace => RenameFlags::NOREPLACE,
+                    RenameMode::Exchange => RenameFlags::EXCHANGE,
                 };
                 rustix::fs::renameat_with(CWD, self.path(from), CWD, self.path(to), flags)
             }
@@ -98,17 +98,17 @@ impl Performer {
         }
     }
 
-    fn make(&self, path: &str, new: &New, mode: Mode) -> Result<(), Errno> {
+    fn make(&self, path: &str, new: &NewKind, mode: Mode) -> Result<(), Errno> {
         let path = self.path(path);
         match new {
-            New::File => {
+            NewKind::File => {
                 let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
                 rustix::fs::open(path, flags, mode).map(drop)
             }
-            New::Directory => rustix::fs::mkdir(path, mode),
-            New::Symlink(target) => rustix::fs::symlink(target.as_str(), path),
-            New::Fifo => rustix::fs::mknodat(CWD, path, FileType::Fifo, mode, 0),
-            New::Device => {
+            NewKind::Directory => rustix::fs::mkdir(path, mode),
+            NewKind::Symlink(target) => rustix::fs::symlink(target.as_str(), path),
+            NewKind::Fifo => rustix::fs::mknodat(CWD, path, FileType::Fifo, mode, 0),
+            NewKind::Device => {
                 rustix::fs::mknodat(CWD, path, FileType::CharacterDevice, mode, makedev(DEVICE.0, DEVICE.1))
             }
         }
@@ -146,8 +146,8 @@ impl Performer {
         }
     }
 
-    fn write(&self, file: &Target, offset: u64, bytes: u64, stamp: u64, way: Way) -> Result<(), Errno> {
-        let appends = way == Way::Append;
+    fn write(&self, file: &Target, offset: u64, bytes: u64, stamp: u64, way: WriteMode) -> Result<(), Errno> {
+        let appends = way == WriteMode::Append;
         let flags = if appends { OFlags::WRONLY | OFlags::APPEND } else { OFlags::WRONLY };
         self.with(file, flags, |file| {
             // The pattern depends on the offset, so find out where the append will land.
@@ -158,7 +158,7 @@ impl Performer {
             while done < content.len() {
                 done += rustix::io::pwrite(file, &content[done..], offset + done as u64)?;
             }
-            if way == Way::Synced { rustix::fs::fsync(file) } else { Ok(()) }
+            if way == WriteMode::Synced { rustix::fs::fsync(file) } else { Ok(()) }
         })
     }
 

@@ -4,7 +4,7 @@ use anyhow::{Context, bail};
 
 use super::History;
 use super::operation::Operation;
-use crate::manifest::{Compared, Manifest};
+use crate::manifest::{Comparison, Manifest};
 
 /// The manifest fields that depend on file data, which reaches the disk independently of the journal.
 const OF_CONTENT: &[&str] = &["content", "size", "mtime"];
@@ -19,7 +19,7 @@ pub fn check_survival(found: &Manifest, seed: u64, stable: u64) -> anyhow::Resul
         moments.push(history.manifest());
     }
     let names = ["expected", "found"];
-    let of_names = Compared { names, ignored: OF_CONTENT };
+    let of_names = Comparison { names, ignored: OF_CONTENT };
     let nearest = moments.iter().map(|moment| of_names.differences(moment, found)).min_by_key(Vec::len);
     let differences = nearest.context("there is one moment at least")?;
     if !differences.is_empty() {
@@ -28,8 +28,8 @@ pub fn check_survival(found: &Manifest, seed: u64, stable: u64) -> anyhow::Resul
             differences.join("\n")
         );
     }
-    let lasting = moments[0].lasting(&moments[1..]);
-    Compared { names, ignored: &[] }
+    let lasting = moments[0].common_with(&moments[1..]);
+    Comparison { names, ignored: &[] }
         .check(&lasting, &found.only(&lasting))
         .with_context(|| format!("seed {seed}: what was stable at step {stable}"))
 }

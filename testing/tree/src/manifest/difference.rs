@@ -7,18 +7,18 @@ use anyhow::bail;
 use super::{ANYTHING, Fields, Manifest};
 
 /// Maximum number of differences listed in an error message.
-const TOLD_MAX: usize = 20;
+const SHOWN_MAX: usize = 20;
 
 /// The settings for comparing two manifests that should be equal.
 #[derive(Clone, Copy, Debug)]
-pub struct Compared<'a> {
+pub struct Comparison<'a> {
     /// The labels of the two manifests in messages.
     pub names: [&'a str; 2],
     /// The names of the fields that may differ.
     pub ignored: &'a [&'a str],
 }
 
-impl Compared<'_> {
+impl Comparison<'_> {
     /// Fails with a list of differences unless the manifests are equal.
     pub fn check(&self, one: &Manifest, other: &Manifest) -> anyhow::Result<()> {
         let differences = self.differences(one, other);
@@ -27,10 +27,10 @@ impl Compared<'_> {
         }
         let [first, second] = self.names;
         let mut text = format!("{first} and {second} differ in {} places:", differences.len());
-        for difference in differences.iter().take(TOLD_MAX) {
+        for difference in differences.iter().take(SHOWN_MAX) {
             text += &format!("\n{difference}");
         }
-        if differences.len() > TOLD_MAX {
+        if differences.len() > SHOWN_MAX {
             text += "\n…";
         }
         bail!(text)
@@ -67,13 +67,13 @@ impl Compared<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Compared, Manifest};
+    use super::{Comparison, Manifest};
 
     #[test]
-    fn what_differs_is_told() {
+    fn differences_are_listed() {
         let one = Manifest::parse("a\tsize=1\tmtime=5\nb\tsize=2\nc\tsize=*\n").expect("a manifest");
         let other = Manifest::parse("a\tsize=3\tmtime=6\nc\tsize=7\nd\tsize=2\n").expect("a manifest");
-        let compared = Compared { names: ["kernel", "ours"], ignored: &["mtime"] };
+        let compared = Comparison { names: ["kernel", "ours"], ignored: &["mtime"] };
         let expected = [
             "a: size: kernel 1, ours 3",
             "b: kernel has it, ours does not",

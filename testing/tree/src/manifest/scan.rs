@@ -11,13 +11,13 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat};
 use xxhash_rust::xxh64::xxh64;
 
 use super::{Fields, attribute_field, escape, text};
-use crate::{access_list, content};
+use crate::{acl, content};
 
 /// Maximum number of extents to list. More are summarized as a count and a hash.
-const EXTENTS_TOLD_MAX: usize = 8;
+const EXTENTS_SHOWN_MAX: usize = 8;
 
 /// Maximum length of an xattr value to show. A longer one is summarized as a length and a hash.
-const VALUE_TOLD_BYTES_MAX: usize = 64;
+const VALUE_SHOWN_BYTES_MAX: usize = 64;
 
 /// The `FS_*_FL` flags that GFS2 supports, with their chattr(1) letters.
 const FLAGS: [(u32, char); 7] =
@@ -116,11 +116,11 @@ fn describe_content(file: &OwnedFd, size_bytes: u64, fields: &mut Fields) {
         Ok(extents) => {
             let words: Vec<String> = extents.iter().map(|(start, end)| format!("{start}-{end}")).collect();
             let words = words.join(",");
-            let told = match extents.len() {
-                0..=EXTENTS_TOLD_MAX => words,
+            let shown = match extents.len() {
+                0..=EXTENTS_SHOWN_MAX => words,
                 count => format!("{count}:{:016x}", xxh64(words.as_bytes(), 0)),
             };
-            set(fields, "extents", Ok(told));
+            set(fields, "extents", Ok(shown));
             let digest = content::digest(file, size_bytes, &extents);
             set(fields, "content", digest.map(|digest| digest.text()));
         }
@@ -181,12 +181,12 @@ fn attribute(path: &Path, name: &[u8]) -> io::Result<Vec<u8>> {
 /// Formats an xattr value for the manifest: as an ACL, as quoted text, or as length and hash if it is long.
 pub fn digest_of(name: &[u8], value: &[u8]) -> String {
     if name.starts_with(b"system.posix_acl")
-        && let Some(list) = access_list::text(value)
+        && let Some(list) = acl::text(value)
     {
         return list;
     }
     match value.len() {
-        0..=VALUE_TOLD_BYTES_MAX => format!("\"{}\"", escape(value)),
+        0..=VALUE_SHOWN_BYTES_MAX => format!("\"{}\"", escape(value)),
         length => format!("{length}:{:016x}", xxh64(value, 0)),
     }
 }

@@ -8,7 +8,7 @@ use anyhow::Context;
 use rustix::fs::{IFlags, XattrFlags, ioctl_setflags, lsetxattr};
 
 use super::Filler;
-use crate::access_list::{ACCESS, DEFAULT, Who, encode};
+use crate::acl::{ACCESS, DEFAULT, Tag, encode};
 use crate::pattern;
 
 pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
@@ -22,7 +22,7 @@ fn set(path: &Path, name: &str, value: &[u8]) -> anyhow::Result<()> {
 }
 
 fn extended(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("attributes")?;
+    let directory = filler.directory("attributes")?;
     // In GFS2, the pointers to a value's blocks must fit into one block.
     let largest = (filler.block_bytes * 40).min(65_536);
     // A stuffed value, values in their own blocks, and more records than fit into one block.
@@ -31,47 +31,47 @@ fn extended(filler: &mut Filler) -> anyhow::Result<()> {
     {
         filler.file(&format!("attributes/{name}"), 10)?;
         for index in 0..count {
-            set(&folder.join(name), &format!("user.{name}{index}"), &pattern::bytes(index, bytes))?;
+            set(&directory.join(name), &format!("user.{name}{index}"), &pattern::bytes(index, bytes))?;
         }
     }
-    let many = folder.join("many");
+    let many = directory.join("many");
     for index in (0..60).step_by(3) {
         rustix::fs::lremovexattr(&many, format!("user.many{index}"))?;
     }
     set(&many, "user.many1", b"shorter")?;
     set(&many, "user.many2", &[b'l'; 9_000])?;
-    let all = folder.join("all-namespaces");
+    let all = directory.join("all-namespaces");
     filler.file("attributes/all-namespaces", 10)?;
     for name in ["user.color", "trusted.lockstep", "security.lockstep"] {
         set(&all, name, b"green")?;
     }
     set(&all, "user.empty", b"")?;
     set(&all, &format!("user.{}", "n".repeat(250)), b"long name")?;
-    set(&folder, "user.of-a-directory", b"yes")?;
-    symlink("nowhere", folder.join("link"))?;
-    set(&folder.join("link"), "trusted.of-a-link", b"yes")
+    set(&directory, "user.of-a-directory", b"yes")?;
+    symlink("nowhere", directory.join("link"))?;
+    set(&directory.join("link"), "trusted.of-a-link", b"yes")
 }
 
 fn access_lists(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("access-lists")?;
+    let directory = filler.directory("access-lists")?;
     let list = |user: u32, bits: u16| {
         encode(&[
-            (Who::Owner, 0, 7),
-            (Who::User, user, bits),
-            (Who::OwningGroup, 0, 5),
-            (Who::Group, 4321, 4),
-            (Who::Mask, 0, 7),
-            (Who::Others, 0, 0),
+            (Tag::Owner, 0, 7),
+            (Tag::User, user, bits),
+            (Tag::OwningGroup, 0, 5),
+            (Tag::Group, 4321, 4),
+            (Tag::Mask, 0, 7),
+            (Tag::Others, 0, 0),
         ])
     };
     filler.file("access-lists/file", 10)?;
-    set(&folder.join("file"), ACCESS, &list(1234, 6))?;
+    set(&directory.join("file"), ACCESS, &list(1234, 6))?;
     // An ACL that the mode expresses fully is stored as the mode.
     filler.file("access-lists/as-a-mode", 10)?;
-    let mode = encode(&[(Who::Owner, 0, 6), (Who::OwningGroup, 0, 4), (Who::Others, 0, 1)]);
-    set(&folder.join("as-a-mode"), ACCESS, &mode)?;
+    let mode = encode(&[(Tag::Owner, 0, 6), (Tag::OwningGroup, 0, 4), (Tag::Others, 0, 1)]);
+    set(&directory.join("as-a-mode"), ACCESS, &mode)?;
     filler.directory("access-lists/passed-on")?;
-    set(&folder.join("passed-on"), DEFAULT, &list(5678, 7))?;
+    set(&directory.join("passed-on"), DEFAULT, &list(5678, 7))?;
     filler.directory("access-lists/passed-on/inner")?;
     filler.file("access-lists/passed-on/inner/file", 10)?;
     Ok(())

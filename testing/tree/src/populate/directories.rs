@@ -55,7 +55,7 @@ fn large(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {
 
 /// Creates names whose hashes share their top bits, which grows the hash table to its limit and chains
 /// leaves.
-fn chained(folder: &Path) -> anyhow::Result<()> {
+fn chained(directory: &Path) -> anyhow::Result<()> {
     let mut base = crc32fast::Hasher::new();
     let prefix = [b'c'; 240];
     base.update(&prefix);
@@ -67,7 +67,7 @@ fn chained(folder: &Path) -> anyhow::Result<()> {
         if hasher.finalize() >> (32 - DEPTH_MAX) != 0 {
             continue;
         }
-        File::create(folder.join(OsStr::from_bytes(&[&prefix[..], suffix.as_bytes()].concat())))?;
+        File::create(directory.join(OsStr::from_bytes(&[&prefix[..], suffix.as_bytes()].concat())))?;
         found += 1;
         if found == CHAINED_NAMES {
             break;
@@ -91,7 +91,7 @@ fn deep(filler: &mut Filler) -> anyhow::Result<()> {
 }
 
 fn names(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("names")?;
+    let directory = filler.directory("names")?;
     // A name with every byte value that is allowed.
     let bytes: Vec<u8> = (1..=255).filter(|byte| *byte != b'/').collect();
     for name in [
@@ -105,7 +105,7 @@ fn names(filler: &mut Filler) -> anyhow::Result<()> {
         b"...",
         b"x",
     ] {
-        File::create(folder.join(OsStr::from_bytes(name)))?;
+        File::create(directory.join(OsStr::from_bytes(name)))?;
     }
     Ok(())
 }

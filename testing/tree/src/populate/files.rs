@@ -11,7 +11,7 @@ use super::Filler;
 pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
     sizes(filler)?;
     sparse(filler)?;
-    cut(filler)?;
+    truncated(filler)?;
     preallocated(filler)?;
     fragmented(filler)?;
     journaled(filler)
@@ -47,7 +47,7 @@ fn sparse(filler: &mut Filler) -> anyhow::Result<()> {
 }
 
 /// Creates files that were truncated or extended after being written.
-fn cut(filler: &mut Filler) -> anyhow::Result<()> {
+fn truncated(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("cut")?;
     for (name, from, to) in [
         ("to-nothing", 500_000, 0),
@@ -97,13 +97,13 @@ fn fragmented(filler: &mut Filler) -> anyhow::Result<()> {
 
 /// Creates files with journaled data, by their own flag and by inheritance from their directory.
 fn journaled(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("journaled")?;
+    let directory = filler.directory("journaled")?;
     let file = filler.file("journaled/by-its-own-flag", 0)?;
     ioctl_setflags(&file, IFlags::JOURNALING)?;
     filler.write(&file, 0, 100_000)?;
     let file = filler.file("journaled/when-it-was-written", 50_000)?;
     ioctl_setflags(&file, IFlags::JOURNALING)?;
-    ioctl_setflags(File::open(folder)?, IFlags::JOURNALING)?;
+    ioctl_setflags(File::open(directory)?, IFlags::JOURNALING)?;
     filler.file("journaled/in-a-dinode", 200)?;
     filler.file("journaled/by-its-directory", 300_000)?.set_len(200_001)?;
     filler.directory("journaled/inner")?;

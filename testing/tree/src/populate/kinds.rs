@@ -16,29 +16,35 @@ pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
 }
 
 fn links(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("links")?;
+    let directory = filler.directory("links")?;
     let long = "x".repeat(filler.stuffed_bytes_max().min(4096) - 1);
     for (name, target) in [("relative", "../small/f1"), ("absolute", "/etc/hosts"), ("dangling", "nowhere")] {
-        symlink(target, folder.join(name))?;
+        symlink(target, directory.join(name))?;
     }
-    symlink(long, folder.join("longest")).context("links/longest")?;
-    lchown(folder.join("dangling"), Some(12), Some(34))?;
+    symlink(long, directory.join("longest")).context("links/longest")?;
+    lchown(directory.join("dangling"), Some(12), Some(34))?;
     filler.file("links/hard", 30)?;
     for index in 0..100 {
-        fs::hard_link(folder.join("hard"), folder.join(format!("hard-{index}")))?;
+        fs::hard_link(directory.join("hard"), directory.join(format!("hard-{index}")))?;
     }
-    fs::hard_link(folder.join("hard"), filler.path("small/hard"))?;
-    fs::hard_link(folder.join("dangling"), folder.join("dangling-too"))?;
+    fs::hard_link(directory.join("hard"), filler.path("small/hard"))?;
+    fs::hard_link(directory.join("dangling"), directory.join("dangling-too"))?;
     for name in ["over", "gone", "one", "other"] {
         filler.file(&format!("links/{name}"), 20_000)?;
     }
-    fs::rename(folder.join("over"), folder.join("gone"))?;
-    rustix::fs::renameat_with(CWD, folder.join("one"), CWD, folder.join("other"), RenameFlags::EXCHANGE)?;
+    fs::rename(directory.join("over"), directory.join("gone"))?;
+    rustix::fs::renameat_with(
+        CWD,
+        directory.join("one"),
+        CWD,
+        directory.join("other"),
+        RenameFlags::EXCHANGE,
+    )?;
     Ok(())
 }
 
 fn special(filler: &mut Filler) -> anyhow::Result<()> {
-    let folder = filler.directory("special")?;
+    let directory = filler.directory("special")?;
     for (name, kind, device) in [
         ("fifo", FileType::Fifo, 0),
         ("socket", FileType::Socket, 0),
@@ -46,7 +52,7 @@ fn special(filler: &mut Filler) -> anyhow::Result<()> {
         ("block", FileType::BlockDevice, makedev(7, 0)),
         ("large-numbers", FileType::BlockDevice, makedev(259, 0xf_fff0)),
     ] {
-        rustix::fs::mknodat(CWD, folder.join(name), kind, Mode::from_raw_mode(0o640), device)
+        rustix::fs::mknodat(CWD, directory.join(name), kind, Mode::from_raw_mode(0o640), device)
             .with_context(|| format!("special/{name}"))?;
     }
     Ok(())

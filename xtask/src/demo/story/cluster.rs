@@ -17,7 +17,7 @@ impl Story<'_> {
         self.both("drbdadm primary r0")?;
         self.await_device("drbd0", "Primary in both servers", |device| device.roles == "Primary/Primary")?;
         self.typed("drbd0", "lockstep proc drbd")?;
-        self.moments.note("both Primary", "");
+        self.timeline.note("both Primary", "");
         Ok(())
     }
 
@@ -26,18 +26,18 @@ impl Story<'_> {
         self.both(block("hosts")?)?;
         self.both(block("cluster.conf")?)?;
         self.both(block("corosync.conf")?)?;
-        self.screen.own(
+        self.screen.narrate(
             "Each node waits for the other, and for leases from before its start to expire (`token: 3000`):",
         );
         self.both("service cman start")?;
         self.both("service pacemaker start")?;
-        self.screen.own("Enable everything at boot:");
+        self.screen.narrate("Enable everything at boot:");
         self.both("update-rc.d drbd enable && update-rc.d cman enable && update-rc.d pacemaker enable")?;
         self.typed("drbd0", block("crm")?)?;
         // Three clones: two for the DLM's daemons and one for the dummy fence device.
         self.await_success("drbd0", "test $(crm status | grep -c 'Started: . drbd0 drbd1 .') = 3")?;
         self.typed("drbd0", "crm status")?;
-        self.moments.note("a cluster of two, the lock manager runs", "");
+        self.timeline.note("a cluster of two, the lock manager runs", "");
         Ok(())
     }
 
@@ -54,7 +54,7 @@ impl Story<'_> {
         self.typed("drbd0", "echo here > /clustered/.woot")?;
         let seen = self.typed("drbd1", "cat /clustered/.woot")?;
         ensure!(seen == "here\n", "drbd1 does not see what drbd0 has written");
-        self.moments.note("GFS2 mounted in both", "");
+        self.timeline.note("GFS2 mounted in both", "");
         Ok(())
     }
 
@@ -62,11 +62,11 @@ impl Story<'_> {
         self.screen.chapter("Enjoy: both web servers have their webroot there");
         self.both("sed -i 's#root /var/www/html;#root /clustered;#' /etc/nginx/sites-available/default")?;
         self.both("service nginx start && update-rc.d nginx enable")?;
-        self.screen.own("A page changes fifty times, and each time both are asked for it:");
+        self.screen.narrate("A page changes fifty times, and each time both are asked for it:");
         let missed = self.typed("drbd0", CHANGES)?;
         ensure!(missed.is_empty(), "a web server has served an old page");
-        self.screen.holds("50 of 50 changes are served by both at once");
-        self.moments.note("nginx serves one tree in both", "50 of 50 changes at once");
+        self.screen.passed("50 of 50 changes are served by both at once");
+        self.timeline.note("nginx serves one tree in both", "50 of 50 changes at once");
         Ok(())
     }
 }

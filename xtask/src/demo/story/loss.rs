@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 
 use crate::demo::story::{Story, is_in_sync};
 use crate::demo::tutorial::LOG;
-use crate::demo::work::{Work, files_below};
+use crate::demo::work::{Workload, files_below};
 
 /// The number of files that the writer must acknowledge before the power cut.
 const FILES_MIN: usize = 100;
@@ -27,9 +27,9 @@ impl Story<'_> {
         let line = files_below(LOGGED);
         self.screen.typed("drbd1#", &line);
         let begun = Instant::now();
-        let mut writer = Work::start(self.lab, "drbd1", &line)?;
-        writer.flow(self.lab, self.screen, FILES_MIN)?;
-        self.moments.note("power of drbd1, the Primary, cut in mid-write", "");
+        let mut writer = Workload::start(self.lab, "drbd1", &line)?;
+        writer.wait_for_steady_state(self.lab, self.screen, FILES_MIN)?;
+        self.timeline.note("power of drbd1, the Primary, cut in mid-write", "");
         let cut = Instant::now();
         let wrote = cut - begun;
         self.host("lockstep lab fault power-cut drbd1")?;
@@ -40,7 +40,7 @@ impl Story<'_> {
             lines.len() as f64 / wrote.as_secs_f64()
         );
         self.screen.output(&format!("{speed}; then nothing more from drbd1"));
-        self.moments.measured(speed);
+        self.timeline.measured(speed);
         Ok(Acknowledged { lines, cut })
     }
 
@@ -52,13 +52,13 @@ impl Story<'_> {
         self.typed("drbd0", "drbdadm primary r0 && mount /dev/drbd0 /drbd")?;
         let time = acknowledged.cut.elapsed().as_secs_f64();
         self.typed("drbd0", "lockstep proc drbd")?;
-        self.moments.note("drbd0 is Primary, mounted", format!("{time:.1} s after the cut"));
+        self.timeline.note("drbd0 is Primary, mounted", format!("{time:.1} s after the cut"));
 
         let count = acknowledged.lines.len();
         self.check_acknowledged(&acknowledged.lines)?;
         self.typed("drbd0", "cd /drbd && sha256sum --quiet -c SHA256SUMS")?;
-        self.screen.holds("and so are the files from before");
-        self.moments.note("acknowledged files checked", format!("{count} of {count} right"));
+        self.screen.passed("and so are the files from before");
+        self.timeline.note("acknowledged files checked", format!("{count} of {count} right"));
         self.typed("drbd0", "dd if=/dev/urandom of=/drbd/alone bs=1M count=8 conv=fsync")?;
         Ok(())
     }
@@ -72,25 +72,25 @@ impl Story<'_> {
         self.screen.output(&printed);
         ensure!(succeeded, "not every one of {count} acknowledged files is in drbd0 with its checksum");
         self.screen
-            .holds(&format!("all {count} of {count} acknowledged files are there, each with its checksum"));
+            .passed(&format!("all {count} of {count} acknowledged files are there, each with its checksum"));
         Ok(())
     }
 
     pub(super) fn come_back(&mut self) -> anyhow::Result<()> {
         self.screen.chapter("The lost server comes back");
         self.host("lockstep lab fault power-on drbd1")?;
-        self.moments.note("drbd1 powered on again", "");
+        self.timeline.note("drbd1 powered on again", "");
         let begun = Instant::now();
         self.typed("drbd1", "drbdadm up r0")?;
         self.await_device("drbd0", "in sync with drbd1 again", is_in_sync)?;
         let time = begun.elapsed().as_secs_f64();
         self.typed("drbd0", "lockstep proc drbd")?;
         let (kib, all_kib) = (self.resynced_kib()?, self.usable_bytes >> 10);
-        self.screen.holds(&format!(
+        self.screen.passed(&format!(
             "in sync {time:.1} s after `up`, {kib} KiB of {all_kib} KiB resynced: what was written \
              meanwhile, and what drbd1 may have been writing at the cut"
         ));
-        self.moments
+        self.timeline
             .note("drbd1 in sync again", format!("{kib} KiB of {all_kib} KiB resynced in {time:.1} s"));
         Ok(())
     }

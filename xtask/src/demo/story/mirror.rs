@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
-use crate::demo::moments::mib_per_s;
 use crate::demo::story::{Story, is_in_sync};
+use crate::demo::timeline::mib_per_s;
 use crate::demo::tutorial::{self, FDISK, IMAGE, RATE, SERVERS, block};
 
 /// The size of the large file that the demo writes.
@@ -35,7 +35,7 @@ impl Story<'_> {
             // A server's root starts as a copy of the host's, so remove any configuration that the host has.
             self.quiet(server.name, "rm -rf /drbd /clustered /etc/drbd.d/*.res /var/lib/pacemaker")?;
         }
-        self.moments.note("network, two servers, a volume each", "");
+        self.timeline.note("network, two servers, a volume each", "");
         Ok(())
     }
 
@@ -65,7 +65,7 @@ impl Story<'_> {
 
     pub(super) fn resource(&mut self) -> anyhow::Result<()> {
         self.screen.chapter("The resource r0 in both servers");
-        self.screen.own("The tutorial has `rate 30M`; so that you need not wait:");
+        self.screen.narrate("The tutorial has `rate 30M`; so that you need not wait:");
         for server in SERVERS {
             self.typed(server.name, RATE)?;
         }
@@ -78,7 +78,7 @@ impl Story<'_> {
         }
         self.await_device("drbd0", "connected", |device| device.connection == "Connected")?;
         self.typed("drbd0", "lockstep proc drbd")?;
-        self.moments.note("r0 up and connected, nothing on it yet", "");
+        self.timeline.note("r0 up and connected, nothing on it yet", "");
         Ok(())
     }
 
@@ -93,8 +93,8 @@ impl Story<'_> {
         let (bytes, time) = (self.usable_bytes, begun.elapsed());
         self.typed("drbd0", "lockstep proc drbd")?;
         let speed = mib_per_s(bytes, time);
-        self.screen.holds(&format!("in sync: {} MiB in {:.1} s, {speed}", bytes >> 20, time.as_secs_f64()));
-        self.moments.note("full sync done, both disks UpToDate", format!("{} MiB, {speed}", bytes >> 20));
+        self.screen.passed(&format!("in sync: {} MiB in {:.1} s, {speed}", bytes >> 20, time.as_secs_f64()));
+        self.timeline.note("full sync done, both disks UpToDate", format!("{} MiB, {speed}", bytes >> 20));
         Ok(())
     }
 
@@ -112,7 +112,7 @@ impl Story<'_> {
         let speed = dd_seconds(&copied).map(|seconds| {
             format!("{BIG_MIB} MiB written and fsynced, {:.1} MiB/s", BIG_MIB as f64 / seconds)
         });
-        self.moments.note("ext4 mounted in drbd0, files written", speed.unwrap_or_default());
+        self.timeline.note("ext4 mounted in drbd0, files written", speed.unwrap_or_default());
         Ok(())
     }
 
@@ -125,9 +125,9 @@ impl Story<'_> {
         self.quiet("drbd1", "ls /drbd/.woot.*")
             .context("the file that was touched in drbd0 is not in drbd1")?;
         self.typed("drbd1", "cd /drbd && sha256sum --quiet -c SHA256SUMS")?;
-        self.screen.holds("in drbd1 every checksum is the one made in drbd0");
+        self.screen.passed("in drbd1 every checksum is the one made in drbd0");
         self.typed("drbd1", "drbdadm role r0")?;
-        self.moments.note("roles swapped, mounted in drbd1", "every checksum right");
+        self.timeline.note("roles swapped, mounted in drbd1", "every checksum right");
         Ok(())
     }
 }
@@ -153,7 +153,7 @@ mod tests {
     use super::{dd_seconds, id_in};
 
     #[test]
-    fn what_others_print() {
+    fn ids_and_dd_times_are_parsed() {
         let table =
             "+----+---+\n| Property | Value |\n+---+---+\n| cidr | 10.0.0.0/8 |\n| id       | 5c-1 |\n";
         assert_eq!(id_in(table).expect("an id"), "5c-1");

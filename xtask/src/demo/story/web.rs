@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
-use testing_lab::tutorial::{Now, Step, parts, steps};
+use testing_lab::tutorial::{RowStatus, Step, parts, steps};
 
 use crate::demo::story::{POLL, STATE_TIME_MAX, Story};
 use crate::demo::tutorial::{self, SIEGE};
@@ -22,13 +22,13 @@ impl Story<'_> {
         for chapter in parts[1].chunk_by(|one, next| one.chapter == next.chapter) {
             self.screen.chapter(&chapter[0].chapter);
             for step in steps(chapter) {
-                let Some(line) = &step.row.today else { continue };
+                let Some(line) = &step.row.command else { continue };
                 let output = self.step(&step, line.replace(KEY, "").trim_end())?;
                 if figure(&output, "Transactions").is_some() {
                     reports.push(output);
                 }
             }
-            self.moments.note(&chapter[0].chapter, "");
+            self.timeline.note(&chapter[0].chapter, "");
         }
         self.compare_sieges(&reports)
     }
@@ -48,8 +48,8 @@ impl Story<'_> {
         }
         // In a corrected row, the expected output belongs to the original command, which the demo does not
         // run.
-        if row.now != Now::Instead {
-            expected.extend(&step.says);
+        if row.status != RowStatus::Corrected {
+            expected.extend(&step.expected_output);
         }
         for (index, (succeeded, output)) in results.iter().enumerate() {
             // A reboot may close the connection before the command exits.
@@ -100,7 +100,7 @@ impl Story<'_> {
             }
             self.screen.output(&format!("{line}  {unit}"));
         }
-        self.screen.own(
+        self.screen.narrate(
             "As in 2013, each head's public interface is limited to 30 Mb/s, and that bounds the throughput.\n\
              `cargo xtask bench gluster` measures the storage.",
         );

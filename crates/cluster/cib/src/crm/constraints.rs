@@ -215,7 +215,11 @@ pub(super) fn topology(words: &[Word]) -> Result<Element, Diagnostic> {
                 let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
                 (level.with("target-attribute", name).with("target-value", value), 0)
             }
-            Some(_) => return Err(word.error(format!("`{}` is not a valid target", word.text), "`NODE:` is expected")),
+            Some(_) => {
+                return Err(
+                    word.error(format!("`{}` is not a valid target", word.text), "`NODE:` is expected")
+                );
+            }
         };
     }
     match words.last() {

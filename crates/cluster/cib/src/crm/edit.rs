@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::objects::{has_words, name_of, objects, referenced, shape};
+use super::objects::{has_crm_syntax, name_of, objects, referenced, shape};
 use super::{MEMBER, section_of};
 use crate::element::Element;
 use crate::repair;
@@ -14,7 +14,7 @@ use crate::repair;
 pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), String> {
     // Pacemaker knows the new names of roles since 2.1, and its schema 4 no longer knows the old ones.
     if repair::schema(cib).is_none_or(|schema| schema < (3, 7)) {
-        statements.iter_mut().for_each(in_old_words);
+        statements.iter_mut().for_each(use_legacy_role_names);
     }
     // Levels without a target are for all nodes, including those that later statements add.
     statements.sort_by_key(|statement| statement.name == "fencing-topology");
@@ -29,7 +29,10 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Str
             }
         }
         if let Some((statement, id)) = postponed.first().filter(|_| postponed.len() == count) {
-            return Err(format!("{}: the resource `{id}` does not exist, or already belongs to a group or clone", statement.id()));
+            return Err(format!(
+                "{}: the resource `{id}` does not exist, or already belongs to a group or clone",
+                statement.id()
+            ));
         }
         statements = postponed.into_iter().map(|(statement, _)| statement).collect();
     }
@@ -55,13 +58,13 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), St
         }
     }
     let configuration: &mut Element = new.child_mut("configuration");
-    configuration.children.retain(|section| !has_words(section));
+    configuration.children.retain(|section| !has_crm_syntax(section));
     configuration
         .children
         .iter_mut()
-        .for_each(|section| section.children.retain(|object| !has_words(object)));
+        .for_each(|section| section.children.retain(|object| !has_crm_syntax(object)));
     update(&mut new, statements)?;
-    drop_references(new.child_mut("configuration"), before, |constraint| !has_words(constraint));
+    drop_references(new.child_mut("configuration"), before, |constraint| !has_crm_syntax(constraint));
     *cib = new;
     Ok(())
 }
@@ -91,14 +94,14 @@ fn apply(configuration: &mut Element, mut statement: Element) -> Result<(), Stri
             None => section.children.push(statement),
         },
         _ => {
-            take_in(section, &mut statement);
+            adopt_members(section, &mut statement);
             put(section, statement);
         }
     }
     Ok(())
 }
 
-fn in_old_words(element: &mut Element) {
+fn use_legacy_role_names(element: &mut Element) {
     for (name, value) in &mut element.attributes {
         if name.ends_with("role") {
             match value.to_ascii_lowercase().as_str() {
@@ -108,7 +111,7 @@ fn in_old_words(element: &mut Element) {
             }
         }
     }
-    element.children.iter_mut().for_each(in_old_words);
+    element.children.iter_mut().for_each(use_legacy_role_names);
 }
 
 /// The levels of a topology, each with a target.
@@ -182,7 +185,7 @@ fn missing_member(configuration: &Element, statement: &Element) -> Option<String
 }
 
 /// Replaces the names of members by the members.
-fn take_in(section: &mut Element, statement: &mut Element) {
+fn adopt_members(section: &mut Element, statement: &mut Element) {
     let id: String = statement.id().to_owned();
     for member in statement.children.iter_mut().filter(|child| child.name == MEMBER) {
         let take = |from: &mut Element| {

@@ -44,7 +44,7 @@ pub(super) fn objects(configuration: &Element) -> Vec<Element> {
 }
 
 /// Whether statements can describe an object, if need be with `xml`.
-pub(super) fn has_words(object: &Element) -> bool {
+pub(super) fn has_crm_syntax(object: &Element) -> bool {
     section_of(&object.name).is_some()
 }
 

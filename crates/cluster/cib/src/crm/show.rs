@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use conf::FileId;
 
-use super::objects::{has_words, name_of, objects, referenced, shape};
+use super::objects::{has_crm_syntax, name_of, objects, referenced, shape};
 use super::{MEMBER, read, words};
 use crate::element::Element;
 
@@ -20,7 +20,7 @@ pub fn show(cib: &Element, only: &[&str]) -> String {
     let is_wanted =
         |object: &Element| only.is_empty() || only.contains(&object.id()) || only.contains(&name_of(object));
     let line = |object: Element| {
-        if !has_words(&object) {
+        if !has_crm_syntax(&object) {
             return format!(
                 "# <{} id=\"{}\"> has no words here: `cibadmin -Q` shows it\n",
                 object.name,

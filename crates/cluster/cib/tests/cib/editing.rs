@@ -1,6 +1,6 @@
 //! Edits change what they name, and nothing else.
 
-use cluster_cib::{Element, adjust, crm, meaning};
+use cluster_cib::{Element, adjust, crm, unpack};
 use cluster_resources::Role;
 use cluster_resources::admin::Adjustment;
 
@@ -61,7 +61,7 @@ fn deleting_a_resource_removes_the_references_to_it() {
     let mut cib = cib("primitive x Dummy\nprimitive y Dummy\nprimitive z Dummy\ngroup g x\nclone c g
         order o Mandatory: c y z\nlocation l g 1: a");
     crm::delete(&mut cib, &["x"]).unwrap();
-    let told = meaning(&cib);
+    let told = unpack(&cib);
     assert!(told.findings.is_empty(), "{:?}", told.findings);
     assert_eq!((told.configuration.units.len(), told.configuration.orders.len()), (2, 1));
 }
@@ -75,7 +75,7 @@ fn stopping_a_resource_overrides_members_and_other_sets() {
     for id in ["y", "z", "g"] {
         adjust(&mut cib, &Adjustment::TargetRole(id.into(), Some("Stopped".into())), &[]).unwrap();
     }
-    let primitives = meaning(&cib).configuration.primitives;
+    let primitives = unpack(&cib).configuration.primitives;
     let stopped: Vec<&str> =
         primitives.iter().filter(|p| p.target == Role::Stopped).map(|p| &*p.id).collect();
     assert_eq!(stopped, ["y", "z", "m"]);

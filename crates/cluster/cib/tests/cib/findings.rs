@@ -1,6 +1,6 @@
 //! What is refused, and what a stored setting holds.
 
-use cluster_cib::{Element, adjust, crm, judge, meaning, redact};
+use cluster_cib::{Element, adjust, crm, redact, unpack, validate_change};
 use cluster_resources::admin::Adjustment;
 
 use crate::{cib, updated, with_xml};
@@ -134,17 +134,17 @@ const XML: &[(&str, &str, &str, &str)] = &[
 ];
 
 fn check(stored: &Element, named: &str, held: &str) {
-    let refusal = judge(&cib(BASE), stored).expect_err(named);
+    let refusal = validate_change(&cib(BASE), stored).expect_err(named);
     assert!(refusal.contains(named), "{named}: {refusal}");
-    let primitives = meaning(stored).configuration.primitives;
+    let primitives = unpack(stored).configuration.primitives;
     let mut ids: Vec<&str> =
         primitives.iter().filter(|p| p.is_held && !p.is_managed).map(|p| &*p.id).collect();
     ids.sort_unstable();
     assert_eq!(ids.join(" "), held, "{refusal}");
     let mut changed = updated(stored.clone(), "property maintenance-mode=true\nprimitive more Dummy");
     adjust(&mut changed, &Adjustment::Standby("a".into(), true), &[]).unwrap();
-    assert_eq!(judge(stored, &changed), Ok(()), "{named}");
-    assert_eq!(judge(stored, &cib(BASE)), Ok(()), "{named}");
+    assert_eq!(validate_change(stored, &changed), Ok(()), "{named}");
+    assert_eq!(validate_change(stored, &cib(BASE)), Ok(()), "{named}");
 }
 
 #[test]
@@ -156,7 +156,9 @@ fn a_new_setting_is_refused_and_a_stored_one_holds_what_it_affects() {
 #[test]
 fn a_second_use_of_a_stored_setting_is_refused() {
     let once = "primitive db Dummy op monitor interval=5s on-fail=ignore";
-    assert!(judge(&cib(once), &cib(&format!("{once} op monitor interval=9s on-fail=ignore"))).is_err());
+    assert!(
+        validate_change(&cib(once), &cib(&format!("{once} op monitor interval=9s on-fail=ignore"))).is_err()
+    );
 }
 
 #[test]
@@ -164,7 +166,7 @@ fn commands_remove_a_stored_setting() {
     let mut stored =
         with_xml(&format!("{BASE}property enable-acl=true"), "alerts", r#"<alert id="mail" path="/x"/>"#);
     crm::delete(&mut stored, &["mail"]).unwrap();
-    assert!(meaning(&updated(stored, "property enable-acl=")).findings.is_empty());
+    assert!(unpack(&updated(stored, "property enable-acl=")).findings.is_empty());
 }
 
 #[test]
@@ -174,7 +176,7 @@ fn own_names_and_features_that_are_off_are_accepted() {
         clone dbs db meta globally-unique=false clone-node-max=1 interleave=false
         property mysql_replication: db_REPL_INFO=a|b
         property shutdown-lock=no stonith-watchdog-timeout=0s";
-    let told = meaning(&cib(text));
+    let told = unpack(&cib(text));
     assert!(told.findings.is_empty(), "{:?}", told.findings);
     assert_eq!(
         told.warnings,
@@ -186,8 +188,8 @@ fn own_names_and_features_that_are_off_are_accepted() {
 fn findings_hold_no_secret_and_survive_redaction() {
     let mut stored = cib("node 1: a attributes maintenance=on
         primitive f stonith:fence_x params password=SECRET pcmk_password=SECRET pcmk_off_timeout=9 pcmk_host_check=none");
-    let before = format!("{:?}", meaning(&stored).findings);
+    let before = format!("{:?}", unpack(&stored).findings);
     assert!(before.contains("pcmk_password") && !before.contains("SECRET"), "{before}");
     redact(&mut stored);
-    assert_eq!(format!("{:?}", meaning(&stored).findings), before);
+    assert_eq!(format!("{:?}", unpack(&stored).findings), before);
 }

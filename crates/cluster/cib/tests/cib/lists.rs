@@ -138,7 +138,7 @@ fn the_options_of_the_daemons_are_classified() {
                 Scope::Property => format!("property {name}='{default}'"),
                 _ => format!("primitive x stonith:fence_x params {name}='{default}'"),
             };
-            let told = cluster_cib::meaning(&crate::cib(&text));
+            let told = cluster_cib::unpack(&crate::cib(&text));
             assert!(
                 told.findings.is_empty() && told.warnings.is_empty(),
                 "{text}: {:?} {:?}",

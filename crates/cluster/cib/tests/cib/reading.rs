@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_cib::{Element, crm, meaning};
+use cluster_cib::{Element, crm, unpack};
 use cluster_resources::{Operation, Primitive, Role};
 
 use crate::{cib, statements};
 
 fn primitive(text: &str, id: &str) -> Primitive {
-    let told = meaning(&cib(text));
+    let told = unpack(&cib(text));
     assert!(told.findings.is_empty(), "{:?}", told.findings);
     told.configuration.on_node("b").primitive(id).unwrap().clone()
 }
@@ -39,7 +39,7 @@ fn operations_take_pacemakers_values() {
 }
 
 #[test]
-fn an_agent_is_told_about_its_clone() {
+fn an_agent_gets_its_clones_meta_attributes() {
     let text = "node a\nnode b\nnode c\nprimitive x Dummy\nms xs x meta master-max=2\nprimitive y Dummy meta clone-max=2";
     assert_eq!(
         listed(&primitive(text, "x").meta),

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use cluster_cib::{Element, adjust, crm, judge, meaning, repair};
+use cluster_cib::{Element, adjust, crm, repair, unpack, validate_change};
 use cluster_resources::admin::{Adjustment, Move};
 
 use crate::{cib, is_installed, statements};
@@ -97,7 +97,7 @@ fn random_changes_leave_a_valid_cib() {
         let mut current = cib("node 1: a\nnode 2: 2b.example\nproperty stonith-enabled=false");
         for step in 1..=STEPS {
             let mut next = current.clone();
-            if change(&mut next, &mut random).is_ok() && judge(&current, &next).is_ok() {
+            if change(&mut next, &mut random).is_ok() && validate_change(&current, &next).is_ok() {
                 assert_eq!(repair(&mut next), Vec::<String>::new(), "seed {seed}, step {step}");
                 (current, accepted) = (next, accepted + 1);
             }
@@ -121,7 +121,7 @@ fn a_cib_of_the_last_release_is_served_and_repaired() {
           <primitive id="y" class="ocf" provider="heartbeat" type="Dummy"/></resources>
         <constraints><rsc_order id="order" score="INFINITY" first="x" then="y"/></constraints></configuration></cib>"#;
     let mut stored = Element::parse(text).unwrap();
-    let told = meaning(&stored);
+    let told = unpack(&stored);
     assert!(told.findings.is_empty() && told.configuration.standby.contains("a"), "{told:?}");
     assert!(!repair(&mut stored).is_empty());
     assert!(stored.to_string().contains(r#"<nvpair id="nodes-1-standby""#), "{stored}");

@@ -22,7 +22,7 @@ pub enum Mode {
 
 /// What a mode change does with the resource's lock value block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Transfer {
+pub(super) enum LvbOp {
     /// The value block is copied to the lock's owner.
     Read,
     /// The owner's copy is stored in the resource.
@@ -36,7 +36,7 @@ impl Mode {
     pub const ALL: [Self; 6] = [Self::Nl, Self::Cr, Self::Cw, Self::Pr, Self::Pw, Self::Ex];
 
     /// Whether two locks on the same resource may be granted in these modes at the same time.
-    pub fn allows(self, other: Self) -> bool {
+    pub fn is_compatible_with(self, other: Self) -> bool {
         use Mode::{Cr, Cw, Ex, Nl, Pr, Pw};
         match (self.min(other), self.max(other)) {
             (Nl, _) => true,
@@ -48,18 +48,18 @@ impl Mode {
 
     /// The value block operation for a change from `granted` (`None` for a new lock) to this mode
     /// (`dlm_lvb_operations`).
-    pub(super) fn transfer(self, granted: Option<Self>) -> Transfer {
+    pub(super) fn lvb_op(self, granted: Option<Self>) -> LvbOp {
         match granted {
-            Some(Self::Pw) if self == Self::Ex => Transfer::Read,
-            Some(Self::Pw | Self::Ex) => Transfer::Write,
-            Some(granted) if self < granted => Transfer::Keep,
-            _ => Transfer::Read,
+            Some(Self::Pw) if self == Self::Ex => LvbOp::Read,
+            Some(Self::Pw | Self::Ex) => LvbOp::Write,
+            Some(granted) if self < granted => LvbOp::Keep,
+            _ => LvbOp::Read,
         }
     }
 
     /// Whether converting from `other` to this mode can never conflict, and so is granted at once
     /// (`down_conversion`).
-    pub(super) fn is_weaker_than(self, other: Self) -> bool {
+    pub(super) fn is_down_conversion_from(self, other: Self) -> bool {
         self < other && (self, other) != (Self::Cw, Self::Pr)
     }
 

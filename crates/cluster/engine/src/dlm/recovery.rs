@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_format::NodeId;
 use cluster_format::dlm::{
-    LockRecord, Message, MessageKind, Recovery, RecoveryBody, Status, directory_node, name_hash,
+    Message, MessageKind, Rcom, RcomBody, RcomConfig, RcomLock, directory_node, name_hash,
 };
 
-use super::lockspace::{Effect, Held, Lockspace, Master, Place, lock_from_record, message};
+use super::lockspace::{Effect, Lkb, Lockspace, Master, Rsb, lock_from_record, message};
 use super::mode::Mode;
-use super::resource::{Answer, Flags, Resource, VALUE_BYTES, Value};
+use super::resource::{Flags, LVB_BYTES, LockQueues, LockResult, Lvb};
 
 /// For each step, the `DLM_RS_…` bits for "this node has finished" and "all nodes have finished". The steps
 /// are members, directory, locks and done.
@@ -23,7 +23,7 @@ const STEPS: [(u32, u32); 4] = [(0x1, 0x2), (0x4, 0x8), (0x10, 0x20), (0x40, 0x8
 const NEEDS_SLOTS: u32 = 1;
 
 /// Marks a master that has left. No node has this id.
-const NOBODY: NodeId = 0;
+const NO_MASTER: NodeId = 0;
 
 /// The state of a lockspace from the time it is stopped until recovery completes.
 #[derive(Clone, Debug, Default)]
@@ -33,18 +33,18 @@ pub(super) struct Recovering {
     /// The latest `DLM_RS_…` bits that each other member has reported.
     reports: BTreeMap<NodeId, u32>,
     /// Recovery requests without a reply, by request id.
-    open: BTreeMap<u64, Question>,
+    pending: BTreeMap<u64, PendingRcom>,
     /// The ids of the master copies of departed nodes' locks. They are tracked by lock, because such a node
     /// may rejoin before recovery completes.
-    left: BTreeSet<u32>,
+    departed_locks: BTreeSet<u32>,
     /// Lock messages that arrived during recovery, with their senders.
-    pub(super) later: Vec<(NodeId, Message)>,
+    pub(super) deferred: Vec<(NodeId, Message)>,
     /// Conversions whose master died before replying, to be repeated after recovery.
-    conversions: Vec<(u32, Mode, Flags, Value)>,
+    conversions: Vec<(u32, Mode, Flags, Lvb)>,
 }
 
 #[derive(Clone, Debug)]
-enum Question {
+enum PendingRcom {
     Names { node: NodeId, after: Vec<u8> },
     Master(Vec<u8>),
     Lock(u32),
@@ -54,11 +54,12 @@ impl Lockspace {
     /// Suspends locking for a membership change, until [`start`](Self::start) and the recovery that follows.
     pub fn stop(&mut self) {
         // Keep the work of an interrupted recovery: a second node may fail during it.
-        let Recovering { later, conversions, left, .. } = self.recovering.take().unwrap_or_default();
-        self.recovering = Some(Recovering { later, conversions, left, ..Recovering::default() });
-        self.ranges.stop();
-        self.status = 0;
-        self.sequence += 1;
+        let Recovering { deferred, conversions, departed_locks, .. } =
+            self.recovering.take().unwrap_or_default();
+        self.recovering = Some(Recovering { deferred, conversions, departed_locks, ..Recovering::default() });
+        self.plocks.stop();
+        self.recovery_status = 0;
+        self.recovery_sequence += 1;
     }
 
     /// Whether lock operations are accepted, which is the case unless the lockspace is stopped or recovering.
@@ -77,46 +78,46 @@ impl Lockspace {
         let is_new = new.contains(&self.me);
         let is_known = |node: &NodeId| *node == self.me || !is_new && !new.contains(node);
         let known: Vec<NodeId> = members.iter().copied().filter(is_known).collect();
-        self.bury(&known);
+        self.purge_departed(&known);
         self.recovering.as_mut().expect("the lockspace was stopped").step = Some(0);
-        self.ranges.start(&members);
+        self.plocks.start(&members);
         self.slots.start();
         self.members = members;
-        self.forget_directory();
+        self.clear_directory();
         self.advance(out);
     }
 
     /// Discards the mastership and queued messages of nodes outside `members`, and marks their locks for
     /// removal.
-    fn bury(&mut self, members: &[NodeId]) {
+    fn purge_departed(&mut self, members: &[NodeId]) {
         let recovering = self.recovering.as_mut().expect("the lockspace was stopped");
-        recovering.later.retain(|(from, _)| members.contains(from));
-        for (number, held) in &mut self.locks {
-            if !members.contains(&held.owner) {
-                recovering.left.insert(*number);
+        recovering.deferred.retain(|(from, _)| members.contains(from));
+        for (number, lkb) in &mut self.locks {
+            if !members.contains(&lkb.owner) {
+                recovering.departed_locks.insert(*number);
             }
-            if !members.contains(&held.master) {
-                held.master = NOBODY;
+            if !members.contains(&lkb.master) {
+                lkb.master = NO_MASTER;
             }
         }
-        for place in self.places.values_mut() {
-            if let Master::At(master) = &mut place.master
+        for rsb in self.rsbs.values_mut() {
+            if let Master::At(master) = &mut rsb.master
                 && !members.contains(master)
             {
-                *master = NOBODY;
+                *master = NO_MASTER;
             }
         }
     }
 
     /// Repeats unanswered names requests, or polls the members that this node waits for. Call it periodically
     /// during recovery.
-    pub fn ask_again(&mut self, out: &mut Vec<Effect>) {
-        let Some(Recovering { step: Some(step), reports, open, .. }) = &self.recovering else { return };
-        if !open.is_empty() {
+    pub fn retry_recovery(&mut self, out: &mut Vec<Effect>) {
+        let Some(Recovering { step: Some(step), reports, pending, .. }) = &self.recovering else { return };
+        if !pending.is_empty() {
             // Midcomms retransmits all other recovery requests.
-            for (id, question) in open {
-                if let Question::Names { node, after } = question {
-                    self.ask_member(*node, *id, RecoveryBody::Names { after: after.clone() }, out);
+            for (id, request) in pending {
+                if let PendingRcom::Names { node, after } = request {
+                    self.send_rcom(*node, *id, RcomBody::Names { after: after.clone() }, out);
                 }
             }
             return;
@@ -131,55 +132,55 @@ impl Lockspace {
         };
         let flags = if *step == 0 && lowest != self.me { NEEDS_SLOTS } else { 0 };
         for to in behind {
-            self.ask_member(to, 0, RecoveryBody::Status { flags }, out);
+            self.send_rcom(to, 0, RcomBody::Status { flags }, out);
         }
     }
 
     /// Handles a recovery request or reply from another member.
-    pub fn recover(&mut self, from: NodeId, said: Recovery, out: &mut Vec<Effect>) {
-        let is_status = matches!(said.body, RecoveryBody::Status { .. });
+    pub fn receive_rcom(&mut self, from: NodeId, rcom: Rcom, out: &mut Vec<Effect>) {
+        let is_status = matches!(rcom.body, RcomBody::Status { .. });
         if !is_status && (self.is_running() || !self.members.contains(&from)) {
             return;
         }
-        let answer = |result, body| Recovery {
+        let outcome = |result, body| Rcom {
             result,
-            id: said.id,
-            sequence: self.sequence,
-            asked_sequence: said.sequence,
+            id: rcom.id,
+            sequence: self.recovery_sequence,
+            reply_sequence: rcom.sequence,
             body,
         };
-        let reply = match said.body {
-            RecoveryBody::Status { flags } => {
+        let reply = match rcom.body {
+            RcomBody::Status { flags } => {
                 let are_wanted = flags & NEEDS_SLOTS != 0;
-                let status = Status {
-                    value_bytes: VALUE_BYTES as u32,
+                let status = RcomConfig {
+                    lvb_bytes: LVB_BYTES as u32,
                     flags: 0,
                     slot: self.slots.own,
                     generation: self.slots.generation,
                     slots: if are_wanted { self.slots.all.clone() } else { Vec::new() },
                 };
-                answer(self.status, RecoveryBody::StatusReply(status))
+                outcome(self.recovery_status, RcomBody::StatusReply(status))
             }
-            RecoveryBody::Names { after } => {
+            RcomBody::Names { after } => {
                 let is_theirs = |name: &&Vec<u8>| {
                     **name > after && directory_node(name_hash(name), &self.members) == from
                 };
-                let mine = self.places.iter().filter(|(_, place)| place.is_at(self.me)).map(|(name, _)| name);
-                answer(0, RecoveryBody::names_reply(mine.filter(is_theirs)))
+                let mine = self.rsbs.iter().filter(|(_, rsb)| rsb.is_at(self.me)).map(|(name, _)| name);
+                outcome(0, RcomBody::names_reply(mine.filter(is_theirs)))
             }
-            RecoveryBody::Lookup { name } => {
-                let reply = answer(0, RecoveryBody::LookupReply);
-                Recovery { result: self.successor(&name, from), ..reply }
+            RcomBody::Lookup { name } => {
+                let reply = outcome(0, RcomBody::LookupReply);
+                Rcom { result: self.assign_master(&name, from), ..reply }
             }
-            RecoveryBody::Lock(mut record, value) => {
-                let reply = answer(0, RecoveryBody::LookupReply);
-                record.remote_id = self.adopt(from, &record, &value).into();
-                Recovery { body: RecoveryBody::LockReply(record, value), ..reply }
+            RcomBody::Lock(mut record, value) => {
+                let reply = outcome(0, RcomBody::LookupReply);
+                record.remote_id = self.receive_recovered_lock(from, &record, &value).into();
+                Rcom { body: RcomBody::LockReply(record, value), ..reply }
             }
-            _ if said.asked_sequence != self.sequence => return,
-            body => return self.answered(from, said.id, said.result, body, out),
+            _ if rcom.reply_sequence != self.recovery_sequence => return,
+            body => return self.receive_rcom_reply(from, rcom.id, rcom.result, body, out),
         };
-        out.push(Effect::Recover { to: from, recovery: reply });
+        out.push(Effect::SendRcom { to: from, rcom: reply });
     }
 
     fn others(&self) -> impl Iterator<Item = NodeId> {
@@ -187,64 +188,74 @@ impl Lockspace {
         self.members.iter().copied().filter(move |node| *node != me)
     }
 
-    fn ask_member(&self, to: NodeId, id: u64, body: RecoveryBody, out: &mut Vec<Effect>) {
-        let recovery = Recovery { result: 0, id, sequence: self.sequence, asked_sequence: 0, body };
-        out.push(Effect::Recover { to, recovery });
+    fn send_rcom(&self, to: NodeId, id: u64, body: RcomBody, out: &mut Vec<Effect>) {
+        let rcom = Rcom { result: 0, id, sequence: self.recovery_sequence, reply_sequence: 0, body };
+        out.push(Effect::SendRcom { to, rcom });
     }
 
-    fn question(&mut self, to: NodeId, question: Question, body: RecoveryBody, out: &mut Vec<Effect>) {
-        self.questions += 1;
-        let id = self.questions;
-        self.ask_member(to, id, body, out);
-        self.recovering.as_mut().expect("the lockspace is recovering").open.insert(id, question);
+    fn send_tracked_rcom(&mut self, to: NodeId, request: PendingRcom, body: RcomBody, out: &mut Vec<Effect>) {
+        self.last_rcom_id += 1;
+        let id = self.last_rcom_id;
+        self.send_rcom(to, id, body, out);
+        self.recovering.as_mut().expect("the lockspace is recovering").pending.insert(id, request);
     }
 
-    fn ask_names(&mut self, node: NodeId, after: Vec<u8>, out: &mut Vec<Effect>) {
-        let body = RecoveryBody::Names { after: after.clone() };
-        self.question(node, Question::Names { node, after }, body, out);
+    fn request_names(&mut self, node: NodeId, after: Vec<u8>, out: &mut Vec<Effect>) {
+        let body = RcomBody::Names { after: after.clone() };
+        self.send_tracked_rcom(node, PendingRcom::Names { node, after }, body, out);
     }
 
     /// Drops the directory, keeping only the masters of resources on which this node has locks. Marks
     /// requests that may have been lost for resending.
-    fn forget_directory(&mut self) {
+    fn clear_directory(&mut self) {
         let members = &self.members;
-        for held in self.locks.values_mut().filter(|held| held.away.is_some() && held.remote_id == 0) {
-            let is_on_its_way = held.asked == Some(MessageKind::Request) && members.contains(&held.master);
-            held.is_lost = !is_on_its_way;
+        for lkb in self.locks.values_mut().filter(|lkb| lkb.process_copy.is_some() && lkb.remote_id == 0) {
+            let is_in_flight =
+                lkb.awaiting_reply == Some(MessageKind::Request) && members.contains(&lkb.master);
+            lkb.needs_resend = !is_in_flight;
         }
         let used: BTreeSet<_> =
-            self.locks.values().filter(|held| held.remote_id != 0).map(|held| &held.name).collect();
+            self.locks.values().filter(|lkb| lkb.remote_id != 0).map(|lkb| &lkb.name).collect();
         let me = self.me;
-        self.places.retain(|name, place| match place.master {
+        self.rsbs.retain(|name, rsb| match rsb.master {
             // Masters will report this node's directory entries again. An old entry may be stale, because its
             // `Remove` may have been lost.
             Master::At(master) => {
                 master == me || used.contains(name) && directory_node(name_hash(name), members) != me
             }
-            Master::Sought { .. } => false,
+            Master::LookupPending { .. } => false,
         });
     }
 
-    fn answered(&mut self, from: NodeId, id: u64, result: u32, body: RecoveryBody, out: &mut Vec<Effect>) {
+    fn receive_rcom_reply(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        result: u32,
+        body: RcomBody,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(recovering) = &mut self.recovering else { return };
-        if let RecoveryBody::StatusReply(status) = body {
+        if let RcomBody::StatusReply(status) = body {
             recovering.reports.insert(from, result);
-            self.slots.hear(from, status.slot, status.generation);
-            self.slots.learn(self.me, status.generation, &status.slots);
+            self.slots.record_report(from, status.slot, status.generation);
+            self.slots.accept_assignment(self.me, status.generation, &status.slots);
             return self.advance(out);
         }
-        match (recovering.open.remove(&id), body) {
-            (Some(Question::Names { node, .. }), RecoveryBody::NamesReply { names, is_last }) => {
+        match (recovering.pending.remove(&id), body) {
+            (Some(PendingRcom::Names { node, .. }), RcomBody::NamesReply { names, is_last }) => {
                 let after = names.last().cloned();
-                self.learn(node, names);
+                self.record_masters(node, names);
                 if let Some(after) = after.filter(|_| !is_last) {
-                    self.ask_names(node, after, out);
+                    self.request_names(node, after, out);
                 }
             }
-            (Some(Question::Master(name)), RecoveryBody::LookupReply) => self.move_locks(&name, result, out),
-            (Some(Question::Lock(number)), RecoveryBody::LockReply(record, _)) => {
-                if let Some(held) = self.locks.get_mut(&number) {
-                    (held.master, held.remote_id) = (from, record.remote_id.get());
+            (Some(PendingRcom::Master(name)), RcomBody::LookupReply) => {
+                self.recover_locks(&name, result, out)
+            }
+            (Some(PendingRcom::Lock(number)), RcomBody::LockReply(record, _)) => {
+                if let Some(lkb) = self.locks.get_mut(&number) {
+                    (lkb.master, lkb.remote_id) = (from, record.remote_id.get());
                 }
             }
             _ => {}
@@ -254,77 +265,77 @@ impl Lockspace {
 
     /// Runs as many recovery steps as the progress of the other members allows.
     pub(super) fn advance(&mut self, out: &mut Vec<Effect>) {
-        while let Some(Recovering { step: Some(step), reports, open, .. }) = &mut self.recovering {
-            if !open.is_empty() || !self.ranges.is_told() {
+        while let Some(Recovering { step: Some(step), reports, pending, .. }) = &mut self.recovering {
+            if !pending.is_empty() || !self.plocks.is_reclaimed() {
                 return;
             }
             let (own, all) = STEPS[*step];
-            let is_news = self.status & own == 0;
-            self.status |= own;
+            let just_finished = self.recovery_status & own == 0;
+            self.recovery_status |= own;
             let lowest = self.members[0];
-            let says = |node: &NodeId, what| reports.get(node).is_some_and(|done| done & what != 0);
+            let has_reported = |node: &NodeId, what| reports.get(node).is_some_and(|done| done & what != 0);
             let is_finished = match lowest == self.me {
-                true => self.members.iter().all(|node| *node == lowest || says(node, own)),
-                false => says(&lowest, all),
+                true => self.members.iter().all(|node| *node == lowest || has_reported(node, own)),
+                false => has_reported(&lowest, all),
             };
             if !is_finished {
-                if is_news {
-                    self.ask_again(out);
+                if just_finished {
+                    self.retry_recovery(out);
                 }
                 return;
             }
             if *step == 0 && lowest == self.me {
                 self.slots.assign(self.me, &self.members);
             }
-            self.status |= all;
+            self.recovery_status |= all;
             *step += 1;
             match *step {
                 1 => {
                     for node in self.others().collect::<Vec<_>>() {
-                        self.ask_names(node, Vec::new(), out);
+                        self.request_names(node, Vec::new(), out);
                     }
                 }
                 2 => {
-                    self.ranges.tell_masters(out);
-                    self.find_successors(out);
+                    self.plocks.reclaim_locks(out);
+                    self.recover_masters(out);
                 }
-                3 => self.settle_resources(out),
-                _ => return self.go_on(out),
+                3 => self.recover_resources(out),
+                _ => return self.finish_recovery(out),
             }
         }
     }
 
     /// Finds new masters for the resources whose master has left and on which this node has locks.
-    fn find_successors(&mut self, out: &mut Vec<Effect>) {
+    fn recover_masters(&mut self, out: &mut Vec<Effect>) {
         let members = self.members.clone();
         let recovering = self.recovering.as_mut().expect("the lockspace is recovering");
         // All earlier messages have arrived by now. Directory messages are obsolete, because lookups are
         // repeated.
-        recovering.later.retain(|(from, message)| {
+        recovering.deferred.retain(|(from, message)| {
             let is_directory =
                 matches!(message.kind, MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove);
             members.contains(from) && !is_directory
         });
         let (mut names, mut ended) = (BTreeSet::new(), Vec::new());
-        let orphans =
-            self.locks.iter_mut().filter(|(_, held)| held.remote_id != 0 && !members.contains(&held.master));
-        for (number, held) in orphans {
-            let Some(lock) = &mut held.away else { continue };
-            match held.asked.take() {
+        let masterless =
+            self.locks.iter_mut().filter(|(_, lkb)| lkb.remote_id != 0 && !members.contains(&lkb.master));
+        for (number, lkb) in masterless {
+            let Some(lock) = &mut lkb.process_copy else { continue };
+            match lkb.awaiting_reply.take() {
                 Some(MessageKind::Unlock) => {
-                    ended.push((*number, Answer::Unlocked));
+                    ended.push((*number, LockResult::Unlocked));
                     continue;
                 }
                 Some(MessageKind::Cancel) => {
                     lock.requested = None;
-                    ended.push((*number, Answer::Cancelled));
+                    ended.push((*number, LockResult::Cancelled));
                     if lock.granted.is_none() {
                         continue;
                     }
                 }
                 Some(MessageKind::Convert) => {
                     if let Some(mode) = lock.requested.take() {
-                        recovering.conversions.push((*number, mode, lock.flags, lock.value));
+                        recovering.conversions.push((*number, mode, lock.flags, lock.lvb));
                         if matches!(
                             (lock.granted, mode),
                             (Some(Mode::Pr), Mode::Cw) | (Some(Mode::Cw), Mode::Pr)
@@ -337,64 +348,67 @@ impl Lockspace {
                 }
                 _ => {}
             }
-            names.insert(held.name.clone());
+            names.insert(lkb.name.clone());
         }
-        for (number, answer) in ended {
-            self.finish(number, answer, out);
+        for (number, outcome) in ended {
+            self.complete(number, outcome, out);
         }
-        self.places.retain(|name, place| match place.master {
+        self.rsbs.retain(|name, rsb| match rsb.master {
             Master::At(master) => members.contains(&master) || names.contains(name),
-            Master::Sought { .. } => true,
+            Master::LookupPending { .. } => true,
         });
         for name in names {
             let directory = directory_node(name_hash(&name), &self.members);
             if directory == self.me {
-                let master = self.successor(&name, self.me);
-                self.move_locks(&name, master, out);
+                let master = self.assign_master(&name, self.me);
+                self.recover_locks(&name, master, out);
             } else {
-                let body = RecoveryBody::Lookup { name: name.clone() };
-                self.question(directory, Question::Master(name), body, out);
+                let body = RcomBody::Lookup { name: name.clone() };
+                self.send_tracked_rcom(directory, PendingRcom::Master(name), body, out);
             }
         }
     }
 
     /// As the directory node, returns a resource's master. If the old one has left, the first requester
     /// becomes the master.
-    fn successor(&mut self, name: &[u8], asks: NodeId) -> NodeId {
-        match self.places.get(name).map(|place| &place.master) {
+    fn assign_master(&mut self, name: &[u8], requester: NodeId) -> NodeId {
+        match self.rsbs.get(name).map(|rsb| &rsb.master) {
             Some(Master::At(master)) if self.members.contains(master) => *master,
             _ => {
-                self.places.insert(name.to_vec(), Place::at(asks));
-                asks
+                self.rsbs.insert(name.to_vec(), Rsb::at(requester));
+                requester
             }
         }
     }
 
     /// Transfers this node's locks on a resource to the resource's new master.
-    fn move_locks(&mut self, name: &[u8], master: NodeId, out: &mut Vec<Effect>) {
-        if !self.places.get(name).is_some_and(|place| place.is_at(master)) {
-            self.places.insert(name.to_vec(), Place::at(master));
+    fn recover_locks(&mut self, name: &[u8], master: NodeId, out: &mut Vec<Effect>) {
+        if !self.rsbs.get(name).is_some_and(|rsb| rsb.is_at(master)) {
+            self.rsbs.insert(name.to_vec(), Rsb::at(master));
         }
         let members = self.members.clone();
-        let is_orphan = |held: &Held| {
-            held.name == name && held.away.is_some() && held.remote_id != 0 && !members.contains(&held.master)
+        let is_masterless = |lkb: &Lkb| {
+            lkb.name == name
+                && lkb.process_copy.is_some()
+                && lkb.remote_id != 0
+                && !members.contains(&lkb.master)
         };
         let numbers: Vec<u32> =
-            self.locks.iter().filter(|(_, held)| is_orphan(held)).map(|(number, _)| *number).collect();
+            self.locks.iter().filter(|(_, lkb)| is_masterless(lkb)).map(|(number, _)| *number).collect();
         for number in numbers {
-            let held = self.locks.get_mut(&number).expect("just found");
+            let lkb = self.locks.get_mut(&number).expect("just found");
             if master == self.me {
-                held.remote_id = 0;
-                let lock = held.away.take().expect("the lock had a remote master");
-                self.resource(number).recover(lock);
-            } else if let Some(lock) = &held.away {
-                let record = LockRecord::new(&message(number, held, lock), name);
-                let is_known = held.has_value && !lock.is_value_invalid;
-                let value = if is_known { lock.value.to_vec() } else { Vec::new() };
-                self.question(
+                lkb.remote_id = 0;
+                let lock = lkb.process_copy.take().expect("the lock had a remote master");
+                self.queues_mut(number).insert_recovered(lock);
+            } else if let Some(lock) = &lkb.process_copy {
+                let record = RcomLock::new(&message(number, lkb, lock), name);
+                let is_known = lkb.has_lvb && !lock.is_lvb_invalid;
+                let value = if is_known { lock.lvb.to_vec() } else { Vec::new() };
+                self.send_tracked_rcom(
                     master,
-                    Question::Lock(number),
-                    RecoveryBody::Lock(Box::new(record), value),
+                    PendingRcom::Lock(number),
+                    RcomBody::Lock(Box::new(record), value),
                     out,
                 );
             }
@@ -402,72 +416,74 @@ impl Lockspace {
     }
 
     /// As the new master, creates the master copy of a recovered lock and returns its id.
-    fn adopt(&mut self, from: NodeId, record: &LockRecord, value: &[u8]) -> u32 {
+    fn receive_recovered_lock(&mut self, from: NodeId, record: &RcomLock, value: &[u8]) -> u32 {
         let name = record.name().to_vec();
-        if !self.places.get(&name).is_some_and(|place| place.is_at(self.me)) {
-            self.places.insert(name.clone(), Place::at(self.me));
+        if !self.rsbs.get(&name).is_some_and(|rsb| rsb.is_at(self.me)) {
+            self.rsbs.insert(name.clone(), Rsb::at(self.me));
         }
-        let is_known = |(_, held): &(&u32, &Held)| {
-            held.owner == from && held.remote_id == record.id.get() && held.name == name
+        let is_known = |(_, lkb): &(&u32, &Lkb)| {
+            lkb.owner == from && lkb.remote_id == record.id.get() && lkb.name == name
         };
         if let Some((number, _)) = self.locks.iter().find(is_known) {
             // An interrupted recovery has already transferred this lock.
             return *number;
         }
-        let number = self.new_number();
-        let has_value = !value.is_empty();
-        let held = Held {
+        let number = self.allocate_lock_id();
+        let has_lvb = !value.is_empty();
+        let lkb = Lkb {
             pid: record.pid.get(),
             remote_id: record.id.get(),
-            has_value,
-            owners_notes: record.internal_flags.get() & 0xffff,
-            ..Held::new(&name, from)
+            has_lvb,
+            external_flags: record.internal_flags.get() & 0xffff,
+            ..Lkb::new(&name, from)
         };
-        self.locks.insert(number, held);
-        self.resource(number).recover(lock_from_record((from, number), record, value));
+        self.locks.insert(number, lkb);
+        self.queues_mut(number).insert_recovered(lock_from_record((from, number), record, value));
         number
     }
 
     /// Removes the locks of departed nodes, recovers the value blocks, and grants what has become grantable.
-    fn settle_resources(&mut self, out: &mut Vec<Effect>) {
-        let left = std::mem::take(&mut self.recovering.as_mut().expect("the lockspace is recovering").left);
+    fn recover_resources(&mut self, out: &mut Vec<Effect>) {
+        let left = std::mem::take(
+            &mut self.recovering.as_mut().expect("the lockspace is recovering").departed_locks,
+        );
         let me = self.me;
         let mut all = Vec::new();
-        for place in self.places.values_mut().filter(|place| place.is_at(me)) {
-            let mut notices = Vec::new();
-            place.resource.settle(&left, &mut notices);
-            all.extend(notices);
+        for rsb in self.rsbs.values_mut().filter(|rsb| rsb.is_at(me)) {
+            let mut callbacks = Vec::new();
+            rsb.queues.finish_recovery(&left, &mut callbacks);
+            all.extend(callbacks);
         }
         self.locks.retain(|number, _| !left.contains(number));
-        self.tell(all, out);
+        self.send_callbacks(all, out);
     }
 
     /// Resumes locking: handles the deferred messages first, then resends lost requests and conversions.
-    fn go_on(&mut self, out: &mut Vec<Effect>) {
+    fn finish_recovery(&mut self, out: &mut Vec<Effect>) {
         let recovering = self.recovering.take().expect("the lockspace is recovering");
-        self.ranges.go_on(out);
-        for (from, message) in recovering.later {
+        self.plocks.resume(out);
+        for (from, message) in recovering.deferred {
             self.receive(from, message, out);
         }
         let lost: Vec<u32> =
-            self.locks.iter().filter(|(_, held)| held.is_lost).map(|(number, _)| *number).collect();
+            self.locks.iter().filter(|(_, lkb)| lkb.needs_resend).map(|(number, _)| *number).collect();
         for number in lost {
-            let held = self.locks.get_mut(&number).expect("just found");
-            (held.is_lost, held.asked) = (false, None);
-            self.find_master(number, out);
+            let lkb = self.locks.get_mut(&number).expect("just found");
+            (lkb.needs_resend, lkb.awaiting_reply) = (false, None);
+            self.send_to_master(number, out);
         }
         for (number, mode, flags, value) in recovering.conversions {
-            let pid = self.locks.get(&number).map_or(0, |held| held.pid);
+            let pid = self.locks.get(&number).map_or(0, |lkb| lkb.pid);
             if self.convert(number, mode, flags, value, pid, out).is_err() {
-                out.push(Effect::Done(number, Answer::Cancelled));
+                out.push(Effect::Completion(number, LockResult::Cancelled));
             }
         }
     }
 }
 
-impl Place {
+impl Rsb {
     pub(super) fn at(master: NodeId) -> Self {
-        Self { master: Master::At(master), resource: Resource::default() }
+        Self { master: Master::At(master), queues: LockQueues::default() }
     }
 
     pub(super) fn is_at(&self, node: NodeId) -> bool {

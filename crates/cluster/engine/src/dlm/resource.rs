@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::mode::{Mode, Transfer};
+use super::mode::{LvbOp, Mode};
 
 /// The size of a lock value block, for GFS2 and all other clients.
-pub const VALUE_BYTES: usize = 32;
+pub const LVB_BYTES: usize = 32;
 
 /// A lock value block (LVB): a few bytes stored with a resource, through which lock holders pass data to each
 /// other.
-pub type Value = [u8; VALUE_BYTES];
+pub type Lvb = [u8; LVB_BYTES];
 
 /// Identifies a lock on its master: the owner's node and the master's lock id.
 pub type LockId = (NodeId, u32);
@@ -27,13 +27,13 @@ impl Flags {
     /// Marks the operation as a conversion (`DLM_LKF_CONVERT`).
     pub const CONVERSION: Self = Self(0x4);
     /// Reads or writes the lock value block, depending on the mode change (`DLM_LKF_VALBLK`).
-    pub const VALUE: Self = Self(0x8);
+    pub const VALBLK: Self = Self(0x8);
     /// Queues the conversion behind earlier conversions (`DLM_LKF_QUECVT`).
     pub const QUEUE_CONVERSION: Self = Self(0x10);
     /// Marks the lock value block as invalid (`DLM_LKF_IVVALBLK`).
-    pub const INVALIDATE_VALUE: Self = Self(0x20);
+    pub const IVVALBLK: Self = Self(0x20);
     /// Resolves a conversion deadlock by demoting this lock to NL while it waits (`DLM_LKF_CONVDEADLK`).
-    pub const DEMOTE: Self = Self(0x40);
+    pub const CONVDEADLK: Self = Self(0x40);
     /// Keeps the lock as an orphan when its client disconnects. Each conversion must repeat the flag
     /// (`DLM_LKF_PERSISTENT`).
     pub const PERSISTENT: Self = Self(0x80);
@@ -42,17 +42,17 @@ impl Flags {
     /// Grants a new NL lock at once, ahead of all waiters (`DLM_LKF_EXPEDITE`).
     pub const EXPEDITE: Self = Self(0x400);
     /// Sends blocking callbacks even if a `NO_QUEUE` request fails (`DLM_LKF_NOQUEUEBAST`).
-    pub const TELL_BLOCKING: Self = Self(0x800);
+    pub const NO_QUEUE_BAST: Self = Self(0x800);
     /// Puts the request at the head of its queue (`DLM_LKF_HEADQUE`).
-    pub const HEAD: Self = Self(0x1000);
+    pub const HEAD_QUEUE: Self = Self(0x1000);
     /// Grants the request as soon as its mode is compatible, ignoring queue order (`DLM_LKF_NOORDER`).
     pub const NO_ORDER: Self = Self(0x2000);
     /// Adopts an orphan lock of this node instead of creating a lock (`DLM_LKF_ORPHAN`).
     pub const ORPHAN: Self = Self(0x4000);
     /// Accepts PR if the requested mode cannot be granted (`DLM_LKF_ALTPR`).
-    pub const OR_PR: Self = Self(0x8000);
+    pub const ALT_PR: Self = Self(0x8000);
     /// Accepts CW if the requested mode cannot be granted (`DLM_LKF_ALTCW`).
-    pub const OR_CW: Self = Self(0x1_0000);
+    pub const ALT_CW: Self = Self(0x1_0000);
 
     /// Whether all flags of `other` are set.
     pub fn has(self, other: Self) -> bool {
@@ -61,7 +61,7 @@ impl Flags {
 
     /// The flags that are set in either operand.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
@@ -79,41 +79,41 @@ pub struct Lock {
     /// The owner wants a blocking callback (BAST) when this lock blocks another request.
     pub wants_notice: bool,
     /// The owner's copy of the lock value block.
-    pub value: Value,
+    pub lvb: Lvb,
     /// The resource's write count at the time of that copy. Recovery uses it to find the newest copy.
-    pub value_sequence: u32,
+    pub lvb_sequence: u32,
     /// The resource's value block was invalid when this lock was granted (`DLM_SBF_VALNOTVALID`).
-    pub is_value_invalid: bool,
+    pub is_lvb_invalid: bool,
     /// The lock was demoted to NL to resolve a conversion deadlock (`DLM_SBF_DEMOTED`).
     pub is_demoted: bool,
     /// The lock was granted in the alternate mode that the request allowed (`DLM_SBF_ALTMODE`).
-    pub is_alternative: bool,
+    pub is_alt_mode: bool,
     /// The highest mode for which the owner has had a blocking callback since the last grant
     /// (`lkb_highbast`).
-    pub(super) told: Option<Mode>,
+    pub(super) highest_bast: Option<Mode>,
 }
 
 impl Lock {
     /// Creates a request for `mode` that has not been granted yet.
-    pub(super) fn new(id: LockId, mode: Mode, flags: Flags, wants_notice: bool) -> Self {
+    pub(super) fn new(id: LockId, mode: Mode, flags: Flags, wants_bast: bool) -> Self {
         Self {
             id,
             granted: None,
             requested: Some(mode),
             flags,
-            wants_notice,
-            value: [0; VALUE_BYTES],
-            value_sequence: 0,
-            is_value_invalid: false,
+            wants_notice: wants_bast,
+            lvb: [0; LVB_BYTES],
+            lvb_sequence: 0,
+            is_lvb_invalid: false,
             is_demoted: false,
-            is_alternative: false,
-            told: None,
+            is_alt_mode: false,
+            highest_bast: None,
         }
     }
 
     /// The state that the master reports to the owner after an unlock or cancel: no granted or requested
     /// mode.
-    pub(super) fn gone(mut self, flags: Flags) -> Self {
+    pub(super) fn into_unlocked(mut self, flags: Flags) -> Self {
         (self.granted, self.requested, self.flags) = (None, None, flags);
         self
     }
@@ -121,7 +121,7 @@ impl Lock {
 
 /// The result of a lock request, conversion, unlock or cancel.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum Answer {
+pub enum LockResult {
     /// The lock was granted in the requested or the alternate mode.
     Granted,
     /// The request waits in a queue (`EINPROGRESS`).
@@ -135,12 +135,13 @@ pub enum Answer {
     /// A waiting request was removed, or a conversion was reverted to its granted mode (`DLM_ECANCEL`).
     Cancelled,
     /// There was nothing to cancel, or the lock does not exist.
-    Nothing,
+    #[serde(rename = "Nothing")]
+    NoOp,
 }
 
 /// A callback that an operation triggers for another lock on the same resource.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Notice {
+pub enum Callback {
     /// A waiting request or conversion was granted (completion AST).
     Granted(LockId),
     /// The lock blocks a request for this mode (blocking AST).
@@ -152,29 +153,29 @@ pub enum Notice {
 /// Only the resource's master keeps them. Each operation returns its own result and appends the [`Callback`]s
 /// for other locks to `out`. The granted modes of all locks are always compatible with each other.
 #[derive(Clone, Debug, Default)]
-pub struct Resource {
+pub struct LockQueues {
     granted: Vec<Lock>,
     converting: Vec<Lock>,
     waiting: Vec<Lock>,
-    value: Option<Value>,
-    value_sequence: u32,
-    is_value_invalid: bool,
+    lvb: Option<Lvb>,
+    lvb_sequence: u32,
+    is_lvb_invalid: bool,
     /// The locks were rebuilt on a new master, and the value block has not been recovered from them yet.
-    is_recovered: bool,
+    is_remastered: bool,
 }
 
 /// The occasion on which the master tries to grant a lock.
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Turn {
+enum Attempt {
     /// The request has just arrived.
-    Now,
+    Immediate,
     /// The request is on its queue, behind this many others.
-    Later(usize),
+    Queued(usize),
 }
 
-impl Resource {
+impl LockQueues {
     /// How many requests and conversions of `node` wait for a grant.
-    pub fn waiting_of(&self, node: NodeId) -> usize {
+    pub fn waiting_count(&self, node: NodeId) -> usize {
         self.converting.iter().chain(&self.waiting).filter(|lock| lock.id.0 == node).count()
     }
 
@@ -194,8 +195,8 @@ impl Resource {
     }
 
     /// The lock value block, or `None` if it was never written or is invalid.
-    pub fn value(&self) -> Option<&Value> {
-        self.value.as_ref().filter(|_| !self.is_value_invalid)
+    pub fn lvb(&self) -> Option<&Lvb> {
+        self.lvb.as_ref().filter(|_| !self.is_lvb_invalid)
     }
 
     /// Grants a new lock, queues it, or refuses it if it conflicts and has [`Flags::NO_QUEUE`].
@@ -204,24 +205,24 @@ impl Resource {
         id: LockId,
         mode: Mode,
         flags: Flags,
-        wants_notice: bool,
-        out: &mut Vec<Notice>,
-    ) -> Answer {
-        let mut lock = Lock::new(id, mode, flags, wants_notice);
-        if self.try_modes(&mut lock, Turn::Now) {
+        wants_bast: bool,
+        out: &mut Vec<Callback>,
+    ) -> LockResult {
+        let mut lock = Lock::new(id, mode, flags, wants_bast);
+        if self.try_modes(&mut lock, Attempt::Immediate) {
             self.grant(&mut lock);
             self.granted.push(lock);
-            return Answer::Granted;
+            return LockResult::Granted;
         }
         if flags.has(Flags::NO_QUEUE) {
-            if flags.has(Flags::TELL_BLOCKING) {
-                self.tell_blocking(&lock, true, out);
+            if flags.has(Flags::NO_QUEUE_BAST) {
+                self.send_basts(&lock, true, out);
             }
-            return Answer::Busy;
+            return LockResult::Busy;
         }
-        self.tell_blocking(&lock, false, out);
+        self.send_basts(&lock, false, out);
         enqueue(&mut self.waiting, lock);
-        Answer::Queued
+        LockResult::Queued
     }
 
     /// Converts a granted lock to `mode`. Stores `lvb` in the resource if the mode change and the flags call
@@ -231,64 +232,64 @@ impl Resource {
         id: LockId,
         mode: Mode,
         flags: Flags,
-        value: Value,
-        out: &mut Vec<Notice>,
-    ) -> Answer {
-        let Some(at) = self.granted.iter().position(|lock| lock.id == id) else { return Answer::Nothing };
+        lvb: Lvb,
+        out: &mut Vec<Callback>,
+    ) -> LockResult {
+        let Some(at) = self.granted.iter().position(|lock| lock.id == id) else { return LockResult::NoOp };
         let mut lock = self.granted.remove(at);
         lock.requested = Some(mode);
-        (lock.flags, lock.value) = (flags, value);
-        (lock.is_value_invalid, lock.is_demoted, lock.is_alternative) = (false, false, false);
-        let mut is_granted = self.try_modes(&mut lock, Turn::Now);
-        if !is_granted && !flags.has(Flags::NO_QUEUE) && self.would_deadlock(&lock, Turn::Now) {
-            if flags.has(Flags::DEMOTE) {
+        (lock.flags, lock.lvb) = (flags, lvb);
+        (lock.is_lvb_invalid, lock.is_demoted, lock.is_alt_mode) = (false, false, false);
+        let mut is_granted = self.try_modes(&mut lock, Attempt::Immediate);
+        if !is_granted && !flags.has(Flags::NO_QUEUE) && self.would_deadlock(&lock, Attempt::Immediate) {
+            if flags.has(Flags::CONVDEADLK) {
                 (lock.granted, lock.is_demoted) = (Some(Mode::Nl), true);
             } else if !flags.has(Flags::NO_DEADLOCK_CHECK) {
                 lock.requested = None;
                 self.granted.insert(at, lock);
-                return Answer::Deadlock;
+                return LockResult::Deadlock;
             }
         }
         if lock.is_demoted {
             // Conversions that the old mode blocked go first.
             self.grant_converting(out);
-            is_granted = self.can_be_granted(&lock, Turn::Now);
+            is_granted = self.can_be_granted(&lock, Attempt::Immediate);
         }
         if is_granted {
             self.grant(&mut lock);
             self.granted.push(lock);
             self.grant_pending(out);
-            return Answer::Granted;
+            return LockResult::Granted;
         }
         if flags.has(Flags::NO_QUEUE) {
-            if flags.has(Flags::TELL_BLOCKING) {
-                self.tell_blocking(&lock, true, out);
+            if flags.has(Flags::NO_QUEUE_BAST) {
+                self.send_basts(&lock, true, out);
             }
             lock.requested = None;
             self.granted.insert(at.min(self.granted.len()), lock);
-            return Answer::Busy;
+            return LockResult::Busy;
         }
-        self.tell_blocking(&lock, false, out);
+        self.send_basts(&lock, false, out);
         enqueue(&mut self.converting, lock);
-        Answer::Queued
+        LockResult::Queued
     }
 
     /// Removes a lock from whichever queue it is on, and grants what it blocked.
-    pub fn unlock(&mut self, id: LockId, flags: Flags, value: Value, out: &mut Vec<Notice>) -> Answer {
-        let Some(lock) = self.take(id) else { return Answer::Nothing };
+    pub fn unlock(&mut self, id: LockId, flags: Flags, lvb: Lvb, out: &mut Vec<Callback>) -> LockResult {
+        let Some(lock) = self.take(id) else { return LockResult::NoOp };
         if lock.granted >= Some(Mode::Pw) {
-            if flags.has(Flags::INVALIDATE_VALUE) {
-                self.is_value_invalid = true;
-            } else if flags.has(Flags::VALUE) {
-                self.write(value);
+            if flags.has(Flags::IVVALBLK) {
+                self.is_lvb_invalid = true;
+            } else if flags.has(Flags::VALBLK) {
+                self.write_lvb(lvb);
             }
         }
         self.grant_pending(out);
-        Answer::Unlocked
+        LockResult::Unlocked
     }
 
     /// Removes a waiting request, or reverts a waiting conversion to its granted mode.
-    pub fn cancel(&mut self, id: LockId, out: &mut Vec<Notice>) -> Answer {
+    pub fn cancel(&mut self, id: LockId, out: &mut Vec<Callback>) -> LockResult {
         if let Some(at) = self.converting.iter().position(|lock| lock.id == id) {
             let mut lock = self.converting.remove(at);
             lock.requested = None;
@@ -296,16 +297,16 @@ impl Resource {
         } else if let Some(at) = self.waiting.iter().position(|lock| lock.id == id) {
             self.waiting.remove(at);
         } else {
-            return Answer::Nothing;
+            return LockResult::NoOp;
         }
         self.grant_pending(out);
-        Answer::Cancelled
+        LockResult::Cancelled
     }
 
     /// Adds a lock from the resource's former master. Call [`finish_recovery`](Self::finish_recovery) after
     /// the last one.
-    pub(super) fn recover(&mut self, mut lock: Lock) {
-        (lock.told, self.is_recovered) = (None, true);
+    pub(super) fn insert_recovered(&mut self, mut lock: Lock) {
+        (lock.highest_bast, self.is_remastered) = (None, true);
         match (lock.granted, lock.requested) {
             (_, None) => &mut self.granted,
             (Some(_), Some(_)) => &mut self.converting,
@@ -317,24 +318,24 @@ impl Resource {
     /// Removes the locks of departed nodes, recovers the value block after a remaster, and grants what has
     /// become grantable. A recovered value block is valid only if it comes from a lock whose mode excludes
     /// other writers.
-    pub fn settle(&mut self, left: &BTreeSet<u32>, out: &mut Vec<Notice>) {
-        let is_theirs = |lock: &Lock| left.contains(&lock.id.1);
+    pub fn finish_recovery(&mut self, departed_locks: &BTreeSet<u32>, out: &mut Vec<Callback>) {
+        let is_departed = |lock: &Lock| departed_locks.contains(&lock.id.1);
         // A departed PW or EX holder may have died before it updated the value block.
-        let is_lost = self.locks().any(|lock| is_theirs(lock) && lock.granted >= Some(Mode::Pw));
+        let is_lost = self.locks().any(|lock| is_departed(lock) && lock.granted >= Some(Mode::Pw));
         for queue in [&mut self.granted, &mut self.converting, &mut self.waiting] {
-            queue.retain(|lock| !is_theirs(lock));
+            queue.retain(|lock| !is_departed(lock));
         }
-        self.is_value_invalid |= is_lost;
-        if std::mem::take(&mut self.is_recovered) {
+        self.is_lvb_invalid |= is_lost;
+        if std::mem::take(&mut self.is_remastered) {
             // A lock that was granted with `VALNOTVALID` holds an outdated copy.
-            let excludes_writers = |lock: &Lock| lock.granted > Some(Mode::Cr) && !lock.is_value_invalid;
-            let with_value =
-                self.locks().filter(|lock| lock.granted.is_some() && lock.flags.has(Flags::VALUE));
-            let latest = with_value.max_by_key(|lock| (excludes_writers(lock), lock.value_sequence));
+            let excludes_writers = |lock: &Lock| lock.granted > Some(Mode::Cr) && !lock.is_lvb_invalid;
+            let with_lvb =
+                self.locks().filter(|lock| lock.granted.is_some() && lock.flags.has(Flags::VALBLK));
+            let latest = with_lvb.max_by_key(|lock| (excludes_writers(lock), lock.lvb_sequence));
             if let Some(lock) = latest {
-                let (value, sequence, holds) = (lock.value, lock.value_sequence, excludes_writers(lock));
-                (self.value, self.value_sequence) = (Some(value), sequence);
-                self.is_value_invalid = is_lost || !holds;
+                let (lvb, sequence, holds) = (lock.lvb, lock.lvb_sequence, excludes_writers(lock));
+                (self.lvb, self.lvb_sequence) = (Some(lvb), sequence);
+                self.is_lvb_invalid = is_lost || !holds;
             }
         }
         self.grant_pending(out);
@@ -349,56 +350,58 @@ impl Resource {
 
     /// Whether the lock can be granted in its requested or alternate mode. In the latter case, the requested
     /// mode is replaced.
-    fn try_modes(&self, lock: &mut Lock, turn: Turn) -> bool {
-        if self.can_be_granted(lock, turn) {
+    fn try_modes(&self, lock: &mut Lock, attempt: Attempt) -> bool {
+        if self.can_be_granted(lock, attempt) {
             return true;
         }
         let is_conversion = lock.granted.is_some();
-        if is_conversion && !lock.flags.has(Flags::NO_QUEUE) && self.would_deadlock(lock, turn) {
+        if is_conversion && !lock.flags.has(Flags::NO_QUEUE) && self.would_deadlock(lock, attempt) {
             return false;
         }
         let wanted = lock.requested;
-        let other = [(Flags::OR_PR, Mode::Pr), (Flags::OR_CW, Mode::Cw)];
+        let other = [(Flags::ALT_PR, Mode::Pr), (Flags::ALT_CW, Mode::Cw)];
         let other = other.into_iter().find(|(flag, mode)| lock.flags.has(*flag) && wanted != Some(*mode));
         let Some((_, mode)) = other else { return false };
         lock.requested = Some(mode);
-        lock.is_alternative = self.can_be_granted(lock, turn);
-        if !lock.is_alternative {
+        lock.is_alt_mode = self.can_be_granted(lock, attempt);
+        if !lock.is_alt_mode {
             lock.requested = wanted;
         }
-        lock.is_alternative
+        lock.is_alt_mode
     }
 
     /// The kernel's `_can_be_granted`. The caller has taken `lock` off its queue.
-    fn can_be_granted(&self, lock: &Lock, turn: Turn) -> bool {
+    fn can_be_granted(&self, lock: &Lock, attempt: Attempt) -> bool {
         if lock.flags.has(Flags::EXPEDITE) {
             return true;
         }
         let wanted = lock.requested.expect("the lock has a pending request");
-        let is_in_the_way = |other: &Lock| other.granted.is_some_and(|mode| !mode.allows(wanted));
-        if self.granted.iter().chain(&self.converting).any(is_in_the_way) {
+        let conflicts = |other: &Lock| other.granted.is_some_and(|mode| !mode.is_compatible_with(wanted));
+        if self.granted.iter().chain(&self.converting).any(conflicts) {
             return false;
         }
-        match (turn, lock.granted.is_some()) {
-            (Turn::Now, true) => !lock.flags.has(Flags::QUEUE_CONVERSION) || self.converting.is_empty(),
+        match (attempt, lock.granted.is_some()) {
+            (Attempt::Immediate, true) => {
+                !lock.flags.has(Flags::QUEUE_CONVERSION) || self.converting.is_empty()
+            }
             _ if lock.flags.has(Flags::NO_ORDER) => true,
-            (Turn::Later(ahead), true) => ahead == 0,
-            (Turn::Now, false) => self.converting.is_empty() && self.waiting.is_empty(),
-            (Turn::Later(ahead), false) => self.converting.is_empty() && ahead == 0,
+            (Attempt::Queued(ahead), true) => ahead == 0,
+            (Attempt::Immediate, false) => self.converting.is_empty() && self.waiting.is_empty(),
+            (Attempt::Queued(ahead), false) => self.converting.is_empty() && ahead == 0,
         }
     }
 
     /// Whether a conversion would wait for another conversion that waits for it
     /// (`conversion_deadlock_detect`).
-    fn would_deadlock(&self, lock: &Lock, turn: Turn) -> bool {
+    fn would_deadlock(&self, lock: &Lock, attempt: Attempt) -> bool {
         let (Some(granted), Some(wanted)) = (lock.granted, lock.requested) else { return false };
-        let ahead = match turn {
-            Turn::Now => self.converting.len(),
-            Turn::Later(ahead) => ahead,
+        let ahead = match attempt {
+            Attempt::Immediate => self.converting.len(),
+            Attempt::Queued(ahead) => ahead,
         };
         self.converting.iter().enumerate().any(|(at, other)| {
-            let holds_up = other.requested.is_some_and(|theirs| !granted.allows(theirs));
-            let is_held_up = other.granted.is_some_and(|theirs| !theirs.allows(wanted));
+            let holds_up = other.requested.is_some_and(|theirs| !granted.is_compatible_with(theirs));
+            let is_held_up = other.granted.is_some_and(|theirs| !theirs.is_compatible_with(wanted));
             holds_up && (at < ahead || is_held_up)
         })
     }
@@ -406,39 +409,39 @@ impl Resource {
     /// Grants the requested mode, and reads or writes the value block as the mode change requires.
     fn grant(&mut self, lock: &mut Lock) {
         let mode = lock.requested.take().expect("the lock has a pending request");
-        let with_value = lock.flags.has(Flags::VALUE);
-        match mode.transfer(lock.granted) {
-            Transfer::Write if lock.flags.has(Flags::INVALIDATE_VALUE) => self.is_value_invalid = true,
-            Transfer::Write if with_value => {
-                self.write(lock.value);
-                lock.value_sequence = self.value_sequence;
+        let with_lvb = lock.flags.has(Flags::VALBLK);
+        match mode.lvb_op(lock.granted) {
+            LvbOp::Write if lock.flags.has(Flags::IVVALBLK) => self.is_lvb_invalid = true,
+            LvbOp::Write if with_lvb => {
+                self.write_lvb(lock.lvb);
+                lock.lvb_sequence = self.lvb_sequence;
             }
-            Transfer::Read if with_value => {
-                if let Some(value) = self.value {
-                    (lock.value, lock.value_sequence) = (value, self.value_sequence);
+            LvbOp::Read if with_lvb => {
+                if let Some(lvb) = self.lvb {
+                    (lock.lvb, lock.lvb_sequence) = (lvb, self.lvb_sequence);
                 }
             }
             _ => {}
         }
-        lock.is_value_invalid = self.is_value_invalid;
-        (lock.granted, lock.told) = (Some(mode), None);
+        lock.is_lvb_invalid = self.is_lvb_invalid;
+        (lock.granted, lock.highest_bast) = (Some(mode), None);
     }
 
-    fn write(&mut self, value: Value) {
-        (self.value, self.is_value_invalid) = (Some(value), false);
-        self.value_sequence += 1;
+    fn write_lvb(&mut self, lvb: Lvb) {
+        (self.lvb, self.is_lvb_invalid) = (Some(lvb), false);
+        self.lvb_sequence += 1;
     }
 
     /// Grants all queued locks that can now be granted, and sends blocking callbacks to the holders that
     /// still conflict.
-    fn grant_pending(&mut self, out: &mut Vec<Notice>) {
+    fn grant_pending(&mut self, out: &mut Vec<Callback>) {
         self.grant_converting(out);
         let mut at = 0;
         while at < self.waiting.len() {
             let mut lock = self.waiting.remove(at);
-            if self.try_modes(&mut lock, Turn::Later(at)) {
+            if self.try_modes(&mut lock, Attempt::Queued(at)) {
                 self.grant(&mut lock);
-                out.push(Notice::Granted(lock.id));
+                out.push(Callback::Granted(lock.id));
                 self.granted.push(lock);
             } else {
                 self.waiting.insert(at, lock);
@@ -454,20 +457,20 @@ impl Resource {
             // A PR holder does not block PR, but it does block a waiting CW, which sorts lower.
             let wanted =
                 if has_writer && mode == Mode::Pr && highest == Mode::Pr { Mode::Cw } else { highest };
-            if !mode.allows(wanted) && lock.told < Some(wanted) {
-                lock.told = Some(wanted);
-                out.push(Notice::Blocking(lock.id, wanted));
+            if !mode.is_compatible_with(wanted) && lock.highest_bast < Some(wanted) {
+                lock.highest_bast = Some(wanted);
+                out.push(Callback::Blocking(lock.id, wanted));
             }
         }
     }
 
-    fn grant_converting(&mut self, out: &mut Vec<Notice>) {
+    fn grant_converting(&mut self, out: &mut Vec<Callback>) {
         let mut at = 0;
         while at < self.converting.len() {
             let mut lock = self.converting.remove(at);
-            if self.try_modes(&mut lock, Turn::Later(at)) {
+            if self.try_modes(&mut lock, Attempt::Queued(at)) {
                 self.grant(&mut lock);
-                out.push(Notice::Granted(lock.id));
+                out.push(Callback::Granted(lock.id));
                 self.granted.push(lock);
                 // Start over: this grant may have unblocked an earlier conversion.
                 at = 0;
@@ -480,19 +483,21 @@ impl Resource {
 
     /// Sends blocking callbacks to the granted locks that conflict with `lock`, and optionally to converting
     /// locks too.
-    fn tell_blocking(&mut self, lock: &Lock, everybody: bool, out: &mut Vec<Notice>) {
+    fn send_basts(&mut self, lock: &Lock, include_converting: bool, out: &mut Vec<Callback>) {
         let wanted = lock.requested.expect("the lock has a pending request");
-        let converting = if everybody { &mut self.converting[..] } else { &mut [] };
+        let converting = if include_converting { &mut self.converting[..] } else { &mut [] };
         for other in self.granted.iter_mut().chain(converting).filter(|other| other.wants_notice) {
-            if other.granted.is_some_and(|mode| !mode.allows(wanted)) && other.told < Some(wanted) {
-                other.told = Some(wanted);
-                out.push(Notice::Blocking(other.id, wanted));
+            if other.granted.is_some_and(|mode| !mode.is_compatible_with(wanted))
+                && other.highest_bast < Some(wanted)
+            {
+                other.highest_bast = Some(wanted);
+                out.push(Callback::Blocking(other.id, wanted));
             }
         }
     }
 }
 
 fn enqueue(queue: &mut Vec<Lock>, lock: Lock) {
-    let at = if lock.flags.has(Flags::HEAD) { 0 } else { queue.len() };
+    let at = if lock.flags.has(Flags::HEAD_QUEUE) { 0 } else { queue.len() };
     queue.insert(at, lock);
 }

@@ -17,23 +17,23 @@ pub(super) struct Slots {
     /// The slot of every member. Filled only on the node that assigns slots.
     pub(super) all: Vec<(NodeId, u16)>,
     /// The slot and generation that each member has reported in the current recovery.
-    said: BTreeMap<NodeId, (u16, u32)>,
+    reported: BTreeMap<NodeId, (u16, u32)>,
 }
 
 impl Slots {
     /// Clears the table and the reports at the start of a recovery.
     pub(super) fn start(&mut self) {
         self.all.clear();
-        self.said.clear();
+        self.reported.clear();
     }
 
     /// Records the slot and generation from a member's status reply.
-    pub(super) fn hear(&mut self, from: NodeId, slot: u16, generation: u32) {
-        self.said.insert(from, (slot, generation));
+    pub(super) fn record_report(&mut self, from: NodeId, slot: u16, generation: u32) {
+        self.reported.insert(from, (slot, generation));
     }
 
     /// Takes this node's slot from the assigning node's table, if the table has an entry for it.
-    pub(super) fn learn(&mut self, me: NodeId, generation: u32, all: &[(NodeId, u16)]) {
+    pub(super) fn accept_assignment(&mut self, me: NodeId, generation: u32, all: &[(NodeId, u16)]) {
         if let Some((_, slot)) = all.iter().find(|(node, _)| *node == me) {
             (self.own, self.generation) = (*slot, generation);
         }
@@ -41,8 +41,8 @@ impl Slots {
 
     /// Gives the lowest free slots to the members without one, and starts a new generation.
     pub(super) fn assign(&mut self, me: NodeId, members: &[NodeId]) {
-        self.said.insert(me, (self.own, self.generation));
-        let has = |node: &NodeId| self.said.get(node).copied().unwrap_or_default();
+        self.reported.insert(me, (self.own, self.generation));
+        let has = |node: &NodeId| self.reported.get(node).copied().unwrap_or_default();
         let latest = members.iter().map(|node| has(node).1).max().unwrap_or(0);
         self.generation = latest.wrapping_add(1);
         let mut all: Vec<(NodeId, u16)> = members.iter().map(|node| (*node, has(node).0)).collect();

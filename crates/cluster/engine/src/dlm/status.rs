@@ -3,9 +3,9 @@
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::lockspace_membership::LockspaceReport;
 use super::mode::Mode;
-use super::resource::Value;
-use super::sharing::Part;
+use super::resource::Lvb;
 
 /// An administrative request to a node's lock manager.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -23,7 +23,8 @@ pub enum Request {
     /// Asks for the locked resources of the named lockspace.
     Resources(String),
     /// Asks for the POSIX locks that this node knows in the named lockspace.
-    Ranges(String),
+    #[serde(rename = "Ranges")]
+    Plocks(String),
     /// Asks for the log of recent lockspace events.
     Events,
 }
@@ -38,7 +39,8 @@ pub enum Reply {
     /// The locked resources of the requested lockspace.
     Resources(Vec<ResourceStatus>),
     /// The POSIX locks of the requested lockspace.
-    Ranges(Vec<RangeStatus>),
+    #[serde(rename = "Ranges")]
+    Plocks(Vec<PlockStatus>),
     /// Recent lockspace events, each with its time in seconds of `CLOCK_BOOTTIME`.
     Events(Vec<String>),
     /// The request was rejected, with a reason for the user.
@@ -52,7 +54,8 @@ pub struct LockspaceStatus {
     /// The lockspace's global id in DLM packets.
     pub id: u32,
     /// What this node reports about the lockspace to the coordinator.
-    pub part: Part,
+    #[serde(rename = "part")]
+    pub report: LockspaceReport,
     /// Recovery from the last membership change is complete, so locks can be granted.
     pub is_running: bool,
     /// The number of membership changes since this node joined.
@@ -60,7 +63,8 @@ pub struct LockspaceStatus {
     /// How many members joined, left and failed in the latest change.
     pub last_change: MembersChange,
     /// The number of local clients that have joined the lockspace.
-    pub programs: usize,
+    #[serde(rename = "programs")]
+    pub clients: usize,
 }
 
 /// The counts of one lockspace membership change.
@@ -82,7 +86,8 @@ pub struct ResourceStatus {
     /// The master node, or `None` while the lookup is in progress.
     pub master: Option<NodeId>,
     /// The lock value block, if this node is the master and the block is valid.
-    pub value: Option<Value>,
+    #[serde(rename = "value")]
+    pub lvb: Option<Lvb>,
     /// All locks if this node is the master, otherwise only the local ones.
     pub locks: Vec<LockStatus>,
 }
@@ -104,7 +109,7 @@ pub struct LockStatus {
 
 /// A granted or waiting POSIX lock, as `dlm_tool plocks` shows it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct RangeStatus {
+pub struct PlockStatus {
     /// The number that identifies the file within the lockspace.
     pub file: u64,
     /// The offset of the first byte.

@@ -17,11 +17,11 @@ pub fn name_hash(name: &[u8]) -> u32 {
     let mut rest = name;
     while !rest.is_empty() {
         let mut words = [0; 12];
-        let (now, later) = rest.split_at(rest.len().min(12));
-        words[..now.len()].copy_from_slice(now);
+        let (chunk, tail) = rest.split_at(rest.len().min(12));
+        words[..chunk.len()].copy_from_slice(chunk);
         let word = |at| u32::from_le_bytes([words[at], words[at + 1], words[at + 2], words[at + 3]]);
         (a, b, c) = (a.wrapping_add(word(0)), b.wrapping_add(word(4)), c.wrapping_add(word(8)));
-        rest = later;
+        rest = tail;
         if rest.is_empty() {
             c = (c ^ b).wrapping_sub(b.rotate_left(14));
             a = (a ^ c).wrapping_sub(c.rotate_left(11));

@@ -3,7 +3,7 @@
 use zerocopy::little_endian::{I32, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{NAME_BYTES_MAX, RangeMessage, Recovery};
+use super::{NAME_BYTES_MAX, PlockMessage, Rcom};
 use crate::NodeId;
 
 /// The maximum length of a packet (`DLM_MAX_SOCKET_BUFSIZE`).
@@ -15,12 +15,12 @@ const VERSION: u32 = 0x0003_0002;
 
 /// Values of `h_cmd`.
 const MESSAGE: u8 = 1;
-const RECOVERY: u8 = 2;
-const COUNTED: u8 = 3;
+const RCOM: u8 = 2;
+const OPTS: u8 = 3;
 const ACK: u8 = 4;
 const FIN: u8 = 5;
 /// Lockstep's extension for POSIX locks. The kernel DLM has no such command.
-const RANGE: u8 = 100;
+const PLOCK: u8 = 100;
 
 /// Why received bytes could not be decoded as a DLM packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -67,16 +67,16 @@ pub enum Body {
         message: Message,
     },
     /// A recovery request or reply (`DLM_RCOM`).
-    Recovery {
+    Rcom {
         /// The global id of the lockspace that is recovering.
         lockspace: u32,
-        recovery: Recovery,
+        rcom: Rcom,
     },
     /// A POSIX lock message. This is a Lockstep extension that the kernel DLM does not understand.
-    Range {
+    Plock {
         /// The global id of the file system's lockspace.
         lockspace: u32,
-        message: RangeMessage,
+        message: PlockMessage,
     },
     /// Acknowledges all reliable packets with lower sequence numbers (`DLM_ACK`).
     Ack(u32),
@@ -119,7 +119,7 @@ pub enum MessageKind {
     /// The master has granted a queued request or conversion.
     Grant,
     /// A blocking AST: the lock blocks another request.
-    Blocking,
+    Bast,
     /// Asks the directory node for a resource's master. If that node is the master, it treats this as a
     /// `Request`.
     Lookup,
@@ -155,7 +155,7 @@ pub struct LockState {
     /// The sender's internal flags (`DLM_IFL_…`). Only the lower 16 bits are meaningful to the receiver.
     pub internal_flags: U32,
     /// Counts writes to the resource's lock value block (`m_lvbseq`).
-    pub value_sequence: U32,
+    pub lvb_sequence: U32,
     /// The [`name_hash`](super::name_hash) of the resource name.
     pub hash: U32,
     /// The queue that the lock is on: 0 none, 1 waiting, 2 granted, 3 converting (`DLM_LKSTS_…`).
@@ -165,9 +165,9 @@ pub struct LockState {
     /// The requested mode (`m_rqmode`).
     pub requested: I32,
     /// In a blocking AST, the mode of the request that this lock blocks (`m_bastmode`).
-    pub blocking: I32,
+    pub bast_mode: I32,
     /// The callbacks that the owner wants: 1 for completion ASTs, 2 for blocking ASTs (`m_asts`).
-    pub notices: I32,
+    pub asts: I32,
     /// 0 or a negated errno (−65538: unlocked, −65537: cancelled).
     pub result: I32,
 }
@@ -175,7 +175,7 @@ pub struct LockState {
 /// The header of every packet (`struct dlm_header`).
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-struct Head {
+struct Header {
     version: U32,
     /// The lockspace id, or a sequence number in `DLM_OPTS` and `DLM_ACK` packets.
     lockspace: U32,
@@ -206,7 +206,7 @@ impl MessageKind {
         Self::UnlockReply,
         Self::CancelReply,
         Self::Grant,
-        Self::Blocking,
+        Self::Bast,
         Self::Lookup,
         Self::Remove,
         Self::LookupReply,
@@ -221,19 +221,19 @@ impl Packet {
     /// # Errors
     /// If the buffer does not start with a valid packet. The rest of the stream cannot be decoded then.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, Malformed> {
-        let Ok((head, _)) = Head::ref_from_prefix(bytes) else { return Ok(None) };
-        let length = head.checked_bytes()?;
+        let Ok((header, _)) = Header::ref_from_prefix(bytes) else { return Ok(None) };
+        let length = header.checked_length()?;
         let Some(packet) = bytes.get(..length) else { return Ok(None) };
-        let from = head.from.get();
-        let (sequence, packet) = if head.command == COUNTED {
-            let inner = Options::ref_from_prefix(&packet[size_of::<Head>()..]).ok();
+        let from = header.from.get();
+        let (sequence, packet) = if header.command == OPTS {
+            let inner = Options::ref_from_prefix(&packet[size_of::<Header>()..]).ok();
             let inner = inner.and_then(|(options, rest)| rest.get(usize::from(options.bytes.get())..));
             let inner = inner.filter(|inner| {
-                let head = Head::ref_from_prefix(inner).ok();
-                head.is_some_and(|(head, _)| usize::from(head.bytes.get()) == inner.len())
+                let header = Header::ref_from_prefix(inner).ok();
+                header.is_some_and(|(header, _)| usize::from(header.bytes.get()) == inner.len())
             });
             let inner = inner.ok_or(Malformed::Size { what: "a DLM_OPTS packet", bytes: length })?;
-            (Some(head.lockspace.get()), inner)
+            (Some(header.lockspace.get()), inner)
         } else {
             (None, packet)
         };
@@ -245,16 +245,16 @@ impl Packet {
     /// # Panics
     /// If the result exceeds [`PACKET_BYTES_MAX`], which cannot happen with valid names and value blocks.
     pub fn encode(&self) -> Vec<u8> {
-        let (command, place, body) = self.body.encode();
-        let inner = Head::with(command, place, self.from, &body);
+        let (command, lockspace_field, body) = self.body.encode();
+        let inner = Header::frame(command, lockspace_field, self.from, &body);
         let Some(sequence) = self.sequence else { return inner };
         let options = Options { next_command: command, pad: 0, bytes: 0.into(), pad2: 0.into() };
-        Head::with(COUNTED, sequence, self.from, &[options.as_bytes(), &inner].concat())
+        Header::frame(OPTS, sequence, self.from, &[options.as_bytes(), &inner].concat())
     }
 }
 
-impl Head {
-    fn checked_bytes(&self) -> Result<usize, Malformed> {
+impl Header {
+    fn checked_length(&self) -> Result<usize, Malformed> {
         if self.version.get() >> 16 != VERSION >> 16 {
             return Err(Malformed::Version(self.version.get()));
         }
@@ -264,10 +264,10 @@ impl Head {
     }
 
     /// Builds a complete packet by prepending a header to `body`.
-    fn with(command: u8, lockspace: u32, from: NodeId, body: &[u8]) -> Vec<u8> {
+    fn frame(command: u8, lockspace: u32, from: NodeId, body: &[u8]) -> Vec<u8> {
         let bytes = size_of::<Self>() + body.len();
         assert!(bytes <= PACKET_BYTES_MAX, "a packet of {bytes} bytes");
-        let head = Self {
+        let header = Self {
             version: VERSION.into(),
             lockspace: lockspace.into(),
             from: from.into(),
@@ -275,16 +275,16 @@ impl Head {
             command,
             pad: 0,
         };
-        [head.as_bytes(), body].concat()
+        [header.as_bytes(), body].concat()
     }
 }
 
 impl Body {
     /// Decodes one complete packet from which any `DLM_OPTS` wrapper has been removed.
     fn decode(packet: &[u8]) -> Result<Self, Malformed> {
-        let (head, body) = Head::ref_from_prefix(packet).expect("the length was checked");
-        let lockspace = head.lockspace.get();
-        match head.command {
+        let (header, body) = Header::ref_from_prefix(packet).expect("the length was checked");
+        let lockspace = header.lockspace.get();
+        match header.command {
             MESSAGE => {
                 let too_short = Malformed::Size { what: "a message", bytes: packet.len() };
                 let (kind, rest) = U32::ref_from_prefix(body).map_err(|_| too_short)?;
@@ -299,8 +299,8 @@ impl Body {
                 let message = Message { kind, lock: *lock, extra: extra.to_vec() };
                 Ok(Self::Message { lockspace, message })
             }
-            RECOVERY => Ok(Self::Recovery { lockspace, recovery: Recovery::decode(body)? }),
-            RANGE => Ok(Self::Range { lockspace, message: RangeMessage::decode(body)? }),
+            RCOM => Ok(Self::Rcom { lockspace, rcom: Rcom::decode(body)? }),
+            PLOCK => Ok(Self::Plock { lockspace, message: PlockMessage::decode(body)? }),
             ACK => Ok(Self::Ack(lockspace)),
             FIN => Ok(Self::Fin),
             command => Err(Malformed::Kind { what: "h_cmd", found: command.into() }),
@@ -314,8 +314,8 @@ impl Body {
                 let kind = U32::new(*kind as u32);
                 (MESSAGE, *lockspace, [kind.as_bytes(), lock.as_bytes(), extra].concat())
             }
-            Self::Recovery { lockspace, recovery } => (RECOVERY, *lockspace, recovery.encode()),
-            Self::Range { lockspace, message } => (RANGE, *lockspace, message.encode()),
+            Self::Rcom { lockspace, rcom } => (RCOM, *lockspace, rcom.encode()),
+            Self::Plock { lockspace, message } => (PLOCK, *lockspace, message.encode()),
             Self::Ack(sequence) => (ACK, *sequence, Vec::new()),
             Self::Fin => (FIN, 0, Vec::new()),
         }

@@ -7,8 +7,8 @@ use cluster_format::dlm::Packet;
 
 /// All packets of a capture in chronological order, as (receiver, raw bytes, decoded packet).
 pub fn captured(name: &str) -> Vec<(NodeId, Vec<u8>, Packet)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../format/tests/captures");
-    let file = std::fs::File::open(format!("{folder}/{name}.packets.zst")).expect(name);
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../format/tests/captures");
+    let file = std::fs::File::open(format!("{directory}/{name}.packets.zst")).expect(name);
     let mut all = Vec::new();
     ruzstd::decoding::StreamingDecoder::new(file)
         .expect("a zstd frame")

@@ -6,11 +6,11 @@ use cluster_format::{Member, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Stands for the incarnation of a node whose departure was not observed. Real incarnations are never 0.
-pub const UNKNOWN_LIFE: u64 = 0;
+pub const UNKNOWN_INCARNATION: u64 = 0;
 
 /// What is known about an absent node. If members disagree, the greater value is the better knowledge.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub enum Fate {
+pub enum AbsenceState {
     /// The node's departure was not observed, so it may be running any resource.
     Unseen,
     /// Unseen while the cluster is in maintenance mode: the node may have left DRBD running without a write
@@ -24,10 +24,11 @@ pub enum Fate {
     /// write lease.
     Detached(BTreeSet<String>),
     /// The node was fenced, or an administrator confirmed that it is powered off.
-    Off,
+    #[serde(rename = "Off")]
+    Fenced,
 }
 
-impl Fate {
+impl AbsenceState {
     /// Whether no member observed the node's departure.
     pub fn is_unseen(&self) -> bool {
         *self < Self::Lost
@@ -35,19 +36,19 @@ impl Fate {
 }
 
 /// The state of each absent node, by node id.
-pub type Fates = BTreeMap<NodeId, Fate>;
+pub type AbsenceStates = BTreeMap<NodeId, AbsenceState>;
 
 /// Tracks the state of each absent node across view changes.
 pub struct Absences {
     /// Each absent node's state, with the incarnation that departed.
-    absent: BTreeMap<NodeId, (Member, Fate)>,
+    absent: BTreeMap<NodeId, (Member, AbsenceState)>,
     /// The resources that each node would leave running, as the coordinator reported while the node was a
     /// member.
     unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
-fn unseen(node: NodeId) -> (Member, Fate) {
-    (Member { node, life: UNKNOWN_LIFE }, Fate::Unseen)
+fn unseen(node: NodeId) -> (Member, AbsenceState) {
+    (Member { node, incarnation: UNKNOWN_INCARNATION }, AbsenceState::Unseen)
 }
 
 impl Absences {
@@ -58,57 +59,59 @@ impl Absences {
 
     /// Records a view change: departed members become lost, and current members are no longer absent.
     pub fn install(&mut self, before: &[Member], now: &[Member]) {
-        self.absent.extend(before.iter().map(|member| (member.node, (*member, Fate::Lost))));
+        self.absent.extend(before.iter().map(|member| (member.node, (*member, AbsenceState::Lost))));
         self.absent.retain(|node, _| now.iter().all(|member| member.node != *node));
     }
 
     /// Marks all absent nodes as unseen after an eviction, during which any of them may have returned and
     /// been lost again.
-    pub fn forget(&mut self) {
+    pub fn reset(&mut self) {
         *self = Self::new(self.absent.keys().copied());
     }
 
     /// Updates the nodes whose incarnations, according to the membership, left cleanly or were fenced.
     pub fn refresh(&mut self, is_gone: impl Fn(Member) -> bool) {
-        for (member, fate) in self.absent.values_mut() {
-            if *fate < Fate::Left && is_gone(*member) {
+        for (member, state) in self.absent.values_mut() {
+            if *state < AbsenceState::Left && is_gone(*member) {
                 let running = self.unmanaged.get(&member.node).filter(|running| !running.is_empty());
-                *fate = running.cloned().map_or(Fate::Left, Fate::Detached);
+                *state = running.cloned().map_or(AbsenceState::Left, AbsenceState::Detached);
             }
         }
     }
 
     /// Merges the knowledge that the coordinator has gathered from all members.
-    pub fn adopt(&mut self, fates: Fates, unmanaged: BTreeMap<NodeId, BTreeSet<String>>) {
-        for (node, told) in fates {
-            if let Some((_, fate)) = self.absent.get_mut(&node).filter(|(_, fate)| *fate < told) {
-                *fate = told;
+    pub fn adopt(&mut self, states: AbsenceStates, unmanaged: BTreeMap<NodeId, BTreeSet<String>>) {
+        for (node, reported) in states {
+            if let Some((_, state)) = self.absent.get_mut(&node).filter(|(_, state)| *state < reported) {
+                *state = reported;
             }
         }
         self.unmanaged.extend(unmanaged);
     }
 
     /// Marks this incarnation as fenced. It has no effect if the node has departed in another incarnation.
-    pub fn set_off(&mut self, off: Member) {
-        if let Some((_, fate)) = self.absent.get_mut(&off.node).filter(|(member, _)| *member == off) {
-            *fate = Fate::Off;
+    pub fn mark_fenced(&mut self, fenced: Member) {
+        if let Some((_, state)) = self.absent.get_mut(&fenced.node).filter(|(member, _)| *member == fenced) {
+            *state = AbsenceState::Fenced;
         }
     }
 
     /// The incarnation in which an absent node departed, or `None` if the node is a member.
-    pub fn life(&self, node: NodeId) -> Option<Member> {
+    pub fn incarnation(&self, node: NodeId) -> Option<Member> {
         self.absent.get(&node).map(|(member, _)| *member)
     }
 
     /// Whether this incarnation is absent and may still be running resources.
-    pub fn may_be_active(&self, life: Member) -> bool {
-        let absence = self.absent.get(&life.node);
-        absence.is_some_and(|(member, fate)| *member == life && !matches!(fate, Fate::Left | Fate::Off))
+    pub fn may_be_active(&self, incarnation: Member) -> bool {
+        let absence = self.absent.get(&incarnation.node);
+        absence.is_some_and(|(member, state)| {
+            *member == incarnation && !matches!(state, AbsenceState::Left | AbsenceState::Fenced)
+        })
     }
 
     /// A copy of the state of every absent node.
-    pub fn fates(&self) -> Fates {
-        self.absent.iter().map(|(node, (_, fate))| (*node, fate.clone())).collect()
+    pub fn states(&self) -> AbsenceStates {
+        self.absent.iter().map(|(node, (_, state))| (*node, state.clone())).collect()
     }
 }
 
@@ -116,52 +119,54 @@ impl Absences {
 mod tests {
     use super::*;
 
-    const ME: Member = Member { node: 1, life: 1 };
-    const FIRST: Member = Member { node: 2, life: 3 };
-    const SECOND: Member = Member { node: 2, life: 5 };
+    const ME: Member = Member { node: 1, incarnation: 1 };
+    const FIRST: Member = Member { node: 2, incarnation: 3 };
+    const SECOND: Member = Member { node: 2, incarnation: 5 };
 
     fn lose(absences: &mut Absences, member: Member) {
         absences.install(&[ME], &[ME, member]);
-        assert_eq!(absences.fates(), Fates::new());
+        assert_eq!(absences.states(), AbsenceStates::new());
         absences.install(&[ME, member], &[ME]);
     }
 
     #[test]
-    fn the_end_of_an_earlier_life_does_not_clean_a_node() {
+    fn fencing_an_earlier_incarnation_does_not_clean_a_node() {
         let mut absences = Absences::new([2].into_iter());
-        assert_eq!(absences.fates()[&2], Fate::Unseen);
+        assert_eq!(absences.states()[&2], AbsenceState::Unseen);
         lose(&mut absences, FIRST);
         lose(&mut absences, SECOND);
-        absences.set_off(FIRST);
+        absences.mark_fenced(FIRST);
         absences.refresh(|member| member == FIRST);
-        assert_eq!(absences.fates()[&2], Fate::Lost);
+        assert_eq!(absences.states()[&2], AbsenceState::Lost);
         assert!(absences.may_be_active(SECOND) && !absences.may_be_active(FIRST));
-        absences.set_off(SECOND);
-        assert_eq!(absences.fates()[&2], Fate::Off);
+        absences.mark_fenced(SECOND);
+        assert_eq!(absences.states()[&2], AbsenceState::Fenced);
     }
 
     #[test]
-    fn a_node_that_was_passed_over_vouches_for_no_other() {
+    fn an_evicted_node_forgets_what_it_knew_of_absent_nodes() {
         let mut absences = Absences::new([2].into_iter());
         lose(&mut absences, FIRST);
-        absences.set_off(FIRST);
-        absences.forget();
+        absences.mark_fenced(FIRST);
+        absences.reset();
         absences.refresh(|member| member == FIRST);
-        assert_eq!(absences.fates()[&2], Fate::Unseen);
-        absences.adopt([(2, Fate::Left)].into(), BTreeMap::new());
-        absences.adopt([(2, Fate::Lost)].into(), BTreeMap::new());
-        assert_eq!(absences.fates()[&2], Fate::Left);
+        assert_eq!(absences.states()[&2], AbsenceState::Unseen);
+        absences.adopt([(2, AbsenceState::Left)].into(), BTreeMap::new());
+        absences.adopt([(2, AbsenceState::Lost)].into(), BTreeMap::new());
+        assert_eq!(absences.states()[&2], AbsenceState::Left);
     }
 
     #[test]
     fn a_node_that_leaves_resources_running_is_detached() {
         let mut absences = Absences::new([2].into_iter());
-        for (running, fate) in [(vec!["db"], Fate::Detached(["db".to_owned()].into())), (vec![], Fate::Left)]
+        for (running, state) in
+            [(vec!["db"], AbsenceState::Detached(["db".to_owned()].into())), (vec![], AbsenceState::Left)]
         {
-            absences.adopt(Fates::new(), [(2, running.into_iter().map(str::to_owned).collect())].into());
+            absences
+                .adopt(AbsenceStates::new(), [(2, running.into_iter().map(str::to_owned).collect())].into());
             lose(&mut absences, FIRST);
             absences.refresh(|member| member == FIRST);
-            assert_eq!(absences.fates()[&2], fate);
+            assert_eq!(absences.states()[&2], state);
         }
     }
 }

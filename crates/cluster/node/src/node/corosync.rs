@@ -6,13 +6,13 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use cluster_engine::corosync::News;
-use cluster_format::{Beat, Member};
+use cluster_engine::corosync::CorosyncEvent;
+use cluster_format::{Heartbeat, Member};
 
-use super::absences::UNKNOWN_LIFE;
-use super::{Fate, Node};
-use crate::party::Party;
-use library::{Group, Process, Told};
+use super::absences::UNKNOWN_INCARNATION;
+use super::{AbsenceState, Node};
+use crate::membership::MembershipBackend;
+use library::{CallbackEvent, Group, Process};
 
 /// The closed process group (CPG) that the daemons of all nodes join.
 const GROUP: &str = "lockstep";
@@ -21,12 +21,12 @@ const GROUP: &str = "lockstep";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn member((node, process): Process) -> Member {
-    Member { node, life: process.into() }
+    Member { node, incarnation: process.into() }
 }
 
 /// The group membership, ring and quorum, as accumulated from Corosync's callbacks.
 #[derive(Default)]
-struct Roll {
+struct RingState {
     ring: u64,
     members: Vec<Member>,
     left: Vec<Member>,
@@ -38,12 +38,12 @@ struct Roll {
     quorum: (bool, u64),
 }
 
-impl Roll {
+impl RingState {
     /// Takes the pending change as an event for the engine. Corosync reports group and ring changes
     /// separately.
-    fn news(&mut self) -> Option<News> {
+    fn take_change(&mut self) -> Option<CorosyncEvent> {
         let is_new = std::mem::take(&mut self.is_new) && !self.members.is_empty();
-        is_new.then(|| News::Group {
+        is_new.then(|| CorosyncEvent::ConfigChange {
             members: self.members.clone(),
             left: std::mem::take(&mut self.left),
             ring: self.ring,
@@ -57,63 +57,73 @@ impl Roll {
 
 impl Node {
     /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
-    pub(super) fn follow_corosync(&self, leaves: &AtomicBool) {
-        let mut said = String::new();
-        while !leaves.load(Relaxed) {
-            let Err(why) = Group::join(GROUP).and_then(|group| self.follow(group, leaves)) else { return };
+    pub(super) fn follow_corosync(&self, shutdown: &AtomicBool) {
+        let mut last_error = String::new();
+        while !shutdown.load(Relaxed) {
+            let Err(why) = Group::join(GROUP).and_then(|group| self.follow(group, shutdown)) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
-            self.hear(News::Quorate(false));
-            if why != said {
-                tracing::error!(why, "cannot use Corosync; this node has no quorum until it can. Check that Corosync is running");
-                said = why;
+            self.handle_corosync_event(CorosyncEvent::Quorate(false));
+            if why != last_error {
+                tracing::error!(
+                    why,
+                    "cannot use Corosync; this node has no quorum until it can. Check that Corosync is running"
+                );
+                last_error = why;
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    fn hear(&self, news: News) {
-        self.change(|party, now, out| {
-            if let Party::Corosync(theirs) = party {
-                theirs.handle(now, news, out);
+    fn handle_corosync_event(&self, event: CorosyncEvent) {
+        self.drive(|backend, now, out| {
+            if let MembershipBackend::Corosync(membership) = backend {
+                membership.handle(now, event, out);
             }
         });
     }
 
-    fn follow(&self, group: Group, leaves: &AtomicBool) -> Result<(), String> {
+    fn follow(&self, group: Group, shutdown: &AtomicBool) -> Result<(), String> {
         let known = group.own_node()?;
         if known != self.id {
-            return Err(format!("Corosync knows this server as node {known}, but corosync.conf says {}", self.id));
+            return Err(format!(
+                "Corosync knows this server as node {known}, but corosync.conf says {}",
+                self.id
+            ));
         }
-        let (mut roll, mut waits_since) = (Roll::default(), Some(Instant::now()));
-        while !leaves.load(Relaxed) {
-            for told in group.wait(self.settings.config().beat_interval)? {
-                match told {
-                    Told::Quorate(is_quorate, ring) => roll.quorum = (is_quorate, ring),
-                    Told::Ring(number) => {
-                        (roll.ring, roll.is_new, roll.waits_for_ring) = (number, true, false);
+        let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
+        while !shutdown.load(Relaxed) {
+            for callback in group.wait(self.settings.config().heartbeat_interval)? {
+                match callback {
+                    CallbackEvent::Quorate(is_quorate, ring) => ring_state.quorum = (is_quorate, ring),
+                    CallbackEvent::Ring(number) => {
+                        (ring_state.ring, ring_state.is_new, ring_state.waits_for_ring) =
+                            (number, true, false);
                     }
-                    Told::Group { members, left, is_node_lost } => {
-                        roll.waits_for_ring |= is_node_lost;
-                        roll.members = members.into_iter().map(member).collect();
-                        roll.left.extend(left.into_iter().map(member));
-                        roll.is_new = true;
+                    CallbackEvent::ConfigChange { members, left, is_node_lost } => {
+                        ring_state.waits_for_ring |= is_node_lost;
+                        ring_state.members = members.into_iter().map(member).collect();
+                        ring_state.left.extend(left.into_iter().map(member));
+                        ring_state.is_new = true;
                     }
-                    Told::Said(bytes) => {
-                        roll.news().into_iter().for_each(|news| self.hear(news));
+                    CallbackEvent::Message(bytes) => {
+                        ring_state
+                            .take_change()
+                            .into_iter()
+                            .for_each(|event| self.handle_corosync_event(event));
                         // Ignoring a malformed report is safe: no write lease is granted until every member
                         // has reported.
-                        if let Ok(beat) = Beat::decode(&bytes) {
-                            self.hear(News::Beat(beat));
+                        if let Ok(heartbeat) = Heartbeat::decode(&bytes) {
+                            self.handle_corosync_event(CorosyncEvent::Heartbeat(heartbeat));
                         }
                     }
                 }
             }
-            roll.news().into_iter().for_each(|news| self.hear(news));
-            group.is_alive()?;
-            self.hear(News::Quorate(roll.is_quorate()));
-            self.say_unsaid(&group)?;
-            if waits_since.take_if(|since| since.elapsed() >= self.state().startup_patience).is_some() {
-                self.miss_absent();
+            ring_state.take_change().into_iter().for_each(|event| self.handle_corosync_event(event));
+            group.ping()?;
+            self.handle_corosync_event(CorosyncEvent::Quorate(ring_state.is_quorate()));
+            self.flush_outbox(&group)?;
+            if waits_since.take_if(|since| since.elapsed() >= self.state().startup_timeout).is_some() {
+                self.fence_unseen_nodes();
             }
         }
         if !self.is_silent() {
@@ -122,26 +132,26 @@ impl Node {
         Ok(())
     }
 
-    fn say_unsaid(&self, group: &Group) -> Result<(), String> {
+    fn flush_outbox(&self, group: &Group) -> Result<(), String> {
         let mut state = self.state();
-        while let Some(beat) = state.unsaid.first() {
-            if !group.say(&beat.encode())? {
+        while let Some(heartbeat) = state.corosync_outbox.first() {
+            if !group.multicast(&heartbeat.encode())? {
                 break;
             }
-            state.unsaid.remove(0);
+            state.corosync_outbox.remove(0);
         }
         Ok(())
     }
 
     /// After the start-up timeout, fences absent nodes that are lost or unseen. With `startup-fencing=false`,
     /// unseen nodes count as fenced.
-    fn miss_absent(&self) {
+    fn fence_unseen_nodes(&self) {
         let is_trusting: bool = self.state().trusts_unseen_nodes;
-        for (node, fate) in self.standing().fates {
-            if fate.is_unseen() && is_trusting {
-                self.know_off(Member { node, life: UNKNOWN_LIFE });
-            } else if fate <= Fate::Lost {
-                self.have_fenced(node);
+        for (node, state) in self.membership().fates {
+            if state.is_unseen() && is_trusting {
+                self.mark_fenced(Member { node, incarnation: UNKNOWN_INCARNATION });
+            } else if state <= AbsenceState::Lost {
+                self.start_fencing(node);
             }
         }
     }

@@ -7,7 +7,7 @@ use support::Risk;
 
 use super::{Node, State};
 use crate::clock::now;
-use crate::party::Party;
+use crate::membership::MembershipBackend;
 
 impl Node {
     /// The status subject for membership and quorum, as this node sees them.
@@ -19,7 +19,7 @@ impl Node {
         let status = self.status(state);
         let (votes, needed) = (status.total_votes(), status.needed_votes());
         // A new view briefly has no write lease, even after a join. The previous view's lease covers the gap.
-        let is_quorate = state.permit.until > now();
+        let is_quorate = state.write_lease.until > now();
         let members: Vec<&str> =
             status.nodes.iter().filter(|node| node.is_member).map(|node| &*node.name).collect();
         let quorum = if is_quorate { "quorate" } else { "not quorate" };
@@ -36,7 +36,10 @@ impl Node {
             subject.raise(&condition::CLUSTER_NO_QUORUM, reason);
         }
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, state));
-        if status.witness_votes.is_some() && !status.has_witness && matches!(state.party, Party::Own(_)) {
+        if status.witness_votes.is_some()
+            && !status.has_witness
+            && matches!(state.backend, MembershipBackend::Builtin(_))
+        {
             subject.raise(&condition::CLUSTER_WITNESS_DOWN, "this node does not have the witness's vote");
         }
         self.check_settings(&mut subject, state);
@@ -48,13 +51,18 @@ impl Node {
     }
 
     /// Replaces the list of unsupported or invalid settings in the stored CIB.
-    pub fn learn_findings(&self, findings: Vec<Finding>) {
+    pub fn set_findings(&self, findings: Vec<Finding>) {
         self.state().findings = findings;
     }
 
     fn check_settings(&self, subject: &mut Subject, state: &State) {
         // With the Corosync backend, Corosync itself implements all of corosync.conf.
-        for finding in self.settings.unsupported.iter().filter(|_| matches!(state.party, Party::Own(_))) {
+        for finding in self
+            .settings
+            .unsupported
+            .iter()
+            .filter(|_| matches!(state.backend, MembershipBackend::Builtin(_)))
+        {
             let unsupported = &finding.unsupported;
             subject.raise_for(&condition::SETTING_UNSUPPORTED, &unsupported.setting, unsupported.to_string());
         }
@@ -77,7 +85,7 @@ impl Node {
 }
 
 fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
-    let NodeStatus { name, id, seen, .. } = node;
+    let NodeStatus { name, id, times, .. } = node;
     subject.measure_with(&metric::CLUSTER_NODE_UP, &[("node", name)], node.is_member);
     if state.unfenced.contains(id) {
         // The agent's message may quote its credentials, so it stays in the log.
@@ -85,13 +93,13 @@ fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
         subject.raise_for(&condition::CLUSTER_FENCING_FAILED, name, reason);
     }
     if !node.is_member {
-        let fate = match seen.gone_s {
+        let reason_text = match times.gone_s {
             0 => "has not joined",
-            gone_s if seen.fenced_s >= gone_s => "was fenced",
-            gone_s if seen.lost_s == gone_s => "stopped answering",
+            gone_s if times.fenced_s >= gone_s => "was fenced",
+            gone_s if times.lost_s == gone_s => "stopped answering",
             _ => "has left",
         };
-        subject.raise_for(&condition::CLUSTER_NODE_DOWN, name, format!("{name} (nodeid {id}) {fate}"));
+        subject.raise_for(&condition::CLUSTER_NODE_DOWN, name, format!("{name} (nodeid {id}) {reason_text}"));
         if state.awaited.contains(id) {
             let reason = format!("{name} (nodeid {id}) may still run resources, and has not been fenced");
             subject.raise_for(&condition::CLUSTER_NODE_UNCLEAN, name, reason);

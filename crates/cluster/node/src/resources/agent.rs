@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use cluster_resources::{Attempt, Operation, Primitive, status};
+use cluster_resources::{OpResult, Operation, Primitive, status};
 
-use crate::program::finish;
+use crate::subprocess::run_to_completion;
 
 /// Some agents log all they know in one line.
-const SAID_CHARS_MAX: usize = 300;
+const OUTPUT_CHARS_MAX: usize = 300;
 
 /// Between two looks at a service that is just starting or ending.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const OCF_ROOT: &str = "/usr/lib/ocf";
 
@@ -30,7 +30,7 @@ const STATE: &str = "/run/resource-agents";
 ///
 /// # Errors
 /// From the file system.
-pub fn offer_tools() -> std::io::Result<()> {
+pub fn install_tools() -> std::io::Result<()> {
     let program = std::fs::read_link("/proc/self/exe")?;
     control::create_socket_directory(&tools())?;
     std::fs::create_dir_all(STATE)?;
@@ -57,7 +57,7 @@ struct Outcome {
     /// One of [`status`]; none if it was not done in time.
     status: Option<i32>,
     /// What the agent said last.
-    said: String,
+    output: String,
 }
 
 /// Has an agent do something; `interval` if it is repeated. `members` are the nodes that are here.
@@ -67,18 +67,18 @@ pub fn run(
     interval: Option<Duration>,
     timeout: Duration,
     members: &[String],
-) -> Attempt {
+) -> OpResult {
     let at_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let began = Instant::now();
     let call = Call { operation, interval: interval.unwrap_or_default(), timeout, members };
-    let Outcome { status, said } = outcome(primitive, &call);
-    Attempt {
+    let Outcome { status, output } = outcome(primitive, &call);
+    OpResult {
         operation,
         interval_ms: interval.unwrap_or_default().as_millis() as u64,
         at_s,
         took_ms: began.elapsed().as_millis() as u64,
         status,
-        said,
+        output,
     }
 }
 
@@ -87,13 +87,15 @@ fn outcome(primitive: &Primitive, call: &Call<'_>) -> Outcome {
         "ocf" => ocf(primitive, call),
         "systemd" | "service" | "lsb" => service(primitive, call.operation, call.timeout),
         "stonith" => fence_device(primitive, call),
-        other => Outcome { status: Some(status::INSTALLED), said: format!("unknown resource class `{other}`") },
+        other => {
+            Outcome { status: Some(status::INSTALLED), output: format!("unknown resource class `{other}`") }
+        }
     }
 }
 
 /// A device has no state to start or stop. One with a recurring monitor is asked whether it works, also at its start.
 fn fence_device(primitive: &Primitive, call: &Call<'_>) -> Outcome {
-    let silent = |status: i32| Outcome { status: Some(status), said: String::new() };
+    let silent = |status: i32| Outcome { status: Some(status), output: String::new() };
     let is_checked: bool = primitive.agent.starts_with("fence_") && !primitive.monitors.is_empty();
     match call.operation {
         Operation::Monitor if call.interval.is_zero() => return silent(status::NOT_RUNNING),
@@ -107,7 +109,8 @@ fn fence_device(primitive: &Primitive, call: &Call<'_>) -> Outcome {
     input += &format!("action={action}\n");
     let own = primitive.parameters.get("pcmk_monitor_timeout").and_then(|text| cluster_cib::duration(text));
     let timeout: Duration = own.filter(|own| !own.is_zero()).unwrap_or(call.timeout);
-    let outcome: Outcome = ended_with(&mut Command::new(&primitive.agent), &input, primitive, timeout);
+    let outcome: Outcome =
+        execute_with_input(&mut Command::new(&primitive.agent), &input, primitive, timeout);
     // A fence agent's exit codes are not OCF's.
     Outcome {
         status: outcome.status.map(|code| if code == 0 { status::SUCCESS } else { status::GENERIC }),
@@ -117,7 +120,7 @@ fn fence_device(primitive: &Primitive, call: &Call<'_>) -> Outcome {
 
 /// What agents are told beside their orders (`notify`).
 #[derive(Clone, Copy)]
-pub enum Notice<'a> {
+pub enum Notification<'a> {
     /// It is to be demoted on this node, before anything that uses it is stopped.
     BeforeDemotion(&'a str),
     /// Another instance has been started on that node.
@@ -139,26 +142,29 @@ pub fn announce(address: Primitive) {
 }
 
 /// Tells an agent. Whatever comes of it, things go on.
-pub fn notify(primitive: &Primitive, notice: Notice<'_>) {
+pub fn notify(primitive: &Primitive, notification: Notification<'_>) {
     let Some(timeout) = primitive.notify_timeout.filter(|_| primitive.class == "ocf") else { return };
     let Some(mut command) = ocf_command(primitive, timeout, &[]) else { return };
-    let (when, operation, node) = match notice {
-        Notice::BeforeDemotion(node) => ("pre", "demote", node),
-        Notice::AfterStart(node) => ("post", "start", node),
-        Notice::AfterStop(node) => ("post", "stop", node),
+    let (when, operation, node) = match notification {
+        Notification::BeforeDemotion(node) => ("pre", "demote", node),
+        Notification::AfterStart(node) => ("post", "start", node),
+        Notification::AfterStop(node) => ("post", "stop", node),
     };
     command.arg("notify");
     command.env("OCF_RESKEY_CRM_meta_notify_type", when);
     command.env("OCF_RESKEY_CRM_meta_notify_operation", operation);
     command.env(format!("OCF_RESKEY_CRM_meta_notify_{operation}_uname"), node);
-    ended(&mut command, primitive, timeout);
+    execute(&mut command, primitive, timeout);
 }
 
 fn ocf(primitive: &Primitive, call: &Call<'_>) -> Outcome {
     let Some(mut command) = ocf_command(primitive, call.timeout, call.members) else {
         let parts = [Some("ocf"), primitive.provider.as_deref(), Some(&primitive.agent)];
         let name = parts.into_iter().flatten().collect::<Vec<_>>().join(":");
-        return Outcome { status: Some(status::INSTALLED), said: format!("the resource agent {name} is not installed") };
+        return Outcome {
+            status: Some(status::INSTALLED),
+            output: format!("the resource agent {name} is not installed"),
+        };
     };
     command.env("OCF_RESKEY_CRM_meta_name", call.operation.name());
     command.env("OCF_RESKEY_CRM_meta_interval", call.interval.as_millis().to_string());
@@ -169,7 +175,7 @@ fn ocf(primitive: &Primitive, call: &Call<'_>) -> Outcome {
             command.env(name, value);
         }
     }
-    ended(command.arg(call.operation.name()), primitive, call.timeout)
+    execute(command.arg(call.operation.name()), primitive, call.timeout)
 }
 
 /// What runs an agent, without the action; none if there is no such agent.
@@ -212,54 +218,59 @@ fn ocf_command(primitive: &Primitive, timeout: Duration, members: &[String]) -> 
     Some(command)
 }
 
-fn ended(command: &mut Command, primitive: &Primitive, timeout: Duration) -> Outcome {
-    ended_with(command, "", primitive, timeout)
+fn execute(command: &mut Command, primitive: &Primitive, timeout: Duration) -> Outcome {
+    execute_with_input(command, "", primitive, timeout)
 }
 
-fn ended_with(command: &mut Command, input: &str, primitive: &Primitive, timeout: Duration) -> Outcome {
-    match finish(command, input, timeout) {
+fn execute_with_input(
+    command: &mut Command,
+    input: &str,
+    primitive: &Primitive,
+    timeout: Duration,
+) -> Outcome {
+    match run_to_completion(command, input, timeout) {
         // One that was killed by a signal has failed like any other.
         Ok(ended) => Outcome {
             status: ended.status.map(|status| status.code().unwrap_or(status::GENERIC)),
-            said: last_words(&ended.said_without_secrets(&primitive.parameters)),
+            output: output_tail(&ended.redacted_output(&primitive.parameters)),
         },
-        Err(why) => Outcome { status: Some(status::GENERIC), said: why.to_string() },
+        Err(why) => Outcome { status: Some(status::GENERIC), output: why.to_string() },
     }
 }
 
 /// The end of what was said, in one line.
-fn last_words(said: &str) -> String {
-    let line: Vec<&str> = said.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+fn output_tail(output: &str) -> String {
+    let line: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let line = line.join("; ");
-    let skipped = line.chars().count().saturating_sub(SAID_CHARS_MAX);
+    let skipped = line.chars().count().saturating_sub(OUTPUT_CHARS_MAX);
     line.chars().skip(skipped).collect()
 }
 
 fn service(primitive: &Primitive, operation: Operation, timeout: Duration) -> Outcome {
-    let word = match operation {
+    let verb = match operation {
         Operation::Monitor => "is-active",
         Operation::Start => "start",
         Operation::Stop => "stop",
         Operation::Promote | Operation::Demote => {
             return Outcome {
                 status: Some(status::CONFIGURED),
-                said: "services cannot be promoted".to_owned(),
+                output: "services cannot be promoted".to_owned(),
             };
         }
     };
     let until = Instant::now() + timeout;
     loop {
-        let outcome = ended(Command::new("systemctl").args([word, &primitive.agent]), primitive, timeout);
+        let outcome = execute(Command::new("systemctl").args([verb, &primitive.agent]), primitive, timeout);
         if operation != Operation::Monitor || outcome.status.is_none_or(|status| status == status::SUCCESS) {
             return outcome;
         }
         // `activating`, `deactivating`: which of both it is follows.
-        if !outcome.said.ends_with("activating") {
+        if !outcome.output.ends_with("activating") {
             return Outcome { status: Some(status::NOT_RUNNING), ..outcome };
         }
         if Instant::now() >= until {
             return Outcome { status: None, ..outcome };
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_resources::{Configuration, FenceDevice, Fencing};
 
-use crate::agent;
+use crate::fence_agent;
 
 /// The fence devices and levels of a CIB.
 #[derive(Clone, Default)]
@@ -22,7 +22,7 @@ impl Devices {
     }
 
     /// Whether a device, or a complete level, is configured for a node.
-    pub fn can_turn_off(&self, node: &str) -> bool {
+    pub fn can_fence(&self, node: &str) -> bool {
         !self.fencing.methods(node).is_empty()
     }
 
@@ -38,7 +38,7 @@ impl Devices {
     ///
     /// # Errors
     /// Why the last one has not.
-    pub fn turn_off(&self, node: &str) -> Result<(), String> {
+    pub fn fence(&self, node: &str) -> Result<(), String> {
         let mut outcome: Result<(), String> = Err("no fence device is configured for this node".to_owned());
         for method in self.fencing.methods(node) {
             outcome = outcome.or_else(|_| self.apply(&method, node));
@@ -79,7 +79,7 @@ fn run(device: &FenceDevice, action: &str, node: &str) -> Result<(), String> {
     options.insert("action".to_owned(), action.name.clone());
     let port: &str = device.ports.get(&node.to_ascii_lowercase()).map_or(node, String::as_str);
     options.extend(device.port_parameter.clone().map(|name| (name, port.to_owned())));
-    agent::run_within(
+    fence_agent::run_with_timeout(
         &cluster_conf::FenceDevice { agent: device.agent.clone(), options },
         node,
         action.timeout,

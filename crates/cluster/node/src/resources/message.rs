@@ -2,38 +2,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_engine::dlm::Told;
+use cluster_engine::dlm::LockspaceUpdate;
 use cluster_format::{NodeId, ViewId};
 use cluster_resources::admin::{Reply, Request};
 use cluster_resources::{Command, Report};
 use serde::{Deserialize, Serialize};
 
-use crate::locks::Parts;
-use crate::node::Fates;
+use crate::dlm::LockspaceReports;
+use crate::node::AbsenceStates;
 
 /// A view's name: node and life of its representative, and its number.
-pub type View = (u32, u64, u64);
+pub type WireViewId = (u32, u64, u64);
 
-pub fn named(view: ViewId) -> View {
-    (view.representative.node, view.representative.life, view.number)
+pub fn wire_view_id(view: ViewId) -> WireViewId {
+    (view.coordinator.node, view.coordinator.incarnation, view.number)
 }
 
 /// From who decides.
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Order {
+pub enum CoordinatorMessage {
     /// First of all: for which view.
-    Lead(View),
+    #[serde(rename = "Lead")]
+    Hello(WireViewId),
     /// The configuration from now on.
-    Keep(String),
+    #[serde(rename = "Keep")]
+    StoreCib(String),
     /// To be done now.
-    Do {
+    #[serde(rename = "Do")]
+    Execute {
         /// Counted from 1 on each link.
         number: u64,
         /// What.
         command: Command,
     },
     /// Another instance of what runs here, too, has been started on that node, or runs there no more.
-    Other {
+    #[serde(rename = "Other")]
+    PeerChanged {
         /// The primitive.
         resource: String,
         /// Where.
@@ -42,13 +46,15 @@ pub enum Order {
         is_up: bool,
     },
     /// An evicted node has released its resources. Neighbours may still send a moved address's traffic to it.
-    Announce,
+    #[serde(rename = "Announce")]
+    AnnounceAddresses,
     /// Failures are forgotten, and everything, or this one, is looked for anew.
     CleanUp(Option<String>),
     /// Of a question.
-    Answer(u64, Reply),
+    #[serde(rename = "Answer")]
+    Reply(u64, Reply),
     /// Of lockspaces; whatever is done, it is answered.
-    Lockspaces(Told),
+    Lockspaces(LockspaceUpdate),
     /// Only for members whose reports have `fates`.
     Absent(Absent),
 }
@@ -57,7 +63,7 @@ pub enum Order {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Absent {
     /// The best that any member knows.
-    pub fates: Fates,
+    pub fates: AbsenceStates,
     /// What each member would leave running if it left now.
     pub unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
     /// The unclean nodes that something waits for.
@@ -66,7 +72,7 @@ pub struct Absent {
 
 /// From a member.
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Word {
+pub enum ExecutorMessage {
     /// How things are.
     Report {
         /// The last order that this takes into account.
@@ -74,29 +80,35 @@ pub enum Word {
         /// What is here.
         report: Report,
         /// It is about to leave: nothing may be started here, and everything is to be stopped.
-        leaves: bool,
+        #[serde(rename = "leaves")]
+        is_leaving: bool,
         /// It was lost, and stops what it had run: the others have gone on without it.
-        is_left_over: bool,
+        #[serde(rename = "is_left_over")]
+        is_evicted: bool,
         /// What it knows of absent nodes; none from an older release.
         #[serde(default)]
-        fates: Option<Fates>,
+        fates: Option<AbsenceStates>,
     },
     /// The configuration that it has; said first, and whenever it has kept another.
-    Has {
+    #[serde(rename = "Has")]
+    StoredCib {
         /// The whole `<cib>`.
         cib: String,
         /// The others have gone on without this node since.
         is_stale: bool,
     },
     /// A local client's request, forwarded to the coordinator with an id for the reply.
-    Ask(u64, Request),
+    #[serde(rename = "Ask")]
+    Request(u64, Request),
     /// What lockspaces there are here.
     Lockspaces {
         /// The last order that this takes into account.
         number: u64,
         /// This node's lock manager: another number when it has forgotten all that it knew.
-        life: u64,
+        #[serde(rename = "life")]
+        incarnation: u64,
         /// What is here.
-        parts: Parts,
+        #[serde(rename = "parts")]
+        reports: LockspaceReports,
     },
 }

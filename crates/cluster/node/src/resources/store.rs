@@ -15,8 +15,8 @@ pub struct Store(PathBuf);
 
 impl Store {
     /// In this folder.
-    pub fn new(folder: &Path) -> Self {
-        Self(folder.join("cib.xml"))
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.join("cib.xml"))
     }
 
     /// What is kept; an empty one if there is none.
@@ -36,12 +36,12 @@ impl Store {
     /// # Errors
     /// From the file system; then the one before is still there.
     pub fn write(&self, cib: &str) -> std::io::Result<()> {
-        let folder = self.0.parent().expect("the path has a parent");
-        fs::create_dir_all(folder)?;
+        let directory = self.0.parent().expect("the path has a parent");
+        fs::create_dir_all(directory)?;
         let new = self.0.with_extension("xml.new");
         // It has the fence devices' passwords. The directory's owner is Pacemaker's user, where that may take over again.
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        let owner = folder.metadata()?;
+        let owner = directory.metadata()?;
         fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         file.write_all(cib.as_bytes())?;
         file.sync_all()?;
@@ -51,7 +51,7 @@ impl Store {
             _ => {}
         }
         fs::rename(&new, &self.0)?;
-        File::open(folder)?.sync_all()
+        File::open(directory)?.sync_all()
     }
 }
 

@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_format::NodeId;
-use cluster_resources::{Command, Configuration, Copies, Operation, Report, Role, Takeover};
+use cluster_resources::{CloneMode, Command, Configuration, Operation, Report, Role, Takeover};
 
-use crate::node::{Fate, Fates};
+use crate::node::{AbsenceState, AbsenceStates};
 
 /// What the coordinator knows of the nodes that it cannot command.
 pub struct Situation<'a> {
     /// What is wanted.
     pub configuration: &'a Configuration,
     /// The best that any member knows of each absent node.
-    pub fates: &'a Fates,
+    pub fates: &'a AbsenceStates,
     /// All configured nodes.
     pub names: &'a BTreeMap<NodeId, &'a str>,
     /// A member has returned, and is still stopping what was taken over from it.
-    pub has_left_over: bool,
+    pub has_evicted_member: bool,
     /// The leases of all absent nodes have expired.
-    pub has_permit: bool,
+    pub has_write_lease: bool,
 }
 
 /// Primitives in a role, of which all permitted copies were seen on members of this view: no absent node has one.
@@ -44,10 +44,10 @@ pub fn left_running(configuration: &Configuration, node: &str, report: &Report) 
 /// Each primitive with each of its roles, and on how many nodes it may have that role.
 pub fn limits(configuration: &Configuration) -> impl Iterator<Item = (&str, Role, usize)> {
     configuration.units.iter().flat_map(move |unit| {
-        let (started, promoted): (usize, Option<usize>) = match unit.copies {
-            Copies::Once => (1, None),
-            Copies::Clone(max) => (max, None),
-            Copies::Promotable(max, promoted) => (max, Some(promoted)),
+        let (started, promoted): (usize, Option<usize>) = match unit.clone_mode {
+            CloneMode::Single => (1, None),
+            CloneMode::Clone(max) => (max, None),
+            CloneMode::Promotable(max, promoted) => (max, Some(promoted)),
         };
         unit.members.iter().flat_map(move |member| {
             let id: &str = &configuration.primitives[*member].id;
@@ -70,8 +70,10 @@ impl Accounted {
 
 impl Situation<'_> {
     /// The managed resources that a detached node has left running.
-    fn abandoned<'a>(&self, node: NodeId, fate: &'a Fate) -> Vec<&'a str> {
-        let (Fate::Detached(running), Some(name)) = (fate, self.names.get(&node)) else { return Vec::new() };
+    fn abandoned<'a>(&self, node: NodeId, state: &'a AbsenceState) -> Vec<&'a str> {
+        let (AbsenceState::Detached(running), Some(name)) = (state, self.names.get(&node)) else {
+            return Vec::new();
+        };
         let counts = |id: &&String| {
             self.configuration.primitive(id).is_some_and(|primitive| primitive.requires_fencing)
                 && self.configuration.is_managed(id, name)
@@ -85,26 +87,26 @@ impl Holds {
     pub fn new(situation: &Situation<'_>, accounted: &Accounted) -> Self {
         let configuration: &Configuration = situation.configuration;
         let (mut holds, mut waiting): (Self, BTreeSet<&str>) = (Self::default(), BTreeSet::new());
-        let mut may_run_anything: bool = situation.has_left_over;
-        for (&node, fate) in situation.fates.iter().filter(|_| !configuration.is_fencing_disabled) {
+        let mut may_run_anything: bool = situation.has_evicted_member;
+        for (&node, state) in situation.fates.iter().filter(|_| !configuration.is_fencing_disabled) {
             let is_unknown: bool =
-                *fate == Fate::Lost || fate.is_unseen() && !configuration.trusts_unseen_nodes;
-            let abandoned: Vec<&str> = situation.abandoned(node, fate);
+                *state == AbsenceState::Lost || state.is_unseen() && !configuration.trusts_unseen_nodes;
+            let abandoned: Vec<&str> = situation.abandoned(node, state);
             holds.unclean.extend((is_unknown || !abandoned.is_empty()).then_some(node));
             may_run_anything |= is_unknown;
             waiting.extend(abandoned);
-            if is_unknown && *fate == Fate::UnseenInMaintenance {
-                waiting.extend(Takeover::new(configuration).needing_permit());
+            if is_unknown && *state == AbsenceState::UnseenInMaintenance {
+                waiting.extend(Takeover::new(configuration).needing_write_lease());
             }
         }
         if may_run_anything {
             waiting.extend(Takeover::new(configuration).needing_fencing());
         }
         holds.affects_resources = !waiting.is_empty();
-        let blocked: BTreeSet<&str> = if situation.has_permit {
+        let blocked: BTreeSet<&str> = if situation.has_write_lease {
             BTreeSet::new()
         } else {
-            Takeover::new(configuration).needing_permit()
+            Takeover::new(configuration).needing_write_lease()
         };
         for (id, role, max) in limits(configuration) {
             // A clone with a copy for every node takes nothing over by starting one.

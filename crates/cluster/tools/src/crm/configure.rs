@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, meaning};
+use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, unpack};
 use conf::Sources;
 
 use super::arguments::{Configure, Method};
@@ -31,7 +31,9 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
         Some(Configure::Show { ids }) => {
             let text = crm::show(&current()?, &borrowed(ids));
             match &ids[..] {
-                [missing, ..] if text.is_empty() => Err(format!("there is no object `{missing}` in the configuration")),
+                [missing, ..] if text.is_empty() => {
+                    Err(format!("there is no object `{missing}` in the configuration"))
+                }
                 _ => {
                     print!("{text}");
                     Ok(())
@@ -54,9 +56,9 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
         }
         Some(Configure::Edit) => edit(&crm::show(&current()?, &[]), &accepted),
         Some(Configure::Verify) => {
-            let told = meaning(&current()?);
-            told.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
-            let findings: Vec<String> = manager::findings(&told).collect();
+            let unpacked = unpack(&current()?);
+            unpacked.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+            let findings: Vec<String> = manager::findings(&unpacked).collect();
             if findings.is_empty() { Ok(()) } else { Err(findings.join("\n")) }
         }
         Some(Configure::Delete { ids }) => change(|cib| crm::delete(cib, &borrowed(ids))),

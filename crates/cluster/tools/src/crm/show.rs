@@ -5,10 +5,10 @@ mod pacemaker_1_1;
 use std::fmt::Write;
 use std::time::Duration;
 
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, unpack};
 use cluster_resources::admin::Status;
 use cluster_resources::{
-    Attempt, Condition, Configuration, Copies, Instance, Operation, Role, Unit, status as code,
+    CloneMode, Condition, Configuration, Instance, OpResult, Operation, Role, Unit, status as code,
 };
 use jiff::{Timestamp, Zoned, tz::TimeZone};
 
@@ -20,16 +20,17 @@ pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
     if std::env::var_os("LOCKSTEP_ERA").is_some_and(|era| era == "2013") {
         return pacemaker_1_1::show(status, cib);
     }
-    let told = meaning(cib);
-    let screen = Screen { status, configuration: &told.configuration, is_full };
+    let input = unpack(cib);
+    let screen = Screen { status, configuration: &input.configuration, is_full };
     let mut text = summary(status, cib);
-    if told.configuration.is_in_maintenance {
+    if input.configuration.is_in_maintenance {
         text += "\n              *** Resource management is DISABLED ***\n";
         text += "  The cluster will not attempt to start, stop or recover services\n";
     }
-    if told.accepts_data_loss && told.needs_fencing {
+    if input.accepts_data_loss && input.needs_fencing {
         text += "\n              *** Several nodes write to the same data without fencing ***\n";
-        text += "  A network partition will cause data loss; this risk was accepted with --i-accept-data-loss\n";
+        text +=
+            "  A network partition will cause data loss; this risk was accepted with --i-accept-data-loss\n";
     }
     screen.nodes(&mut text);
     text += if is_full { "\nFull List of Resources:\n" } else { "\nActive Resources:\n" };
@@ -39,9 +40,9 @@ pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
         text += if is_full { "  * No resources\n" } else { "  * No active resources\n" };
     }
     failures(&mut text, status);
-    if !told.findings.is_empty() {
+    if !input.findings.is_empty() {
         text += "\nUnsupported Settings:\n";
-        text.extend(crate::manager::findings(&told).map(|finding| format!("  * {finding}\n")));
+        text.extend(crate::manager::findings(&input).map(|finding| format!("  * {finding}\n")));
     }
     text
 }
@@ -68,10 +69,10 @@ fn summary(status: &Status, cib: &Element) -> String {
         let _ = writeln!(text, "  * Last change:  {when} by {user} via {client} on {origin}");
     }
     let _ = writeln!(text, "  * {} configured", plural(status.nodes.len(), "node"));
-    let configuration = meaning(cib).configuration;
-    let copies = |unit: &Unit| match unit.copies {
-        Copies::Once => 1,
-        Copies::Clone(max) | Copies::Promotable(max, _) => max.min(status.nodes.len()),
+    let configuration = unpack(cib).configuration;
+    let copies = |unit: &Unit| match unit.clone_mode {
+        CloneMode::Single => 1,
+        CloneMode::Clone(max) | CloneMode::Promotable(max, _) => max.min(status.nodes.len()),
     };
     let instances = |unit: &Unit| unit.members.len() * copies(unit);
     let all: usize = configuration.units.iter().map(instances).sum();
@@ -98,8 +99,8 @@ struct Screen<'a> {
 
 /// Formats the words whose conditions hold as a parenthesised list, or as nothing if none holds.
 fn flags(words: &[(bool, &str)]) -> String {
-    let said: Vec<&str> = words.iter().filter(|(is_so, _)| *is_so).map(|(_, word)| *word).collect();
-    if said.is_empty() { String::new() } else { format!(" ({})", said.join(", ")) }
+    let text: Vec<&str> = words.iter().filter(|(is_so, _)| *is_so).map(|(_, word)| *word).collect();
+    if text.is_empty() { String::new() } else { format!(" ({})", text.join(", ")) }
 }
 
 impl Screen<'_> {
@@ -228,16 +229,16 @@ impl Screen<'_> {
             .collect();
         let is_blocked = there.iter().any(|(_, instance)| instance.condition == Condition::Stuck);
         let is_promotable = self.configuration.units.iter().any(|unit| {
-            matches!(unit.copies, Copies::Promotable(..))
+            matches!(unit.clone_mode, CloneMode::Promotable(..))
                 && unit.members.iter().any(|member| self.configuration.primitives[*member].id == id)
         });
         let state = match &there[..] {
             [] if !self.is_full => return,
             [] => "Stopped".to_owned(),
-            [(on, instance)] => format!("{} {on}", word(instance, is_promotable)),
+            [(on, instance)] => format!("{} {on}", state_name(instance, is_promotable)),
             [(_, first), ..] => {
                 let nodes: String = there.iter().map(|(on, _)| format!(" {on}")).collect();
-                format!("{} [{nodes} ]", word(first, is_promotable))
+                format!("{} [{nodes} ]", state_name(first, is_promotable))
             }
         };
         let primitive = self.configuration.primitive(id);
@@ -281,7 +282,7 @@ fn instances<'a>(status: &'a Status, id: &'a str) -> impl Iterator<Item = (&'a S
     status.reports.iter().filter_map(move |(node, report)| Some((node, report.get(id)?)))
 }
 
-fn word(instance: &Instance, is_promotable: bool) -> &'static str {
+fn state_name(instance: &Instance, is_promotable: bool) -> &'static str {
     match (instance.condition, instance.running, instance.role) {
         (_, Some(Operation::Start), _) => "Starting",
         (_, Some(Operation::Stop), _) => "Stopping",
@@ -297,7 +298,7 @@ fn word(instance: &Instance, is_promotable: bool) -> &'static str {
 }
 
 /// Formats a duration as Pacemaker does, such as `2s`, `1m30s` or `160ms`.
-fn readable(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     let (seconds, ms) = (time.as_secs(), time.subsec_millis());
     let parts = [
         (seconds / 86_400, "d"),
@@ -306,12 +307,12 @@ fn readable(time: Duration) -> String {
         (seconds % 60, "s"),
         (ms.into(), "ms"),
     ];
-    let said: String = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
-    if said.is_empty() { "0s".to_owned() } else { said }
+    let text: String = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
+    if text.is_empty() { "0s".to_owned() } else { text }
 }
 
 /// Pacemaker's description of an OCF exit code.
-fn meaning_of(status: i32) -> &'static str {
+fn ocf_status_name(status: i32) -> &'static str {
     match status {
         code::SUCCESS => "ok",
         code::GENERIC => "error",
@@ -340,10 +341,10 @@ fn failures(text: &mut String, status: &Status) {
     }
 }
 
-fn failure(node: &str, id: &str, attempt: &Attempt) -> String {
+fn failure(node: &str, id: &str, attempt: &OpResult) -> String {
     let interval = match attempt.interval_ms {
         0 => String::new(),
-        ms => readable(Duration::from_millis(ms)) + "-interval ",
+        ms => format_duration(Duration::from_millis(ms)) + "-interval ",
     };
     let what = if attempt.operation == Operation::Monitor && interval.is_empty() {
         "probe"
@@ -351,21 +352,21 @@ fn failure(node: &str, id: &str, attempt: &Attempt) -> String {
         attempt.operation.name()
     };
     let how = match attempt.status {
-        Some(status) => format!("returned '{}'", meaning_of(status)),
+        Some(status) => format!("returned '{}'", ocf_status_name(status)),
         None => "could not be executed (Timed Out".to_owned(),
     };
-    let reason = match (attempt.status, attempt.said.as_str()) {
+    let reason = match (attempt.status, attempt.output.as_str()) {
         (Some(_), "") => String::new(),
-        (Some(_), said) => format!(" ({said})"),
+        (Some(_), text) => format!(" ({text})"),
         (None, "") => ")".to_owned(),
-        (None, said) => format!(": {said})"),
+        (None, text) => format!(": {text})"),
     };
     let at = Timestamp::from_second(attempt.at_s as i64).unwrap_or_default().to_zoned(TimeZone::system());
     let took = match attempt.took_ms {
         // For a recurring monitor, only the start time is shown.
         0 => String::new(),
         _ if attempt.interval_ms > 0 => String::new(),
-        ms => format!(" after {}", readable(Duration::from_millis(ms))),
+        ms => format!(" after {}", format_duration(Duration::from_millis(ms))),
     };
     format!("{id} {interval}{what} on {node} {how}{reason} at {}{took}", at.strftime(TIME))
 }
@@ -393,19 +394,19 @@ mod tests {
 
     /// Builds a status from each node's running resources, such as `("a", "one disk=Promoted")`.
     fn status(nodes: &[(&str, &str)]) -> Status {
-        let report = |told: &str| {
+        let report = |input: &str| {
             let instance = |word: &str| {
                 let (id, role) = word.split_once('=').unwrap_or((word, "Started"));
                 let role = if role == "Promoted" { Role::Promoted } else { Role::Started };
                 (id.to_owned(), Instance { role, ..Instance::default() })
             };
-            told.split_whitespace().map(instance).collect::<BTreeMap<_, _>>()
+            input.split_whitespace().map(instance).collect::<BTreeMap<_, _>>()
         };
         Status {
             cib: String::new(),
             coordinator: Some("c".to_owned()),
             has_quorum: true,
-            reports: nodes.iter().map(|(node, told)| ((*node).to_owned(), report(told))).collect(),
+            reports: nodes.iter().map(|(node, input)| ((*node).to_owned(), report(input))).collect(),
             nodes: ["a", "b", "c"].map(str::to_owned).into(),
             ..Status::default()
         }
@@ -416,7 +417,7 @@ mod tests {
     const C: (&str, &str) = ("c", "ping p1 p2");
 
     /// Compares from the node count onwards. The lines before it describe the cluster manager itself.
-    fn same(said: &str, golden: &str) {
+    fn assert_same(said: &str, golden: &str) {
         let part = |text: &str| {
             let lines = text.lines().skip_while(|line| !line.ends_with("nodes configured"));
             lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
@@ -425,47 +426,47 @@ mod tests {
     }
 
     #[test]
-    fn as_pacemaker_says_it() {
+    fn output_matches_pacemaker() {
         let plain = cib(|_| {});
-        same(&show(&status(&[A, B, C]), &plain, true), include_str!("../../tests/crm_mon/normal.txt"));
+        assert_same(&show(&status(&[A, B, C]), &plain, true), include_str!("../../tests/crm_mon/normal.txt"));
         let standby = cib(|cib| {
             let mut node = Element::new("node").with("id", "3").with("uname", "c");
             node.set_pair("instance_attributes", "standby", Some("on"));
             cib.child_mut("configuration").child_mut("nodes").children.push(node);
         });
-        same(
+        assert_same(
             &show(&status(&[A, B, ("c", "")]), &standby, true),
             include_str!("../../tests/crm_mon/standby.txt"),
         );
         let maintenance = cib(|cib| set_option(cib, "maintenance-mode", "true"));
         let golden = include_str!("../../tests/crm_mon/maintenance.txt");
-        same(&show(&status(&[A, B, C]), &maintenance, true), golden);
+        assert_same(&show(&status(&[A, B, C]), &maintenance, true), golden);
         let lost = status(&[A, B]);
-        same(&show(&lost, &plain, true), include_str!("../../tests/crm_mon/lost.txt"));
-        same(&show(&lost, &plain, false), include_str!("../../tests/crm_mon/lost-active.txt"));
+        assert_same(&show(&lost, &plain, true), include_str!("../../tests/crm_mon/lost.txt"));
+        assert_same(&show(&lost, &plain, false), include_str!("../../tests/crm_mon/lost-active.txt"));
     }
 
     #[test]
-    fn what_has_failed() {
-        let attempt = |operation, interval_ms, took_ms, status, said: &str| Attempt {
+    fn failures_are_formatted_as_by_pacemaker() {
+        let attempt = |operation, interval_ms, took_ms, status, text: &str| OpResult {
             operation,
             interval_ms,
             at_s: 1_797_879_904,
             took_ms,
             status,
-            said: said.to_owned(),
+            output: text.to_owned(),
         };
-        let said = |attempt| failure("a", "one", &attempt).replace(" at Mon Dec 21 19:05:04 2026", " at T");
+        let text = |attempt| failure("a", "one", &attempt).replace(" at Mon Dec 21 19:05:04 2026", " at T");
         assert_eq!(
-            said(attempt(Operation::Monitor, 2000, 3, Some(7), "")),
+            text(attempt(Operation::Monitor, 2000, 3, Some(7), "")),
             "one 2s-interval monitor on a returned 'not running' at T"
         );
         assert_eq!(
-            said(attempt(Operation::Promote, 0, 160, Some(1), "no data")),
+            text(attempt(Operation::Promote, 0, 160, Some(1), "no data")),
             "one promote on a returned 'error' (no data) at T after 160ms"
         );
         assert_eq!(
-            said(attempt(Operation::Start, 0, 90_000, None, "")),
+            text(attempt(Operation::Start, 0, 90_000, None, "")),
             "one start on a could not be executed (Timed Out) at T after 1m30s"
         );
     }

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::http::{Answer, Http};
+use super::http::{Http, Response};
 
 /// The credentials and endpoint for logging in to an OpenStack cloud.
 #[derive(Clone, Debug)]
@@ -46,10 +46,10 @@ impl Server {
 }
 
 /// Formats an error response as its HTTP status and the service's message.
-fn refusal(answer: &Answer) -> String {
-    let said = answer.body.as_object().and_then(|body| body.values().next());
-    let message = said.and_then(|said| said["message"].as_str()).unwrap_or("no reason is given");
-    format!("status {}: {message}", answer.status)
+fn refusal(response: &Response) -> String {
+    let error = response.body.as_object().and_then(|body| body.values().next());
+    let message = error.and_then(|error| error["message"].as_str()).unwrap_or("no reason is given");
+    format!("status {}: {message}", response.status)
 }
 
 impl Cloud {
@@ -57,20 +57,20 @@ impl Cloud {
     ///
     /// # Errors
     /// If the identity service is unreachable or rejects the account, or the catalog has no compute service.
-    pub fn enter(http: Http, account: &Account) -> Result<Self, String> {
+    pub fn log_in(http: Http, account: &Account) -> Result<Self, String> {
         let domain = |name: &str| json!({ "name": name });
         let user = json!({
             "name": account.username, "password": account.password, "domain": domain(&account.user_domain)
         });
-        let asked = json!({ "auth": {
+        let credentials = json!({ "auth": {
             "identity": { "methods": ["password"], "password": { "user": user } },
             "scope": { "project": { "name": account.project, "domain": domain(&account.project_domain) } }
         }});
         let base = account.auth_url.trim_end_matches('/').trim_end_matches("/v3");
-        let answer = http.ask("POST", &format!("{base}/v3/auth/tokens"), None, &asked)?;
-        let token = answer.header("X-Subject-Token").filter(|_| answer.status == 201);
-        let token = token.ok_or_else(|| format!("{base}: {}", refusal(&answer)))?.to_owned();
-        let services = answer.body["token"]["catalog"].as_array();
+        let response = http.request("POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
+        let token = response.header("X-Subject-Token").filter(|_| response.status == 201);
+        let token = token.ok_or_else(|| format!("{base}: {}", refusal(&response)))?.to_owned();
+        let services = response.body["token"]["catalog"].as_array();
         let endpoints = services
             .into_iter()
             .flatten()
@@ -82,17 +82,18 @@ impl Cloud {
                 && account.region.as_ref().is_none_or(|region| endpoint["region"] == region.as_str())
         };
         let compute = endpoints.filter(is_ours).find_map(|endpoint| endpoint["url"].as_str());
-        let compute = compute.ok_or_else(|| format!("{base}: the catalog has no public compute endpoint in this region"))?;
+        let compute = compute
+            .ok_or_else(|| format!("{base}: the catalog has no public compute endpoint in this region"))?;
         Ok(Self { http, token, compute: compute.trim_end_matches('/').to_owned() })
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Answer, String> {
+    fn request(&self, method: &str, path: &str, body: &Value) -> Result<Response, String> {
         let url = format!("{}{path}", self.compute);
-        let answer = self.http.ask(method, &url, Some(&self.token), body)?;
-        if (200..300).contains(&answer.status) {
-            Ok(answer)
+        let response = self.http.request(method, &url, Some(&self.token), body)?;
+        if (200..300).contains(&response.status) {
+            Ok(response)
         } else {
-            Err(format!("{url}: {}", refusal(&answer)))
+            Err(format!("{url}: {}", refusal(&response)))
         }
     }
 
@@ -101,8 +102,8 @@ impl Cloud {
     /// # Errors
     /// If the request fails or is rejected.
     pub fn servers(&self) -> Result<Vec<Server>, String> {
-        let answer = self.ask("GET", "/servers/detail", &Value::Null)?;
-        Ok(answer.body["servers"].as_array().into_iter().flatten().filter_map(Server::read).collect())
+        let response = self.request("GET", "/servers/detail", &Value::Null)?;
+        Ok(response.body["servers"].as_array().into_iter().flatten().filter_map(Server::read).collect())
     }
 
     /// Finds a server by its UUID or its name.
@@ -128,6 +129,6 @@ impl Cloud {
     /// If the request fails or is rejected.
     pub fn set_power(&self, server: &Server, is_on: bool) -> Result<(), String> {
         let action = if is_on { "os-start" } else { "os-stop" };
-        self.ask("POST", &format!("/servers/{}/action", server.id), &json!({ action: null })).map(drop)
+        self.request("POST", &format!("/servers/{}/action", server.id), &json!({ action: null })).map(drop)
     }
 }

@@ -20,29 +20,33 @@ pub struct Http {
 
 /// An HTTP response with a JSON body.
 #[derive(Debug, PartialEq)]
-pub struct Answer {
+pub struct Response {
     /// The HTTP status code.
     pub status: u16,
-    head: String,
+    headers: String,
     /// The parsed body, or `Null` if it is not JSON.
     pub body: Value,
 }
 
-impl Answer {
+impl Response {
     /// Parses the output of `curl --include`. Of several header blocks, such as after `100 Continue`, the
     /// last one counts.
     fn parse(text: &str) -> Option<Self> {
-        let (mut head, mut body) = text.split_once("\r\n\r\n")?;
+        let (mut headers, mut body) = text.split_once("\r\n\r\n")?;
         while body.starts_with("HTTP/") {
-            (head, body) = body.split_once("\r\n\r\n")?;
+            (headers, body) = body.split_once("\r\n\r\n")?;
         }
-        let status = head.split_whitespace().nth(1)?.parse().ok()?;
-        Some(Self { status, head: head.to_owned(), body: serde_json::from_str(body).unwrap_or_default() })
+        let status = headers.split_whitespace().nth(1)?.parse().ok()?;
+        Some(Self {
+            status,
+            headers: headers.to_owned(),
+            body: serde_json::from_str(body).unwrap_or_default(),
+        })
     }
 
     /// The value of the first header called `name`, ignoring case.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let lines = self.head.lines().filter_map(|line| line.split_once(':'));
+        let lines = self.headers.lines().filter_map(|line| line.split_once(':'));
         lines.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
     }
 }
@@ -58,29 +62,35 @@ impl Http {
     ///
     /// # Errors
     /// If curl cannot be run, or no HTTP response arrives.
-    pub fn ask(&self, method: &str, url: &str, token: Option<&str>, body: &Value) -> Result<Answer, String> {
-        let mut told =
+    pub fn request(
+        &self,
+        method: &str,
+        url: &str,
+        token: Option<&str>,
+        body: &Value,
+    ) -> Result<Response, String> {
+        let mut config =
             line("request", method) + &line("url", url) + &line("header", "Accept: application/json");
-        told += &line("max-time", &self.timeout.as_secs().to_string());
-        told += "silent\nshow-error\ninclude\nsuppress-connect-headers\n";
-        told += if self.is_insecure { "insecure\n" } else { "" };
-        told.extend(self.cacert.as_ref().map(|file| line("cacert", file)));
-        told.extend(token.map(|token| line("header", &format!("X-Auth-Token: {token}"))));
+        config += &line("max-time", &self.timeout.as_secs().to_string());
+        config += "silent\nshow-error\ninclude\nsuppress-connect-headers\n";
+        config += if self.is_insecure { "insecure\n" } else { "" };
+        config.extend(self.cacert.as_ref().map(|file| line("cacert", file)));
+        config.extend(token.map(|token| line("header", &format!("X-Auth-Token: {token}"))));
         if !body.is_null() {
-            told += &line("header", "Content-Type: application/json");
-            told += &line("data", &body.to_string());
+            config += &line("header", "Content-Type: application/json");
+            config += &line("data", &body.to_string());
         }
         let mut curl = Command::new("curl");
         curl.args(["--config", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let failed = |why: std::io::Error| format!("curl: {why}");
         let mut child = curl.spawn().map_err(failed)?;
-        child.stdin.take().expect("stdin is piped").write_all(told.as_bytes()).map_err(failed)?;
+        child.stdin.take().expect("stdin is piped").write_all(config.as_bytes()).map_err(failed)?;
         let output = child.wait_with_output().map_err(failed)?;
         if !output.status.success() {
             return Err(format!("{url}: {}", String::from_utf8_lossy(&output.stderr).trim()));
         }
-        let answer = Answer::parse(&String::from_utf8_lossy(&output.stdout));
-        answer.ok_or_else(|| format!("{url}: the response is not HTTP"))
+        let response = Response::parse(&String::from_utf8_lossy(&output.stdout));
+        response.ok_or_else(|| format!("{url}: the response is not HTTP"))
     }
 }
 
@@ -89,12 +99,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_head_counts() {
+    fn the_last_header_block_counts() {
         let text =
             "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201 CREATED\r\nX-Subject-Token: abc\r\n\r\n{\"a\": 1}";
-        let answer = Answer::parse(text).unwrap();
-        assert_eq!((answer.status, answer.header("x-subject-token")), (201, Some("abc")));
-        assert_eq!(answer.body["a"], 1);
-        assert_eq!(Answer::parse("no"), None);
+        let response = Response::parse(text).unwrap();
+        assert_eq!((response.status, response.header("x-subject-token")), (201, Some("abc")));
+        assert_eq!(response.body["a"], 1);
+        assert_eq!(Response::parse("no"), None);
     }
 }

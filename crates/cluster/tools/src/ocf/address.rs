@@ -24,36 +24,36 @@ pub const AGENT: Agent = Agent {
 };
 
 /// An address as `ip -o addr` lists it: `2: eth0    inet 10.0.0.2/24 brd …`.
-struct Listed {
+struct InterfaceAddress {
     interface: String,
     address: IpAddr,
     prefix: u8,
 }
 
-fn listed() -> Result<Vec<Listed>, String> {
+fn list_addresses() -> Result<Vec<InterfaceAddress>, String> {
     let read = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
         let (interface, _family) = (words.next()?.to_owned(), words.next()?);
         let (address, prefix) = words.next()?.split_once('/')?;
-        Some(Listed { interface, address: address.parse().ok()?, prefix: prefix.parse().ok()? })
+        Some(InterfaceAddress { interface, address: address.parse().ok()?, prefix: prefix.parse().ok()? })
     };
     Ok(tool("ip", &["-o", "addr", "show"])?.lines().filter_map(read).collect())
 }
 
-fn wanted() -> Result<IpAddr, String> {
+fn configured_address() -> Result<IpAddr, String> {
     let text = parameter("ip").expect("required parameters were checked");
     text.parse().map_err(|_| format!("`{text}` is not an IP address"))
 }
 
-fn there() -> Result<Option<Listed>, String> {
-    let wanted = wanted()?;
-    Ok(listed()?.into_iter().find(|listed| listed.address == wanted))
+fn find_address() -> Result<Option<InterfaceAddress>, String> {
+    let wanted = configured_address()?;
+    Ok(list_addresses()?.into_iter().find(|listed| listed.address == wanted))
 }
 
 fn monitor() -> Result<bool, String> {
-    let there = there()?;
+    let there = find_address()?;
     // A node that hung while it had the address may have announced it again since.
-    if let Some(Listed { interface, address: IpAddr::V4(address), .. }) = &there {
+    if let Some(InterfaceAddress { interface, address: IpAddr::V4(address), .. }) = &there {
         let _ = announce(interface, *address);
     }
     Ok(there.is_some())
@@ -69,8 +69,8 @@ fn network(address: IpAddr, prefix: u8) -> (bool, u128) {
 }
 
 fn start() -> Result<(), String> {
-    let (address, nic) = (wanted()?, parameter("nic"));
-    let is_on = |other: &&Listed| {
+    let (address, nic) = (configured_address()?, parameter("nic"));
+    let is_on = |other: &&InterfaceAddress| {
         nic.as_ref().map_or_else(
             || {
                 network(other.address, other.prefix) == network(address, other.prefix)
@@ -79,11 +79,11 @@ fn start() -> Result<(), String> {
             |nic| other.interface == *nic,
         )
     };
-    let all = listed()?;
+    let all = list_addresses()?;
     let same = all.iter().find(is_on);
     let interface = nic.clone().or_else(|| Some(same?.interface.clone()));
-    let interface =
-        interface.ok_or_else(|| format!("no interface is on the network of {address}: set the parameter `nic`"))?;
+    let interface = interface
+        .ok_or_else(|| format!("no interface is on the network of {address}: set the parameter `nic`"))?;
     let prefix = match parameter("cidr_netmask") {
         Some(prefix) => prefix,
         None => same.map_or(if address.is_ipv4() { 32 } else { 128 }, |same| same.prefix).to_string(),
@@ -104,7 +104,7 @@ fn start() -> Result<(), String> {
 }
 
 fn stop() -> Result<(), String> {
-    let Some(Listed { interface, address, prefix }) = there()? else { return Ok(()) };
+    let Some(InterfaceAddress { interface, address, prefix }) = find_address()? else { return Ok(()) };
     tool("ip", &["addr", "del", &format!("{address}/{prefix}"), "dev", &interface]).map(drop)
 }
 

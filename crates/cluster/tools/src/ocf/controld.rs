@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use cluster_engine::dlm::status::{Reply, Request};
 
 use super::{Agent, parameter};
-use crate::locks::ask;
+use crate::dlm::call;
 
 pub const AGENT: Agent = Agent {
     name: "controld",
@@ -23,28 +23,31 @@ pub const AGENT: Agent = Agent {
 };
 
 /// The marker file that records `gfs_controld` as started, or `None` if the resource is for `dlm_controld`.
-fn mark() -> Option<PathBuf> {
+fn gfs_controld_marker() -> Option<PathBuf> {
     let daemon = parameter("daemon").filter(|daemon| daemon.contains("gfs"));
-    daemon.map(|_| cluster_conf::locks_socket().with_file_name("gfs_controld"))
+    daemon.map(|_| cluster_conf::dlm_admin_socket().with_file_name("gfs_controld"))
 }
 
-fn runs() -> Result<bool, String> {
-    Ok(matches!(ask(&Request::Status)?, Reply::Status(Some(_))))
+fn is_dlm_running() -> Result<bool, String> {
+    Ok(matches!(call(&Request::Status)?, Reply::Status(Some(_))))
 }
 
 fn monitor() -> Result<bool, String> {
-    Ok(runs()? && mark().is_none_or(|mark| mark.exists()))
+    Ok(is_dlm_running()? && gfs_controld_marker().is_none_or(|mark| mark.exists()))
 }
 
 fn start() -> Result<(), String> {
-    let Some(mark) = mark() else { return ask(&Request::Start).map(drop) };
-    if !runs()? {
-        return Err("gfs_controld needs the lock manager: order a resource with daemon=\"dlm_controld\" before it".to_owned());
+    let Some(mark) = gfs_controld_marker() else { return call(&Request::Start).map(drop) };
+    if !is_dlm_running()? {
+        return Err(
+            "gfs_controld needs the lock manager: order a resource with daemon=\"dlm_controld\" before it"
+                .to_owned(),
+        );
     }
     fs::write(&mark, "").map_err(|why| format!("{}: {why}", mark.display()))
 }
 
 fn stop() -> Result<(), String> {
-    let Some(mark) = mark() else { return ask(&Request::Stop).map(drop) };
+    let Some(mark) = gfs_controld_marker() else { return call(&Request::Stop).map(drop) };
     fs::remove_file(&mark).map_err(|why| format!("{}: {why}", mark.display()))
 }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use block::mountinfo;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Agent, LOOK_INTERVAL, parameter, tool};
+use super::{Agent, POLL_INTERVAL, parameter, tool};
 
 /// Processes that keep the mount busy get SIGTERM at first, and SIGKILL after this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const KILL_AFTER: Duration = Duration::from_secs(5);
 
 pub const AGENT: Agent = Agent {
     name: "Filesystem",
@@ -38,8 +38,8 @@ fn monitor() -> Result<bool, String> {
 }
 
 fn start() -> Result<(), String> {
-    let [device, directory, kind] =
-        ["device", "directory", "fstype"].map(|name| parameter(name).expect("required parameters were checked"));
+    let [device, directory, kind] = ["device", "directory", "fstype"]
+        .map(|name| parameter(name).expect("required parameters were checked"));
     fs::create_dir_all(&directory).map_err(|why| format!("{directory}: {why}"))?;
     let options = parameter("options").unwrap_or_else(|| "defaults".to_owned());
     tool("mount", &["-t", &kind, "-o", &options, &device, &directory]).map(drop)
@@ -53,15 +53,15 @@ fn stop() -> Result<(), String> {
         if !monitor()? {
             return Ok(());
         }
-        let signal = if began.elapsed() < PATIENCE { Signal::TERM } else { Signal::KILL };
+        let signal = if began.elapsed() < KILL_AFTER { Signal::TERM } else { Signal::KILL };
         let users = users(&directory);
-        if users.is_empty() && began.elapsed() > 2 * PATIENCE {
+        if users.is_empty() && began.elapsed() > 2 * KILL_AFTER {
             return Err(why);
         }
         for user in users {
             let _ = kill_process(user, signal);
         }
-        sleep(LOOK_INTERVAL);
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 
-use super::{Agent, LOOK_INTERVAL, instance, parameter};
+use super::{Agent, POLL_INTERVAL, instance, parameter};
 
 /// The default number of seconds between SIGTERM and SIGKILL.
 const STOP_TIMEOUT_S: u64 = 15;
@@ -37,7 +37,7 @@ fn pid_file() -> PathBuf {
 }
 
 /// A process's start time in ticks since boot (proc_pid_stat(5), field 22), or `None` if it has exited.
-fn started(pid: i32) -> Option<u64> {
+fn start_ticks(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The command name may contain spaces and parentheses.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
@@ -48,10 +48,10 @@ fn started(pid: i32) -> Option<u64> {
 /// The process in the pid file, if it still runs. Its start time is compared, because the pid may have been
 /// reused.
 fn process() -> Option<Pid> {
-    let kept = fs::read_to_string(pid_file()).ok()?;
-    let (pid, since) = kept.trim().split_once('\n')?;
+    let contents = fs::read_to_string(pid_file()).ok()?;
+    let (pid, since) = contents.trim().split_once('\n')?;
     let (pid, since): (i32, u64) = (pid.parse().ok()?, since.parse().ok()?);
-    (started(pid) == Some(since)).then(|| Pid::from_raw(pid))?
+    (start_ticks(pid) == Some(since)).then(|| Pid::from_raw(pid))?
 }
 
 fn monitor() -> Result<bool, String> {
@@ -86,25 +86,26 @@ fn start() -> Result<(), String> {
     // alive if the agent is killed.
     unsafe { command.pre_exec(|| setsid().map(drop).map_err(Into::into)) };
     let child = command.spawn().map_err(|why| format!("{program}: {why}"))?;
-    let since = started(child.id() as i32).ok_or_else(|| format!("{program} exited immediately after starting"))?;
+    let since = start_ticks(child.id() as i32)
+        .ok_or_else(|| format!("{program} exited immediately after starting"))?;
     let file = pid_file();
-    let folder = file.parent().map_or(Ok(()), fs::create_dir_all);
-    folder
+    let created = file.parent().map_or(Ok(()), fs::create_dir_all);
+    created
         .and_then(|()| fs::write(&file, format!("{}\n{since}\n", child.id())))
         .map_err(|why| format!("{}: {why}", file.display()))?;
     // A program that cannot start exits at once.
-    sleep(LOOK_INTERVAL);
+    sleep(POLL_INTERVAL);
     if monitor()? { Ok(()) } else { Err(format!("{program} exited immediately after starting")) }
 }
 
 fn stop() -> Result<(), String> {
     let seconds = parameter("stop_timeout").and_then(|text| text.parse().ok()).unwrap_or(STOP_TIMEOUT_S);
-    let (patience, began) = (Duration::from_secs(seconds), Instant::now());
+    let (timeout, began) = (Duration::from_secs(seconds), Instant::now());
     let mut signal = Signal::TERM;
     while let Some(process) = process() {
         let _ = kill_process_group(process, signal);
-        while began.elapsed() < patience && self::process().is_some() {
-            sleep(LOOK_INTERVAL);
+        while began.elapsed() < timeout && self::process().is_some() {
+            sleep(POLL_INTERVAL);
         }
         signal = Signal::KILL;
     }

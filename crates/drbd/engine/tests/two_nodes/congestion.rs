@@ -1,12 +1,12 @@
 //! Tests of the `on-congestion` policies.
 
 use drbd_engine::admin::{NetOptions, ReplicationProtocol};
-use drbd_engine::event::{Event, Order};
+use drbd_engine::event::{AdminCommand, Event};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
 
 use crate::pair::Pair;
-use crate::patience::{said, settle, with_options, write};
+use crate::timeouts::{logged, settle, with_options, write};
 
 const BLOCK: u32 = 0;
 const PULL_AHEAD: u32 = 1;
@@ -29,12 +29,12 @@ fn congested(seed: u64, on_congestion: u32) -> Pair {
 }
 
 #[test]
-fn who_pulls_ahead_says_what_the_peer_misses_and_syncs_it_later() {
+fn pull_ahead_reports_missed_blocks_and_resyncs_them_later() {
     for seed in 0..5 {
         let mut pair = congested(seed, PULL_AHEAD);
-        assert!(said(&pair, "Congestion-fill threshold reached"), "{:#?}", pair.log);
+        assert!(logged(&pair, "Congestion-fill threshold reached"), "{:#?}", pair.log);
         assert_eq!((pair.state(0).0, pair.state(1).0), (C::Ahead, C::Behind));
-        let of = |packet: fn(&Packet) -> bool| pair.seen.iter().filter(|(n, p)| *n == 0 && packet(p)).count();
+        let of = |packet: fn(&Packet) -> bool| pair.sent.iter().filter(|(n, p)| *n == 0 && packet(p)).count();
         assert_eq!(of(|p| matches!(p, Packet::Data(_))), 4, "at most 64 sectors may be in flight");
         assert_eq!(of(|p| matches!(p, Packet::OutOfSync { .. })), 4);
         let pending = pair.nodes[0].engine.status().devices[0].counters.application_pending;
@@ -44,8 +44,8 @@ fn who_pulls_ahead_says_what_the_peer_misses_and_syncs_it_later() {
         settle(&mut pair);
         pair.hung = None;
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
-        assert!(said(&pair, "conn( Ahead -> SyncSource )"), "{:#?}", pair.log);
-        assert_eq!(pair.seen.iter().filter(|(_, p)| matches!(p, Packet::OutOfSync { .. })).count(), 4);
+        assert!(logged(&pair, "conn( Ahead -> SyncSource )"), "{:#?}", pair.log);
+        assert_eq!(pair.sent.iter().filter(|(_, p)| matches!(p, Packet::OutOfSync { .. })).count(), 4);
         settle(&mut pair);
         for node in &pair.nodes {
             assert_eq!(node.engine.status().devices[0].counters.out_of_sync_kib, 0);
@@ -56,12 +56,12 @@ fn who_pulls_ahead_says_what_the_peer_misses_and_syncs_it_later() {
 
 #[test]
 fn a_verify_ends_where_the_peer_falls_behind() {
-    for who in 0..2 {
+    for node_index in 0..2 {
         let net = NetOptions { verify_alg: "crc32c".into(), ..options(PULL_AHEAD) };
         let mut pair = with_options(4, net);
         pair.hung = Some(1);
-        let order = Order::Verify { volume: 0, start_sector: None, stop_sector: None };
-        assert_eq!(pair.ordered(who, order), 0);
+        let order = AdminCommand::Verify { volume: 0, start_sector: None, stop_sector: None };
+        assert_eq!(pair.run_command(node_index, order), 0);
         settle(&mut pair);
         assert!(matches!(pair.state(0).0, C::VerifyS | C::VerifyT), "{:#?}", pair.log);
         for number in 0..8 {
@@ -80,21 +80,21 @@ fn a_verify_ends_where_the_peer_falls_behind() {
 }
 
 #[test]
-fn a_peer_that_holds_others_up_may_be_left() {
+fn the_disconnect_policy_drops_a_congested_peer() {
     let pair = congested(1, DISCONNECT);
     assert_eq!(pair.state(0).0, C::StandAlone, "{:#?}", pair.log);
 }
 
 #[test]
-fn otherwise_the_front_waits_until_its_writes_are_on_their_way() {
+fn the_block_policy_waits_for_the_send_queue() {
     let mut pair = with_options(2, options(BLOCK));
     let socket = pair.nodes[0].data.expect("connected");
-    pair.happens(0, Event::Sending { socket, waits: true });
+    pair.handle(0, Event::SendBlocked { socket, waits: true });
     write(&mut pair, 1, 8);
     settle(&mut pair);
     let pending = |pair: &Pair| pair.nodes[0].engine.status().devices[0].counters.application_pending;
     assert_eq!(pending(&pair), 1);
-    pair.happens(0, Event::Sending { socket, waits: false });
+    pair.handle(0, Event::SendBlocked { socket, waits: false });
     assert_eq!(pending(&pair), 0);
     // Protocol A waits only for a full socket, not for the peer.
     pair.hung = Some(1);
@@ -104,10 +104,10 @@ fn otherwise_the_front_waits_until_its_writes_are_on_their_way() {
 }
 
 #[test]
-fn only_protocol_a_has_a_peer_that_may_be_behind() {
+fn pull_ahead_needs_protocol_a() {
     let mut pair = Pair::in_sync(3);
     let options = NetOptions { protocol: ReplicationProtocol::C, ..options(PULL_AHEAD) };
-    assert_eq!(pair.ordered(0, Order::NetOptions(options)), 155);
+    assert_eq!(pair.run_command(0, AdminCommand::NetOptions(options)), 155);
 }
 
 /// The peer's disk is detached in the middle of a resync, so some resync blocks are never acknowledged.
@@ -115,9 +115,9 @@ fn only_protocol_a_has_a_peer_that_may_be_behind() {
 fn a_peer_catches_up_after_a_resync_that_was_broken_off() {
     for seed in 0..10 {
         let mut pair = with_options(seed, options(PULL_AHEAD));
-        assert_eq!(pair.ordered(0, Order::InvalidateRemote { volume: 0 }), 0);
-        pair.until_holds(|pair| pair.seen.iter().any(|(_, p)| matches!(p, Packet::RsDataReply(_))));
-        assert_eq!(pair.ordered(1, Order::ForceDetach { volume: 0 }), 0);
+        assert_eq!(pair.run_command(0, AdminCommand::InvalidateRemote { volume: 0 }), 0);
+        pair.until_holds(|pair| pair.sent.iter().any(|(_, p)| matches!(p, Packet::RsDataReply(_))));
+        assert_eq!(pair.run_command(1, AdminCommand::ForceDetach { volume: 0 }), 0);
         settle(&mut pair);
         pair.attach(1);
         pair.until((C::Connected, D::UpToDate, D::UpToDate));

@@ -3,19 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use drbd_engine::event::{Action, Event, Order, Payload, SocketId};
+use drbd_engine::event::{Action, AdminCommand, Event, Payload, SocketId};
 use drbd_format::wire::{BlockRequest, Command, Data, DataFlags, Header, Packet};
 
 use crate::pair::Pair;
 
 impl Pair {
     /// Generates a replayed, corrupted or random packet, with a payload if its type has one.
-    fn nonsense(&mut self) -> Option<(Packet, Option<(Payload, u32)>)> {
-        let known = if self.seen.is_empty() || self.rng.below(8) == 0 {
+    fn invalid_packet(&mut self) -> Option<(Packet, Option<(Payload, u32)>)> {
+        let known = if self.sent.is_empty() || self.rng.below(8) == 0 {
             None
         } else {
-            let at = self.rng.below(self.seen.len());
-            Some(self.seen[at].1.clone())
+            let at = self.rng.below(self.sent.len());
+            Some(self.sent[at].1.clone())
         };
         let packet = match known {
             Some(packet) if self.rng.below(4) == 0 => packet,
@@ -41,7 +41,7 @@ impl Pair {
         };
         let carries =
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
-        let number = Payload(Payload::FROM_SHELL | self.number());
+        let number = Payload(Payload::FROM_DRIVER | self.number());
         let len = [0, 512, 4096, 4097, 512 << 10, 2 << 20][self.rng.below(6)];
         Some((packet, carries.then_some((number, len))))
     }
@@ -54,37 +54,39 @@ fn run(seed: u64) -> (usize, usize, String) {
     let verifies = seed % 20 == 7;
     let mut pair = if verifies { Pair::in_sync(seed) } else { Pair::new(seed) };
     if verifies {
-        let order = Order::Verify { volume: 0, start_sector: None, stop_sector: None };
-        let who = pair.rng.below(2);
-        pair.order(who, order);
+        let order = AdminCommand::Verify { volume: 0, start_sector: None, stop_sector: None };
+        let source = pair.rng.below(2);
+        pair.command(source, order);
     }
     let honest = pair.rng.below(if verifies { 60 } else { 600 });
     for step in 0..honest {
         let n = pair.rng.below(2);
         pair.step(n);
         match step {
-            60 => pair.order(seed as usize % 2, Order::Primary { volume: 0, force: true }),
-            200 if seed.is_multiple_of(5) => pair.order(0, Order::Detach { volume: 0 }),
-            200 if seed % 5 == 1 => pair.order(1, Order::Detach { volume: 0 }),
+            60 => pair.command(seed as usize % 2, AdminCommand::Primary { volume: 0, force: true }),
+            200 if seed.is_multiple_of(5) => pair.command(0, AdminCommand::Detach { volume: 0 }),
+            200 if seed % 5 == 1 => pair.command(1, AdminCommand::Detach { volume: 0 }),
             260 if seed % 10 < 2 => pair.attach(seed as usize % 5),
-            400 if seed.is_multiple_of(7) => pair.order(seed as usize % 2, Order::Secondary { volume: 0 }),
-            _ if step % 9 == 0 => pair.front(),
+            400 if seed.is_multiple_of(7) => {
+                pair.command(seed as usize % 2, AdminCommand::Secondary { volume: 0 })
+            }
+            _ if step % 9 == 0 => pair.submit_random_io(),
             _ => {}
         }
     }
     let device = &pair.nodes[0].engine.status().devices[0];
-    let met = format!("{} {}", device.connection, device.disk);
+    let initial_state = format!("{} {}", device.connection, device.disk);
     for _ in 0..60 {
         let before = pair.nodes[0].closed;
         let (data, meta) = (pair.nodes[0].data, pair.nodes[0].meta);
         let socket = if pair.rng.below(3) == 0 { meta } else { data };
-        if let (Some(socket), Some((packet, payload))) = (socket, pair.nonsense()) {
+        if let (Some(socket), Some((packet, payload))) = (socket, pair.invalid_packet()) {
             let volume = u16::from(pair.rng.below(40) == 0);
             sent += 1;
-            pair.happens(0, Event::Received { socket, volume, packet, payload });
+            pair.handle(0, Event::Received { socket, volume, packet, payload });
         }
         if pair.rng.below(3) == 0 {
-            pair.front();
+            pair.submit_random_io();
         }
         for _ in 0..3 {
             let n = pair.rng.below(2);
@@ -92,7 +94,7 @@ fn run(seed: u64) -> (usize, usize, String) {
         }
         dropped += usize::from(pair.nodes[0].closed > before);
     }
-    (sent, dropped, met)
+    (sent, dropped, initial_state)
 }
 
 #[test]
@@ -126,7 +128,7 @@ fn nothing_that_a_peer_sends_panics() {
 
 /// The payload of a misplaced packet has no handler, so the dispatcher must release it.
 #[test]
-fn bytes_out_of_place_are_let_go() {
+fn payloads_of_misplaced_packets_are_released() {
     let data = Data { sector: 0, block_id: 7, seq_num: 1, flags: DataFlags::SEND_WRITE_ACK };
     let ask = BlockRequest { sector: 0, block_id: 7, blksize: 4096 };
     let packets = [
@@ -136,7 +138,7 @@ fn bytes_out_of_place_are_let_go() {
         Packet::OvReply(ask),
         Packet::CsumRsRequest(ask),
     ];
-    let mut kept = Vec::new();
+    let mut leaked = Vec::new();
     for (place, volume) in [("another volume", 9), ("the meta socket", 0), ("a third socket", 0)] {
         for packet in packets.clone() {
             let mut pair = Pair::in_sync(3);
@@ -146,18 +148,18 @@ fn bytes_out_of_place_are_let_go() {
                 _ => SocketId(999_999),
             };
             if place == "a third socket" {
-                pair.happens(0, Event::Opened { socket, outgoing: false });
+                pair.handle(0, Event::Opened { socket, outgoing: false });
             }
-            let payload = Payload(Payload::FROM_SHELL | 1 << 40);
+            let payload = Payload(Payload::FROM_DRIVER | 1 << 40);
             let received =
                 Event::Received { socket, volume, packet: packet.clone(), payload: Some((payload, 4096)) };
             let (now, mut actions) = (pair.now(), Vec::new());
             pair.nodes[0].engine.handle(now, received, &mut actions);
             if !actions.iter().any(|action| matches!(action, Action::Release { payload: p } if *p == payload))
             {
-                kept.push(format!("{} on {place}", packet.command()));
+                leaked.push(format!("{} on {place}", packet.command()));
             }
         }
     }
-    assert_eq!(kept, Vec::<String>::new());
+    assert_eq!(leaked, Vec::<String>::new());
 }

@@ -2,16 +2,16 @@
 //! `disk-drain`.
 
 use drbd_engine::admin::DiskOptions;
-use drbd_engine::event::{MetaBlock, MetaStep, Order};
+use drbd_engine::event::{AdminCommand, MetaBlock, MetaStep};
 use drbd_engine::status::WriteOrdering;
 use drbd_format::meta::MetaFlags;
 
 use crate::pair::Pair;
-use crate::patience::{settle, write};
+use crate::timeouts::{settle, write};
 
 fn change(pair: &mut Pair, options: DiskOptions) {
     let options = DiskOptions { al_extents: 7, ..options };
-    assert_eq!(pair.ordered(0, Order::DiskOptions { volume: 0, options }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::DiskOptions { volume: 0, options }), 0);
     settle(pair);
     pair.written.clear();
 }
@@ -32,7 +32,7 @@ fn pending(pair: &Pair) -> u64 {
 }
 
 #[test]
-fn without_a_log_the_meta_data_say_so_until_nothing_is_hot() {
+fn al_disabled_stays_set_until_no_extent_is_active() {
     let mut pair = Pair::in_sync(1);
     settle(&mut pair);
     change(&mut pair, DiskOptions { al_updates: false, ..DiskOptions::default() });
@@ -48,7 +48,7 @@ fn without_a_log_the_meta_data_say_so_until_nothing_is_hot() {
     settle(&mut pair);
     assert!(is_unlogged(&pair));
     for _ in 0..40 {
-        pair.pass(200);
+        pair.advance(200);
         settle(&mut pair);
     }
     assert!(!is_unlogged(&pair), "everything has cooled down");
@@ -59,7 +59,7 @@ fn without_a_log_the_meta_data_say_so_until_nothing_is_hot() {
 }
 
 #[test]
-fn the_disk_is_flushed_where_that_is_wanted() {
+fn flushes_follow_the_options() {
     let mut pair = Pair::in_sync(2);
     settle(&mut pair);
     let ordering = |pair: &Pair| pair.nodes[0].engine.status().devices[0].counters.write_ordering;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-use drbd_engine::admin::{DiskOptions, Meeting, NetOptions, Refusal};
+use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
 use drbd_engine::event::{
-    Action, Event, Finding, FoundDisk, FrontId, FrontOp, IoFault, MetaStep, Order, Payload, Question,
-    SocketId, Tag, Ticket,
+    Action, AdminCommand, CommandId, Event, FoundDisk, Inspection, InspectionResult, IoFault, IoRequest,
+    IoRequestId, MetaStep, Payload, SocketId, Tag,
 };
 use drbd_engine::handlers::HandlerRun;
 use drbd_engine::{Instant, Resource};
@@ -39,9 +39,9 @@ impl Rng {
 }
 
 /// An event that is queued for one of the nodes.
-pub enum Due {
+pub enum PendingEvent {
     Io(Tag),
-    Inspection(Tag, Question),
+    Inspection(Tag, Inspection),
     Handler(HandlerRun),
     Dialled(SocketId),
     Packet(SocketId, u16, Packet, Option<(Payload, u32)>),
@@ -49,7 +49,7 @@ pub enum Due {
 
 pub struct Node {
     pub engine: Resource,
-    pub due: VecDeque<Due>,
+    pub due: VecDeque<PendingEvent>,
     pub data: Option<SocketId>,
     pub meta: Option<SocketId>,
     pub closed: usize,
@@ -62,15 +62,15 @@ pub struct Pair {
     pub agreed: Agreed,
     numbers: u64,
     /// Every packet sent so far, in order, with the index of its sender.
-    pub seen: Vec<(usize, Packet)>,
+    pub sent: Vec<(usize, Packet)>,
     /// The log messages of both engines.
     pub log: Vec<String>,
     /// If set, disk operations never fail at random.
-    pub sound: bool,
+    pub is_reliable: bool,
     /// Each reported device size, with the node's index.
     pub resized: Vec<(usize, u64)>,
     /// The replies to administrative commands.
-    pub answers: BTreeMap<Ticket, Result<Vec<String>, Refusal>>,
+    pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     /// Each metadata job, with the node's index.
     pub written: Vec<(usize, Vec<MetaStep>)>,
     /// The node whose disk operations never complete.
@@ -100,41 +100,46 @@ impl Pair {
             now,
             agreed,
             numbers: 1,
-            seen: Vec::new(),
+            sent: Vec::new(),
             log: Vec::new(),
-            sound: false,
+            is_reliable: false,
             resized: Vec::new(),
-            answers: BTreeMap::new(),
+            replies: BTreeMap::new(),
             written: Vec::new(),
             hung: None,
         };
         for n in 0..2 {
             for volume in 0..volumes {
                 let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
-                pair.order(n, Order::Attach { volume, disk: fresh_disk(DISK_BYTES), options });
+                pair.command(n, AdminCommand::Attach { volume, disk: fresh_disk(DISK_BYTES), options });
             }
             let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
             let (local, peer) = (address(n), address(1 - n));
-            pair.order(
+            pair.command(
                 n,
-                Order::Connect { local, peer, options: options.clone(), meeting: Meeting::default() },
+                AdminCommand::Connect {
+                    local,
+                    peer,
+                    options: options.clone(),
+                    connect_params: ConnectParams::default(),
+                },
             );
         }
         pair
     }
 
     /// Creates a connecting pair whose disks never fail at random.
-    pub fn sound(seed: u64) -> Self {
+    pub fn is_reliable(seed: u64) -> Self {
         let mut pair = Self::new(seed);
-        pair.sound = true;
+        pair.is_reliable = true;
         pair
     }
 
     /// Creates a pair that has finished its initial sync, with node 0 as Primary and no random disk failures.
     pub fn in_sync(seed: u64) -> Self {
-        let mut pair = Self::sound(seed);
+        let mut pair = Self::is_reliable(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
-        pair.order(0, Order::Primary { volume: 0, force: true });
+        pair.command(0, AdminCommand::Primary { volume: 0, force: true });
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
         pair
     }
@@ -166,7 +171,7 @@ impl Pair {
     }
 
     /// Runs until a log message contains `text`.
-    pub fn until_said(&mut self, text: &str) {
+    pub fn until_logged(&mut self, text: &str) {
         self.until_holds(|pair| pair.log.iter().any(|line| line.contains(text)));
     }
 
@@ -191,22 +196,22 @@ impl Pair {
     /// Fails the next disk operation of node `n`, and generates I/O if none is pending.
     pub fn fail_disk(&mut self, n: usize) {
         let tag = loop {
-            let io = self.nodes[n].due.iter().position(|due| matches!(due, Due::Io(_)));
+            let io = self.nodes[n].due.iter().position(|due| matches!(due, PendingEvent::Io(_)));
             match io.and_then(|at| self.nodes[n].due.remove(at)) {
-                Some(Due::Io(tag)) => break tag,
+                Some(PendingEvent::Io(tag)) => break tag,
                 _ => {
-                    self.front();
+                    self.submit_random_io();
                     (0..2).for_each(|n| self.step(n));
                 }
             }
         };
-        self.happens(n, Event::IoDone { tag, outcome: Err(IoFault) });
+        self.handle(n, Event::IoDone { tag, outcome: Err(IoFault) });
     }
 
     /// Attaches `disk` as volume 0, without waiting for the reply.
     pub fn attach_disk(&mut self, n: usize, disk: Box<FoundDisk>) {
         let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
-        self.order(n, Order::Attach { volume: 0, disk, options });
+        self.command(n, AdminCommand::Attach { volume: 0, disk, options });
     }
 
     pub fn number(&mut self) -> u64 {
@@ -214,20 +219,20 @@ impl Pair {
         self.numbers
     }
 
-    pub fn order(&mut self, n: usize, order: Order) {
-        let ticket = Ticket(self.number());
-        self.happens(n, Event::Admin { ticket, order });
+    pub fn command(&mut self, n: usize, command: AdminCommand) {
+        let ticket = CommandId(self.number());
+        self.handle(n, Event::Admin { ticket, command });
     }
 
     /// Issues a command and runs until it is answered. Returns 0, or the error code of the refusal.
-    pub fn ordered(&mut self, n: usize, order: Order) -> i32 {
-        let ticket = Ticket(self.number());
-        self.happens(n, Event::Admin { ticket, order });
-        self.until_holds(|pair| pair.answers.contains_key(&ticket));
-        self.answers[&ticket].as_ref().map_or_else(|refusal| refusal.code, |_| 0)
+    pub fn run_command(&mut self, n: usize, command: AdminCommand) -> i32 {
+        let ticket = CommandId(self.number());
+        self.handle(n, Event::Admin { ticket, command });
+        self.until_holds(|pair| pair.replies.contains_key(&ticket));
+        self.replies[&ticket].as_ref().map_or_else(|refusal| refusal.code, |_| 0)
     }
 
-    pub fn happens(&mut self, n: usize, event: Event) {
+    pub fn handle(&mut self, n: usize, event: Event) {
         let mut actions = Vec::new();
         let node = &mut self.nodes[n];
         node.engine.handle(self.now, event, &mut actions);
@@ -237,30 +242,30 @@ impl Pair {
                 Action::Write { tag, .. }
                 | Action::Read { tag, .. }
                 | Action::Flush { tag, .. }
-                | Action::WriteZeroes { tag, .. } => self.nodes[n].due.push_back(Due::Io(tag)),
+                | Action::WriteZeroes { tag, .. } => self.nodes[n].due.push_back(PendingEvent::Io(tag)),
                 Action::Meta { tag, steps, .. } => {
                     self.written.push((n, steps));
-                    self.nodes[n].due.push_back(Due::Io(tag));
+                    self.nodes[n].due.push_back(PendingEvent::Io(tag));
                 }
                 Action::Resized { sectors, .. } => self.resized.push((n, sectors)),
-                Action::Answer { ticket, outcome } => {
-                    self.answers.insert(ticket, outcome);
+                Action::Reply { ticket, outcome } => {
+                    self.replies.insert(ticket, outcome);
                 }
-                Action::Inspect { tag, question, .. } => {
-                    self.nodes[n].due.push_back(Due::Inspection(tag, question));
+                Action::Inspect { tag, inspection, .. } => {
+                    self.nodes[n].due.push_back(PendingEvent::Inspection(tag, inspection));
                 }
                 Action::Dial { .. } => {
                     self.numbers += 1;
-                    self.nodes[n].due.push_back(Due::Dialled(SocketId(self.numbers)));
+                    self.nodes[n].due.push_back(PendingEvent::Dialled(SocketId(self.numbers)));
                 }
-                Action::RunHandler(call) => self.nodes[n].due.push_back(Due::Handler(call.run)),
+                Action::RunHandler(call) => self.nodes[n].due.push_back(PendingEvent::Handler(call.run)),
                 Action::Agree { agreed } => self.agreed = agreed,
-                Action::Close { socket, .. } => self.closes(n, socket),
+                Action::Close { socket, .. } => self.close_socket(n, socket),
                 Action::Send { socket, volume, packet, data } => {
-                    let payload = data.map(|d| (Payload(Payload::FROM_SHELL | self.numbers), d.len));
+                    let payload = data.map(|d| (Payload(Payload::FROM_DRIVER | self.numbers), d.len));
                     self.numbers += 1;
-                    self.seen.push((n, packet.clone()));
-                    self.nodes[1 - n].due.push_back(Due::Packet(socket, volume, packet, payload));
+                    self.sent.push((n, packet.clone()));
+                    self.nodes[1 - n].due.push_back(PendingEvent::Packet(socket, volume, packet, payload));
                 }
                 Action::Log { text, .. } => self.log.push(text),
                 _ => {}
@@ -269,61 +274,69 @@ impl Pair {
     }
 
     /// Node `n` closes `socket`, and the other node is notified.
-    pub fn closes(&mut self, n: usize, socket: SocketId) {
+    pub fn close_socket(&mut self, n: usize, socket: SocketId) {
         self.nodes[n].closed += 1;
-        self.nodes[1 - n].due.retain(|due| !matches!(due, Due::Packet(s, ..) if *s == socket));
-        self.happens(1 - n, Event::Closed { socket });
+        self.nodes[1 - n].due.retain(|due| !matches!(due, PendingEvent::Packet(s, ..) if *s == socket));
+        self.handle(1 - n, Event::Closed { socket });
     }
 
     /// Advances the clock by `ms` milliseconds.
-    pub fn pass(&mut self, ms: u64) {
+    pub fn advance(&mut self, ms: u64) {
         self.now = self.now + std::time::Duration::from_millis(ms);
     }
 
     /// Delivers one queued event to node `n`, or a timeout if there is none. Packets stay in order.
     pub fn step(&mut self, n: usize) {
-        self.pass(1);
+        self.advance(1);
         let hung = self.hung == Some(n);
-        let due =
-            self.nodes[n].due.iter().enumerate().filter(|(_, due)| !(hung && matches!(due, Due::Io(_))));
+        let due = self.nodes[n]
+            .due
+            .iter()
+            .enumerate()
+            .filter(|(_, due)| !(hung && matches!(due, PendingEvent::Io(_))));
         let first = due.clone().next().map(|(i, _)| i);
         let io: Vec<usize> = due
-            .filter(|(i, due)| Some(*i) == first || matches!(due, Due::Io(_) | Due::Handler(_)))
+            .filter(|(i, due)| {
+                Some(*i) == first || matches!(due, PendingEvent::Io(_) | PendingEvent::Handler(_))
+            })
             .map(|(i, _)| i)
             .take(4)
             .collect();
         if io.is_empty() {
-            return self.happens(n, Event::Timeout);
+            return self.handle(n, Event::Timeout);
         }
         let at = io[self.rng.below(io.len())];
         match self.nodes[n].due.remove(at) {
-            Some(Due::Io(tag)) => {
-                let outcome = if !self.sound && self.rng.below(300) == 0 { Err(IoFault) } else { Ok(()) };
-                self.happens(n, Event::IoDone { tag, outcome });
+            Some(PendingEvent::Io(tag)) => {
+                let outcome =
+                    if !self.is_reliable && self.rng.below(300) == 0 { Err(IoFault) } else { Ok(()) };
+                self.handle(n, Event::IoDone { tag, outcome });
             }
-            Some(Due::Handler(run)) => self.happens(n, Event::HandlerEnded { run, status: 0 }),
-            Some(Due::Inspection(tag, question)) => {
+            Some(PendingEvent::Handler(run)) => self.handle(n, Event::HandlerExited { run, status: 0 }),
+            Some(PendingEvent::Inspection(tag, question)) => {
                 self.numbers += 1;
-                let finding = match question {
-                    Question::Digest(alg) => {
-                        let digest = Payload(Payload::FROM_SHELL | self.numbers);
-                        Finding::Digest(digest, alg.bytes() as u32)
+                let result = match question {
+                    Inspection::Digest(alg) => {
+                        let digest = Payload(Payload::FROM_DRIVER | self.numbers);
+                        InspectionResult::Digest(digest, alg.bytes() as u32)
                     }
-                    Question::HasDigest(..) | Question::IsZero => Finding::Is(self.rng.below(2) == 0),
+                    Inspection::HasDigest(..) | Inspection::IsZero => {
+                        InspectionResult::Is(self.rng.below(2) == 0)
+                    }
                 };
-                self.happens(n, Event::Inspected { tag, finding });
+                self.handle(n, Event::Inspected { tag, result });
             }
-            Some(Due::Dialled(socket)) => {
-                self.happens(1 - n, Event::Opened { socket, outgoing: false });
-                self.happens(n, Event::Opened { socket, outgoing: true });
+            Some(PendingEvent::Dialled(socket)) => {
+                self.handle(1 - n, Event::Opened { socket, outgoing: false });
+                self.handle(n, Event::Opened { socket, outgoing: true });
             }
-            Some(Due::Packet(socket, volume, packet, payload)) => {
+            Some(PendingEvent::Packet(socket, volume, packet, payload)) => {
                 match packet {
                     Packet::InitialData => self.sockets(|node| &mut node.data, socket),
                     Packet::InitialMeta => self.sockets(|node| &mut node.meta, socket),
                     _ => {}
                 }
-                self.happens(n, Event::Received { socket, volume, packet, payload });
+                self.handle(n, Event::Received { socket, volume, packet, payload });
             }
             None => {}
         }
@@ -335,16 +348,17 @@ impl Pair {
         }
     }
 
-    pub fn front(&mut self) {
+    pub fn submit_random_io(&mut self) {
         let range = SectorRange::new(self.rng.next() % 16_000, 1 + self.rng.next() % 64);
         let op = match self.rng.below(4) {
-            0 => FrontOp::Read(range),
-            1 => FrontOp::Flush,
-            2 => FrontOp::Discard(range),
-            _ => FrontOp::Write { range, fua: false },
+            0 => IoRequest::Read(range),
+            1 => IoRequest::Flush,
+            2 => IoRequest::Discard(range),
+            _ => IoRequest::Write { range, fua: false },
         };
-        let request = FrontId(self.number());
-        let payload = matches!(op, FrontOp::Write { .. }).then(|| Payload(Payload::FROM_SHELL | request.0));
-        self.happens(0, Event::Submit { volume: 0, request, op, payload });
+        let request = IoRequestId(self.number());
+        let payload =
+            matches!(op, IoRequest::Write { .. }).then(|| Payload(Payload::FROM_DRIVER | request.0));
+        self.handle(0, Event::Submit { volume: 0, request, op, payload });
     }
 }

@@ -1,26 +1,29 @@
 //! Tests of the `read-balancing` policies.
 
 use drbd_engine::admin::DiskOptions;
-use drbd_engine::event::{Event, FrontId, FrontOp, Order};
+use drbd_engine::event::{AdminCommand, Event, IoRequest, IoRequestId};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;
 use units::SectorRange;
 
 use crate::pair::Pair;
-use crate::patience::settle;
+use crate::timeouts::settle;
 
 /// Issues six 4 KiB reads at multiples of 32 KiB, and returns for each whether the peer served it.
 fn read_by_peer(read_balancing: u32) -> Vec<bool> {
     let mut pair = Pair::in_sync(5);
     let options = DiskOptions { read_balancing, al_extents: 7, ..DiskOptions::default() };
-    assert_eq!(pair.ordered(0, Order::DiskOptions { volume: 0, options }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::DiskOptions { volume: 0, options }), 0);
     settle(&mut pair);
     let by_peer = (0..6).map(|number| {
-        pair.seen.clear();
-        let op = FrontOp::Read(SectorRange::new(number * 64, 8));
-        pair.happens(0, Event::Submit { volume: 0, request: FrontId(2_000_000 + number), op, payload: None });
+        pair.sent.clear();
+        let op = IoRequest::Read(SectorRange::new(number * 64, 8));
+        pair.handle(
+            0,
+            Event::Submit { volume: 0, request: IoRequestId(2_000_000 + number), op, payload: None },
+        );
         settle(&mut pair);
-        pair.seen.iter().any(|(_, packet)| matches!(packet, Packet::DataRequest(_)))
+        pair.sent.iter().any(|(_, packet)| matches!(packet, Packet::DataRequest(_)))
     });
     let by_peer = by_peer.collect();
     assert_eq!(pair.nodes[0].engine.status().devices[0].counters.application_pending, 0);
@@ -46,14 +49,14 @@ fn reads_are_shared_as_asked_for() {
 fn a_peer_that_is_not_current_reads_nothing() {
     let mut pair = Pair::in_sync(6);
     let options = DiskOptions { read_balancing: 1, al_extents: 7, ..DiskOptions::default() };
-    assert_eq!(pair.ordered(0, Order::DiskOptions { volume: 0, options }), 0);
-    assert_eq!(pair.ordered(1, Order::Detach { volume: 0 }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::DiskOptions { volume: 0, options }), 0);
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
     pair.until_holds(|pair| pair.state(0) == (C::Connected, D::UpToDate, D::Diskless));
-    pair.seen.clear();
-    let op = FrontOp::Read(SectorRange::new(0, 8));
-    pair.happens(0, Event::Submit { volume: 0, request: FrontId(1), op, payload: None });
+    pair.sent.clear();
+    let op = IoRequest::Read(SectorRange::new(0, 8));
+    pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op, payload: None });
     settle(&mut pair);
-    assert!(!pair.seen.iter().any(|(_, packet)| matches!(packet, Packet::DataRequest(_))));
+    assert!(!pair.sent.iter().any(|(_, packet)| matches!(packet, Packet::DataRequest(_))));
     assert_eq!(pair.nodes[0].engine.status().devices[0].counters.application_pending, 0);
 }
 
@@ -61,12 +64,12 @@ fn a_peer_that_is_not_current_reads_nothing() {
 fn what_the_peer_cannot_read_is_read_here() {
     let mut pair = Pair::in_sync(7);
     let options = DiskOptions { read_balancing: 1, al_extents: 7, ..DiskOptions::default() };
-    assert_eq!(pair.ordered(0, Order::DiskOptions { volume: 0, options }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::DiskOptions { volume: 0, options }), 0);
     settle(&mut pair);
-    let op = FrontOp::Read(SectorRange::new(0, 8));
-    pair.happens(0, Event::Submit { volume: 0, request: FrontId(1), op, payload: None });
+    let op = IoRequest::Read(SectorRange::new(0, 8));
+    pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op, payload: None });
     pair.fail_disk(1);
     pair.until_holds(|pair| pair.nodes[0].engine.status().devices[0].counters.application_pending == 0);
-    assert!(pair.seen.iter().any(|(_, packet)| matches!(packet, Packet::NegDreply(_))));
+    assert!(pair.sent.iter().any(|(_, packet)| matches!(packet, Packet::NegDreply(_))));
     assert_eq!(pair.nodes[0].engine.status().devices[0].counters.disk_read_kib % 8, 4, "read here");
 }

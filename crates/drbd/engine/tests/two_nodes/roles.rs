@@ -1,13 +1,13 @@
 //! Tests of a resource with two volumes, each with its own role.
 
 use drbd_engine::admin::{DiskOptions, NetOptions};
-use drbd_engine::event::{Action, Event, FrontFault, FrontId, FrontOp, Order};
+use drbd_engine::event::{Action, AdminCommand, Event, IoRequest, IoRequestId, RequestError};
 use drbd_engine::status::DeviceStatus;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use units::SectorRange;
 
 use crate::pair::Pair;
-use crate::patience::settle;
+use crate::timeouts::settle;
 
 const TWO_PRIMARIES: i32 = -1;
 const NOT_UP_TO_DATE: i32 = -2;
@@ -35,24 +35,24 @@ fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
 /// Returns a pair with two volumes in sync, all Secondary.
 fn mirrored(allow_two_primaries: bool) -> Pair {
     let mut pair = Pair::of(1, 2, &NetOptions { allow_two_primaries, ..NetOptions::default() });
-    pair.sound = true;
+    pair.is_reliable = true;
     pair.until_holds(|pair| all_are(pair, C::Connected, D::Inconsistent));
     for volume in 0..2 {
-        assert_eq!(pair.ordered(0, Order::Primary { volume, force: true }), 0);
-        assert_eq!(pair.ordered(0, Order::Secondary { volume }), 0);
+        assert_eq!(pair.run_command(0, AdminCommand::Primary { volume, force: true }), 0);
+        assert_eq!(pair.run_command(0, AdminCommand::Secondary { volume }), 0);
     }
     pair.until_holds(|pair| all_are(pair, C::Connected, D::UpToDate));
     pair
 }
 
 fn promote(pair: &mut Pair, n: usize, volume: u16) -> i32 {
-    pair.ordered(n, Order::Primary { volume, force: false })
+    pair.run_command(n, AdminCommand::Primary { volume, force: false })
 }
 
 /// Submits a write, and returns its error if it fails at once.
-fn write(pair: &mut Pair, n: usize, volume: u16) -> Option<FrontFault> {
-    let op = FrontOp::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
-    let request = FrontId(pair.number());
+fn write(pair: &mut Pair, n: usize, volume: u16) -> Option<RequestError> {
+    let op = IoRequest::WriteZeroes { range: SectorRange::new(0, 8), may_unmap: false };
+    let request = IoRequestId(pair.number());
     let mut actions = Vec::new();
     let event = Event::Submit { volume, request, op, payload: None };
     let now = pair.now();
@@ -78,21 +78,21 @@ fn each_node_is_primary_of_a_volume() {
             assert_eq!((status.role, status.peer_role), (P, P), "the resource shows the highest");
         }
         let demoted = [
-            pair.ordered(first, Order::Secondary { volume: 0 }),
-            pair.ordered(second, Order::Secondary { volume: 1 }),
+            pair.run_command(first, AdminCommand::Secondary { volume: 0 }),
+            pair.run_command(second, AdminCommand::Secondary { volume: 1 }),
         ];
         assert_eq!(demoted, [0, 0]);
         pair.until_holds(|pair| (0..2).all(|n| roles(pair, n) == [(S, S); 2]));
     }
     assert_eq!(promote(&mut pair, 0, 0), 0);
-    assert_eq!(write(&mut pair, 0, 1), Some(FrontFault::NotPrimary));
+    assert_eq!(write(&mut pair, 0, 1), Some(RequestError::NotPrimary));
     assert_eq!(write(&mut pair, 0, 0), None);
 }
 
 /// As upstream: without `allow-two-primaries`, a node cannot promote any volume while the peer has a Primary
 /// one.
 #[test]
-fn without_leave_for_two_all_primaries_are_on_one_node() {
+fn without_allow_two_primaries_all_primaries_are_on_one_node() {
     let mut pair = mirrored(false);
     assert_eq!(promote(&mut pair, 0, 0), 0);
     pair.until_holds(|pair| device(pair, 1, 0).peer_role == Role::Primary);
@@ -101,11 +101,11 @@ fn without_leave_for_two_all_primaries_are_on_one_node() {
 }
 
 #[test]
-fn a_promotion_that_fails_leaves_the_other_volume_its_own() {
+fn a_failed_promotion_does_not_affect_the_other_volume() {
     let mut pair = Pair::of(1, 2, &NetOptions::default());
-    pair.sound = true;
+    pair.is_reliable = true;
     pair.until_holds(|pair| all_are(pair, C::Connected, D::Inconsistent));
-    assert_eq!(pair.ordered(0, Order::Primary { volume: 0, force: true }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Primary { volume: 0, force: true }), 0);
     assert_eq!(promote(&mut pair, 0, 1), NOT_UP_TO_DATE);
     assert_eq!([0, 1].map(|volume| device(&pair, 0, volume).role), [Role::Primary, Role::Secondary]);
     assert_eq!(device(&pair, 0, 1).disk, D::Inconsistent, "only the first was declared current");
@@ -118,7 +118,7 @@ fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
     assert_eq!(promote(&mut pair, 0, 1), 0);
     let before = [0, 1].map(|volume| device(&pair, 0, volume).uuids[0] & !1);
     let socket = pair.nodes[0].data.expect("they are connected");
-    pair.happens(0, Event::Closed { socket });
+    pair.handle(0, Event::Closed { socket });
     let after = [0, 1].map(|volume| device(&pair, 0, volume).uuids);
     assert_eq!((after[0][0] & !1, after[0][1]), (before[0], 0), "volume 0 has no Primary");
     assert_ne!(after[1][0] & !1, before[1]);
@@ -128,10 +128,10 @@ fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
 /// The volumes exchange their states one after another. A promotion in between must not treat its volume as
 /// disconnected.
 #[test]
-fn a_promotion_waits_until_its_volume_has_met_the_peers() {
+fn a_promotion_waits_for_its_volumes_state_exchange() {
     let mut pair = mirrored(false);
     let socket = pair.nodes[0].data.expect("they are connected");
-    pair.closes(1, socket);
+    pair.close_socket(1, socket);
     let connection = |pair: &Pair, volume| device(pair, 0, volume).connection;
     pair.until_holds(|pair| connection(pair, 0) == C::WFReportParams);
     pair.until_holds(|pair| connection(pair, 0) == C::Connected);
@@ -145,37 +145,37 @@ fn a_promotion_waits_until_its_volume_has_met_the_peers() {
 }
 
 #[test]
-fn who_finds_a_primary_tries_once_more_after_a_ping_timeout() {
+fn a_promotion_is_retried_after_a_ping_timeout() {
     let mut pair = Pair::in_sync(3);
     let begun = pair.now();
     assert_eq!(promote(&mut pair, 1, 0), TWO_PRIMARIES);
     let waited = pair.now().since(begun).as_millis();
     assert!((600..700).contains(&waited), "{waited} ms");
-    pair.order(1, Order::Primary { volume: 0, force: false });
-    assert_eq!(pair.ordered(0, Order::Secondary { volume: 0 }), 0);
+    pair.command(1, AdminCommand::Primary { volume: 0, force: false });
+    assert_eq!(pair.run_command(0, AdminCommand::Secondary { volume: 0 }), 0);
     pair.until_holds(|pair| device(pair, 1, 0).role == Role::Primary);
 }
 
 /// A Primary fails in stages: first its connection, then its disk, and then it reconnects diskless. The
 /// survivor must generate exactly one new UUID, or the failed disk would later look like a split brain.
 #[test]
-fn a_primary_that_comes_back_without_its_disk_is_gone_on_without_once() {
+fn a_peer_that_returns_diskless_causes_only_one_new_uuid() {
     for seed in 0..20 {
         let mut pair = Pair::of(seed, 1, &NetOptions { allow_two_primaries: true, ..NetOptions::default() });
-        pair.sound = true;
+        pair.is_reliable = true;
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
-        assert_eq!(pair.ordered(0, Order::Primary { volume: 0, force: true }), 0);
+        assert_eq!(pair.run_command(0, AdminCommand::Primary { volume: 0, force: true }), 0);
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
         assert_eq!(promote(&mut pair, 1, 0), 0);
         for n in 0..2 {
             let options = DiskOptions { al_extents: 7, fencing: STONITH, ..DiskOptions::default() };
-            assert_eq!(pair.ordered(n, Order::DiskOptions { volume: 0, options }), 0);
+            assert_eq!(pair.run_command(n, AdminCommand::DiskOptions { volume: 0, options }), 0);
         }
         pair.until_holds(|pair| device(pair, 0, 0).peer_role == Role::Primary);
         let shared = device(&pair, 0, 0).uuids[0] & !1;
 
         let socket = pair.nodes[1].data.expect("they are connected");
-        pair.happens(1, Event::Closed { socket });
+        pair.handle(1, Event::Closed { socket });
         assert!(device(&pair, 0, 0).flags.suspended_fencing);
         pair.fail_disk(1);
         pair.until_holds(|pair| pair.state(0) == (C::Connected, D::UpToDate, D::Diskless));

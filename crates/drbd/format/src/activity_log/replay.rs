@@ -44,7 +44,7 @@ pub fn replay(log: &[u8], al_stripes: u32, al_stripe_size_4k: u32) -> Result<Rep
     let before = &ring[(newest_place + ring.len() - run.len()) % ring.len()];
     let is_first_use =
         run.len() < ring.len() && before.as_ref().is_ok_and(|block| block.kind == Kind::INITIALIZED);
-    if !is_first_use && !tells_every_slot(&run, newest.context_size) {
+    if !is_first_use && !covers_every_slot(&run, newest.context_size) {
         let found = match before {
             Err(damage) => format!("damaged ({damage})"),
             Ok(stale) => format!("of transaction {}", stale.number),
@@ -84,14 +84,14 @@ fn newest_run<'a>(
 }
 
 /// Whether the run's contexts cover all slots. Transactions with a different slot count are ignored.
-fn tells_every_slot(run: &[&Transaction], context_size: u16) -> bool {
-    let mut told = vec![false; usize::from(context_size)];
+fn covers_every_slot(run: &[&Transaction], context_size: u16) -> bool {
+    let mut covered = vec![false; usize::from(context_size)];
     for transaction in run.iter().filter(|transaction| transaction.context_size == context_size) {
-        let from = usize::from(transaction.context_start).min(told.len());
-        let to = (from + transaction.context.len()).min(told.len());
-        told[from..to].fill(true);
+        let from = usize::from(transaction.context_start).min(covered.len());
+        let to = (from + transaction.context.len()).min(covered.len());
+        covered[from..to].fill(true);
     }
-    told.iter().all(|&told| told)
+    covered.iter().all(|&covered| covered)
 }
 
 /// Handles a ring without updates, which is valid if it is unused or only its first transaction is torn.

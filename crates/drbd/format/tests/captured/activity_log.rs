@@ -40,7 +40,7 @@ fn a_crashed_primarys_hot_extents_are_found() {
 }
 
 #[test]
-fn a_fresh_ring_says_nothing() {
+fn a_fresh_ring_has_no_active_extents() {
     assert_eq!(replay(&log("md-1GiB-fresh.raw.zst"), 1, 8), Ok(Replay::default()));
     let mut torn = log("md-1GiB-fresh.raw.zst");
     torn[100] = 1;
@@ -129,7 +129,7 @@ proptest! {
 
     /// After every transaction, replay returns the current slots, even if the next block is torn.
     #[test]
-    fn the_ring_tells_the_newest_state((slots, stripes, commits) in any_case()) {
+    fn replay_returns_the_newest_state((slots, stripes, commits) in any_case()) {
         let mut writer = Writer::new(slots, stripes);
         for updates in commits {
             writer.commit(&updates);

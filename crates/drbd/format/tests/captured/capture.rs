@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// Returns the decompressed content of a file in `tests/captures`.
 pub fn capture(name: &str) -> Vec<u8> {
-    let path = folder().join(name);
+    let path = directory().join(name);
     let file = std::fs::File::open(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let mut bytes = Vec::new();
     ruzstd::decoding::StreamingDecoder::new(file)
@@ -17,14 +17,14 @@ pub fn capture(name: &str) -> Vec<u8> {
 
 /// Returns the sorted names of all packet capture files.
 pub fn packet_files() -> Vec<String> {
-    let entries = std::fs::read_dir(folder()).expect("tests/captures");
+    let entries = std::fs::read_dir(directory()).expect("tests/captures");
     let names = entries.map(|entry| entry.expect("readable").file_name().into_string().expect("ASCII"));
     let mut names: Vec<_> = names.filter(|name| name.ends_with(".packets.zst")).collect();
     names.sort();
     names
 }
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures")
 }
 

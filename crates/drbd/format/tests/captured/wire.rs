@@ -50,7 +50,7 @@ fn without_padding(header_bytes: usize, packet: &Packet, bytes: &[u8]) -> Vec<u8
 }
 
 #[test]
-fn the_handshake_says_what_the_decoded_capture_says() {
+fn the_captured_handshake_decodes_to_the_expected_values() {
     let mut all = packets("01a-connect-fullsync.packets.zst").into_iter().map(|captured| {
         let (header, header_bytes) = Header::decode(&captured.bytes).expect("header").expect("complete");
         Packet::decode(header.command, &captured.bytes[header_bytes..], &LATEST).expect("packet")
@@ -169,7 +169,7 @@ fn lengths_follow_version_and_features() {
 }
 
 #[test]
-fn nonsense_is_refused_by_name() {
+fn invalid_packets_are_refused_with_the_fields_name() {
     let error = Header::decode(&[0x86, 0x21]).expect_err("no header starts so");
     assert_eq!(error.field, "magic");
     assert_eq!(Header::decode(&[0x83]).expect("could become one"), None);

@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex};
 
 use drbd_engine::admin::{Refusal, ResourceOptions};
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 
-use super::{Configured, Entry, Registry, code, lock, order, refused};
-use crate::kept::KeptResource;
-use crate::worker::{self, Handle, Outcome, Worker};
+use super::{Registry, ResourceConfig, ResourceEntry, code, execute, lock, refused};
+use crate::handover::ResourceRecord;
+use crate::resource_thread::{self, Outcome, ResourceThread, ThreadHandle};
 
 impl Registry {
     pub(super) fn new_resource(&self, name: &str, options: ResourceOptions) -> Outcome {
@@ -19,23 +19,25 @@ impl Registry {
         if resources.contains_key(name) {
             return Ok(Vec::new());
         }
-        let kept = KeptResource { options, ..KeptResource::new(name) };
-        let entry: Entry = self.start(kept.clone())?;
-        self.keeper.store_permit(name, false);
-        self.keeper.store_resource(&kept);
+        let record = ResourceRecord { options, ..ResourceRecord::new(name) };
+        let entry: ResourceEntry = self.start(record.clone())?;
+        self.handover.store_lease_required(name, false);
+        self.handover.store_resource(&record);
         resources.insert(name.to_owned(), entry);
         Ok(Vec::new())
     }
 
     /// Starts the thread of a resource and applies its resource options.
-    pub(super) fn start(&self, kept: KeptResource) -> Result<Entry, Refusal> {
-        let worker: Handle = Worker::spawn(&kept.name, Arc::clone(&self.resync_groups)).map_err(|error| {
-            refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
-        })?;
-        order(&worker, Order::ResourceOptions(kept.options.clone()), None).inspect_err(|_| worker.stop())?;
-        worker.send(worker::Command::Tell(Arc::clone(&self.journal)));
-        let configured = Arc::new(Mutex::new(Configured::new(kept)));
-        Ok(Entry { worker, configured, recovery: Arc::default(), has_permit: Arc::default() })
+    pub(super) fn start(&self, record: ResourceRecord) -> Result<ResourceEntry, Refusal> {
+        let thread: ThreadHandle = ResourceThread::spawn(&record.name, Arc::clone(&self.resync_groups))
+            .map_err(|error| {
+                refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
+            })?;
+        execute(&thread, AdminCommand::ResourceOptions(record.options.clone()), None)
+            .inspect_err(|_| thread.stop())?;
+        thread.send(resource_thread::ThreadCommand::SetEventLog(Arc::clone(&self.event_log)));
+        let config = Arc::new(Mutex::new(ResourceConfig::new(record)));
+        Ok(ResourceEntry { thread, config, recovery: Arc::default(), requires_lease: Arc::default() })
     }
 
     pub(super) fn new_minor(
@@ -46,9 +48,9 @@ impl Registry {
         is_implicit: bool,
         alias: Option<String>,
     ) -> Outcome {
-        let entry = self.of(resource)?;
-        let taken = lock(&self.minors).get(&minor).cloned();
-        match taken {
+        let entry = self.find_resource(resource)?;
+        let existing = lock(&self.minors).get(&minor).cloned();
+        match existing {
             Some((owner, owned)) if owner == resource && owned == volume => return Ok(Vec::new()),
             Some((owner, _)) => {
                 let is_ours = owner == resource;
@@ -57,30 +59,32 @@ impl Registry {
             }
             None => {}
         }
-        let mut configured = lock(&entry.configured);
+        let mut config = lock(&entry.config);
         self.add_volume(&entry, resource, minor, volume)?;
-        configured.kept.minors.insert(minor, (volume, None));
+        config.record.minors.insert(minor, (volume, None));
         if is_implicit {
-            configured.kept.implicit.insert(minor);
+            config.record.implicit.insert(minor);
         }
-        configured.kept.aliases.extend(alias.map(|alias| (minor, alias)));
-        self.keeper.store_resource(&configured.kept);
-        Ok(configured.kept.names(minor).reserve())
+        config.record.aliases.extend(alias.map(|alias| (minor, alias)));
+        self.handover.store_resource(&config.record);
+        Ok(config.record.names(minor).reserve())
     }
 
     /// Registers a minor with the engine, the minor table and the `resync-after` scheduler.
     pub(super) fn add_volume(
         &self,
-        entry: &Entry,
+        entry: &ResourceEntry,
         resource: &str,
         minor: u32,
         volume: u16,
     ) -> Result<(), Refusal> {
-        if entry.worker.ask(|reply| worker::Command::AddVolume { volume, minor, reply }) != Some(true) {
+        if entry.thread.request(|reply| resource_thread::ThreadCommand::AddVolume { volume, minor, reply })
+            != Some(true)
+        {
             return Err(refused(code::MINOR_OR_VOLUME_EXISTS, ""));
         }
         lock(&self.minors).insert(minor, (resource.to_owned(), volume));
-        self.resync_groups.join(minor, &entry.worker, volume);
+        self.resync_groups.register(minor, &entry.thread, volume);
         Ok(())
     }
 }

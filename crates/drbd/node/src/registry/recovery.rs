@@ -66,7 +66,7 @@ impl Recovery {
     }
 
     /// Blocks until every minor has recovered or failed.
-    pub fn finish(&self) {
+    pub fn wait_until_done(&self) {
         drop(self.changed.wait_while(lock(&self.state), |state| !state.waiting.is_empty()));
     }
 

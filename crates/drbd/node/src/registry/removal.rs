@@ -1,84 +1,87 @@
 //! The `down`, `del-minor` and `del-resource` commands.
 
 use drbd_engine::admin::StateChange;
-use drbd_engine::event::Order;
+use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState;
 
-use super::{Registry, code, lock, order, refused};
-use crate::worker::{self, Handle, Outcome};
+use super::{Registry, code, execute, lock, refused};
+use crate::resource_thread::{self, Outcome, ThreadHandle};
 
 impl Registry {
     pub(super) fn down(&self, resource: &str) -> Outcome {
-        let entry = self.of(resource)?;
-        entry.recovery.finish();
+        let entry = self.find_resource(resource)?;
+        entry.recovery.wait_until_done();
         {
-            let mut configured = lock(&entry.configured);
-            let minors: Vec<u32> = configured.kept.minors.keys().copied().collect();
+            let mut config = lock(&entry.config);
+            let minors: Vec<u32> = config.record.minors.keys().copied().collect();
             for minor in minors {
-                self.demote(&entry, &mut configured, minor)?;
+                self.demote(&entry, &mut config, minor)?;
             }
-            order(&entry.worker, Order::Disconnect { force: false }, None)
-                .or_else(|_| order(&entry.worker, Order::Disconnect { force: true }, None))?;
-            let volumes: Vec<u16> = configured.kept.minors.values().map(|(volume, _)| *volume).collect();
+            execute(&entry.thread, AdminCommand::Disconnect { force: false }, None)
+                .or_else(|_| execute(&entry.thread, AdminCommand::Disconnect { force: true }, None))?;
+            let volumes: Vec<u16> = config.record.minors.values().map(|(volume, _)| *volume).collect();
             for volume in volumes {
-                order(&entry.worker, Order::Detach { volume }, None)?;
+                execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
             }
-            configured.kept.minors.keys().for_each(|&minor| configured.kept.names(minor).remove());
+            config.record.minors.keys().for_each(|&minor| config.record.names(minor).remove());
         }
-        self.forget(resource);
+        self.unregister(resource);
         // The disks are closed only when the thread has exited.
-        self.end(resource, &entry.worker);
+        self.stop_thread(resource, &entry.thread);
         Ok(Vec::new())
     }
 
     /// Removes a minor that is diskless and Secondary. The resource may be connected. Upstream:
     /// `adm_del_minor`.
     pub(super) fn del_minor(&self, minor: u32) -> Outcome {
-        let (entry, volume) = self.of_minor(minor)?;
-        entry.recovery.finish();
-        let mut configured = lock(&entry.configured);
+        let (entry, volume) = self.find_minor(minor)?;
+        entry.recovery.wait_until_done();
+        let mut config = lock(&entry.config);
         if entry.recovery.has_failed(minor) {
-            self.close_fronts(&entry, &mut configured, minor, volume)?;
+            self.close_frontends(&entry, &mut config, minor, volume)?;
         }
-        if entry.worker.ask(|reply| worker::Command::RemoveVolume { volume, reply }) != Some(true) {
+        if entry.thread.request(|reply| resource_thread::ThreadCommand::RemoveVolume { volume, reply })
+            != Some(true)
+        {
             return Err(refused(code::MINOR_CONFIGURED, ""));
         }
         lock(&self.minors).remove(&minor);
-        self.resync_groups.leave(minor);
-        configured.kept.names(minor).remove();
-        configured.kept.remove_minor(minor);
-        configured.degraded.remove(&minor);
-        self.keeper.store_resource(&configured.kept);
+        self.resync_groups.unregister(minor);
+        config.record.names(minor).remove();
+        config.record.remove_minor(minor);
+        config.degraded.remove(&minor);
+        self.handover.store_resource(&config.record);
         Ok(Vec::new())
     }
 
     /// Removes a resource that is StandAlone and has no minors. Upstream: `adm_del_resource`.
     pub(super) fn del_resource(&self, resource: &str) -> Outcome {
-        let entry = self.of(resource)?;
-        let status = entry.worker.ask(worker::Command::Status);
+        let entry = self.find_resource(resource)?;
+        let status = entry.thread.request(resource_thread::ThreadCommand::Status);
         if status.is_some_and(|status| status.connection > ConnectionState::StandAlone) {
             return Err(refused(code::NET_CONFIGURED, ""));
         }
-        if !lock(&entry.configured).kept.minors.is_empty() {
+        if !lock(&entry.config).record.minors.is_empty() {
             return Err(refused(code::RESOURCE_IN_USE, ""));
         }
-        self.forget(resource);
-        self.end(resource, &entry.worker);
+        self.unregister(resource);
+        self.stop_thread(resource, &entry.thread);
         Ok(Vec::new())
     }
 
     /// Stops a resource's thread, then publishes the removal, so that no later state change can follow it.
-    fn end(&self, resource: &str, worker: &Handle) {
+    fn stop_thread(&self, resource: &str, worker: &ThreadHandle) {
         worker.stop();
         crate::report::publish(resource, Vec::new());
-        self.journal.add(StateChange { resource: resource.to_owned(), status: None });
+        self.event_log.add(StateChange { resource: resource.to_owned(), status: None });
     }
 
-    fn forget(&self, resource: &str) {
-        self.keeper.forget(&format!("resource/{resource}"));
-        self.keeper.store_permit(resource, false);
-        let gone = lock(&self.minors).extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
-        gone.into_iter().for_each(|(minor, _)| self.resync_groups.leave(minor));
+    fn unregister(&self, resource: &str) {
+        self.handover.remove(&format!("resource/{resource}"));
+        self.handover.store_lease_required(resource, false);
+        let removed =
+            lock(&self.minors).extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
+        removed.into_iter().for_each(|(minor, _)| self.resync_groups.unregister(minor));
         lock(&self.resources).remove(resource);
     }
 }

@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drbd_engine::admin::{DiskOptions, Meeting, NetOptions};
-use drbd_engine::event::Order;
+use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions};
+use drbd_engine::event::AdminCommand;
 use drbd_engine::status::ResourceStatus;
 use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
@@ -18,10 +18,10 @@ use drbd_format::wire::{
     body_bytes,
 };
 use drbd_node::attach;
-use drbd_node::worker::{Command, Handle, OpenDisk, Worker};
+use drbd_node::resource_thread::{OpenDisk, ResourceThread, ThreadCommand, ThreadHandle};
 
 /// A timeout far longer than any step needs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Size of the test disk, including its meta-data.
 const DISK_BYTES: u64 = 16 << 20;
@@ -31,7 +31,7 @@ const CURRENT: u64 = 0x1234_5678_0000;
 
 /// A resource that waits for its peer on loopback. Nothing listens at the peer's address.
 pub struct Daemon {
-    handle: Handle,
+    handle: ThreadHandle,
     address: SocketAddr,
     disk: Option<File>,
 }
@@ -58,8 +58,11 @@ impl Daemon {
     }
 
     fn start_with(disk: Option<File>) -> Self {
-        let handle = Worker::spawn("r0", Arc::default()).expect("a thread and an io_uring");
-        assert_eq!(handle.ask(|reply| Command::AddVolume { volume: 0, minor: 0, reply }), Some(true));
+        let handle = ResourceThread::spawn("r0", Arc::default()).expect("a thread and an io_uring");
+        assert_eq!(
+            handle.request(|reply| ThreadCommand::AddVolume { volume: 0, minor: 0, reply }),
+            Some(true)
+        );
         if let Some(disk) = &disk {
             attach(&handle, disk.try_clone().unwrap());
         }
@@ -72,36 +75,37 @@ impl Daemon {
             connect_int_s: 60,
             ..NetOptions::default()
         };
-        let order = Order::Connect { local, peer, options, meeting: Meeting::default() };
-        let answer = handle.ask(|reply| Command::Order { order, disk: None, reply });
+        let command =
+            AdminCommand::Connect { local, peer, options, connect_params: ConnectParams::default() };
+        let answer = handle.request(|reply| ThreadCommand::Admin { command, disk: None, reply });
         assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
         Self { handle, address: local, disk }
     }
 
     /// Connects to the resource, retrying until it listens.
-    pub fn dial(&self) -> TcpStream {
+    pub fn connect(&self) -> TcpStream {
         let begun = Instant::now();
         loop {
             match TcpStream::connect(self.address) {
                 Ok(stream) => {
-                    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
                     return stream;
                 }
-                Err(error) => assert!(begun.elapsed() < PATIENCE, "the daemon does not listen: {error}"),
+                Err(error) => assert!(begun.elapsed() < TIMEOUT, "the daemon does not listen: {error}"),
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
     /// Opens the data and meta sockets, sends the initial packets, and reads the daemon's feature packet.
-    pub fn meet(&self) -> [TcpStream; 2] {
+    pub fn open_sockets(&self) -> [TcpStream; 2] {
         let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            let (mut data, mut meta) = (self.dial(), self.dial());
+        while begun.elapsed() < TIMEOUT {
+            let (mut data, mut meta) = (self.connect(), self.connect());
             let mut offer = [0; 80];
             let met = data
-                .write_all(&bytes(&Packet::InitialData))
-                .and_then(|()| meta.write_all(&bytes(&Packet::InitialMeta)))
+                .write_all(&encode_initial(&Packet::InitialData))
+                .and_then(|()| meta.write_all(&encode_initial(&Packet::InitialMeta)))
                 .and_then(|()| data.read_exact(&mut offer));
             if met.is_ok() {
                 let (header, length) = Header::decode(&offer).unwrap().unwrap();
@@ -113,26 +117,26 @@ impl Daemon {
     }
 
     /// Completes the handshake as a peer that claims to have the same data.
-    pub fn introduce(&self) -> Peer {
-        let [data, meta] = self.meet();
+    pub fn handshake(&self) -> Peer {
+        let [data, meta] = self.open_sockets();
         let features = Features { protocol_min: PROTOCOL_MIN, feature_flags: 15, protocol_max: PROTOCOL_MAX };
         let mut peer = Peer { data, meta, agreed: Agreed { protocol: PROTOCOL_MAX, features: 15 } };
-        peer.data.write_all(&bytes(&Packet::ConnectionFeatures(features))).unwrap();
+        peer.data.write_all(&encode_initial(&Packet::ConnectionFeatures(features))).unwrap();
         loop {
-            let answer = match peer.hear() {
+            let answer = match peer.receive() {
                 Packet::Sizes(ours) => Packet::Sizes(Sizes { u_size: 0, ..ours }),
                 Packet::State(_) => break,
                 other => other,
             };
-            peer.say(&answer, 0);
+            peer.send(&answer, 0);
         }
         let (role, disk) = (Role::Secondary, DiskState::UpToDate);
         let conn = ConnectionState::WFReportParams;
         let word = StateWord::new(role, Role::Unknown, conn, disk, DiskState::DUnknown);
-        peer.say(&Packet::State(word), 0);
+        peer.send(&Packet::State(word), 0);
         let begun = Instant::now();
         while self.status().connection != ConnectionState::Connected {
-            assert!(begun.elapsed() < PATIENCE, "{:?}", self.status());
+            assert!(begun.elapsed() < TIMEOUT, "{:?}", self.status());
             std::thread::sleep(Duration::from_millis(10));
         }
         peer
@@ -140,7 +144,7 @@ impl Daemon {
 
     /// The resource's status, as drbdsetup would receive it.
     pub fn status(&self) -> ResourceStatus {
-        self.handle.ask(Command::Status).expect("the resource's thread is running")
+        self.handle.request(ThreadCommand::Status).expect("the resource's thread is running")
     }
 
     /// Whether the data area still contains only zeroes.
@@ -160,7 +164,7 @@ pub struct Peer {
 
 impl Peer {
     /// Receives the next packet on the data socket. It must not have a payload.
-    fn hear(&mut self) -> Packet {
+    fn receive(&mut self) -> Packet {
         // Packets sent before the feature negotiation have the short header.
         let mut head = vec![0; 8];
         self.data.read_exact(&mut head).unwrap();
@@ -186,24 +190,24 @@ impl Peer {
     }
 
     /// Sends a packet on the data socket. Errors are ignored, because the daemon may have closed it.
-    pub fn say(&mut self, packet: &Packet, data_bytes: usize) {
+    pub fn send(&mut self, packet: &Packet, data_bytes: usize) {
         let _ = self.data.write_all(&self.packet(packet, data_bytes));
     }
 
     /// Sends a packet on the meta socket, ignoring errors.
-    pub fn say_on_meta(&mut self, packet: &Packet) {
+    pub fn send_on_meta(&mut self, packet: &Packet) {
         let _ = self.meta.write_all(&self.packet(packet, 0));
     }
 
     /// Sends a ping and returns whether the daemon acknowledges it rather than closing the connection.
-    pub fn is_answered(&mut self) -> bool {
-        self.say_on_meta(&Packet::Ping);
-        let mut heard = [0; 16];
+    pub fn answers_ping(&mut self) -> bool {
+        self.send_on_meta(&Packet::Ping);
+        let mut head = [0; 16];
         loop {
-            match self.meta.read_exact(&mut heard) {
+            match self.meta.read_exact(&mut head) {
                 Err(_) => return false,
                 Ok(()) => {
-                    let (header, _) = Header::decode(&heard).unwrap().unwrap();
+                    let (header, _) = Header::decode(&head).unwrap().unwrap();
                     if header.command == Name::PingAck {
                         return true;
                     }
@@ -235,19 +239,19 @@ fn current_disk() -> File {
     file
 }
 
-fn attach(handle: &Handle, file: File) {
+fn attach(handle: &ThreadHandle, file: File) {
     let mut read = |offset: u64, bytes: &mut [u8]| file.read_exact_at(bytes, offset);
     let (place, sizes) = (Placement::Internal, DiskSizes::of_one(DISK_BYTES));
-    let (block, layout) = attach::superblock(&mut read, place, DISK_BYTES, DISK_BYTES).unwrap();
-    let found = attach::found_disk(&mut read, block, place, sizes, &layout, 512, 4096).unwrap();
-    let order = Order::Attach { volume: 0, disk: Box::new(found), options: DiskOptions::default() };
+    let (block, layout) = attach::read_superblock(&mut read, place, DISK_BYTES, DISK_BYTES).unwrap();
+    let found = attach::read_disk_state(&mut read, block, place, sizes, &layout, 512, 4096).unwrap();
+    let command = AdminCommand::Attach { volume: 0, disk: Box::new(found), options: DiskOptions::default() };
     let disk = Some((0, OpenDisk { data: file.into(), meta: None, layout }));
-    let answer = handle.ask(|reply| Command::Order { order, disk, reply });
+    let answer = handle.request(|reply| ThreadCommand::Admin { command, disk, reply });
     assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
 }
 
 /// Encodes a packet as it is sent before the feature negotiation.
-pub fn bytes(packet: &Packet) -> Vec<u8> {
+pub fn encode_initial(packet: &Packet) -> Vec<u8> {
     let mut bytes = Vec::new();
     packet.encode(0, 0, &Agreed::NOTHING, &mut bytes);
     bytes

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueEnum, ValueHint, value_parser};
 use drbd_conf::value::{self, Scale};
-use drbd_engine::admin::Meeting;
+use drbd_engine::admin::ConnectParams;
 
 use super::setup_option::SetupOption;
 use super::verb::{Group, Verb};
-use crate::command_line::{self, is_given, is_yes, mistake};
+use crate::command_line::{self, is_given, is_yes, usage_error_text};
 
 /// A parsed drbdadm command line.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Cli {
     /// `--force`: skip confirmations, or force the state change.
     pub force: bool,
     /// For `connect`: options that apply only to the next handshake.
-    pub meeting: Meeting,
+    pub connect_params: ConnectParams,
     /// For `new-current-uuid`: clear the bitmap, which declares both disks identical.
     pub clear_bitmap: bool,
     /// For `verify`: the first sector to check.
@@ -53,7 +53,7 @@ pub struct Cli {
 }
 
 /// An option that every drbdadm command accepts.
-struct General {
+struct GeneralOption {
     long: &'static str,
     short: Option<char>,
     /// The placeholder for the option's value, or `None` for a flag.
@@ -66,20 +66,25 @@ const fn general(
     short: char,
     value: Option<&'static str>,
     help: &'static str,
-) -> General {
-    General { long, short: Some(short), value, help }
+) -> GeneralOption {
+    GeneralOption { long, short: Some(short), value, help }
 }
 
 /// The option that passes its value on to drbdsetup (`-W`).
 const SETUP_OPTION: &str = "setup-option";
 
 /// The general options, in the order of drbd-utils' help.
-const GENERAL: &[General] = &[
+const GENERAL: &[GeneralOption] = &[
     general("stacked", 'S', None, "Operate on stacked resources"),
     general("dry-run", 'd', None, "Print the calls without running them"),
     general("verbose", 'v', None, "Print each call; for dump, also show inherited options"),
     general("config-file", 'c', Some("FILE"), "Read this configuration instead of /etc/drbd.conf"),
-    general("config-to-test", 't', Some("FILE"), "For dump and sh-nop: also check this file as part of the configuration"),
+    general(
+        "config-to-test",
+        't',
+        Some("FILE"),
+        "For dump and sh-nop: also check this file as part of the configuration",
+    ),
     general("drbdsetup", 's', Some("PATH"), "Accepted and ignored"),
     general("drbdmeta", 'm', Some("PATH"), "Accepted and ignored"),
     general("drbd-proxy-ctl", 'p', Some("PATH"), "Accepted and ignored"),
@@ -93,7 +98,7 @@ const GENERAL: &[General] = &[
         "Pass an option to drbdsetup: -W--c-max-rate=10M, or just --c-max-rate=10M",
     ),
     general("help", 'h', None, "Print help"),
-    General {
+    GeneralOption {
         long: "require-private-config",
         short: None,
         value: None,
@@ -137,7 +142,7 @@ impl Cli {
             dry_run: matches.get_flag("dry-run"),
             verbose: matches.get_flag("verbose"),
             force: is_yes(matches, "force")?,
-            meeting: Meeting {
+            connect_params: ConnectParams {
                 discard_my_data: is_yes(matches, "discard-my-data")?,
                 tentative: is_yes(matches, "tentative")?,
             },
@@ -177,15 +182,15 @@ pub const VERSION: &str = "DRBDADM_API_VERSION=1\nDRBD_KERNEL_VERSION_CODE=0x080
 
 /// A command line split into the subcommand and all other arguments.
 #[derive(Debug, Default)]
-struct Words {
+struct SplitArgs {
     verb: Option<String>,
     others: Vec<OsString>,
 }
 
-impl Words {
+impl SplitArgs {
     /// Extracts the subcommand, and removes `--` and `-W`. A subcommand's options may precede it, as DRBD 8.3
     /// required.
-    fn sort(args: Vec<OsString>) -> Self {
+    fn split(args: Vec<OsString>) -> Self {
         let mut sorted = Self::default();
         let mut args = args.into_iter();
         let mut may_be_value = false;
@@ -223,7 +228,7 @@ impl Words {
 
 /// Finds the general option that `word` names, or the last one in a group of short options. Also returns
 /// whether its value is the next argument.
-fn option_of(word: &str) -> Option<(&'static General, bool)> {
+fn option_of(word: &str) -> Option<(&'static GeneralOption, bool)> {
     if let Some(name) = word.strip_prefix("--") {
         let general = GENERAL.iter().find(|general| general.long.starts_with(name))?;
         return Some((general, general.value.is_some()));
@@ -241,10 +246,10 @@ fn option_of(word: &str) -> Option<(&'static General, bool)> {
 /// Parses the arguments that follow the program name.
 pub fn parse(args: Vec<OsString>) -> Parsed {
     let refused = |text: String| Parsed::Exit { text, status: super::EXIT_USAGE };
-    let mut words = Words::sort(args);
+    let mut words = SplitArgs::split(args);
     let is_help = words.verb.as_deref() == Some("help");
     if is_help {
-        words = Words::sort(words.others);
+        words = SplitArgs::split(words.others);
     }
     let Some(word) = &words.verb else {
         let matches = general_command("drbdadm").try_get_matches_from(words.others);
@@ -256,7 +261,7 @@ pub fn parse(args: Vec<OsString>) -> Parsed {
                 Parsed::Exit { text: overview(), status: 0 }
             }
             Ok(_) => refused(format!("{}\nNo command specified\n", overview())),
-            Err(error) => refused(format!("drbdadm: {}\ntry 'drbdadm help'\n", mistake(&error))),
+            Err(error) => refused(format!("drbdadm: {}\ntry 'drbdadm help'\n", usage_error_text(&error))),
         };
     };
     let Ok(verb) = Verb::from_str(word, false) else {
@@ -280,7 +285,7 @@ pub fn parse(args: Vec<OsString>) -> Parsed {
             Ok(cli) => Parsed::Run(Box::new(cli)),
             Err(why) => wrong(why),
         },
-        Err(error) => wrong(mistake(&error)),
+        Err(error) => wrong(usage_error_text(&error)),
     }
 }
 
@@ -328,7 +333,7 @@ fn usage(words: &str) -> String {
 /// The output of `drbdadm help`.
 fn overview() -> String {
     let mut text = usage("COMMAND") + "\nCOMMANDS:\n";
-    for verb in Verb::value_variants().iter().filter(|verb| verb.group() == Group::Everybody) {
+    for verb in Verb::value_variants().iter().filter(|verb| verb.group() == Group::General) {
         text += &format!("  {:<22}{}\n", verb.word(), verb.help());
     }
     text + "\n'drbdadm help COMMAND' has the options of a command.\n"
@@ -400,12 +405,12 @@ mod tests {
             assert!(cli.force && cli.verb == Verb::Primary && cli.resources == ["all"], "{line}");
         }
         assert!(!cli("primary --force=no all").force);
-        assert!(cli("-- --discard-my-data connect r0").meeting.discard_my_data);
-        assert!(cli("connect --discard-my-data r0").meeting.discard_my_data);
+        assert!(cli("-- --discard-my-data connect r0").connect_params.discard_my_data);
+        assert!(cli("connect --discard-my-data r0").connect_params.discard_my_data);
     }
 
     #[test]
-    fn options_may_stand_before_the_command_and_be_cut_short() {
+    fn options_may_precede_the_command_and_be_abbreviated() {
         for line in
             ["-dc up up r0", "--config-f up --dry up r0", "up r0 -d --config-file=up", "-cup -d up r0"]
         {
@@ -422,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_end_with_1_and_say_what_would_be_right() {
+    fn usage_errors_exit_with_1_and_give_a_hint() {
         for (line, expected) in [
             ("primry r0", "drbdadm: Unknown command 'primry'\nDid you mean 'primary'?\n"),
             ("frobnicate", "drbdadm: Unknown command 'frobnicate'\ntry 'drbdadm help'\n"),
@@ -443,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn help_has_what_the_completions_of_the_original_read() {
+    fn help_has_the_format_that_upstream_completions_parse() {
         for line in ["help", "--help", "-h", "help up", "up --help", "-V", "up -V"] {
             assert!(matches!(parsed(line), Parsed::Exit { status: 0, .. }), "{line}");
         }

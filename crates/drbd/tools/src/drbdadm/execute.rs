@@ -18,12 +18,12 @@ use super::cli::Cli;
 use super::hint;
 use super::plan::Plan;
 use super::setup_option::SetupOption;
-use super::step::{Bounds, Ends, Step, VolumeRef};
+use super::step::{Endpoints, Step, VerifyRange, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
 use crate::meta_disk::{self, EXIT_DEVICE, MetaDisk, NewMetaData, generations};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
-use crate::session::{Session, SessionError, sync_command};
+use crate::session::{Session, SessionError, minor_command};
 use crate::status_text::{self, Style};
 use crate::{status_json, status_shell};
 
@@ -43,7 +43,7 @@ pub struct Executor<'a> {
     session: Option<Session>,
     is_session_tried: bool,
     /// The global `udev-always-use-vnr` option: by-res symlinks always include the volume number.
-    always_uses_numbers: bool,
+    always_use_volume_number: bool,
     /// If set, printed calls are collected here instead of going to stdout.
     calls: Option<&'a mut String>,
 }
@@ -51,7 +51,14 @@ pub struct Executor<'a> {
 impl<'a> Executor<'a> {
     /// Creates an executor that has not connected to the daemon yet.
     pub fn new(cli: &'a Cli, node: &'a str) -> Self {
-        Self { cli, node, session: None, is_session_tried: false, always_uses_numbers: false, calls: None }
+        Self {
+            cli,
+            node,
+            session: None,
+            is_session_tried: false,
+            always_use_volume_number: false,
+            calls: None,
+        }
     }
 
     /// Creates an executor that appends the calls it prints to `calls`.
@@ -69,7 +76,7 @@ impl<'a> Executor<'a> {
 
     /// Executes the plan for the selected resources and returns the exit status.
     pub fn run(&mut self, plan: &Plan<'_>, selected: &[Selected<'_>]) -> Result<u8, u8> {
-        self.always_uses_numbers = plan.always_uses_numbers();
+        self.always_use_volume_number = plan.always_use_volume_number();
         if self.cli.verb == Verb::Up || self.cli.verb.is_adjust() {
             return self.run_stages(plan, selected);
         }
@@ -98,7 +105,7 @@ impl<'a> Executor<'a> {
     }
 
     /// The daemon's status of `resource`, or `None` if it is not up. Starts the daemon if necessary.
-    fn present(&mut self, resource: &str) -> Result<Option<ResourceStatus>, u8> {
+    fn current_status(&mut self, resource: &str) -> Result<Option<ResourceStatus>, u8> {
         let outcome = self.session(true).and_then(|session| match session {
             Some(session) => session.status(Some(resource)),
             None => Ok(Vec::new()),
@@ -145,7 +152,7 @@ impl<'a> Executor<'a> {
         let status = self.execute(step).unwrap_or_else(|error| report(&error));
         if status != 0 {
             eprintln!("Command '{line}' terminated with exit code {status}");
-            hint::give(step, status);
+            hint::print(step, status);
         }
         status
     }
@@ -168,7 +175,7 @@ impl<'a> Executor<'a> {
             Step::CheckResize(of, setup) => self.check_resize(step, *of, setup),
             _ => {
                 self.warn_about_options_without_effect(step);
-                let command = command(step, self.node, self.always_uses_numbers);
+                let command = command(step, self.node, self.always_use_volume_number);
                 self.command(step, &command)
             }
         }
@@ -177,7 +184,7 @@ impl<'a> Executor<'a> {
     fn command(&mut self, step: &Step<'_>, command: &Command) -> Result<u8, SessionError> {
         let may_start = matches!(step, Step::NewResource(_) | Step::Attach(_) | Step::Connect(..));
         let Some(session) = self.session(may_start)? else {
-            return Ok(if matches!(step, Step::Down(_)) { 0 } else { not_there(step) });
+            return Ok(if matches!(step, Step::Down(_)) { 0 } else { not_configured(step) });
         };
         match session.command(command)? {
             Ok(warnings) => {
@@ -270,7 +277,7 @@ impl<'a> Executor<'a> {
                 print!("{}", status_shell::shell_unconfigured(of.minor()));
                 Ok(0)
             }
-            _ => Ok(not_there(&Step::Secondary(of))),
+            _ => Ok(not_configured(&Step::Secondary(of))),
         }
     }
 
@@ -330,7 +337,7 @@ impl<'a> Executor<'a> {
         }
         let data = of.separate_data();
         let opened = MetaDisk::open(Path::new(of.meta_disk()), of.placement(), data.as_deref());
-        let opened = opened.map(|disk| disk.of_minor(Some(of.minor())));
+        let opened = opened.map(|disk| disk.with_minor(Some(of.minor())));
         Ok(opened.and_then(|disk| act(&disk)).map_or_else(|failed| failed.status, |()| 0))
     }
 }
@@ -351,7 +358,7 @@ pub fn no_connection() -> u8 {
 }
 
 /// Prints the error for a minor or resource that is not configured, and returns the exit status.
-fn not_there(step: &Step<'_>) -> u8 {
+fn not_configured(step: &Step<'_>) -> u8 {
     let object = step.object();
     let code = if object.parse::<u32>().is_ok() { MINOR_INVALID } else { RESOURCE_NOT_KNOWN };
     let detail = if code == MINOR_INVALID { "unknown minor" } else { "unknown resource" };
@@ -391,7 +398,7 @@ fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
             options: effective::disk_options(&of.volume.disk_options),
         },
         Step::Connect(ends, meeting) => {
-            let [local, peer] = [ends.us, ends.peer].map(|host| {
+            let [local, peer] = [ends.local, ends.peer].map(|host| {
                 let address = host.address.as_ref().expect("the parser requires an address for every host");
                 address.to_socket_addr()
             });
@@ -400,22 +407,22 @@ fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
                 local,
                 peer,
                 options: effective::net_options(&ends.resource.sections.net, node),
-                meeting: *meeting,
+                params: *meeting,
             }
         }
         Step::ResourceOptions(resource) => Command::ResourceOptions {
             resource: name(resource),
             options: effective::resource_options(&resource.sections.options),
         },
-        Step::Gone(_, minor, "detach") => Command::Detach { minor: *minor, force: false },
-        Step::Gone(_, minor, _) => Command::DelMinor { minor: *minor },
-        Step::Leave(resource, _) => Command::Disconnect { resource: name(resource), force: false },
+        Step::RemoveMinor(_, minor, "detach") => Command::Detach { minor: *minor, force: false },
+        Step::RemoveMinor(_, minor, _) => Command::DelMinor { minor: *minor },
+        Step::DisconnectOld(resource, _) => Command::Disconnect { resource: name(resource), force: false },
         Step::NetOptions(ends) => Command::NetOptions {
             resource: name(ends.resource),
             options: effective::net_options(&ends.resource.sections.net, node),
         },
-        Step::Sync(of, verb) => sync_command(verb, of.minor()),
-        Step::Verify(of, Bounds { start_sector, stop_sector }) => {
+        Step::Sync(of, verb) => minor_command(verb, of.minor()),
+        Step::Verify(of, VerifyRange { start_sector, stop_sector }) => {
             Command::Verify { minor: of.minor(), start_sector: *start_sector, stop_sector: *stop_sector }
         }
         Step::NewCurrentUuid(of, clear_bitmap) => {
@@ -426,7 +433,7 @@ fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
         Step::Primary(of, force) => Command::Primary { minor: of.minor(), force: *force },
         Step::Secondary(of) => Command::Secondary { minor: of.minor() },
         Step::Down(resource) => Command::Down { resource: name(resource) },
-        Step::ChangeNet(Ends { resource, .. }, _)
+        Step::ChangeNet(Endpoints { resource, .. }, _)
         | Step::ChangeResource(resource, _)
         | Step::Status(resource) => Command::Status { resource: Some(name(resource)) },
         Step::State(of, _)

@@ -17,7 +17,7 @@ use control::run_directory;
 use drbd_conf::model::{Config, Host};
 
 /// How long a handler may run if `cmd-timeout-long` is not set.
-const PATIENCE_DEFAULT_S: u32 = 600;
+const TIMEOUT_DEFAULT_S: u32 = 600;
 
 /// Longest interval between checks whether a handler has exited.
 const POLL_MAX: Duration = Duration::from_millis(100);
@@ -60,11 +60,11 @@ fn run_one(cli: &Cli, config: &Config, plan: &Plan<'_>, selected: Selected<'_>, 
     if cli.dry_run {
         return 0;
     }
-    let patience = config.global.command_timeouts_s[2].unwrap_or(PATIENCE_DEFAULT_S);
-    match run_bounded(&mut command, Duration::from_secs(u64::from(patience))) {
+    let timeout = config.global.command_timeouts_s[2].unwrap_or(TIMEOUT_DEFAULT_S);
+    match run_with_timeout(&mut command, Duration::from_secs(u64::from(timeout))) {
         Ok(Some(status)) => status,
         Ok(None) => {
-            eprintln!("Command '{}' did not terminate within {patience} seconds", setting.value);
+            eprintln!("Command '{}' did not terminate within {timeout} seconds", setting.value);
             EXIT_EXECUTION
         }
         Err(error) => {
@@ -110,9 +110,9 @@ fn variables(
 /// The peer's host section. If there are several, selects the one whose address the daemon passed in the
 /// environment.
 fn peer<'c>(plan: &Plan<'c>, selected: Selected<'c>) -> Option<&'c Host> {
-    let told = || (std::env::var("DRBD_PEER_AF").ok(), std::env::var("DRBD_PEER_ADDRESS").ok());
+    let from_environment = || (std::env::var("DRBD_PEER_AF").ok(), std::env::var("DRBD_PEER_ADDRESS").ok());
     plan.peer_of(selected.resource).or_else(|| {
-        let (Some(family), Some(address)) = told() else { return None };
+        let (Some(family), Some(address)) = from_environment() else { return None };
         selected
             .resource
             .hosts
@@ -131,7 +131,7 @@ fn config_path(path: &Path) -> PathBuf {
 }
 
 /// Runs a command and returns its exit status, or `None` if it was killed after `timeout`.
-fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u8>> {
+fn run_with_timeout(command: &mut Command, timeout: Duration) -> io::Result<Option<u8>> {
     // SAFETY: one system call, and no memory is touched between fork and exec.
     unsafe {
         command.pre_exec(|| {
@@ -141,7 +141,7 @@ fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u
         });
     }
     let mut child = command.spawn()?;
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut pause = Duration::from_millis(1);
     loop {
         if let Some(status) = child.try_wait()? {
@@ -150,7 +150,7 @@ fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u
             ));
         }
         if Instant::now() >= deadline {
-            end(&mut child);
+            kill(&mut child);
             return Ok(None);
         }
         std::thread::sleep(pause);
@@ -158,14 +158,14 @@ fn run_bounded(command: &mut Command, patience: Duration) -> io::Result<Option<u
     }
 }
 
-fn end(child: &mut Child) {
+fn kill(child: &mut Child) {
     // The child may have exited in the meantime.
     let _ = child.kill();
     let _ = child.wait();
 }
 
 /// The path of the symlink that records which configuration file defines a minor or a resource.
-fn registered(subject: &str) -> PathBuf {
+fn registry_link(subject: &str) -> PathBuf {
     run_directory().join(format!("drbd/drbd-{subject}.conf"))
 }
 
@@ -176,7 +176,7 @@ pub fn register(plan: &Plan<'_>, selected: &[Selected<'_>], path: &Path) {
     for &one in selected {
         let name = &one.resource.name.text;
         let minors = plan.all_volumes(one.resource).into_iter().map(|of| format!("minor-{}", of.minor()));
-        for link in minors.chain([format!("resource-{name}")]).map(|subject| registered(&subject)) {
+        for link in minors.chain([format!("resource-{name}")]).map(|subject| registry_link(&subject)) {
             if std::fs::read_link(&link).is_ok_and(|present| present == path) {
                 continue;
             }
@@ -193,5 +193,5 @@ pub fn registered_config(word: &str) -> Option<PathBuf> {
     if subject.contains("..") || word.contains('/') {
         return None;
     }
-    std::fs::read_link(registered(&subject)).ok().filter(|path| path.exists())
+    std::fs::read_link(registry_link(&subject)).ok().filter(|path| path.exists())
 }

@@ -5,15 +5,15 @@ use std::io::IsTerminal;
 use super::step::Step;
 
 /// Prints a hint for a step that failed with `status`, if there is one and stderr is a terminal.
-pub fn give(step: &Step<'_>, status: u8) {
+pub fn print(step: &Step<'_>, status: u8) {
     if std::io::stderr().is_terminal()
-        && let Some(hint) = of(step, status)
+        && let Some(hint) = hint_for(step, status)
     {
         eprintln!("  = help: {hint}");
     }
 }
 
-fn of(step: &Step<'_>, status: u8) -> Option<String> {
+fn hint_for(step: &Step<'_>, status: u8) -> Option<String> {
     let name = &step.resource().name.text;
     Some(match (step, status) {
         (Step::Meta(_, "apply-al", _), 1) => {
@@ -45,12 +45,12 @@ fn of(step: &Step<'_>, status: u8) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::of;
+    use super::hint_for;
     use crate::drbdadm::step::{Step, VolumeRef};
     use drbd_conf::load;
 
     #[test]
-    fn the_first_steps_of_a_new_user_have_their_hints() {
+    fn common_beginner_errors_have_hints() {
         let path = format!("{}/tests/conf/tutorial.conf", env!("CARGO_MANIFEST_DIR"));
         let config = load(path.as_ref()).unwrap();
         let resource = &config.resources[0];
@@ -62,7 +62,7 @@ mod tests {
             (Step::Secondary(of_volume), 11, Some("/dev/drbd0")),
             (Step::Primary(of_volume, false), 11, None),
         ] {
-            let hint = of(&step, status);
+            let hint = hint_for(&step, status);
             assert_eq!(hint.is_some(), expected.is_some(), "{hint:?}");
             assert!(hint.unwrap_or_default().contains(expected.unwrap_or_default()));
         }

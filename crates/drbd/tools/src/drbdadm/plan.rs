@@ -1,11 +1,11 @@
 //! Translates a drbdadm command into drbdsetup and drbdmeta steps.
 
-use drbd_conf::model::{Config, Host, Place, Resource};
-use drbd_engine::admin::Meeting;
+use drbd_conf::model::{Config, Host, HostSelector, Resource};
+use drbd_engine::admin::ConnectParams;
 
 use super::cli::Cli;
 use super::setup_option::SetupOption;
-use super::step::{Bounds, Ends, Step, VolumeRef};
+use super::step::{Endpoints, Step, VerifyRange, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
 
@@ -13,8 +13,8 @@ use super::{EXIT_CONFIGURATION, Selected};
 pub struct Plan<'c> {
     pub(super) verb: Verb,
     force: bool,
-    pub(super) meeting: Meeting,
-    bounds: Bounds,
+    pub(super) connect_params: ConnectParams,
+    bounds: VerifyRange,
     clear_bitmap: bool,
     setup: &'c [SetupOption],
     generations: Option<&'c str>,
@@ -29,8 +29,8 @@ impl<'c> Plan<'c> {
         Self {
             verb: cli.verb,
             force: cli.force,
-            meeting: cli.meeting,
-            bounds: Bounds { start_sector: cli.start, stop_sector: cli.stop },
+            connect_params: cli.connect_params,
+            bounds: VerifyRange { start_sector: cli.start, stop_sector: cli.stop },
             clear_bitmap: cli.clear_bitmap,
             setup: &cli.setup,
             generations: cli.generations(),
@@ -56,14 +56,14 @@ impl<'c> Plan<'c> {
     }
 
     /// Whether `udev-always-use-vnr` is set, so that by-res symlinks always include the volume number.
-    pub fn always_uses_numbers(&self) -> bool {
+    pub fn always_use_volume_number(&self) -> bool {
         self.config.global.udev_always_use_vnr
     }
 
     /// The name of the lower resource, if `resource` is stacked on this node.
     pub fn lower(&self, resource: &Resource) -> Option<String> {
-        match &resource.host(self.node)?.place {
-            Place::StackedOn(lower) => Some(lower.text.clone()),
+        match &resource.host(self.node)?.selector {
+            HostSelector::StackedOn(lower) => Some(lower.text.clone()),
             _ => None,
         }
     }
@@ -84,9 +84,9 @@ impl<'c> Plan<'c> {
         resource.peer_of(self.node, self.peer)
     }
 
-    pub(super) fn ends(&self, resource: &'c Resource) -> Result<Ends<'c>, u8> {
+    pub(super) fn endpoints(&self, resource: &'c Resource) -> Result<Endpoints<'c>, u8> {
         match (resource.host(self.node), self.peer_of(resource)) {
-            (Some(us), Some(peer)) => Ok(Ends { resource, us, peer }),
+            (Some(local), Some(peer)) => Ok(Endpoints { resource, local, peer }),
             _ => {
                 let name = &resource.name.text;
                 match resource.hosts.len() {
@@ -108,7 +108,7 @@ impl<'c> Plan<'c> {
         let each = |step: &dyn Fn(VolumeRef<'c>) -> Step<'c>| volumes.iter().map(|&of| step(of)).collect();
         Ok(match self.verb {
             Verb::DiskOptions => each(&|of| Step::ChangeDisk(of, self.setup)),
-            Verb::NetOptions => vec![Step::ChangeNet(self.ends(resource)?, self.setup)],
+            Verb::NetOptions => vec![Step::ChangeNet(self.endpoints(resource)?, self.setup)],
             Verb::ResourceOptions => vec![Step::ChangeResource(resource, self.setup)],
             Verb::NewResource => vec![Step::NewResource(resource)],
             Verb::NewMinor => each(&Step::NewMinor),
@@ -133,8 +133,8 @@ impl<'c> Plan<'c> {
             Verb::ShBPri => each(&|of| Step::Primary(of, false)),
             Verb::Down => vec![Step::Down(resource)],
             Verb::Status => vec![Step::Status(resource)],
-            Verb::Connect => vec![Step::Connect(self.ends(resource)?, self.meeting)],
-            Verb::Disconnect => vec![Step::Disconnect(self.ends(resource)?, self.force)],
+            Verb::Connect => vec![Step::Connect(self.endpoints(resource)?, self.connect_params)],
+            Verb::Disconnect => vec![Step::Disconnect(self.endpoints(resource)?, self.force)],
             Verb::Attach => volumes.iter().flat_map(|&of| attach_steps(of)).collect(),
             Verb::Detach => each(&|of| Step::Detach(of, self.force)),
             Verb::Primary => each(&|of| Step::Primary(of, self.force)),

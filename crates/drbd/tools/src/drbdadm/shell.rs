@@ -17,7 +17,7 @@ const MINOR_COUNT_DEFAULT: usize = 32;
 const MINOR_COUNT_MAX: usize = 255;
 
 /// The output of an `sh-*` command that covers the whole configuration, or `None` for other commands.
-pub fn about_all(cli: &Cli, config: &Config, node: &str) -> Option<String> {
+pub fn global_output(cli: &Cli, config: &Config, node: &str) -> Option<String> {
     let ours =
         config.resources.iter().filter(|r| r.host(node).is_some() && r.is_stacked(node) == cli.stacked);
     Some(match cli.verb {
@@ -40,13 +40,13 @@ pub fn about_all(cli: &Cli, config: &Config, node: &str) -> Option<String> {
 }
 
 /// The output of an `sh-*` command for one resource or volume, or `None` for other commands.
-pub fn about_one(verb: Verb, plan: &Plan<'_>, selected: Selected<'_>) -> Option<String> {
+pub fn resource_output(verb: Verb, plan: &Plan<'_>, selected: Selected<'_>) -> Option<String> {
     if verb == Verb::ShResource {
         return Some(format!("{}\n", selected.resource.name.text));
     }
     let of_volume: &dyn Fn(VolumeRef<'_>) -> String = match verb {
         Verb::ShDev => &|of| of.device(),
-        Verb::ShUdev => &|of| udev(of, plan.always_uses_numbers()),
+        Verb::ShUdev => &|of| udev(of, plan.always_use_volume_number()),
         Verb::ShMinor => &|of| of.minor().to_string(),
         Verb::ShLlDev => &|of| of.disk().to_owned(),
         Verb::ShMdDev => &|of| of.meta_disk().to_owned(),

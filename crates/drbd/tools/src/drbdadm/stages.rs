@@ -49,7 +49,7 @@ impl<'c> Stages<'c> {
     pub fn skip_disk(&mut self) {
         self.disk_prerequisites.clear();
         self.disk.clear();
-        self.prerequisites.retain(|step| !matches!(step, Step::Gone(..)));
+        self.prerequisites.retain(|step| !matches!(step, Step::RemoveMinor(..)));
     }
 
     /// Drops the steps that change connections (`--skip-net`).
@@ -78,7 +78,7 @@ impl<'c> Stages<'c> {
             }
         }
         if present.is_none_or(|p| p.connection == ConnectionState::StandAlone) {
-            self.net.push(Step::Connect(plan.ends(selected.resource)?, plan.meeting));
+            self.net.push(Step::Connect(plan.endpoints(selected.resource)?, plan.connect_params));
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ impl<'c> Stages<'c> {
             for of in plan.volumes(selected) {
                 self.add_volume(of);
             }
-            self.net.push(Step::Connect(plan.ends(resource)?, plan.meeting));
+            self.net.push(Step::Connect(plan.endpoints(resource)?, plan.connect_params));
             return Ok(());
         };
         if running.options != effective::resource_options(&resource.sections.options) {
@@ -127,9 +127,9 @@ impl<'c> Stages<'c> {
 
     fn remove_minor(&mut self, selected: Selected<'c>, minor: &ConfiguredMinor) {
         if minor.disk.is_some() {
-            self.prerequisites.push(Step::Gone(selected.resource, minor.minor, "detach"));
+            self.prerequisites.push(Step::RemoveMinor(selected.resource, minor.minor, "detach"));
         }
-        self.prerequisites.push(Step::Gone(selected.resource, minor.minor, "del-minor"));
+        self.prerequisites.push(Step::RemoveMinor(selected.resource, minor.minor, "del-minor"));
     }
 
     /// Adds the steps that bring an existing minor's disk in line with the configuration.
@@ -153,15 +153,16 @@ impl<'c> Stages<'c> {
         selected: Selected<'c>,
         running: Option<&ConfiguredConnection>,
     ) -> Result<(), u8> {
-        let ends = plan.ends(selected.resource)?;
+        let ends = plan.endpoints(selected.resource)?;
         let Some(running) = running else {
-            self.net.push(Step::Connect(ends, plan.meeting));
+            self.net.push(Step::Connect(ends, plan.connect_params));
             return Ok(());
         };
-        let addresses = [ends.us, ends.peer].map(|host| host.address.as_ref().map(|a| a.to_socket_addr()));
+        let addresses = [ends.local, ends.peer].map(|host| host.address.as_ref().map(|a| a.to_socket_addr()));
         if addresses != [Some(running.local), Some(running.peer)] {
-            self.net_prerequisites.push(Step::Leave(selected.resource, [running.local, running.peer]));
-            self.net.push(Step::Connect(ends, plan.meeting));
+            self.net_prerequisites
+                .push(Step::DisconnectOld(selected.resource, [running.local, running.peer]));
+            self.net.push(Step::Connect(ends, plan.connect_params));
         } else if running.options != effective::net_options(&selected.resource.sections.net, plan.node) {
             self.net.push(Step::NetOptions(ends));
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use drbd_conf::effective;
 use drbd_conf::model::{Host, MetaDisk, Resource, Setting, Volume};
-use drbd_engine::admin::Meeting;
+use drbd_engine::admin::ConnectParams;
 
 use super::setup_option::{SetupOption, shown_value};
 use drbd_format::meta::Placement;
@@ -95,17 +95,17 @@ impl<'c> VolumeRef<'c> {
 
 /// The local and the peer's host section of a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Ends<'c> {
+pub struct Endpoints<'c> {
     pub resource: &'c Resource,
     /// This host's section.
-    pub us: &'c Host,
+    pub local: &'c Host,
     /// The peer's host section.
     pub peer: &'c Host,
 }
 
-impl Ends<'_> {
+impl Endpoints<'_> {
     fn words(&self) -> [String; 2] {
-        [self.us, self.peer].map(|host| {
+        [self.local, self.peer].map(|host| {
             host.address
                 .as_ref()
                 .map_or_else(String::new, |address| format!("{}:{address}", address.family()))
@@ -115,7 +115,7 @@ impl Ends<'_> {
 
 /// The optional sector range of an online verify.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct VerifyRange {
     pub start_sector: Option<u64>,
     /// The sector at which to stop.
     pub stop_sector: Option<u64>,
@@ -132,22 +132,22 @@ pub enum Step<'c> {
     /// Applies the command line's disk options on top of the running ones.
     ChangeDisk(VolumeRef<'c>, &'c [SetupOption]),
     /// Applies the command line's network options on top of the running ones.
-    ChangeNet(Ends<'c>, &'c [SetupOption]),
+    ChangeNet(Endpoints<'c>, &'c [SetupOption]),
     /// Applies the command line's resource options on top of the running ones.
     ChangeResource(&'c Resource, &'c [SetupOption]),
     /// Connects, with options that apply only to the next handshake.
-    Connect(Ends<'c>, Meeting),
+    Connect(Endpoints<'c>, ConnectParams),
     /// Resets the resource options to those in the configuration.
     ResourceOptions(&'c Resource),
     /// Runs `detach` or `del-minor` on a minor that is no longer in the configuration.
-    Gone(&'c Resource, u32, &'static str),
+    RemoveMinor(&'c Resource, u32, &'static str),
     /// Disconnects a connection whose addresses are no longer the configured ones. Holds the old local and
     /// peer address.
-    Leave(&'c Resource, [SocketAddr; 2]),
+    DisconnectOld(&'c Resource, [SocketAddr; 2]),
     /// Resets the network options to those in the configuration.
-    NetOptions(Ends<'c>),
+    NetOptions(Endpoints<'c>),
     /// Disconnects. The flag is `--force`, which skips asking the peer.
-    Disconnect(Ends<'c>, bool),
+    Disconnect(Endpoints<'c>, bool),
     /// Detaches. The flag is `--force`, which does not wait for the disk.
     Detach(VolumeRef<'c>, bool),
     /// Promotes. The flag is `--force`, which allows it without UpToDate data.
@@ -160,7 +160,7 @@ pub enum Step<'c> {
     /// A drbdsetup command that takes only a minor, such as `pause-sync`, `outdate` or `invalidate`.
     Sync(VolumeRef<'c>, &'static str),
     /// Starts an online verify of the given range.
-    Verify(VolumeRef<'c>, Bounds),
+    Verify(VolumeRef<'c>, VerifyRange),
     /// Resizes, with the options from the command line.
     Resize(VolumeRef<'c>, &'c [SetupOption]),
     /// Resizes an attached volume, or moves the meta-data of a detached one.
@@ -184,8 +184,8 @@ impl<'c> Step<'c> {
             | Self::Down(resource)
             | Self::Status(resource)
             | Self::ResourceOptions(resource)
-            | Self::Gone(resource, ..)
-            | Self::Leave(resource, _)
+            | Self::RemoveMinor(resource, ..)
+            | Self::DisconnectOld(resource, _)
             | Self::ChangeResource(resource, _) => resource,
             Self::Connect(ends, _)
             | Self::NetOptions(ends)
@@ -218,9 +218,9 @@ impl<'c> Step<'c> {
             | Self::Down(resource)
             | Self::Status(resource)
             | Self::ResourceOptions(resource)
-            | Self::Leave(resource, _)
+            | Self::DisconnectOld(resource, _)
             | Self::ChangeResource(resource, _) => resource.name.text.clone(),
-            Self::Gone(_, minor, _) => minor.to_string(),
+            Self::RemoveMinor(_, minor, _) => minor.to_string(),
             Self::Connect(ends, _)
             | Self::NetOptions(ends)
             | Self::ChangeNet(ends, _)
@@ -260,118 +260,118 @@ impl<'c> Step<'c> {
     pub fn line(&self, node: &str) -> String {
         let program = if self.is_for_drbdmeta() { "drbdmeta" } else { "drbdsetup-84" };
         let mut words = vec![program.to_owned()];
-        let mut say = |parts: &[&str]| words.extend(parts.iter().map(|&part| part.to_owned()));
+        let mut push = |parts: &[&str]| words.extend(parts.iter().map(|&part| part.to_owned()));
         let option_words = |settings: &[Setting]| -> Vec<String> {
             settings.iter().map(|setting| option_word(setting, node)).collect()
         };
         match self {
             Self::NewResource(resource) => {
-                say(&["new-resource", &resource.name.text]);
+                push(&["new-resource", &resource.name.text]);
                 words.extend(option_words(&resource.sections.options));
             }
             Self::NewMinor(of) => {
                 let (minor, volume) = (of.minor().to_string(), of.volume.number.to_string());
-                say(&["new-minor", &of.resource.name.text, &minor, &volume]);
+                push(&["new-minor", &of.resource.name.text, &minor, &volume]);
             }
             Self::Attach(of) => {
                 let minor = of.minor().to_string();
-                say(&["attach", &minor, of.disk(), of.meta_disk(), &of.index_word("flexible")]);
+                push(&["attach", &minor, of.disk(), of.meta_disk(), &of.index_word("flexible")]);
                 words.extend(option_words(&of.volume.disk_options));
             }
             Self::DiskOptions(of) => {
-                say(&["disk-options", &of.minor().to_string(), "--set-defaults"]);
+                push(&["disk-options", &of.minor().to_string(), "--set-defaults"]);
                 words.extend(option_words(&of.volume.disk_options));
             }
             Self::ChangeDisk(of, setup) => {
-                say(&["disk-options", &of.minor().to_string()]);
+                push(&["disk-options", &of.minor().to_string()]);
                 words.extend(setup.iter().map(SetupOption::word));
             }
             Self::ChangeNet(ends, setup) => {
-                say(&["net-options"]);
+                push(&["net-options"]);
                 words.extend(ends.words());
                 words.extend(setup.iter().map(SetupOption::word));
             }
             Self::ChangeResource(resource, setup) => {
-                say(&["resource-options", &resource.name.text]);
+                push(&["resource-options", &resource.name.text]);
                 words.extend(setup.iter().map(SetupOption::word));
             }
             Self::ResourceOptions(resource) => {
-                say(&["resource-options", &resource.name.text, "--set-defaults"]);
+                push(&["resource-options", &resource.name.text, "--set-defaults"]);
                 words.extend(option_words(&resource.sections.options));
             }
-            Self::Gone(_, minor, verb) => say(&[verb, &minor.to_string()]),
-            Self::Leave(_, addresses) => {
-                say(&["disconnect"]);
+            Self::RemoveMinor(_, minor, verb) => push(&[verb, &minor.to_string()]),
+            Self::DisconnectOld(_, addresses) => {
+                push(&["disconnect"]);
                 let family = |address: &SocketAddr| if address.is_ipv4() { "ipv4" } else { "ipv6" };
                 words.extend(addresses.iter().map(|address| format!("{}:{address}", family(address))));
             }
-            Self::Connect(ends, meeting) => {
-                say(&["connect", &ends.resource.name.text]);
+            Self::Connect(ends, connect_params) => {
+                push(&["connect", &ends.resource.name.text]);
                 words.extend(ends.words());
                 words.extend(option_words(&ends.resource.sections.net));
-                words.extend(meeting.tentative.then(|| "--tentative".to_owned()));
-                words.extend(meeting.discard_my_data.then(|| "--discard-my-data".to_owned()));
+                words.extend(connect_params.tentative.then(|| "--tentative".to_owned()));
+                words.extend(connect_params.discard_my_data.then(|| "--discard-my-data".to_owned()));
             }
             Self::NetOptions(ends) => {
-                say(&["net-options"]);
+                push(&["net-options"]);
                 words.extend(ends.words());
                 words.push("--set-defaults".into());
                 words.extend(option_words(&ends.resource.sections.net));
             }
             Self::Disconnect(ends, force) => {
-                say(&["disconnect"]);
+                push(&["disconnect"]);
                 words.extend(ends.words());
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::Detach(of, force) => {
-                say(&["detach", &of.minor().to_string()]);
+                push(&["detach", &of.minor().to_string()]);
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::Primary(of, force) => {
-                say(&["primary", &of.minor().to_string()]);
+                push(&["primary", &of.minor().to_string()]);
                 words.extend(force.then(|| "--force".to_owned()));
             }
-            Self::Secondary(of) => say(&["secondary", &of.minor().to_string()]),
-            Self::Down(resource) => say(&["down", &resource.name.text]),
-            Self::Status(resource) => say(&["status", &resource.name.text]),
+            Self::Secondary(of) => push(&["secondary", &of.minor().to_string()]),
+            Self::Down(resource) => push(&["down", &resource.name.text]),
+            Self::Status(resource) => push(&["status", &resource.name.text]),
             Self::Verify(of, bounds) => {
-                say(&["verify", &of.minor().to_string()]);
+                push(&["verify", &of.minor().to_string()]);
                 let bounds = [("start", bounds.start_sector), ("stop", bounds.stop_sector)];
                 words.extend(bounds.iter().filter_map(|(name, at)| Some(format!("--{name}={}", (*at)?))));
             }
             Self::Resize(of, setup) | Self::CheckResize(of, setup) => {
-                say(&["resize", &of.minor().to_string()]);
+                push(&["resize", &of.minor().to_string()]);
                 words.extend(option_words(of.configured_size()));
                 words.extend(setup.iter().map(SetupOption::word));
             }
             Self::NewCurrentUuid(of, clear_bitmap) => {
-                say(&["new-current-uuid", &of.minor().to_string()]);
+                push(&["new-current-uuid", &of.minor().to_string()]);
                 words.extend(clear_bitmap.then(|| "--clear-bitmap".to_owned()));
             }
-            Self::State(of, verb) | Self::Sync(of, verb) => say(&[verb, &of.minor().to_string()]),
+            Self::State(of, verb) | Self::Sync(of, verb) => push(&[verb, &of.minor().to_string()]),
             Self::WaitConnect(of) => {
-                say(&["wait-connect", &of.minor().to_string()]);
+                push(&["wait-connect", &of.minor().to_string()]);
                 if let Some(seconds) = of.stacked_timeout_s() {
-                    say(&["--wfc-timeout", &seconds.to_string()]);
+                    push(&["--wfc-timeout", &seconds.to_string()]);
                     return shell_line(&words);
                 }
                 words.extend(option_words(&of.resource.sections.startup));
             }
             Self::SetGi(of, text, force) => {
                 let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
-                say(&[&minor, "v08", of.meta_disk(), &index, "set-gi"]);
+                push(&[&minor, "v08", of.meta_disk(), &index, "set-gi"]);
                 words.extend((!text.is_empty()).then(|| (*text).to_owned()));
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::CreateMd(of, setup, force) => {
                 let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
-                say(&[&minor, "v08", of.meta_disk(), &index, "create-md"]);
+                push(&[&minor, "v08", of.meta_disk(), &index, "create-md"]);
                 words.extend(setup.iter().map(SetupOption::word));
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::Meta(of, verb, force) => {
                 let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
-                say(&[&minor, "v08", of.meta_disk(), &index, verb]);
+                push(&[&minor, "v08", of.meta_disk(), &index, verb]);
                 words.extend(force.then(|| "--force".to_owned()));
             }
         }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::drbdsetup::verbs::{self, Extra, Form};
+use crate::drbdsetup::verbs::{self, ExtraOption, ValueForm};
 
 /// A drbdadm subcommand. Within each [`Group`], the order is that of drbd-utils' listing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -154,7 +154,7 @@ pub enum Verb {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Group {
     /// Everyday commands, listed by `drbdadm help`.
-    Everybody,
+    General,
     /// Commands for shell scripts.
     Scripts,
     /// Commands that the daemon calls to run handlers.
@@ -163,14 +163,16 @@ pub enum Group {
     Experts,
 }
 
-const FORCE: Extra = Extra { name: "force", form: Form::YesNo, help: "Do not ask for confirmation" };
-const JSON: Extra = Extra { name: "json", form: Form::Bare, help: "Print JSON in the format of DRBD 9" };
-const TO_STAGES: &[Extra] = &[
-    Extra { name: "skip-disk", form: Form::Bare, help: "Do not change disks" },
-    Extra { name: "skip-net", form: Form::Bare, help: "Do not change connections" },
-    Extra {
+const FORCE: ExtraOption =
+    ExtraOption { name: "force", form: ValueForm::YesNo, help: "Do not ask for confirmation" };
+const JSON: ExtraOption =
+    ExtraOption { name: "json", form: ValueForm::Bare, help: "Print JSON in the format of DRBD 9" };
+const STAGE_OPTIONS: &[ExtraOption] = &[
+    ExtraOption { name: "skip-disk", form: ValueForm::Bare, help: "Do not change disks" },
+    ExtraOption { name: "skip-net", form: ValueForm::Bare, help: "Do not change connections" },
+    ExtraOption {
         name: "discard-my-data",
-        form: Form::YesNo,
+        form: ValueForm::YesNo,
         help: "After a split brain, discard this node's changes",
     },
 ];
@@ -281,7 +283,7 @@ impl Verb {
             | Self::CheckResize => Group::Experts,
             Self::NewResource | Self::ProxyUp | Self::ProxyDown => Group::Scripts,
             _ if self.word().starts_with("sh-") => Group::Scripts,
-            _ => Group::Everybody,
+            _ => Group::General,
         }
     }
 
@@ -312,10 +314,10 @@ impl Verb {
     }
 
     /// The command's options that are not drbd.conf options.
-    pub fn extras(self) -> impl Iterator<Item = &'static Extra> {
-        let own: &[Extra] = match self {
+    pub fn extras(self) -> impl Iterator<Item = &'static ExtraOption> {
+        let own: &[ExtraOption] = match self {
             Self::Status => &[JSON],
-            Self::Up | Self::Adjust | Self::AdjustWithProgress => TO_STAGES,
+            Self::Up | Self::Adjust | Self::AdjustWithProgress => STAGE_OPTIONS,
             Self::CreateMd | Self::WipeMd | Self::SetGi | Self::DumpMd | Self::ApplyAl => &[FORCE],
             _ => &[],
         };

@@ -13,13 +13,13 @@ use super::follower::Follower;
 use crate::session::{Session, SessionError};
 
 /// The subject of one line: a device and its state, or a resource that has no devices.
-type Shown = (String, Option<String>);
+type EventSubject = (String, Option<String>);
 
 /// Prints the states of one resource, one minor or all, then follows their changes until stdout is closed.
 pub fn events(session: Option<Session>, name: &str) -> Result<u8, SessionError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut follower = Follower::new(session)?;
-    let mut known = shown(follower.states(), name);
+    let mut known = subjects(follower.states(), name);
     let mut lines: Vec<String> = known.iter().map(|one| format!("{now} {}", line("ST", one))).collect();
     let mut number = 0_u64;
     loop {
@@ -29,7 +29,7 @@ pub fn events(session: Option<Session>, name: &str) -> Result<u8, SessionError> 
             }
         }
         follower.wait();
-        let present = shown(follower.states(), name);
+        let present = subjects(follower.states(), name);
         for one in &present {
             let former = known.iter().find(|former| former.0 == one.0);
             if former == Some(one) {
@@ -46,14 +46,14 @@ pub fn events(session: Option<Session>, name: &str) -> Result<u8, SessionError> 
     }
 }
 
-fn line(tag: &str, (object, state): &Shown) -> String {
+fn line(tag: &str, (object, state): &EventSubject) -> String {
     match state {
         Some(state) => format!("{tag} {object} {{ {state} }}"),
         None => format!("R - {object}"),
     }
 }
 
-fn shown(resources: &[ResourceStatus], name: &str) -> Vec<Shown> {
+fn subjects(resources: &[ResourceStatus], name: &str) -> Vec<EventSubject> {
     let minor = crate::minor_of(name);
     let mut all = Vec::new();
     for resource in resources {
@@ -88,7 +88,7 @@ mod tests {
 
     /// The expected lines were captured from drbdsetup with the kernel's DRBD.
     #[test]
-    fn lines_are_the_originals() {
+    fn lines_match_drbd_utils() {
         let state = "cs:Connected ro:Primary/Secondary ds:UpToDate/Inconsistent r---";
         assert_eq!(
             line("ST-new", &("3,r0[0]".into(), Some(state.into()))),

@@ -16,7 +16,7 @@ use crate::status_text::{self, yes_no};
 
 /// When a field of an object is printed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Told {
+enum FieldKind {
     /// A state field: a change produces a line that includes it.
     State,
     /// With `--statistics`, included in a line about the object if it has changed.
@@ -30,7 +30,7 @@ enum Told {
 struct Object {
     /// The object's type and identifying fields, such as `resource name:r0`.
     key: String,
-    fields: Vec<(&'static str, String, Told)>,
+    fields: Vec<(&'static str, String, FieldKind)>,
 }
 
 /// Prints the state of one resource or all. Without `--now`, then follows changes, even while no daemon runs.
@@ -38,14 +38,15 @@ pub fn events2(session: Option<Session>, call: &Call) -> Result<u8, SessionError
     let name = call.arguments[0].as_str();
     let has_statistics = call.has("statistics");
     let mut follower = Follower::new(session)?;
-    let meant = |follower: &Follower, is_dump: bool| {
+    let selected = |follower: &Follower, is_dump: bool| {
         let states = follower.states().iter().filter(|status| name == "all" || status.name == name);
         states.flat_map(|status| objects(status, is_dump)).collect::<Vec<_>>()
     };
-    let exists = |object: &Object| format!("exists {}{}", object.key, texts(object, None, has_statistics));
-    let mut lines: Vec<String> = meant(&follower, true).iter().map(exists).collect();
+    let exists =
+        |object: &Object| format!("exists {}{}", object.key, field_text(object, None, has_statistics));
+    let mut lines: Vec<String> = selected(&follower, true).iter().map(exists).collect();
     lines.push("exists -".to_owned());
-    let mut known = meant(&follower, false);
+    let mut known = selected(&follower, false);
     loop {
         let stamp = if call.has("timestamps") { local_time::stamp() } else { String::new() };
         for line in &lines {
@@ -57,23 +58,23 @@ pub fn events2(session: Option<Session>, call: &Call) -> Result<u8, SessionError
             return Ok(0);
         }
         follower.wait();
-        let objects = meant(&follower, false);
+        let objects = selected(&follower, false);
         lines = changes(&known, &objects, has_statistics);
         known = objects;
     }
 }
 
 /// Formats the fields to print for `object`, given its previous state, if any.
-fn texts(object: &Object, former: Option<&Object>, has_statistics: bool) -> String {
+fn field_text(object: &Object, former: Option<&Object>, has_statistics: bool) -> String {
     let mut text = String::new();
-    for field @ (name, value, told) in &object.fields {
-        let is_other = former.is_none_or(|former| !former.fields.contains(field));
-        let is_told = match told {
-            Told::State => is_other,
-            Told::Changed => has_statistics && is_other,
-            Told::Always => has_statistics,
+    for field @ (name, value, kind) in &object.fields {
+        let has_changed = former.is_none_or(|former| !former.fields.contains(field));
+        let is_printed = match kind {
+            FieldKind::State => has_changed,
+            FieldKind::Changed => has_statistics && has_changed,
+            FieldKind::Always => has_statistics,
         };
-        if is_told {
+        if is_printed {
             let _ = write!(text, " {name}:{value}");
         }
     }
@@ -85,15 +86,15 @@ fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<St
     let mut lines = Vec::new();
     for object in objects {
         let former = known.iter().find(|former| former.key == object.key);
-        let is_other = |former: &Object| {
-            object.fields.iter().any(|field| field.2 == Told::State && !former.fields.contains(field))
+        let has_changed = |former: &Object| {
+            object.fields.iter().any(|field| field.2 == FieldKind::State && !former.fields.contains(field))
         };
         let verb = match former {
             None => "create",
-            Some(former) if is_other(former) => "change",
+            Some(former) if has_changed(former) => "change",
             Some(_) => continue,
         };
-        lines.push(format!("{verb} {}{}", object.key, texts(object, former, has_statistics)));
+        lines.push(format!("{verb} {}{}", object.key, field_text(object, former, has_statistics)));
     }
     let gone = known.iter().filter(|former| !objects.iter().any(|object| object.key == former.key));
     let gone: Vec<_> = gone.collect();
@@ -118,9 +119,9 @@ fn objects(resource: &ResourceStatus, is_dump: bool) -> Vec<Object> {
     let mut all = vec![Object {
         key: format!("resource name:{name}"),
         fields: vec![
-            ("role", resource.role.to_string(), Told::State),
-            ("suspended", status_text::suspended(resource), Told::State),
-            ("write-ordering", status_text::write_ordering(resource).to_owned(), Told::Changed),
+            ("role", resource.role.to_string(), FieldKind::State),
+            ("suspended", status_text::suspended(resource), FieldKind::State),
+            ("write-ordering", status_text::write_ordering(resource).to_owned(), FieldKind::Changed),
         ],
     }];
     if has_peer {
@@ -128,9 +129,9 @@ fn objects(resource: &ResourceStatus, is_dump: bool) -> Vec<Object> {
         all.push(Object {
             key: format!("connection {peer}"),
             fields: vec![
-                ("connection", status_text::connection_9(resource.connection), Told::State),
-                ("role", role.to_string(), Told::State),
-                ("congested", yes_no(false).to_owned(), Told::Changed),
+                ("connection", status_text::connection_9(resource.connection), FieldKind::State),
+                ("role", role.to_string(), FieldKind::State),
+                ("congested", yes_no(false).to_owned(), FieldKind::Changed),
             ],
         });
     }
@@ -140,46 +141,46 @@ fn objects(resource: &ResourceStatus, is_dump: bool) -> Vec<Object> {
 }
 
 fn device(name: &str, device: &DeviceStatus) -> Object {
-    let mut fields = vec![("disk", device.disk.to_string(), Told::State)];
+    let mut fields = vec![("disk", device.disk.to_string(), FieldKind::State)];
     let statistics = status_text::device_statistics(device, true);
     fields.extend(statistics.into_iter().map(|(name, value)| {
-        let told = if name == "al-suspended" { Told::Changed } else { Told::Always };
-        (name, value, told)
+        let kind = if name == "al-suspended" { FieldKind::Changed } else { FieldKind::Always };
+        (name, value, kind)
     }));
-    fields.push(("blocked", status_text::blocked(device).to_owned(), Told::Changed));
+    fields.push(("blocked", status_text::blocked(device).to_owned(), FieldKind::Changed));
     Object { key: format!("device name:{name} volume:{} minor:{}", device.volume, device.minor), fields }
 }
 
 fn peer_device(peer: &str, device: &DeviceStatus) -> Object {
     let suspended = status_text::resync_suspended(device).unwrap_or_else(|| "no".into());
     let mut fields = vec![
-        ("replication", status_text::replication_9(device.connection), Told::State),
-        ("peer-disk", device.peer_disk.to_string(), Told::State),
-        ("resync-suspended", suspended, Told::State),
+        ("replication", status_text::replication_9(device.connection), FieldKind::State),
+        ("peer-disk", device.peer_disk.to_string(), FieldKind::State),
+        ("resync-suspended", suspended, FieldKind::State),
     ];
     let statistics = status_text::peer_device_statistics(device, true);
-    fields.extend(statistics.into_iter().map(|(name, value)| (name, value, Told::Always)));
+    fields.extend(statistics.into_iter().map(|(name, value)| (name, value, FieldKind::Always)));
     Object { key: format!("peer-device {peer} volume:{}", device.volume), fields }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Object, Told, changes};
+    use super::{FieldKind, Object, changes};
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_differences_are_printed() {
         let of = |disk: &str, role: &str, read: &str| {
             vec![
                 Object {
                     key: "resource name:r0".to_owned(),
-                    fields: vec![("role", role.to_owned(), Told::State)],
+                    fields: vec![("role", role.to_owned(), FieldKind::State)],
                 },
                 Object {
                     key: "device name:r0 volume:0 minor:0".to_owned(),
                     fields: vec![
-                        ("disk", disk.to_owned(), Told::State),
-                        ("read", read.to_owned(), Told::Always),
-                        ("blocked", "no".to_owned(), Told::Changed),
+                        ("disk", disk.to_owned(), FieldKind::State),
+                        ("read", read.to_owned(), FieldKind::Always),
+                        ("blocked", "no".to_owned(), FieldKind::Changed),
                     ],
                 },
             ]

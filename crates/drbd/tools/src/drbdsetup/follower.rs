@@ -13,7 +13,7 @@ use crate::session::{Session, SessionError};
 const ABSENT_POLL: Duration = Duration::from_millis(200);
 
 /// How long to wait for a restarted daemon before its resources count as removed.
-const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(10);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A copy of the daemon's state that is updated by long polling and survives daemon restarts.
 pub struct Follower {
@@ -21,10 +21,10 @@ pub struct Follower {
     /// Number of the current worker's changes that have been fetched.
     seen: u64,
     /// The caller has already seen the empty state that stands for "no daemon".
-    is_absent_told: bool,
+    absence_reported: bool,
     states: Vec<ResourceStatus>,
     /// Changes that were fetched but not yet applied to `states`.
-    news: VecDeque<StateChange>,
+    pending: VecDeque<StateChange>,
 }
 
 impl Follower {
@@ -34,14 +34,14 @@ impl Follower {
     /// If a running daemon does not answer.
     pub fn new(session: Option<Session>) -> Result<Self, SessionError> {
         let mut new = Self {
-            is_absent_told: session.is_none(),
+            absence_reported: session.is_none(),
             session,
             seen: 0,
             states: Vec::new(),
-            news: VecDeque::new(),
+            pending: VecDeque::new(),
         };
         if new.session.is_some() {
-            new.look()?;
+            new.reload()?;
         }
         Ok(new)
     }
@@ -53,27 +53,27 @@ impl Follower {
 
     /// Blocks until a resource changes state, appears or disappears.
     pub fn wait(&mut self) {
-        while self.news.is_empty() {
-            let told = self.session.as_mut().map(|session| session.follow(Some(self.seen)));
-            match told {
+        while self.pending.is_empty() {
+            let polled = self.session.as_mut().map(|session| session.follow(Some(self.seen)));
+            match polled {
                 Some(Ok((count, Some(changes)))) => {
                     self.seen = count;
-                    self.news.extend(changes);
+                    self.pending.extend(changes);
                 }
                 // The daemon has already dropped some of the changes.
-                Some(Ok((_, None))) if self.look().is_ok() => return,
+                Some(Ok((_, None))) if self.reload().is_ok() => return,
                 _ => {
                     self.session = None;
-                    return self.find_successor();
+                    return self.reconnect();
                 }
             }
         }
-        if let Some(change) = self.news.pop_front() {
-            self.take(change);
+        if let Some(change) = self.pending.pop_front() {
+            self.apply(change);
         }
     }
 
-    fn take(&mut self, change: StateChange) {
+    fn apply(&mut self, change: StateChange) {
         let place = self.states.binary_search_by(|status| status.name.cmp(&change.resource));
         match (place, change.status) {
             (Ok(at), Some(status)) => self.states[at] = status,
@@ -85,7 +85,7 @@ impl Follower {
 
     /// Fetches the full state. The change count is read first, so no change is missed; applying one twice is
     /// harmless.
-    fn look(&mut self) -> Result<(), SessionError> {
+    fn reload(&mut self) -> Result<(), SessionError> {
         if let Some(session) = &mut self.session {
             self.seen = session.follow(None)?.0;
             self.states = session.status(None)?;
@@ -94,16 +94,16 @@ impl Follower {
     }
 
     /// Reconnects after the daemon has exited. If no new worker appears in time, the state becomes empty.
-    fn find_successor(&mut self) {
+    fn reconnect(&mut self) {
         let since = Instant::now();
         loop {
             self.session = Session::open().ok().flatten();
-            if self.session.is_some() && self.look().is_ok() {
-                self.is_absent_told = false;
+            if self.session.is_some() && self.reload().is_ok() {
+                self.absence_reported = false;
                 return;
             }
-            if !self.is_absent_told && since.elapsed() > SUCCESSOR_PATIENCE {
-                self.is_absent_told = true;
+            if !self.absence_reported && since.elapsed() > RECONNECT_TIMEOUT {
+                self.absence_reported = true;
                 self.states.clear();
                 return;
             }

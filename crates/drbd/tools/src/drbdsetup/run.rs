@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use drbd_conf::effective;
-use drbd_engine::admin::{Command, ConfiguredConnection, ConfiguredDisk, Meeting, MetaIndex, Refusal};
+use drbd_engine::admin::{Command, ConfiguredConnection, ConfiguredDisk, ConnectParams, MetaIndex, Refusal};
 use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::DiskState;
@@ -11,9 +11,9 @@ use drbd_format::names::DiskState;
 use super::{Call, EXIT_OTHER, events, events2, show};
 use crate::meta_disk::{LastKnown, generations};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
-use crate::session::{Session, SessionError, sync_command};
+use crate::session::{Session, SessionError, minor_command};
 use crate::status_text::{self, Style};
-use crate::wait::{self, Awaited, WaitOptions};
+use crate::wait::{self, WaitCondition, WaitOptions};
 use crate::{status_json, status_shell};
 
 /// Executes the command and returns its exit status.
@@ -34,7 +34,8 @@ pub fn run(call: &Call) -> Result<u8, SessionError> {
         "sh-status" => sh_status(session, first),
         "check-resize" => check_resize(session, first),
         "wait-connect" | "wait-sync" => {
-            let awaited = if call.verb.name == "wait-sync" { Awaited::Synced } else { Awaited::Connected };
+            let awaited =
+                if call.verb.name == "wait-sync" { WaitCondition::Synced } else { WaitCondition::Connected };
             let Some(minor) = minor_of(first) else { return Ok(no_minor(first)) };
             wait::wait(session, minor, awaited, WaitOptions::from_settings(&call.settings))
         }
@@ -48,7 +49,7 @@ pub fn run(call: &Call) -> Result<u8, SessionError> {
                 Err(status) => return Ok(status),
             };
             warn_without_effect(call);
-            give(session, object(call), &command)
+            send_command(session, object(call), &command)
         }
     }
 }
@@ -93,7 +94,7 @@ fn no_minor(word: &str) -> u8 {
     }
 }
 
-fn give(session: &mut Session, object: &str, command: &Command) -> Result<u8, SessionError> {
+fn send_command(session: &mut Session, object: &str, command: &Command) -> Result<u8, SessionError> {
     match session.command(command)? {
         Err(refusal) if matches!(command, Command::Down { .. }) && refusal.code == RESOURCE_NOT_KNOWN => {
             Ok(0)
@@ -112,7 +113,10 @@ fn give(session: &mut Session, object: &str, command: &Command) -> Result<u8, Se
 
 fn warn_without_effect(call: &Call) {
     for setting in effective::without_effect(&call.settings) {
-        eprintln!("{}: `{} {}` is accepted but has no effect", call.arguments[0], setting.option.name, setting.value);
+        eprintln!(
+            "{}: `{} {}` is accepted but has no effect",
+            call.arguments[0], setting.option.name, setting.value
+        );
     }
 }
 
@@ -131,7 +135,7 @@ fn configured_disk(session: &mut Session, minor: u32) -> Result<Option<Configure
 fn check_resize(session: &mut Session, word: &str) -> Result<u8, SessionError> {
     let Some(minor) = minor_of(word) else { return Ok(no_minor(word)) };
     if let Some(disk) = configured_disk(session, minor)? {
-        LastKnown::note_in_use(minor, &disk.disk, disk.meta_index.into());
+        LastKnown::record_attached(minor, &disk.disk, disk.meta_index.into());
     }
     Ok(0)
 }
@@ -274,7 +278,7 @@ fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, Se
                     local,
                     peer,
                     options: effective::net_options(settings, &node),
-                    meeting: Meeting {
+                    params: ConnectParams {
                         discard_my_data: call.has("discard-my-data"),
                         tentative: call.has("tentative"),
                     },
@@ -320,7 +324,7 @@ fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, Se
                 "secondary" => Command::Secondary { minor },
                 "del-minor" => Command::DelMinor { minor },
                 "detach" => Command::Detach { minor, force },
-                "resize" => Command::Resize { minor, wish: effective::size_wish(settings) },
+                "resize" => Command::Resize { minor, params: effective::resize_params(settings) },
                 "new-current-uuid" => {
                     Command::NewCurrentUuid { minor, clear_bitmap: call.has("clear-bitmap") }
                 }
@@ -330,7 +334,7 @@ fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, Se
                     stop_sector: call.sector("stop"),
                 },
                 "pause-sync" | "resume-sync" | "invalidate" | "invalidate-remote" | "suspend-io"
-                | "resume-io" | "outdate" => sync_command(verb, minor),
+                | "resume-io" | "outdate" => minor_command(verb, minor),
                 "disk-options" => {
                     let disk = configured_disk(session, minor)?;
                     let present = disk.filter(|_| !call.has("set-defaults")).map(|disk| disk.options);
@@ -349,7 +353,7 @@ mod tests {
     use super::address;
 
     #[test]
-    fn addresses_as_drbdsetup_takes_them() {
+    fn parses_drbdsetup_addresses() {
         for (word, expected) in [
             ("ipv4:172.16.16.4:7789", "172.16.16.4:7789"),
             ("172.16.16.4", "172.16.16.4:7788"),

@@ -85,7 +85,7 @@ fn write_options(out: &mut Indented, section: Section, options: &impl Serialize,
     });
 }
 
-fn write_option(out: &mut Indented, option: &OptionDef, value: &Shown) {
+fn write_option(out: &mut Indented, option: &OptionDef, value: &ShownValue) {
     let unit = match option.kind {
         Kind::Number { unit, .. } => shown_unit(unit),
         _ => "",
@@ -108,7 +108,7 @@ fn shown_unit(unit: &'static str) -> &'static str {
     }
 }
 
-struct Shown {
+struct ShownValue {
     text: String,
     is_default: bool,
 }
@@ -121,8 +121,8 @@ fn field<'f>(fields: &'f serde_json::Value, option: &OptionDef) -> Option<&'f se
 }
 
 /// Formats an option's value in drbd.conf syntax, masking a secret.
-fn shown(option: &OptionDef, value: &serde_json::Value) -> Option<Shown> {
-    let shown = |text: String, is_default| Some(Shown { text, is_default });
+fn shown(option: &OptionDef, value: &serde_json::Value) -> Option<ShownValue> {
+    let shown = |text: String, is_default| Some(ShownValue { text, is_default });
     if option.is_secret() && value.as_str() != Some("") {
         return shown(format!("\"{HIDDEN}\""), false);
     }
@@ -149,7 +149,7 @@ fn shown(option: &OptionDef, value: &serde_json::Value) -> Option<Shown> {
             let minor = value.as_u64();
             shown(minor.map_or_else(|| "-1".to_owned(), |minor| minor.to_string()), minor.is_none())
         }
-        Kind::Text { .. } | Kind::Forgotten => {
+        Kind::Text { .. } | Kind::Obsolete => {
             let text = value.as_str()?;
             shown(format!("\"{text}\""), text.is_empty())
         }

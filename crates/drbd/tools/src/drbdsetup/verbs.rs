@@ -14,24 +14,24 @@ pub struct Verb {
     /// The drbd.conf section whose options the command accepts.
     pub section: Option<Section>,
     /// The options that exist only on the command line.
-    pub extras: &'static [Extra],
+    pub extras: &'static [ExtraOption],
     /// The argument is optional and defaults to `all`.
     pub may_be_all: bool,
 }
 
 /// A command-line option that has no counterpart in drbd.conf.
 #[derive(Clone, Copy, Debug)]
-pub struct Extra {
+pub struct ExtraOption {
     /// The long name without the leading dashes.
     pub name: &'static str,
     /// The kind of value that the option takes.
-    pub form: Form,
+    pub form: ValueForm,
     pub help: &'static str,
 }
 
 /// The kind of value that a command-line option takes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Form {
+pub enum ValueForm {
     /// `yes`, `no`, or no value, which means `yes`.
     YesNo,
     /// A flag without a value.
@@ -42,44 +42,53 @@ pub enum Form {
     When,
 }
 
-const fn extra(name: &'static str, form: Form, help: &'static str) -> Extra {
-    Extra { name, form, help }
+const fn extra(name: &'static str, form: ValueForm, help: &'static str) -> ExtraOption {
+    ExtraOption { name, form, help }
 }
 
-const SET_DEFAULTS: Extra =
-    extra("set-defaults", Form::Bare, "Reset all options that are not given to their defaults");
-const STATISTICS: Extra = extra("statistics", Form::Bare, "Also show counters");
+const SET_DEFAULTS: ExtraOption =
+    extra("set-defaults", ValueForm::Bare, "Reset all options that are not given to their defaults");
+const STATISTICS: ExtraOption = extra("statistics", ValueForm::Bare, "Also show counters");
 
-const TO_PRIMARY: &[Extra] =
-    &[extra("force", Form::YesNo, "Promote even without UpToDate data, and declare the local data current")];
-const TO_DETACH: &[Extra] = &[extra("force", Form::YesNo, "Do not wait for the disk or the peer")];
-const TO_DISCONNECT: &[Extra] = &[extra("force", Form::YesNo, "Do not ask the peer")];
-const TO_CONNECT: &[Extra] = &[
-    extra("discard-my-data", Form::YesNo, "After a split brain, discard this node's changes"),
-    extra("tentative", Form::YesNo, "Only log the direction in which a resync would run, then disconnect"),
+const PRIMARY_OPTIONS: &[ExtraOption] = &[extra(
+    "force",
+    ValueForm::YesNo,
+    "Promote even without UpToDate data, and declare the local data current",
+)];
+const DETACH_OPTIONS: &[ExtraOption] =
+    &[extra("force", ValueForm::YesNo, "Do not wait for the disk or the peer")];
+const DISCONNECT_OPTIONS: &[ExtraOption] = &[extra("force", ValueForm::YesNo, "Do not ask the peer")];
+const CONNECT_OPTIONS: &[ExtraOption] = &[
+    extra("discard-my-data", ValueForm::YesNo, "After a split brain, discard this node's changes"),
+    extra(
+        "tentative",
+        ValueForm::YesNo,
+        "Only log the direction in which a resync would run, then disconnect",
+    ),
 ];
-const TO_CHANGE: &[Extra] = &[SET_DEFAULTS];
-const TO_BEGIN_ANEW: &[Extra] =
-    &[extra("clear-bitmap", Form::YesNo, "Declare both disks identical, to skip the initial resync")];
-const TO_VERIFY: &[Extra] = &[
+const CHANGE_OPTIONS: &[ExtraOption] = &[SET_DEFAULTS];
+const NEW_UUID_OPTIONS: &[ExtraOption] =
+    &[extra("clear-bitmap", ValueForm::YesNo, "Declare both disks identical, to skip the initial resync")];
+const VERIFY_OPTIONS: &[ExtraOption] = &[
     extra(
         "start",
-        Form::Sector,
+        ValueForm::Sector,
         "Start position, in sectors or with a unit; by default, resume an interrupted verify",
     ),
-    extra("stop", Form::Sector, "Stop position, in sectors or with a unit"),
+    extra("stop", ValueForm::Sector, "Stop position, in sectors or with a unit"),
 ];
-const TO_SHOW: &[Extra] = &[extra("show-defaults", Form::Bare, "Also show options that have their default value")];
-const TO_TELL_STATUS: &[Extra] = &[
-    extra("verbose", Form::Bare, "Show all state fields"),
+const SHOW_OPTIONS: &[ExtraOption] =
+    &[extra("show-defaults", ValueForm::Bare, "Also show options that have their default value")];
+const STATUS_OPTIONS: &[ExtraOption] = &[
+    extra("verbose", ValueForm::Bare, "Show all state fields"),
     STATISTICS,
-    extra("color", Form::When, "When to colour states; always if no value is given"),
-    extra("json", Form::Bare, "Print JSON in the format of DRBD 9"),
+    extra("color", ValueForm::When, "When to colour states; always if no value is given"),
+    extra("json", ValueForm::Bare, "Print JSON in the format of DRBD 9"),
 ];
-const TO_TELL_EVENTS: &[Extra] = &[
-    extra("timestamps", Form::Bare, "Begin each line with the time"),
+const EVENTS_OPTIONS: &[ExtraOption] = &[
+    extra("timestamps", ValueForm::Bare, "Begin each line with the time"),
     STATISTICS,
-    extra("now", Form::Bare, "Exit after the current state"),
+    extra("now", ValueForm::Bare, "Exit after the current state"),
 ];
 
 const fn verb(name: &'static str, arguments: &'static [&'static str], help: &'static str) -> Verb {
@@ -92,26 +101,30 @@ const fn listing(name: &'static str, arguments: &'static [&'static str], help: &
 }
 
 const ADDRESSES: &[&str] = &["[{af}:]{local_addr}[:{port}]", "[{af}:]{remote_addr}[:{port}]"];
-const ADDRESSES_OF: &[&str] = &["{resource}", ADDRESSES[0], ADDRESSES[1]];
+const RESOURCE_AND_ADDRESSES: &[&str] = &["{resource}", ADDRESSES[0], ADDRESSES[1]];
 const DISKS: &[&str] = &["{minor}", "{lower_dev}", "{meta_data_dev}", "{meta_data_index}"];
 const MINOR: &[&str] = &["{minor}"];
 const RESOURCE: &[&str] = &["{resource}"];
 
 /// All commands, in the order of drbd-utils' help.
 pub static VERBS: &[Verb] = &[
-    verb("primary", MINOR, "Promote this node to Primary").extras(TO_PRIMARY),
+    verb("primary", MINOR, "Promote this node to Primary").extras(PRIMARY_OPTIONS),
     verb("secondary", MINOR, "Demote this node to Secondary"),
     verb("attach", DISKS, "Attach a disk").with(Section::Disk),
-    verb("disk-options", MINOR, "Change options of an attached disk").with(Section::Disk).extras(TO_CHANGE),
-    verb("detach", MINOR, "Detach the disk").extras(TO_DETACH),
-    verb("connect", ADDRESSES_OF, "Connect to the peer").with(Section::Net).extras(TO_CONNECT),
-    verb("net-options", ADDRESSES, "Change options of a connection").with(Section::Net).extras(TO_CHANGE),
-    verb("disconnect", ADDRESSES, "Disconnect from the peer").extras(TO_DISCONNECT),
+    verb("disk-options", MINOR, "Change options of an attached disk")
+        .with(Section::Disk)
+        .extras(CHANGE_OPTIONS),
+    verb("detach", MINOR, "Detach the disk").extras(DETACH_OPTIONS),
+    verb("connect", RESOURCE_AND_ADDRESSES, "Connect to the peer").with(Section::Net).extras(CONNECT_OPTIONS),
+    verb("net-options", ADDRESSES, "Change options of a connection")
+        .with(Section::Net)
+        .extras(CHANGE_OPTIONS),
+    verb("disconnect", ADDRESSES, "Disconnect from the peer").extras(DISCONNECT_OPTIONS),
     verb("resize", MINOR, "Grow to the size of the disks, or set a size").with(Section::Resize),
     verb("resource-options", RESOURCE, "Change options of a resource")
         .with(Section::Options)
-        .extras(TO_CHANGE),
-    verb("new-current-uuid", MINOR, "Start a new data generation").extras(TO_BEGIN_ANEW),
+        .extras(CHANGE_OPTIONS),
+    verb("new-current-uuid", MINOR, "Start a new data generation").extras(NEW_UUID_OPTIONS),
     verb("invalidate", MINOR, "Discard the local data and resync everything from the peer"),
     verb("invalidate-remote", MINOR, "Discard the peer's data and resync everything to it"),
     verb("pause-sync", MINOR, "Pause a resync"),
@@ -119,7 +132,8 @@ pub static VERBS: &[Verb] = &[
     verb("suspend-io", MINOR, "Suspend I/O"),
     verb("resume-io", MINOR, "Resume I/O, regardless of what suspended it"),
     verb("outdate", MINOR, "Mark the local data as Outdated"),
-    verb("verify", MINOR, "Compare both disks and mark the differences as out of sync").extras(TO_VERIFY),
+    verb("verify", MINOR, "Compare both disks and mark the differences as out of sync")
+        .extras(VERIFY_OPTIONS),
     verb("down", RESOURCE, "Disconnect, detach and remove a resource"),
     verb("state", MINOR, "Old name of role"),
     verb("role", MINOR, "Print the local and the peer's role"),
@@ -128,11 +142,11 @@ pub static VERBS: &[Verb] = &[
     verb("dstate", MINOR, "Print the local and the peer's disk state"),
     verb("show-gi", MINOR, "Print the generation identifiers with explanations"),
     verb("get-gi", MINOR, "Print generation identifiers"),
-    listing("show", &["{resource|minor|all}"], "Print the running configuration").extras(TO_SHOW),
-    listing("status", &["{resource|all}"], "Print the state of resources").extras(TO_TELL_STATUS),
+    listing("show", &["{resource|minor|all}"], "Print the running configuration").extras(SHOW_OPTIONS),
+    listing("status", &["{resource|all}"], "Print the state of resources").extras(STATUS_OPTIONS),
     verb("check-resize", MINOR, "Record the disk's size, to find the metadata after it grows"),
     listing("events", &["{resource|minor|all}"], "Print state changes in the format of DRBD 8.3"),
-    listing("events2", &["{resource|all}"], "Print the current state, then changes").extras(TO_TELL_EVENTS),
+    listing("events2", &["{resource|all}"], "Print the current state, then changes").extras(EVENTS_OPTIONS),
     verb("wait-connect", MINOR, "Wait for the peer to connect").with(Section::Startup),
     verb("wait-sync", MINOR, "Wait until a resync is done").with(Section::Startup),
     verb("new-resource", RESOURCE, "Create an empty resource").with(Section::Options),
@@ -150,7 +164,7 @@ pub fn find(name: &str) -> Option<&'static Verb> {
 }
 
 /// Disk options that `attach` accepts but `disk-options` does not.
-const ONLY_TO_ATTACH: &[&str] = &["size", "max-bio-bvecs"];
+const ATTACH_ONLY: &[&str] = &["size", "max-bio-bvecs"];
 
 /// An obsolete option that drbd.conf accepts but no command does.
 const ONLY_IN_CONFIGURATIONS: &str = "use-bmbv";
@@ -160,7 +174,7 @@ impl Verb {
         Self { section: Some(section), ..self }
     }
 
-    const fn extras(self, extras: &'static [Extra]) -> Self {
+    const fn extras(self, extras: &'static [ExtraOption]) -> Self {
         Self { extras, ..self }
     }
 
@@ -169,9 +183,9 @@ impl Verb {
         let is_attached = self.name == "disk-options";
         let all = self.section.into_iter().flat_map(options::of_section);
         all.filter(move |option| {
-            option.kind != Kind::Forgotten
+            option.kind != Kind::Obsolete
                 && option.name != ONLY_IN_CONFIGURATIONS
-                && !(is_attached && ONLY_TO_ATTACH.contains(&option.name))
+                && !(is_attached && ATTACH_ONLY.contains(&option.name))
         })
     }
 
@@ -180,10 +194,10 @@ impl Verb {
         const COLUMNS: usize = 80;
         let mut words: Vec<String> = self.arguments.iter().map(|argument| (*argument).to_owned()).collect();
         words.extend(self.extras.iter().map(|extra| match extra.form {
-            Form::YesNo => format!("[--{}={{yes|no}}]", extra.name),
-            Form::Bare => format!("[--{}]", extra.name),
-            Form::Sector => format!("[--{}=(0 ... {})]", extra.name, 2_u64 << 40),
-            Form::When => format!("[--{}=...]", extra.name),
+            ValueForm::YesNo => format!("[--{}={{yes|no}}]", extra.name),
+            ValueForm::Bare => format!("[--{}]", extra.name),
+            ValueForm::Sector => format!("[--{}=(0 ... {})]", extra.name, 2_u64 << 40),
+            ValueForm::When => format!("[--{}=...]", extra.name),
         }));
         words.extend(self.options().map(|option| match self.section {
             Some(Section::Startup) => format!("[--{}=...]", option.name),
@@ -216,7 +230,7 @@ mod tests {
     /// Two differences are expected: `status --json` is Lockstep's addition, and `connect` has more arguments
     /// in 9.22.
     #[test]
-    fn usages_are_the_originals() {
+    fn usages_match_drbd_utils() {
         if !Path::new(ORIGINAL).exists() {
             eprintln!("skip usages_match_drbd_utils: {ORIGINAL} is not installed (package drbd-utils)");
             return;

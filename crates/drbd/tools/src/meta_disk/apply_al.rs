@@ -21,7 +21,7 @@ pub fn apply_al(disk: &MetaDisk) -> Result<(), Failed> {
     {
         move_to_the_end(disk, block, &old)?;
     }
-    let (mut block, layout) = disk.valid()?;
+    let (mut block, layout) = disk.require_valid()?;
     if !block.needs_apply_al() {
         return Ok(());
     }

@@ -15,7 +15,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// If it is at neither position, or on an I/O error.
 pub fn check_resize(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     if let Some((block, _)) = disk.existing() {
-        disk.note_last_known(&block);
+        disk.record_last_known(&block);
         return Ok(());
     }
     if disk.placement != Placement::Internal {
@@ -35,7 +35,7 @@ pub fn at_last_known(disk: &MetaDisk, force: bool) -> Option<(SuperBlock, Layout
     if disk.placement != Placement::Internal || known.bytes >= disk.bytes {
         return None;
     }
-    let (block, layout) = disk.recorded(DiskSizes::of_one(known.bytes)).ok()?;
+    let (block, layout) = disk.read_at_sizes(DiskSizes::of_one(known.bytes)).ok()?;
     if known.device_uuid != 0 && known.device_uuid != block.device_uuid {
         eprintln!(
             "Last known and found uuid differ!?\n{:016X} != {:016X}",

@@ -4,7 +4,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use drbd_format::meta::{Former, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
+use drbd_format::meta::{ConvertedSuperBlock, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
 
 use super::{Failed, MetaDisk, is_confirmed};
 
@@ -13,19 +13,19 @@ const FIXED_SIZE_BYTES: u64 = 128 << 20;
 
 /// Meta-data of another DRBD version found on the disk.
 #[derive(Debug)]
-pub struct Foreign {
-    former: Former,
+pub struct ForeignMetaData {
+    former: ConvertedSuperBlock,
     offset_bytes: u64,
     /// The meta-data has v07's fixed-size internal layout, at a position that v08 does not use.
     is_fixed_size: bool,
 }
 
 /// Looks for meta-data of another DRBD version.
-pub fn find(disk: &MetaDisk) -> Option<Foreign> {
+pub fn find(disk: &MetaDisk) -> Option<ForeignMetaData> {
     let at = |offset_bytes: u64| {
         let mut bytes = [0; SUPER_BLOCK_BYTES];
         disk.file.read_exact_at(&mut bytes, offset_bytes).ok()?;
-        Some((Former::decode(&bytes)?, offset_bytes))
+        Some((ConvertedSuperBlock::decode(&bytes)?, offset_bytes))
     };
     let is_internal = disk.placement == Placement::Internal;
     let fixed = (disk.bytes & !4095).checked_sub(FIXED_SIZE_BYTES).filter(|_| is_internal);
@@ -34,10 +34,10 @@ pub fn find(disk: &MetaDisk) -> Option<Foreign> {
     let is_fixed_size = fixed.is_some();
     let (former, offset_bytes) =
         fixed.or_else(|| at(disk.placement.super_block_offset_bytes(disk.bytes).ok()?))?;
-    Some(Foreign { former, offset_bytes, is_fixed_size })
+    Some(ForeignMetaData { former, offset_bytes, is_fixed_size })
 }
 
-impl Foreign {
+impl ForeignMetaData {
     /// Asks whether to convert or replace the meta-data. To convert, returns the new superblock without its
     /// offsets; to replace, returns `None`.
     ///

@@ -4,7 +4,7 @@ use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{AlSize, DiskSizes, Layout, Placement, SuperBlock, TooSmall};
 
 use super::check_resize::{at_last_known, move_to_the_end};
-use super::conversion::{self, Foreign};
+use super::conversion::{self, ForeignMetaData};
 use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed, size_text};
 
 /// Zeroes are written in chunks of this size.
@@ -106,7 +106,7 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
 }
 
 /// Rewrites another version's superblock in format v08. The activity log and the bitmap are not changed.
-fn convert(disk: &MetaDisk, foreign: &Foreign, block: SuperBlock, force: bool) -> Result<(), Failed> {
+fn convert(disk: &MetaDisk, foreign: &ForeignMetaData, block: SuperBlock, force: bool) -> Result<(), Failed> {
     let al = AlSize { stripes: block.al_stripes, stripe_size_4k: block.al_stripe_size_4k };
     let layout = new_layout(disk, al).map_err(|too_small| {
         eprintln!("{}: {too_small}", disk.path.display());

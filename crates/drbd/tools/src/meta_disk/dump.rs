@@ -28,7 +28,7 @@ pub fn dump_md(
 ) -> Result<(), Failed> {
     let moved = if disk.existing().is_none() { at_last_known(disk, force) } else { None };
     let is_moved = moved.is_some();
-    let (block, layout) = moved.map_or_else(|| disk.valid(), Ok)?;
+    let (block, layout) = moved.map_or_else(|| disk.require_valid(), Ok)?;
     if block.needs_apply_al() {
         eprintln!("Found meta data is \"unclean\", please apply-al first");
         if !force {
@@ -49,7 +49,7 @@ pub fn dump_md(
 /// # Errors
 /// If there is no valid meta-data.
 pub fn dstate(disk: &MetaDisk) -> Result<(), Failed> {
-    let (block, _) = disk.valid()?;
+    let (block, _) = disk.require_valid()?;
     println!("{}", data_state(block.flags));
     Ok(())
 }

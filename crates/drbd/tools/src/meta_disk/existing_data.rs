@@ -5,7 +5,7 @@ use drbd_format::meta::{Layout, Placement};
 use super::{Failed, MetaDisk, is_confirmed};
 
 /// Number of bytes at the start of a device that are examined.
-const LOOKED_AT_BYTES: usize = 68 * 1024;
+const PROBE_BYTES: usize = 68 * 1024;
 
 /// drbdmeta's exit status if the meta-data would corrupt existing data.
 const EXIT_WOULD_CORRUPT: u8 = 40;
@@ -21,7 +21,7 @@ const TRUNCATED: &str = "Device size would be truncated, which\n\
 
 /// What the start of a device contains.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Found {
+enum Contents {
     /// Only zeroes.
     Nothing,
     /// Data without a known signature.
@@ -32,55 +32,55 @@ enum Found {
     Unsized { name: &'static str },
 }
 
-fn recognise(data: &[u8]) -> Found {
+fn recognise(data: &[u8]) -> Contents {
     let has = |offset: usize, magic: &[u8]| data.get(offset..).is_some_and(|rest| rest.starts_with(magic));
     let bytes4 = |offset: usize| data.get(offset..).and_then(|rest| rest.first_chunk::<4>()).copied();
     let le32 = |offset: usize| u64::from(bytes4(offset).map_or(0, u32::from_le_bytes));
     if data.iter().all(|&byte| byte == 0) {
-        return Found::Nothing;
+        return Contents::Nothing;
     }
     let is_swap = [4086, 8182].iter().any(|&at| has(at, b"SWAP-SPACE") || has(at, b"SWAPSPACE2"));
     if is_swap {
-        return Found::Unsized { name: "swap space signature" };
+        return Contents::Unsized { name: "swap space signature" };
     }
     if has(0x218, b"LVM2") {
-        return Found::Unsized { name: "LVM2 physical volume signature" };
+        return Contents::Unsized { name: "LVM2 physical volume signature" };
     }
     if has(0x438, &[0x53, 0xef]) {
         let name = if le32(0x45c) & 4 == 4 { "ext3 filesystem" } else { "ext2 filesystem" };
         let block_bytes = 1024_u64 << le32(0x418).min(2);
-        return Found::FileSystem { name, bytes: le32(0x404) * block_bytes };
+        return Contents::FileSystem { name, bytes: le32(0x404) * block_bytes };
     }
     let le64 = |offset: usize| le32(offset + 4) << 32 | le32(offset);
     if has(0x8000, b"JFS1") {
-        return Found::FileSystem {
+        return Contents::FileSystem {
             name: "JFS filesystem",
             bytes: le64(0x8008).saturating_mul(le32(0x8018)),
         };
     }
     if has(0x10034, b"ReIsErFs") || has(0x10034, b"ReIsEr2Fs") {
         let block_bytes = le32(0x1002c) & 0xffff;
-        return Found::FileSystem { name: "reiser filesystem", bytes: le32(0x10000) * block_bytes };
+        return Contents::FileSystem { name: "reiser filesystem", bytes: le32(0x10000) * block_bytes };
     }
     if has(0, b"XFSB") {
         let block_bytes = u64::from(bytes4(4).map_or(0, u32::from_be_bytes));
         let blocks = data.get(8..).and_then(|rest| rest.first_chunk::<8>()).copied();
         let blocks = blocks.map_or(0, u64::from_be_bytes);
-        return Found::FileSystem { name: "xfs filesystem", bytes: blocks.saturating_mul(block_bytes) };
+        return Contents::FileSystem { name: "xfs filesystem", bytes: blocks.saturating_mul(block_bytes) };
     }
-    Found::SomeData
+    Contents::SomeData
 }
 
 /// Checks whether new meta-data would harm existing data. Refuses if it certainly would, and asks for
 /// confirmation if it might.
 pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed> {
-    let mut data = vec![0; LOOKED_AT_BYTES.min(usize::try_from(disk.bytes).unwrap_or(usize::MAX))];
+    let mut data = vec![0; PROBE_BYTES.min(usize::try_from(disk.bytes).unwrap_or(usize::MAX))];
     disk.read_at(&mut data, 0)?;
     let found = recognise(&data);
     let name = match found {
-        Found::Nothing => return Ok(()),
-        Found::SomeData => "some data",
-        Found::FileSystem { name, .. } | Found::Unsized { name } => name,
+        Contents::Nothing => return Ok(()),
+        Contents::SomeData => "some data",
+        Contents::FileSystem { name, .. } | Contents::Unsized { name } => name,
     };
     println!("md_offset {}", layout.md_offset_bytes);
     println!("al_offset {}", layout.al_offset_bytes);
@@ -88,16 +88,16 @@ pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed
     println!("\nFound {name}");
     let usable_kib = layout.usable_sectors / 2;
     match found {
-        Found::FileSystem { .. } | Found::Unsized { .. } if disk.placement != Placement::Internal => {
+        Contents::FileSystem { .. } | Contents::Unsized { .. } if disk.placement != Placement::Internal => {
             println!("\nThis would corrupt existing data.\n{CLEAR_FIRST}");
             return Err(Failed { status: EXIT_WOULD_CORRUPT });
         }
-        Found::Unsized { .. } => {
+        Contents::Unsized { .. } => {
             println!("{usable_kib:12} kB left usable by current configuration");
             println!("{TRUNCATED}\n{CLEAR_FIRST}");
             return Err(Failed { status: EXIT_WOULD_CORRUPT });
         }
-        Found::FileSystem { bytes, .. } => {
+        Contents::FileSystem { bytes, .. } => {
             let used_kib = bytes.div_ceil(1024);
             println!("{used_kib:12} kB data area apparently used");
             println!("{usable_kib:12} kB left usable by current configuration");
@@ -113,7 +113,7 @@ pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed
                  need to confirm, as this is only a guess."
             );
         }
-        Found::Nothing | Found::SomeData => println!("\n ==> This might destroy existing data! <=="),
+        Contents::Nothing | Contents::SomeData => println!("\n ==> This might destroy existing data! <=="),
     }
     if is_confirmed("Do you want to proceed?", force) {
         return Ok(());
@@ -124,30 +124,30 @@ pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed
 
 #[cfg(test)]
 mod tests {
-    use super::{Found, LOOKED_AT_BYTES, recognise};
+    use super::{Contents, PROBE_BYTES, recognise};
 
     #[test]
-    fn what_is_on_a_device() {
+    fn recognises_signatures() {
         let with = |at: usize, bytes: &[u8]| {
-            let mut data = vec![0; LOOKED_AT_BYTES];
+            let mut data = vec![0; PROBE_BYTES];
             data[at..at + bytes.len()].copy_from_slice(bytes);
             data
         };
-        assert_eq!(recognise(&vec![0; LOOKED_AT_BYTES]), Found::Nothing);
-        assert_eq!(recognise(&with(70, b"x")), Found::SomeData);
-        assert_eq!(recognise(&with(4086, b"SWAPSPACE2")), Found::Unsized { name: "swap space signature" });
+        assert_eq!(recognise(&vec![0; PROBE_BYTES]), Contents::Nothing);
+        assert_eq!(recognise(&with(70, b"x")), Contents::SomeData);
+        assert_eq!(recognise(&with(4086, b"SWAPSPACE2")), Contents::Unsized { name: "swap space signature" });
         let mut ext = with(0x438, &[0x53, 0xef]);
         ext[0x404..0x408].copy_from_slice(&65536_u32.to_le_bytes());
-        assert_eq!(recognise(&ext), Found::FileSystem { name: "ext2 filesystem", bytes: 64 << 20 });
+        assert_eq!(recognise(&ext), Contents::FileSystem { name: "ext2 filesystem", bytes: 64 << 20 });
         let mut jfs = with(0x8000, b"JFS1");
         jfs[0x8008..0x8010].copy_from_slice(&16384_u64.to_le_bytes());
         jfs[0x8018..0x801c].copy_from_slice(&4096_u32.to_le_bytes());
-        assert_eq!(recognise(&jfs), Found::FileSystem { name: "JFS filesystem", bytes: 64 << 20 });
+        assert_eq!(recognise(&jfs), Contents::FileSystem { name: "JFS filesystem", bytes: 64 << 20 });
         let mut reiser = with(0x10034, b"ReIsEr2Fs");
         reiser[0x10000..0x10004].copy_from_slice(&16384_u32.to_le_bytes());
         reiser[0x1002c..0x1002e].copy_from_slice(&4096_u16.to_le_bytes());
-        assert_eq!(recognise(&reiser), Found::FileSystem { name: "reiser filesystem", bytes: 64 << 20 });
-        assert_eq!(recognise(b"XFSB"), Found::FileSystem { name: "xfs filesystem", bytes: 0 });
-        assert_eq!(recognise(b""), Found::Nothing);
+        assert_eq!(recognise(&reiser), Contents::FileSystem { name: "reiser filesystem", bytes: 64 << 20 });
+        assert_eq!(recognise(b"XFSB"), Contents::FileSystem { name: "xfs filesystem", bytes: 0 });
+        assert_eq!(recognise(b""), Contents::Nothing);
     }
 }

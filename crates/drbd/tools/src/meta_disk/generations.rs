@@ -64,7 +64,7 @@ pub fn explained(uuids: [u64; 4], flags: MetaFlags) -> String {
 }
 
 fn found(disk: &MetaDisk) -> Result<(SuperBlock, Layout), Failed> {
-    disk.valid()
+    disk.require_valid()
 }
 
 /// Prints the generation identifiers.
@@ -175,7 +175,7 @@ pub fn wipe_md(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
     disk.sync()?;
     println!("DRBD meta data block successfully wiped out.");
     if let Some(minor) = disk.minor {
-        super::last_known::LastKnown::forget(minor);
+        super::last_known::LastKnown::remove(minor);
     }
     Ok(())
 }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_and_what_stays() {
+    fn empty_fields_keep_their_values() {
         let (uuids, flags) = parse("A0::7:::0:1", [1, 2, 3, 4], MetaFlags(0x11)).unwrap();
         assert_eq!(
             line(uuids, flags),

@@ -78,7 +78,7 @@ impl LastKnown {
     }
 
     /// Removes a minor's file, because its meta-data was wiped or is not internal.
-    pub fn forget(minor: u32) {
+    pub fn remove(minor: u32) {
         let path = path_of(minor);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -89,9 +89,9 @@ impl LastKnown {
     }
 
     /// Records the size and UUID of an attached disk, without opening it exclusively.
-    pub fn note_in_use(minor: u32, disk: &Path, placement: Placement) {
+    pub fn record_attached(minor: u32, disk: &Path, placement: Placement) {
         if placement != Placement::Internal {
-            return Self::forget(minor);
+            return Self::remove(minor);
         }
         let found = File::open(disk).and_then(|mut file| {
             let bytes = file.seek(SeekFrom::End(0))?;
@@ -114,7 +114,7 @@ mod tests {
     const THEIRS: &str = "67108864\t/dev/loop0\nuuid:\t123456789ABCDEF0\n";
 
     #[test]
-    fn files_are_drbdmetas() {
+    fn file_format_matches_drbdmeta() {
         let known = LastKnown::parse(THEIRS).unwrap();
         assert_eq!((known.bytes, known.device_uuid), (64 << 20, 0x1234_5678_9abc_def0));
         assert_eq!(known.text(), THEIRS);

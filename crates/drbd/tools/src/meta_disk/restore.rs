@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use drbd_format::meta::{AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFlags, SuperBlock};
 
 use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed};
-use tokens::{Token, Tokens};
+use tokens::{Lexer, Token};
 
 /// The bitmap is written in chunks of this many 64-bit words.
 const PIECE_WORDS: usize = 1 << 17;
@@ -31,7 +31,7 @@ pub struct Dump {
 /// # Errors
 /// If the dump is invalid; the position and reason are printed.
 pub fn verify_dump(disk: &MetaDisk, source: &mut dyn Read) -> Result<(), Failed> {
-    let dump = understood(disk, &text_of(source)?)?;
+    let dump = parse_dump(disk, &read_text(source)?)?;
     if dump.is_too_long {
         eprintln!("Bitmap info too large, truncated!");
     }
@@ -52,8 +52,8 @@ pub fn restore_md(
     if disk.existing().is_some() && !is_confirmed("Valid meta-data in place, overwrite?", force) {
         return Err(Failed { status: 1 });
     }
-    let text = text_of(source)?;
-    let mut dump = understood(disk, &text)?;
+    let text = read_text(source)?;
+    let mut dump = parse_dump(disk, &text)?;
     eprintln!("reinitializing");
     if let Some(al) = al.filter(|al| *al != dump.layout.al_size()) {
         eprintln!("override activity log striping from commandline");
@@ -70,7 +70,7 @@ pub fn restore_md(
     Ok(())
 }
 
-fn text_of(source: &mut dyn Read) -> Result<String, Failed> {
+fn read_text(source: &mut dyn Read) -> Result<String, Failed> {
     let mut bytes = Vec::new();
     source.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
         eprintln!("cannot read the dump: {}", super::system_text(&error));
@@ -84,7 +84,7 @@ fn refuse(text: &str) -> Failed {
     Failed { status: 10 }
 }
 
-fn understood(disk: &MetaDisk, text: &str) -> Result<Dump, Failed> {
+fn parse_dump(disk: &MetaDisk, text: &str) -> Result<Dump, Failed> {
     Dump::parse(disk, text, &mut io::stdout()).map_err(|wrong| refuse(&wrong))
 }
 
@@ -94,24 +94,24 @@ impl Dump {
     /// # Errors
     /// If the dump is malformed or does not fit the disk.
     pub fn parse(disk: &MetaDisk, text: &str, notes: &mut dyn Write) -> Result<Self, String> {
-        let tokens = &mut Tokens::new(text);
+        let tokens = &mut Lexer::new(text);
         tokens.word("version")?;
         let version = tokens.string()?;
         if version != "v08" {
             return Err(format!("dump is '{version}' you requested 'v08'."));
         }
-        tokens.sign(';')?;
+        tokens.punctuation(';')?;
         tokens.word("uuid")?;
-        tokens.sign('{')?;
+        tokens.punctuation('{')?;
         let mut uuids = [0; 4];
         for uuid in &mut uuids {
             *uuid = tokens.hex64()?;
-            tokens.sign(';')?;
+            tokens.punctuation(';')?;
         }
         tokens.word("flags")?;
         let flags = tokens.hex32()?;
-        tokens.sign(';')?;
-        tokens.sign('}')?;
+        tokens.punctuation(';')?;
+        tokens.punctuation('}')?;
         let mut la_size_sectors = tokens.setting("la-size-sect")?;
         let bytes_per_bit = tokens.setting("bm-byte-per-bit")?;
         if bytes_per_bit != u64::from(BYTES_PER_BIT) {
@@ -121,7 +121,7 @@ impl Dump {
         }
         tokens.word("device-uuid")?;
         let device_uuid = tokens.hex64()?;
-        tokens.sign(';')?;
+        tokens.punctuation(';')?;
         let peer_max_bio_bytes = tokens.setting("la-peer-max-bio-size")? as u32;
         let stripes = tokens.setting("al-stripes")?;
         let stripe_size_4k = tokens.setting("al-stripe-size-4k")?;
@@ -159,22 +159,22 @@ fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, String> {
 }
 
 /// Parses the bitmap into runs, truncated to `words_max` words. Also returns whether it was truncated.
-fn read_bitmap(tokens: &mut Tokens<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), String> {
+fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), String> {
     const WHAT: &str = "repeat count, 16-digit hex number, or closing brace (})";
     tokens.word("bm")?;
-    tokens.sign('{')?;
+    tokens.punctuation('{')?;
     let (mut runs, mut words, mut is_too_long) = (Vec::new(), 0_u64, false);
     loop {
         let (times, word) = match tokens.next() {
-            Token::Sign('}') => return Ok((runs, is_too_long)),
+            Token::Punctuation('}') => return Ok((runs, is_too_long)),
             Token::Hex64(word) => (1, word),
             Token::Number(times) => {
                 tokens.word("times")?;
                 (times, tokens.hex64()?)
             }
-            other => return Err(tokens.wrong(WHAT, &other)),
+            other => return Err(tokens.unexpected(WHAT, &other)),
         };
-        tokens.sign(';')?;
+        tokens.punctuation(';')?;
         let fits = times.min(words_max - words);
         is_too_long |= fits < times;
         words += fits;

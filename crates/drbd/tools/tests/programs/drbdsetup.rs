@@ -7,7 +7,7 @@ use drbd_engine::admin::{Command, Refusal, Response, StateChange};
 use drbd_engine::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState as C, DiskState, Role};
 
-use crate::place::{Place, connected, done};
+use crate::fixture::{Fixture, connected, done};
 
 const SIZE_KIB: u64 = 65_496;
 
@@ -88,19 +88,19 @@ fn state(name: &str) -> ResourceStatus {
 }
 
 #[test]
-fn states_are_printed_as_the_original_prints_them() {
+fn states_match_drbd_utils() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/status");
     let mut checked = 0;
     for name in ["connecting", "connected", "paused", "standalone"] {
         let golden = std::fs::read_to_string(directory.join(format!("{name}.txt"))).unwrap();
-        let place = Place::new();
-        place.with_daemon(
+        let fixture = Fixture::new();
+        fixture.with_daemon(
             |_| Response::Status(vec![state(name)]),
             || {
                 for section in golden.split("$ ").skip(1) {
                     let (call, expected) = section.split_once('\n').unwrap();
                     let words: Vec<_> = call.split(' ').collect();
-                    let printed = place.setup(&words);
+                    let printed = fixture.setup(&words);
                     assert_eq!(printed, (0, expected.to_owned(), String::new()), "{name}: {call}");
                     checked += 1;
                 }
@@ -112,7 +112,7 @@ fn states_are_printed_as_the_original_prints_them() {
 
 /// The expected texts were captured from drbdsetup-84 with nothing configured.
 #[test]
-fn what_is_not_there_is_said_as_the_original_says_it() {
+fn errors_for_unknown_objects_match_drbd_utils() {
     let addresses = ["ipv4:172.16.16.104:7788", "ipv4:172.16.16.105:7788"];
     let unknown = |object: &str, code: i32| {
         let (text, detail) = match code {
@@ -144,61 +144,65 @@ fn what_is_not_there_is_said_as_the_original_says_it() {
         (&["wait-connect", "3"], 20, "error determining which timeout to use: minor not available\n".into()),
         (&["state", "3"], 10, unknown("3", 127)),
     ];
-    let check = |place: &Place| {
+    let check = |fixture: &Fixture| {
         for (words, status, expected) in calls {
-            assert_eq!(place.setup(words), (*status, String::new(), expected.clone()), "{words:?}");
+            assert_eq!(fixture.setup(words), (*status, String::new(), expected.clone()), "{words:?}");
         }
-        assert_eq!(place.setup(&["events2", "--now"]), (0, "exists -\n".into(), String::new()));
+        assert_eq!(fixture.setup(&["events2", "--now"]), (0, "exists -\n".into(), String::new()));
     };
     // The output is the same without a daemon and with an empty one.
-    let place = Place::new();
-    check(&place);
+    let fixture = Fixture::new();
+    check(&fixture);
     let refused = |code: i32, detail: &str| Response::Refused(Refusal { code, detail: detail.into() });
     let empty = |command: &Command| match command {
         Command::Status { resource: None } => Response::Status(Vec::new()),
         Command::Show { .. } => Response::Configuration(Vec::new()),
         _ => refused(158, "unknown resource"),
     };
-    place.with_daemon(empty, || check(&place));
+    fixture.with_daemon(empty, || check(&fixture));
 }
 
 #[test]
 fn devices_without_disk_and_connection_are_unconfigured() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let unused = || {
         let mut found = state("standalone");
         found.devices[0].disk = DiskState::Diskless;
         found
     };
-    place.with_daemon(
+    fixture.with_daemon(
         |_| Response::Status(vec![unused()]),
         || {
             for verb in ["role", "cstate", "dstate"] {
-                assert_eq!(place.setup(&[verb, "3"]), (0, "Unconfigured\n".into(), String::new()), "{verb}");
+                assert_eq!(
+                    fixture.setup(&[verb, "3"]),
+                    (0, "Unconfigured\n".into(), String::new()),
+                    "{verb}"
+                );
             }
             let deprecated = "'drbdsetup ... state' is deprecated, use 'drbdsetup ... role' instead.\n";
-            assert_eq!(place.setup(&["state", "3"]), (0, "Unconfigured\n".into(), deprecated.into()));
+            assert_eq!(fixture.setup(&["state", "3"]), (0, "Unconfigured\n".into(), deprecated.into()));
             for verb in ["show-gi", "get-gi"] {
-                let said = "Device is unconfigured\n".to_owned();
-                assert_eq!(place.setup(&[verb, "3"]), (1, String::new(), said), "{verb}");
+                let message = "Device is unconfigured\n".to_owned();
+                assert_eq!(fixture.setup(&[verb, "3"]), (1, String::new(), message), "{verb}");
             }
         },
     );
 }
 
 #[test]
-fn parts_are_deleted() {
-    let place = Place::new();
+fn del_minor_and_del_resource() {
+    let fixture = Fixture::new();
     let answer = |command: &Command| match command {
         Command::Status { .. } => Response::Status(vec![state("standalone")]),
         Command::DelMinor { minor: 3 } => Response::Refused(Refusal { code: 160, detail: String::new() }),
         _ => done(),
     };
-    let commands = place.with_daemon(answer, || {
+    let commands = fixture.with_daemon(answer, || {
         let configured = "3: Failure: (160) Minor still configured (down it first)\n".to_owned();
-        assert_eq!(place.setup(&["del-minor", "3"]), (10, String::new(), configured));
-        assert_eq!(place.setup(&["del-minor", "minor-4"]).0, 0);
-        assert_eq!(place.setup(&["del-resource", "r0"]).0, 0);
+        assert_eq!(fixture.setup(&["del-minor", "3"]), (10, String::new(), configured));
+        assert_eq!(fixture.setup(&["del-minor", "minor-4"]).0, 0);
+        assert_eq!(fixture.setup(&["del-resource", "r0"]).0, 0);
     });
     assert_eq!(
         commands[1..],
@@ -207,8 +211,8 @@ fn parts_are_deleted() {
 }
 
 #[test]
-fn changes_are_told_as_the_daemon_tells_them() {
-    let place = Place::new();
+fn events2_follows_the_daemons_changes() {
+    let fixture = Fixture::new();
     let changed = |role| {
         let status = ResourceStatus { role, ..state("standalone") };
         StateChange { resource: status.name.clone(), status: Some(status) }
@@ -229,8 +233,8 @@ fn changes_are_told_as_the_daemon_tells_them() {
             Response::Changes { count: 3, changes: Some(Vec::new()) }
         }
     };
-    place.with_daemon(answer, || {
-        let lines = place.first_lines(&["events2", "r0"], 11);
+    fixture.with_daemon(answer, || {
+        let lines = fixture.first_lines(&["events2", "r0"], 11);
         let there = lines.iter().position(|line| line == "exists -").unwrap();
         assert_eq!(
             lines[there + 1..],

@@ -2,4 +2,4 @@
 
 mod drbdadm;
 mod drbdsetup;
-mod place;
+mod fixture;

@@ -5,41 +5,42 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use gfs2_fs::{
-    Changes, Error, FileSystem, FileType, Namespace, NewInode, Options, Renaming, Setting, Stripe,
+    AttributeChanges, Error, FileSystem, FileType, Namespace, NewInode, Options, RenameMode, SetXattrMode,
+    Stripe,
 };
 
 use crate::disk::{Disk, Event};
 use crate::fsck;
 
 /// Names of the operations that `perform` applies to the files `a` and `b`, or to new files.
-const TO_NAMES: [&str; 5] = ["create", "rename", "replace", "unlink", "mkdir"];
-const TO_CONTENT: [&str; 5] = ["append", "overwrite", "truncate", "xattr", "allocate"];
+const NAMESPACE_OPERATIONS: [&str; 5] = ["create", "rename", "replace", "unlink", "mkdir"];
+const DATA_OPERATIONS: [&str; 5] = ["append", "overwrite", "truncate", "xattr", "allocate"];
 
 fn new_file(kind: FileType) -> NewInode<'static> {
     NewInode { mode: kind as u32 | 0o644, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" }
 }
 
 /// Runs the operation `what` on a file system with the files `a` (10,000 bytes) and `b` (100 bytes).
-fn perform(fs: &FileSystem, what: &str, turn: usize) -> Result<(), Error> {
+fn perform(fs: &FileSystem, what: &str, step: usize) -> Result<(), Error> {
     let root = fs.root()?;
     let a = fs.lookup(root, b"a")?.ino;
-    let new = format!("new{turn}");
+    let new = format!("new{step}");
     match what {
         "create" => fs
             .create(root, new.as_bytes(), &new_file(FileType::Regular))
             .and_then(|file| fs.write(file.ino, 0, &[7; 5000])),
-        "append" => fs.write(a, fs.attributes(a)?.size, &[turn as u8; 7000]),
-        "overwrite" => fs.write(a, 3000, &[turn as u8 + 50; 3000]),
-        "rename" => fs.rename((root, b"b"), (root, new.as_bytes()), Renaming::NoReplace).map(drop),
+        "append" => fs.write(a, fs.attributes(a)?.size, &[step as u8; 7000]),
+        "overwrite" => fs.write(a, 3000, &[step as u8 + 50; 3000]),
+        "rename" => fs.rename((root, b"b"), (root, new.as_bytes()), RenameMode::NoReplace).map(drop),
         "replace" => {
             let file = fs.create(root, new.as_bytes(), &new_file(FileType::Regular))?;
             fs.write(file.ino, 0, &[9; 9000])?;
-            let gone = fs.rename((root, new.as_bytes()), (root, b"a"), Renaming::Replace)?;
-            gone.map_or(Ok(()), |gone| fs.free(gone).map(drop))
+            let gone = fs.rename((root, new.as_bytes()), (root, b"a"), RenameMode::Replace)?;
+            gone.map_or(Ok(()), |gone| fs.delete_unlinked(gone).map(drop))
         }
-        "unlink" => fs.unlink(root, b"b", false).and_then(|(gone, _)| fs.free(gone).map(drop)),
+        "unlink" => fs.unlink(root, b"b", false).and_then(|(gone, _)| fs.delete_unlinked(gone).map(drop)),
         "truncate" => fs.resize(a, 4321).map(drop),
-        "xattr" => fs.set_xattr(a, Namespace::User, b"x", &[turn as u8; 6000], Setting::Any),
+        "xattr" => fs.set_xattr(a, Namespace::User, b"x", &[step as u8; 6000], SetXattrMode::Any),
         "allocate" => fs.allocate(a, 20_000..300_000, false),
         "grow" => fs.grow(Stripe::default()).map(drop),
         "journal" => fs.add_journal(8, 1, 5).map(drop),
@@ -98,9 +99,9 @@ fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
     // The expected content after each number of disk events.
     let mut states = vec![(0, content(&fs))];
     let mut events = Vec::new();
-    for (turn, what) in operations.iter().enumerate() {
+    for (step, what) in operations.iter().enumerate() {
         // An earlier operation may have removed `b`.
-        match perform(&fs, what, turn) {
+        match perform(&fs, what, step) {
             Ok(()) | Err(Error::Refused(_)) => {}
             Err(why) => panic!("{operations:?}: {why}"),
         }
@@ -109,17 +110,17 @@ fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
         states.push((events.len(), content(&fs)));
     }
     let stable = prepared.fork();
-    let mut loose: Vec<Event> = Vec::new();
+    let mut unflushed: Vec<Event> = Vec::new();
     for (point, event) in events.iter().enumerate() {
         let crashed = stable.fork();
-        loose.iter().filter(|_| rng.bool()).for_each(|event| crashed.apply(event));
+        unflushed.iter().filter(|_| rng.bool()).for_each(|event| crashed.apply(event));
         // Skip the points between two bulk data writes, where no metadata changes.
         if !(is_bulk(event) && point > 0 && is_bulk(&events[point - 1])) {
             check(&crashed, &states, point, operations, has_fsck);
         }
         match event {
-            Event::Flush => loose.drain(..).for_each(|event| stable.apply(&event)),
-            write => loose.push(write.clone()),
+            Event::Flush => unflushed.drain(..).for_each(|event| stable.apply(&event)),
+            write => unflushed.push(write.clone()),
         }
     }
     check(&stable, &states, events.len(), operations, has_fsck);
@@ -160,7 +161,7 @@ fn check(crashed: &Disk, states: &[(usize, Content)], point: usize, operations: 
             "{operations:?}, point {point}: {name:?} has changed"
         );
     }
-    fs.set_attributes(fs.root().unwrap(), &Changes::default()).unwrap();
+    fs.set_attributes(fs.root().unwrap(), &AttributeChanges::default()).unwrap();
     fs.close().unwrap();
     if has_fsck {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -176,16 +177,16 @@ fn fail_at_every_point(operations: &[&str]) {
 
 #[test]
 fn the_power_fails_while_names_change() {
-    fail_at_every_point(&TO_NAMES);
+    fail_at_every_point(&NAMESPACE_OPERATIONS);
 }
 
 #[test]
 fn the_power_fails_while_content_changes() {
-    fail_at_every_point(&TO_CONTENT);
+    fail_at_every_point(&DATA_OPERATIONS);
 }
 
 #[test]
-fn the_power_fails_while_it_grows() {
+fn the_power_fails_during_growth() {
     let (prepared, mut rng) = (prepared().enlarged(40 << 20), Rng::with_seed(3));
     run(&prepared, &["grow"], &mut rng, true);
 }
@@ -196,9 +197,9 @@ fn the_power_fails_while_a_journal_is_added() {
 }
 
 #[test]
-fn the_power_fails_in_every_pair() {
+fn the_power_fails_in_every_pair_of_operations() {
     let (prepared, mut rng) = (prepared(), Rng::with_seed(2));
-    let all = || TO_NAMES.into_iter().chain(TO_CONTENT);
+    let all = || NAMESPACE_OPERATIONS.into_iter().chain(DATA_OPERATIONS);
     for first in all() {
         for second in all() {
             run(&prepared, &[first, second], &mut rng, false);

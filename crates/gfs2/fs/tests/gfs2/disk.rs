@@ -109,7 +109,8 @@ impl Changes {
 pub fn unpack(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/images/{name}.zst", env!("CARGO_MANIFEST_DIR"));
     let file = std::fs::File::open(&path).unwrap_or_else(|why| panic!("{path}: {why}"));
-    let mut decoder = ruzstd::decoding::StreamingDecoder::new(file).expect("the fixture is compressed with zstd");
+    let mut decoder =
+        ruzstd::decoding::StreamingDecoder::new(file).expect("the fixture is compressed with zstd");
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut decoder, &mut bytes).expect("the fixture is complete");
     bytes

@@ -1,6 +1,6 @@
 //! Tests of growing a mounted file system and adding journals to it.
 
-use gfs2_fs::{Error, FileSystem, FileType, NewInode, Options, Redo, Stripe};
+use gfs2_fs::{Error, FileSystem, FileType, NewInode, Options, RedoLog, Stripe};
 use rustix::io::Errno;
 
 use crate::disk::Disk;
@@ -39,22 +39,25 @@ fn fill(fs: &FileSystem, name: &[u8]) -> u64 {
 }
 
 #[test]
-fn a_full_one_grows() {
+fn a_full_file_system_grows() {
     let disk = Disk::image("nolock-fresh").enlarged(100 << 20);
     let fs = mount(&disk, &Options::default());
-    let before = fs.totals().unwrap();
-    let growth = fs.growth(Stripe::default()).unwrap();
+    let before = fs.statfs().unwrap();
+    let growth = fs.plan_growth(Stripe::default()).unwrap();
     assert_eq!(growth.groups(), 1);
     fill(&fs, b"before");
     while fs.create(fs.root().unwrap(), format!("{}", fastrand::u64(..)).as_bytes(), &NEW).is_ok() {}
     fs.grow(Stripe::default()).unwrap();
-    let after = fs.totals().unwrap();
+    let after = fs.statfs().unwrap();
     assert!((99 << 8..=100 << 8).contains(&(after.blocks - before.blocks)), "{before:?} {after:?}");
     assert!((97..100).contains(&fill(&fs, b"after")));
-    assert!(matches!(fs.grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))), "the device is fully used");
+    assert!(
+        matches!(fs.grow(Stripe::default()), Err(Error::Refused(Errno::NOSPC))),
+        "the device is fully used"
+    );
     fs.close().unwrap();
     check(&disk);
-    assert_eq!(mount(&disk, &Options::default()).totals().unwrap().blocks, after.blocks);
+    assert_eq!(mount(&disk, &Options::default()).statfs().unwrap().blocks, after.blocks);
 }
 
 #[test]
@@ -75,13 +78,13 @@ fn journals_are_added_and_used() {
 }
 
 #[test]
-fn what_does_not_fit_leaves_nothing() {
+fn a_journal_that_does_not_fit_is_cleaned_up() {
     let disk = Disk::image("nolock-fresh");
     let fs = mount(&disk, &Options::default());
-    let before = fs.totals().unwrap();
+    let before = fs.statfs().unwrap();
     assert!(matches!(fs.add_journal(1024, 1, 0), Err(Error::Refused(Errno::NOSPC))));
     // The two small per-node files may have been created before the failure.
-    let left = before.free - fs.totals().unwrap().free;
+    let left = before.free - fs.statfs().unwrap().free;
     assert!(left < 300, "{left} blocks leaked");
     fs.close().unwrap();
     check(&disk);
@@ -89,16 +92,16 @@ fn what_does_not_fit_leaves_nothing() {
 
 /// The daemon dies after growing the file system; the next daemon must see the new resource groups.
 #[test]
-fn a_successor_knows_it() {
+fn growth_survives_a_daemon_restart() {
     let disk = Disk::image("nolock-fresh").enlarged(100 << 20);
-    let redo = Redo::new().unwrap();
+    let redo = RedoLog::new().unwrap();
     let memory = rustix::io::dup(&redo).unwrap();
     let open = |redo| FileSystem::open_with_redo(Box::new(disk.clone()), &Options::default(), Some(redo));
     let (fs, _) = open(redo).unwrap();
     fs.grow(Stripe::default()).unwrap();
     let full = fill(&fs, b"full");
     drop(fs);
-    let (fs, _) = open(Redo::left(memory).unwrap()).unwrap();
+    let (fs, _) = open(RedoLog::inherit(memory).unwrap()).unwrap();
     let file = fs.lookup(fs.root().unwrap(), b"full").unwrap();
     assert_eq!(file.size, full << 20);
     fs.close().unwrap();

@@ -45,14 +45,14 @@ fn a_clean_image_of_the_kernel() {
 #[test]
 fn a_journal_of_the_kernel_is_replayed() {
     let disk = Disk::image("dlm-unclean");
-    let alone = Options { is_alone: true, ..Options::default() };
+    let nolock = Options { is_nolock: true, ..Options::default() };
     assert!(matches!(
         FileSystem::open(Box::new(disk.clone()), &Options::default()),
-        Err(OpenError::Cluster(_))
+        Err(OpenError::NeedsCluster(_))
     ));
-    let spectator = Options { spectator: true, ..alone.clone() };
+    let spectator = Options { spectator: true, ..nolock.clone() };
     assert!(matches!(FileSystem::open(Box::new(disk.clone()), &spectator), Err(OpenError::Dirty(0))));
-    let fs = FileSystem::open(Box::new(disk.clone()), &alone).unwrap();
+    let fs = FileSystem::open(Box::new(disk.clone()), &nolock).unwrap();
     compare(&manifest(&fs), &expected("dlm-unclean"));
     fs.close().unwrap();
     let fs = FileSystem::open(Box::new(disk), &spectator).unwrap();

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use gfs2_fs::{Changes, Error, FileSystem, FileType, Flags, Namespace, NewInode, Renaming, Seek, Setting};
+use gfs2_fs::{
+    AttributeChanges, Error, FileSystem, FileType, Flags, Namespace, NewInode, RenameMode, Seek, SetXattrMode,
+};
 
 #[derive(Clone, Debug, Default)]
 struct Node {
@@ -68,9 +70,9 @@ impl Model {
         let mode = kind as u32 | 0o640;
         let new = NewInode { mode, umask: 0o22, uid: 7, gid: 8, device: (0, 0), target: &target };
         let result = fs.create(dir, &name, &new);
-        let is_there = self.names(dir).contains_key(&name);
+        let exists = self.names(dir).contains_key(&name);
         if let Ok(made) = &result {
-            assert!(!is_there);
+            assert!(!exists);
             self.names(dir).insert(name, made.ino);
             let is_directory = kind == FileType::Directory;
             let names = is_directory.then(BTreeMap::new);
@@ -93,7 +95,7 @@ impl Model {
         assert_eq!(node.links == 0, was_last, "inode {ino}");
         if was_last {
             self.nodes.remove(&ino);
-            fs.free(ino).unwrap();
+            fs.delete_unlinked(ino).unwrap();
         }
     }
 
@@ -124,16 +126,16 @@ impl Model {
             None => (*rng.choice(self.directories().iter()).expect("the root"), Self::new_name(rng)),
         };
         let how = match rng.u8(0..6) {
-            0 => Renaming::NoReplace,
-            1 => Renaming::Exchange,
-            _ => Renaming::Replace,
+            0 => RenameMode::NoReplace,
+            1 => RenameMode::Exchange,
+            _ => RenameMode::Replace,
         };
         let result = fs.rename((from, &name), (to, &new), how);
-        let there = self.names(to).get(&new).copied();
+        let existing = self.names(to).get(&new).copied();
         if let Ok(gone) = &result {
             let is_directory = self.nodes[&ino].names.is_some();
             assert!(from == to || !self.is_below(to, ino), "into itself");
-            if there == Some(ino) {
+            if existing == Some(ino) {
                 return ("rename", Ok(()));
             }
             self.names(from).remove(&name);
@@ -142,16 +144,16 @@ impl Model {
                 self.nodes.get_mut(&from).unwrap().links -= 1;
                 self.nodes.get_mut(&to).unwrap().links += 1;
             }
-            let other_is_directory = there.is_some_and(|there| self.nodes[&there].names.is_some());
-            if how == Renaming::Exchange {
-                self.names(from).insert(name, there.expect("the destination existed"));
+            let other_is_directory = existing.is_some_and(|existing| self.nodes[&existing].names.is_some());
+            if how == RenameMode::Exchange {
+                self.names(from).insert(name, existing.expect("the destination existed"));
                 if other_is_directory {
                     self.nodes.get_mut(&to).unwrap().links -= 1;
                     self.nodes.get_mut(&from).unwrap().links += 1;
                 }
-            } else if let Some(there) = there {
+            } else if let Some(existing) = existing {
                 self.nodes.get_mut(&to).unwrap().links -= u32::from(other_is_directory);
-                self.drop_link(fs, there, gone.is_some());
+                self.drop_link(fs, existing, gone.is_some());
             }
         }
         ("rename", result.map(drop))
@@ -231,7 +233,7 @@ impl Model {
         }
         let length = if rng.u8(..) < 30 { rng.usize(..20_000) } else { rng.usize(..300) };
         let value = vec![rng.u8(..); length];
-        let result = fs.set_xattr(ino, Namespace::User, &name, &value, Setting::Any);
+        let result = fs.set_xattr(ino, Namespace::User, &name, &value, SetXattrMode::Any);
         if result.is_ok() {
             xattrs.insert(name, value);
         }
@@ -241,7 +243,8 @@ impl Model {
     fn chmod(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let ino = *rng.choice(self.nodes.keys()).expect("the root");
         let mode = rng.u32(..0o1000);
-        let result = fs.set_attributes(ino, &Changes { mode: Some(mode), ..Changes::default() });
+        let result =
+            fs.set_attributes(ino, &AttributeChanges { mode: Some(mode), ..AttributeChanges::default() });
         if result.is_ok() {
             self.nodes.get_mut(&ino).unwrap().mode = mode;
         }
@@ -268,7 +271,7 @@ impl Model {
     fn journal_data(&self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some(ino) = self.any_file(rng) else { return ("jdata", Ok(())) };
         let wanted =
-            if fs.attributes(ino).unwrap().flags.has(Flags::JDATA) { Flags(0) } else { Flags::JDATA };
+            if fs.attributes(ino).unwrap().flags.contains(Flags::JDATA) { Flags(0) } else { Flags::JDATA };
         ("jdata", fs.set_flags(ino, wanted, Flags::JDATA))
     }
 

@@ -7,8 +7,8 @@ use block::FileDevice;
 use fastrand::Rng;
 use gfs2_format::BlockSize;
 use gfs2_fs::{
-    Changes, Error, FileSystem, Flags, NewInode, Options, QuotaId, QuotaMode, Redo, Stripe, Timestamp,
-    beyond_limits, for_request,
+    AttributeChanges, Error, FileSystem, Flags, NewInode, Options, QuotaId, QuotaMode, RedoLog, Stripe,
+    Timestamp, for_request, ignoring_quota_limits,
 };
 use gfs2_tools::make::{Image, NewFileSystem};
 use rustix::io::Errno;
@@ -59,7 +59,7 @@ fn small_blocks() {
 
 /// Listing a large directory while it changes returns each unchanged entry exactly once.
 #[test]
-fn a_directory_of_100_000() {
+fn a_large_directory_is_listed_while_it_changes() {
     const FILES: u32 = 100_000;
     const NEW: NewInode<'_> =
         NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
@@ -129,40 +129,43 @@ fn run_on(image: &Path, seed: u64, steps: usize) {
 
 /// The kernel's writeback cache may deliver writes after a file has become immutable.
 #[test]
-fn writes_from_before_a_file_was_protected() {
+fn cached_writes_reach_a_file_made_immutable() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
     fs.set_flags(ino, Flags::IMMUTABLE, Flags::IMMUTABLE).unwrap();
     fs.write(ino, 0, b"before").unwrap();
     let mtime = Some(Timestamp { s: 7, ns: 0 });
-    let now = Changes { mtime, ..Changes::default() };
+    let now = AttributeChanges { mtime, ..AttributeChanges::default() };
     assert!(matches!(fs.set_attributes(ino, &now), Err(Error::Refused(rustix::io::Errno::PERM))));
-    assert_eq!(fs.set_attributes(ino, &Changes { despite: Flags::IMMUTABLE, ..now }).unwrap().mtime.s, 7);
+    assert_eq!(
+        fs.set_attributes(ino, &AttributeChanges { ignored_flags: Flags::IMMUTABLE, ..now }).unwrap().mtime.s,
+        7
+    );
 }
 
 /// Access times follow the `relatime` rules.
 #[test]
-fn times_of_access() {
+fn access_times_follow_relatime() {
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &Options::default()).unwrap();
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     let ino = fs.create(fs.root().unwrap(), b"file", &new).unwrap().ino;
-    assert!(fs.note_access(ino, false).unwrap(), "the first read after creation updates atime");
-    assert!(!fs.note_access(ino, false).unwrap());
-    assert!(fs.note_access(ino, true).unwrap());
+    assert!(fs.update_atime(ino, false).unwrap(), "the first read after creation updates atime");
+    assert!(!fs.update_atime(ino, false).unwrap());
+    assert!(fs.update_atime(ino, true).unwrap());
     fs.write(ino, 0, b"new").unwrap();
-    assert!(fs.note_access(ino, false).unwrap());
+    assert!(fs.update_atime(ino, false).unwrap());
     let inode = fs.attributes(ino).unwrap();
     assert!(inode.atime > inode.mtime);
     fs.set_flags(ino, Flags::NO_ATIME, Flags::NO_ATIME).unwrap();
-    assert!(!fs.note_access(ino, true).unwrap());
+    assert!(!fs.update_atime(ino, true).unwrap());
     fs.freeze().unwrap();
-    assert!(!fs.note_access(ino, true).unwrap(), "a read does not block while frozen");
+    assert!(!fs.update_atime(ino, true).unwrap(), "a read does not block while frozen");
 }
 
 /// As in the kernel, a caller with `CAP_SYS_RESOURCE` may exceed a quota, and the usage is still counted.
 #[test]
-fn a_limit_stops_whom_it_is_for() {
+fn a_quota_limit_spares_privileged_callers() {
     const OWNER: u32 = 1000;
     let options = Options { quota: QuotaMode::On, ..Options::default() };
     let fs = FileSystem::open(Box::new(Disk::image("nolock-fresh")), &options).unwrap();
@@ -172,7 +175,7 @@ fn a_limit_stops_whom_it_is_for() {
     let more = vec![1; 20 * 4096];
     let refused = fs.write(ino, 0, &more);
     assert!(matches!(refused, Err(Error::Refused(Errno::DQUOT))), "{refused:?}");
-    beyond_limits(|| fs.write(ino, 0, &more)).unwrap();
+    ignoring_quota_limits(|| fs.write(ino, 0, &more)).unwrap();
     // Twenty data blocks and the dinode.
     assert_eq!(fs.quota(QuotaId::User(OWNER)).unwrap().used, 21);
     assert!(fs.write(ino, 20 * 4096, &more).is_err());
@@ -181,7 +184,7 @@ fn a_limit_stops_whom_it_is_for() {
 /// While the mount is read-only, the journal is clean, all earlier changes are on disk, and nothing is
 /// written.
 #[test]
-fn read_only_for_a_while() {
+fn switching_to_read_only_leaves_a_clean_journal() {
     let new = NewInode { mode: 0o100_600, umask: 0, uid: 0, gid: 0, device: (0, 0), target: b"" };
     let disk = Disk::image("nolock-fresh");
     let options = Options { quota: QuotaMode::Account, ..Options::default() };
@@ -198,7 +201,7 @@ fn read_only_for_a_while() {
 
         let refused = [fs.write(ino, 0, b"more"), fs.create(root, b"three", &new).map(drop), fs.freeze()];
         assert!(refused.iter().all(|done| matches!(done, Err(Error::Refused(Errno::ROFS)))), "{refused:?}");
-        assert!(!fs.note_access(ino, true).unwrap());
+        assert!(!fs.update_atime(ino, true).unwrap());
         fs.tick(true).and_then(|()| fs.sync_quotas()).unwrap();
         assert!(disk.take_events().iter().all(|event| matches!(event, Event::Flush)));
         fs.set_read_only(false).unwrap();
@@ -221,16 +224,16 @@ fn read_only_for_a_while() {
 
 /// The daemon dies repeatedly; each new one must recover all completed operations, committed or not.
 #[test]
-fn successors_go_on() {
+fn restarted_daemons_redo_uncommitted_operations() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), unpack("nolock-fresh.img")).unwrap();
-    let redo = Redo::new().unwrap();
+    let redo = RedoLog::new().unwrap();
     let memory = redo.as_fd().try_clone_to_owned().unwrap();
     let open = |redo| {
         let device = Box::new(FileDevice::open(file.path(), true).unwrap());
         FileSystem::open_with_redo(device, &Options::default(), Some(redo)).unwrap()
     };
-    let succeed = || open(Redo::left(memory.try_clone().unwrap()).unwrap());
+    let restart = || open(RedoLog::inherit(memory.try_clone().unwrap()).unwrap());
     let (mut fs, _) = open(redo);
     let (mut rng, mut model) = (Rng::with_seed(1), Model::new(&fs));
     for life in 1..40 {
@@ -248,19 +251,19 @@ fn successors_go_on() {
         drop(fs);
         // Some daemons die before they answer any request.
         for _ in 0..rng.u8(0..3) {
-            drop(succeed());
+            drop(restart());
         }
         let done;
-        (fs, done) = succeed();
+        (fs, done) = restart();
         assert!(done.contains(&life));
         assert_eq!(fs.lookup(root, &name).unwrap(), made);
         fs.unlink(root, &name, false).unwrap();
-        fs.free(made.ino).unwrap();
+        fs.delete_unlinked(made.ino).unwrap();
         model.check(&fs);
     }
     fs.freeze().unwrap();
     drop(fs);
-    let (fs, _) = succeed();
+    let (fs, _) = restart();
     fsck(file.path());
     assert!(matches!(fs.freeze(), Err(Error::Refused(rustix::io::Errno::BUSY))));
     fs.thaw().unwrap();
@@ -269,7 +272,7 @@ fn successors_go_on() {
 }
 
 #[test]
-fn operations_of_chance() {
+fn random_operations_match_the_model() {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in seed.map_or(0..4, |seed| seed..seed + 1) {
         run(seed, 2000);

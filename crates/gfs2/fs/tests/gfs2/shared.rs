@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use block::Device;
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, LockKind, LockMode, LockName, Locks, NewInode, OpenError,
-    Options, QuotaId, QuotaMode, Renaming, Stripe,
+    Attributes, Error, FileSystem, FileType, LockKind, LockMode, LockModule, LockName, NewInode, OpenError,
+    Options, QuotaId, QuotaMode, RenameMode, Stripe,
 };
 use rustix::io::Errno;
 
@@ -20,7 +20,7 @@ use crate::fsck;
 
 /// An in-process lock manager shared by all test nodes.
 #[derive(Default)]
-struct Table {
+struct LockManager {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -31,11 +31,11 @@ struct State {
     /// The mounted nodes, which receive blocking callbacks.
     nodes: BTreeMap<usize, Arc<FileSystem>>,
     /// The nodes that have failed.
-    gone: BTreeSet<usize>,
+    failed: BTreeSet<usize>,
     /// A node that fails as soon as the recovering thread requests an inode glock.
-    dies_then: Option<usize>,
+    fails_during_recovery: Option<usize>,
     /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
-    open: BTreeSet<(usize, LockName)>,
+    pending: BTreeSet<(usize, LockName)>,
 }
 
 thread_local! {
@@ -45,86 +45,89 @@ thread_local! {
 
 /// Deletes an unlinked inode, retrying until no other node references it.
 fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
-    while !fs.free(ino)? {
+    while !fs.delete_unlinked(ino)? {
         std::thread::sleep(Duration::from_micros(100));
     }
     Ok(())
 }
 
 /// One node's connection to the in-process lock manager, with its node number.
-struct End(Arc<Table>, usize);
+struct LockClient(Arc<LockManager>, usize);
 
-impl Locks for End {
-    fn journal(&self) -> u32 {
+impl LockModule for LockClient {
+    fn journal_id(&self) -> u32 {
         self.1 as u32 - 1
     }
 
-    fn is_in_order(&self) -> bool {
+    fn is_recovered(&self) -> bool {
         true
     }
 
-    fn await_order(&self) {}
+    fn wait_for_recovery(&self) {}
 
-    fn order(&self, name: LockName) -> Result<(), Errno> {
+    fn lock_async(&self, name: LockName) -> Result<(), Errno> {
         let end = Self(Arc::clone(&self.0), self.1);
         std::thread::spawn(move || {
-            if end.set(name, Some(LockMode::Exclusive), true) == Ok(true) {
+            if end.set_mode(name, Some(LockMode::Exclusive), true) == Ok(true) {
                 let node = end.0.state.lock().unwrap().nodes.get(&end.1).cloned();
-                node.into_iter().for_each(|node| node.granted(name));
+                node.into_iter().for_each(|node| node.lock_granted(name));
             }
         });
         Ok(())
     }
 
-    fn set(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
+    fn set_mode(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
         let order = (self.1, name);
-        assert!(self.0.state.lock().unwrap().open.insert(order), "{order:?} while another request for the lock is pending");
-        let done = self.carry_out(name, mode, waits);
-        self.0.state.lock().unwrap().open.remove(&order);
+        assert!(
+            self.0.state.lock().unwrap().pending.insert(order),
+            "{order:?} while another request for the lock is pending"
+        );
+        let done = self.execute(name, mode, waits);
+        self.0.state.lock().unwrap().pending.remove(&order);
         done
     }
 }
 
-impl End {
-    fn carry_out(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
-        let Self(table, node) = self;
-        let mut state = table.state.lock().unwrap();
+impl LockClient {
+    fn execute(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
+        let Self(manager, node) = self;
+        let mut state = manager.state.lock().unwrap();
         loop {
-            if state.gone.contains(node) {
+            if state.failed.contains(node) {
                 return Err(Errno::SHUTDOWN);
             }
             if RECOVERS.get() && name.kind == LockKind::Inode {
-                let dead = state.dies_then.take();
-                state.gone.extend(dead);
+                let dead = state.fails_during_recovery.take();
+                state.failed.extend(dead);
             }
-            let State { holders, nodes, gone, .. } = &mut *state;
+            let State { holders, nodes, failed, .. } = &mut *state;
             let holders = holders.entry(name).or_default();
-            let is_in_the_way = |(other, theirs): &(&usize, &LockMode)| {
+            let conflicts = |(other, theirs): &(&usize, &LockMode)| {
                 *other != node
-                    && !(RECOVERS.get() && gone.contains(other))
+                    && !(RECOVERS.get() && failed.contains(other))
                     && mode.is_some_and(|mode| mode.max(**theirs) == LockMode::Exclusive)
             };
-            let others: Vec<usize> = holders.iter().filter(is_in_the_way).map(|(other, _)| *other).collect();
+            let others: Vec<usize> = holders.iter().filter(conflicts).map(|(other, _)| *other).collect();
             if others.is_empty() {
                 match mode {
                     Some(mode) => drop(holders.insert(*node, mode)),
                     None => drop(holders.remove(node)),
                 }
-                table.changed.notify_all();
+                manager.changed.notify_all();
                 return Ok(true);
             }
             if !waits {
                 return Ok(false);
             }
-            let mut told = Vec::new();
+            let mut blockers = Vec::new();
             for other in others {
-                told.extend(nodes.get(&other).cloned());
+                blockers.extend(nodes.get(&other).cloned());
             }
             drop(state);
-            told.iter().for_each(|node| node.want(name, mode.unwrap()));
-            state = table.state.lock().unwrap();
+            blockers.iter().for_each(|node| node.request_demote(name, mode.unwrap()));
+            state = manager.state.lock().unwrap();
             // Wait with a timeout, because a change while the mutex was released would be missed.
-            state = table.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
+            state = manager.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
         }
     }
 }
@@ -135,18 +138,22 @@ struct Node {
 }
 
 impl Node {
-    fn mount(table: &Arc<Table>, disk: &Disk, node: usize) -> Self {
-        Self::try_mount(table, Box::new(disk.clone()), node).unwrap()
+    fn mount(manager: &Arc<LockManager>, disk: &Disk, node: usize) -> Self {
+        Self::try_mount(manager, Box::new(disk.clone()), node).unwrap()
     }
 
-    fn try_mount(table: &Arc<Table>, device: Box<dyn Device>, node: usize) -> Result<Self, OpenError> {
-        let locks = Arc::new(End(Arc::clone(table), node));
+    fn try_mount(
+        manager: &Arc<LockManager>,
+        device: Box<dyn Device>,
+        node: usize,
+    ) -> Result<Self, OpenError> {
+        let locks = Arc::new(LockClient(Arc::clone(manager), node));
         // Enforce quotas in all tests, although few of them set limits.
         let options = Options { quota: QuotaMode::On, ..Options::default() };
         let fs = Arc::new(FileSystem::open_shared(device, &options, locks)?);
-        table.state.lock().unwrap().nodes.insert(node, Arc::clone(&fs));
+        manager.state.lock().unwrap().nodes.insert(node, Arc::clone(&fs));
         let theirs = Arc::clone(&fs);
-        std::thread::spawn(move || drop(theirs.give_way()));
+        std::thread::spawn(move || drop(theirs.run_demote_worker()));
         let root = fs.root()?;
         Ok(Self { fs, root })
     }
@@ -176,18 +183,18 @@ impl Node {
     }
 }
 
-fn end(disk: &Disk, nodes: impl IntoIterator<Item = Node>) {
+fn close_and_fsck(disk: &Disk, nodes: impl IntoIterator<Item = Node>) {
     nodes.into_iter().for_each(|node| node.fs.close().unwrap());
-    let folder = tempfile::tempdir().unwrap();
-    let image = folder.path().join("image");
+    let directory = tempfile::tempdir().unwrap();
+    let image = directory.path().join("image");
     disk.save(&image).unwrap();
     fsck(&image);
 }
 
 #[test]
-fn what_one_node_does_the_other_sees() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let [first, second] = [1, 2].map(|node| Node::mount(&table, &disk, node));
+fn changes_are_visible_on_the_other_node() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let file = first.make(first.root, "file", FileType::Regular).unwrap();
     assert_eq!(second.fs.lookup(second.root, b"file").unwrap(), file);
     for turn in 0..20_u8 {
@@ -198,19 +205,19 @@ fn what_one_node_does_the_other_sees() {
         writer.make(writer.root, &format!("dir-{turn:02}"), FileType::Directory).unwrap();
         assert_eq!(reader.names(reader.root).len(), usize::from(turn) + 2);
     }
-    first.fs.rename((first.root, b"file"), (first.root, b"name"), Renaming::Replace).unwrap();
+    first.fs.rename((first.root, b"file"), (first.root, b"name"), RenameMode::Replace).unwrap();
     assert!(second.fs.lookup(second.root, b"file").is_err());
     let (ino, _) = second.fs.unlink(second.root, b"name", false).unwrap();
     free(&second.fs, ino).unwrap();
     assert!(first.fs.lookup(first.root, b"name").is_err());
-    end(&disk, [first, second]);
+    close_and_fsck(&disk, [first, second]);
 }
 
 #[test]
 fn nodes_work_side_by_side() {
     const LINES: usize = 200;
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let nodes = [1, 2].map(|node| Node::mount(&table, &disk, node));
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let log = nodes[0].make(nodes[0].root, "log", FileType::Regular).unwrap().ino;
     std::thread::scope(|scope| {
         for thread in 0..4_usize {
@@ -226,7 +233,7 @@ fn nodes_work_side_by_side() {
                     node.fs.write(file.ino, 0, name.repeat(line).as_bytes()).unwrap();
                     if line % 2 == 0 {
                         node.fs
-                            .rename((own, name.as_bytes()), (node.root, name.as_bytes()), Renaming::Replace)
+                            .rename((own, name.as_bytes()), (node.root, name.as_bytes()), RenameMode::Replace)
                             .unwrap();
                     }
                     if line % 3 == 0 {
@@ -252,42 +259,42 @@ fn nodes_work_side_by_side() {
             assert!(node.content(file.ino) == name.repeat(line).as_bytes(), "{name}");
         }
     }
-    end(&disk, nodes);
+    close_and_fsck(&disk, nodes);
 }
 
 #[test]
-fn several_may_be_gone_at_once() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let node = Node::mount(&table, &disk, 1);
+fn recoveries_may_run_concurrently() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let node = Node::mount(&manager, &disk, 1);
     std::thread::scope(|scope| {
-        let recover = || (0..50).try_for_each(|_| node.fs.recover_others());
+        let recover = || (0..50).try_for_each(|_| node.fs.recover_journals());
         let threads: Vec<_> = (0..4).map(|_| scope.spawn(recover)).collect();
         threads.into_iter().for_each(|thread| thread.join().unwrap().unwrap());
     });
-    end(&disk, [node]);
+    close_and_fsck(&disk, [node]);
 }
 
 /// A node's path to the shared disk, which fails after a set number of writes.
-struct Cable {
+struct DiskPath {
     disk: Disk,
     writes_left: AtomicI64,
 }
 
-impl Cable {
-    fn is_off(&self) -> bool {
+impl DiskPath {
+    fn has_failed(&self) -> bool {
         self.writes_left.load(Relaxed) < 0
     }
 }
 
-struct Plug(Arc<Cable>);
+struct FailingDevice(Arc<DiskPath>);
 
-impl Device for Plug {
+impl Device for FailingDevice {
     fn size_bytes(&self) -> u64 {
         self.0.disk.size_bytes()
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        if self.0.is_off() {
+        if self.0.has_failed() {
             Err(io::ErrorKind::NotConnected.into())
         } else {
             self.0.disk.read_at(into, offset)
@@ -303,7 +310,7 @@ impl Device for Plug {
     }
 
     fn flush(&self) -> io::Result<()> {
-        if self.0.is_off() { Err(io::ErrorKind::NotConnected.into()) } else { self.0.disk.flush() }
+        if self.0.has_failed() { Err(io::ErrorKind::NotConnected.into()) } else { self.0.disk.flush() }
     }
 
     fn discard(&self, _: u64, _: u64) -> io::Result<()> {
@@ -311,15 +318,15 @@ impl Device for Plug {
     }
 }
 
-impl Table {
+impl LockManager {
     /// Fails the node `gone` and has `survivor` recover its journal before its locks are released.
-    fn lose(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
+    fn fail_node(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
         let mut state = self.state.lock().unwrap();
         state.nodes.remove(&gone);
-        state.gone.insert(gone);
+        state.failed.insert(gone);
         drop(state);
         RECOVERS.set(true);
-        survivor.recover_others().unwrap();
+        survivor.recover_journals().unwrap();
         RECOVERS.set(false);
         let mut state = self.state.lock().unwrap();
         for holders in state.holders.values_mut() {
@@ -332,23 +339,23 @@ impl Table {
 
 /// The second node fails after varying numbers of writes, while the first keeps working.
 #[test]
-fn what_a_dead_node_leaves_is_put_in_order() {
+fn a_failed_node_is_recovered() {
     const TURNS: usize = 12;
     let fresh = Disk::image("dlm-fresh");
     let writes_of = |writes: i64| {
-        let (table, disk) = (Arc::new(Table::default()), fresh.fork());
-        let first = Node::mount(&table, &disk, 1);
-        let cable = Arc::new(Cable { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
-        let second = Node::try_mount(&table, Box::new(Plug(Arc::clone(&cable))), 2).unwrap();
-        cable.writes_left.store(writes, Relaxed);
+        let (manager, disk) = (Arc::new(LockManager::default()), fresh.fork());
+        let first = Node::mount(&manager, &disk, 1);
+        let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
+        let second = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 2).unwrap();
+        path.writes_left.store(writes, Relaxed);
         let synced = std::thread::scope(|scope| {
-            let (table, first, cable) = (&table, &first, &cable);
+            let (manager, first, path) = (&manager, &first, &path);
             let watched = scope.spawn(move || {
-                while !cable.is_off() {
+                while !path.has_failed() {
                     std::thread::sleep(Duration::from_micros(100));
                 }
-                if cable.is_off() {
-                    table.lose(2, &first.fs);
+                if path.has_failed() {
+                    manager.fail_node(2, &first.fs);
                 }
             });
             let dying = scope.spawn(|| {
@@ -374,12 +381,12 @@ fn what_a_dead_node_leaves_is_put_in_order() {
             for turn in 0..TURNS {
                 let file = first.make(first.root, &format!("first-{turn}"), FileType::Regular).unwrap();
                 first.fs.write(file.ino, 0, &[turn as u8; 5000]).unwrap();
-                first.fs.exchange_totals().unwrap();
+                first.fs.exchange_statfs().unwrap();
             }
             let synced = dying.join().unwrap();
-            let used = writes - cable.writes_left.load(Relaxed);
-            if !cable.is_off() {
-                cable.writes_left.store(-1, Relaxed);
+            let used = writes - path.writes_left.load(Relaxed);
+            if !path.has_failed() {
+                path.writes_left.store(-1, Relaxed);
             }
             watched.join().unwrap();
             (synced, used)
@@ -394,10 +401,10 @@ fn what_a_dead_node_leaves_is_put_in_order() {
             assert!(first.content(file.ino) == vec![turn as u8; 9000], "{name} after {writes} writes");
         }
         // Delete the unlinked inodes that the failed node left, as after any crash.
-        while let Some(left) = first.fs.next_nameless().unwrap() {
+        while let Some(left) = first.fs.scan_next_rgrp_for_unlinked().unwrap() {
             left.into_iter().for_each(|ino| free(&first.fs, ino).unwrap());
         }
-        end(&disk, [first]);
+        close_and_fsck(&disk, [first]);
         synced.1
     };
     let all = writes_of(1 << 40);
@@ -409,57 +416,57 @@ fn what_a_dead_node_leaves_is_put_in_order() {
 
 /// Node 3, which last wrote the `statfs` file, fails while node 1 recovers node 2.
 #[test]
-fn another_one_dies_while_a_journal_is_put_in_order() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let first = Node::mount(&table, &disk, 1);
+fn another_node_fails_during_recovery() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let first = Node::mount(&manager, &disk, 1);
     while first.fs.add_journal(8, 1, 0).unwrap() < 3 {}
-    let dying = [2, 3].map(|node| Node::mount(&table, &disk, node));
+    let dying = [2, 3].map(|node| Node::mount(&manager, &disk, node));
     for (number, node) in dying.iter().enumerate() {
         for turn in 0..=number {
             node.make(node.root, &format!("{number}-{turn}"), FileType::Directory).unwrap();
         }
         node.fs.sync().unwrap();
     }
-    dying[1].fs.exchange_totals().and_then(|()| dying[1].fs.sync()).unwrap();
-    table.state.lock().unwrap().dies_then = Some(3);
-    table.lose(2, &first.fs);
-    assert_eq!(table.state.lock().unwrap().gone, BTreeSet::from([2, 3]));
-    table.lose(3, &first.fs);
+    dying[1].fs.exchange_statfs().and_then(|()| dying[1].fs.sync()).unwrap();
+    manager.state.lock().unwrap().fails_during_recovery = Some(3);
+    manager.fail_node(2, &first.fs);
+    assert_eq!(manager.state.lock().unwrap().failed, BTreeSet::from([2, 3]));
+    manager.fail_node(3, &first.fs);
     assert_eq!(first.names(first.root), ["0-0", "1-0", "1-1"]);
-    end(&disk, [first]);
+    close_and_fsck(&disk, [first]);
 }
 
 /// Node 1 fails after each write of its recovery in turn, and node 4 must complete the recovery.
 #[test]
-fn who_puts_journals_in_order_may_die_as_well() {
+fn an_interrupted_recovery_is_completed_by_another_node() {
     let ready = {
-        let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-        let node = Node::mount(&table, &disk, 1);
+        let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+        let node = Node::mount(&manager, &disk, 1);
         while node.fs.add_journal(8, 1, 0).unwrap() < 4 {}
         node.fs.close().unwrap();
         disk
     };
     for writes in 0.. {
-        let (table, disk) = (Arc::new(Table::default()), ready.fork());
-        let cable = Arc::new(Cable { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
-        let first = Node::try_mount(&table, Box::new(Plug(Arc::clone(&cable))), 1).unwrap();
-        let [second, third, fourth] = [2, 3, 4].map(|node| Node::mount(&table, &disk, node));
+        let (manager, disk) = (Arc::new(LockManager::default()), ready.fork());
+        let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
+        let first = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 1).unwrap();
+        let [second, third, fourth] = [2, 3, 4].map(|node| Node::mount(&manager, &disk, node));
         for (number, node) in [&second, &third].into_iter().enumerate() {
             for turn in 0..=number {
                 node.make(node.root, &format!("{number}-{turn}"), FileType::Directory).unwrap();
             }
             node.fs.sync().unwrap();
         }
-        third.fs.exchange_totals().and_then(|()| third.fs.sync()).unwrap();
-        table.state.lock().unwrap().gone.extend([2, 3]);
-        cable.writes_left.store(writes, Relaxed);
+        third.fs.exchange_statfs().and_then(|()| third.fs.sync()).unwrap();
+        manager.state.lock().unwrap().failed.extend([2, 3]);
+        path.writes_left.store(writes, Relaxed);
         RECOVERS.set(true);
-        let is_done = first.fs.recover_others().is_ok();
+        let is_done = first.fs.recover_journals().is_ok();
         RECOVERS.set(false);
-        cable.writes_left.store(-1, Relaxed);
-        (1..=3).for_each(|gone| table.lose(gone, &fourth.fs));
+        path.writes_left.store(-1, Relaxed);
+        (1..=3).for_each(|gone| manager.fail_node(gone, &fourth.fs));
         assert_eq!(fourth.names(fourth.root), ["0-0", "1-0", "1-1"], "after {writes} writes");
-        end(&disk, [fourth]);
+        close_and_fsck(&disk, [fourth]);
         if is_done {
             assert!(writes > 10, "{writes}");
             return;
@@ -469,11 +476,11 @@ fn who_puts_journals_in_order_may_die_as_well() {
 
 /// One node grows the file system while both write; the other can then use the new space.
 #[test]
-fn a_larger_disk_is_everybodys() {
+fn all_nodes_use_the_space_after_growth() {
     const MIB: usize = 30;
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh").enlarged(100 << 20));
-    let nodes = [1, 2].map(|node| Node::mount(&table, &disk, node));
-    let before = nodes[0].fs.totals().unwrap();
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh").enlarged(100 << 20));
+    let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
+    let before = nodes[0].fs.statfs().unwrap();
     std::thread::scope(|scope| {
         for (number, node) in nodes.iter().enumerate() {
             scope.spawn(move || {
@@ -498,21 +505,21 @@ fn a_larger_disk_is_everybodys() {
     nodes[0].fs.read(large, size as u64 - 1, &mut last).unwrap();
     assert_eq!(last, [((size - 1) >> 20) as u8]);
     for node in nodes.iter().chain(&nodes) {
-        node.fs.exchange_totals().unwrap();
+        node.fs.exchange_statfs().unwrap();
     }
-    let [first, second] = [0, 1].map(|node| nodes[node].fs.totals().unwrap());
+    let [first, second] = [0, 1].map(|node| nodes[node].fs.statfs().unwrap());
     assert_eq!(first, second);
     assert!(first.blocks > before.blocks + (90 << 8), "{before:?} {first:?}");
-    end(&disk, nodes);
+    close_and_fsck(&disk, nodes);
 }
 
 /// A node mounts with a newly added journal and fails; a node that mounted earlier must recover it.
 #[test]
 fn a_further_node_gets_a_new_journal() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
     let mut nodes = Vec::new();
     let journals = loop {
-        match Node::try_mount(&table, Box::new(disk.clone()), nodes.len() + 1) {
+        match Node::try_mount(&manager, Box::new(disk.clone()), nodes.len() + 1) {
             Ok(node) => nodes.push(node),
             Err(OpenError::NoJournal { last, .. }) => break last as usize + 1,
             Err(why) => panic!("{why}"),
@@ -520,15 +527,16 @@ fn a_further_node_gets_a_new_journal() {
     };
     assert_eq!(nodes.len(), journals);
     assert_eq!(nodes[0].fs.add_journal(8, 1, 0).unwrap() as usize, journals + 1);
-    let cable = Arc::new(Cable { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
-    let further = Node::try_mount(&table, Box::new(Plug(Arc::clone(&cable))), journals + 1).unwrap();
+    let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
+    let further =
+        Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), journals + 1).unwrap();
     let file = further.make(further.root, "file", FileType::Regular).unwrap().ino;
     further.fs.write(file, 0, b"synced").unwrap();
     further.fs.sync().unwrap();
-    cable.writes_left.store(-1, Relaxed);
-    table.lose(journals + 1, &nodes[0].fs);
+    path.writes_left.store(-1, Relaxed);
+    manager.fail_node(journals + 1, &nodes[0].fs);
     assert_eq!(nodes[1].content(nodes[1].fs.lookup(nodes[1].root, b"file").unwrap().ino), b"synced");
-    end(&disk, nodes);
+    close_and_fsck(&disk, nodes);
 }
 
 /// A user's quota limit applies to the sum of allocations on all nodes.
@@ -536,8 +544,8 @@ fn a_further_node_gets_a_new_journal() {
 fn a_limit_holds_on_all_nodes() {
     const USER: u32 = 4711;
     const LIMIT: u64 = 400;
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let nodes = [1, 2].map(|node| Node::mount(&table, &disk, node));
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let id = QuotaId::User(USER);
     nodes[0].fs.set_quota_limits(id, LIMIT, 0).unwrap();
     let spend = |node: &Node, name: &str| {
@@ -569,14 +577,14 @@ fn a_limit_holds_on_all_nodes() {
     nodes[0].fs.sync_quotas().unwrap();
     spend(&nodes[1], "again");
     assert!(nodes[1].names(nodes[1].root).len() as u64 >= LIMIT / 3);
-    end(&disk, nodes);
+    close_and_fsck(&disk, nodes);
 }
 
 /// While one node has frozen the file system, no node writes to the disk, and all can read.
 #[test]
-fn one_node_freezes_it_for_all() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let nodes = [1, 2].map(|node| Node::mount(&table, &disk, node));
+fn a_freeze_applies_to_all_nodes() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for (number, node) in nodes.iter().enumerate() {
@@ -591,7 +599,7 @@ fn one_node_freezes_it_for_all() {
                     node.fs.append(log, b"once more").unwrap();
                     let name = |turn: usize| format!("{number}-{}", turn % 2).into_bytes();
                     let (from, to) = (name(turn), name(turn + 1));
-                    node.fs.rename((node.root, &from), (node.root, &to), Renaming::Replace).unwrap();
+                    node.fs.rename((node.root, &from), (node.root, &to), RenameMode::Replace).unwrap();
                 }
             });
         }
@@ -611,19 +619,19 @@ fn one_node_freezes_it_for_all() {
             let writes = disk.take_events();
             assert!(writes.iter().all(|event| matches!(event, Event::Flush)), "{} events", writes.len());
             first.fs.thaw().unwrap();
-            end(&copy, []);
+            close_and_fsck(&copy, []);
         }
         is_over.store(true, Relaxed);
     });
-    end(&disk, nodes);
+    close_and_fsck(&disk, nodes);
 }
 
 #[test]
 fn totals_survive_a_recovery_that_finds_nothing_to_replay() {
-    let (table, disk) = (Arc::new(Table::default()), Disk::image("dlm-fresh"));
-    let node = Node::mount(&table, &disk, 1);
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let node = Node::mount(&manager, &disk, 1);
     node.make(node.root, "file", FileType::Regular).unwrap();
-    node.fs.exchange_totals().unwrap();
-    table.lose(2, &node.fs);
-    end(&disk, [node]);
+    node.fs.exchange_statfs().unwrap();
+    manager.fail_node(2, &node.fs);
+    close_and_fsck(&disk, [node]);
 }

@@ -3,29 +3,29 @@
 
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use gfs2_format::directory::{
-    DEPTH_MAX, LEAF_BYTES, Leaf, NewEntry, PAYLOAD_FORMAT, clear, entries, find, find_room, insert, remove,
+    DEPTH_MAX, LEAF_BYTES, Leaf, NewEntry, PAYLOAD_FORMAT, clear, entries, find, find_space, insert, remove,
 };
 use gfs2_format::{BlockKind, Geometry, HEADER_BYTES, Inum, Malformed};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U16, U32, U64};
 
-use super::Refusal;
-use super::inode::{self, grow};
-use super::space::Space;
-use super::tree::Tree;
+use super::LayoutError;
+use super::allocator::Allocator;
+use super::inode::{self, allocate_block};
+use super::tree::BlockMap;
 
 /// A directory under construction, held in memory until `blocks` serializes it.
 #[derive(Debug)]
 pub struct Directory<'a> {
     pub dinode: Dinode,
     geometry: &'a Geometry,
-    names: Names,
+    names: Entries,
 }
 
 #[derive(Debug)]
-enum Names {
+enum Entries {
     /// The entry area that follows the dinode.
-    Here(Vec<u8>),
+    Stuffed(Vec<u8>),
     Hashed(Table),
 }
 
@@ -37,7 +37,7 @@ struct Table {
     depth: u16,
     leaves: Vec<LeafBlock>,
     /// The block map of the table, or `None` while the table is stuffed into the dinode.
-    tree: Option<Tree>,
+    tree: Option<BlockMap>,
 }
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct LeafBlock {
 }
 
 /// The `expect` message for parsing entries that this module wrote itself.
-const OURS: &str = "entries written by this module are valid";
+const VALID_ENTRIES: &str = "entries written by this module are valid";
 
 impl LeafBlock {
     fn new(addr: u64, depth: u16, geometry: &Geometry) -> Self {
@@ -66,14 +66,14 @@ impl LeafBlock {
 }
 
 /// Inserts an entry into an entry area. Returns false if it does not fit.
-fn put(names: &mut [u8], new: &NewEntry<'_>) -> bool {
-    let room = find_room(names, new.name.len()).expect(OURS);
+fn try_insert(names: &mut [u8], new: &NewEntry<'_>) -> bool {
+    let room = find_space(names, new.name.len()).expect(VALID_ENTRIES);
     room.inspect(|at| insert(names, *at, new)).is_some()
 }
 
 /// Returns the name, inode and type of each entry, in on-disk order.
 fn list(names: &[u8]) -> Vec<(Vec<u8>, Inum, u16)> {
-    let entries = entries(names).collect::<Result<Vec<_>, Malformed>>().expect(OURS);
+    let entries = entries(names).collect::<Result<Vec<_>, Malformed>>().expect(VALID_ENTRIES);
     let owned = |entry: &gfs2_format::directory::Entry<'_>| {
         (entry.name.to_vec(), entry.dirent.inum, entry.dirent.kind.get())
     };
@@ -88,30 +88,33 @@ impl<'a> Directory<'a> {
         clear(&mut names);
         let kind = FileType::Directory.dirent_kind();
         for (name, inum) in [(&b"."[..], dinode.num), (b"..", parent.unwrap_or(dinode.num))] {
-            assert!(put(&mut names, &NewEntry::new(name, inum, kind)), "every block has room for two names");
+            assert!(
+                try_insert(&mut names, &NewEntry::new(name, inum, kind)),
+                "every block has room for two names"
+            );
         }
         dinode.nlink = U32::new(2);
         dinode.size = U64::new(geometry.stuffed_bytes_max as u64);
         dinode.flags = U32::new((dinode.flags() | Flags::JDATA).0);
         dinode.payload_format = U32::new(PAYLOAD_FORMAT);
         dinode.entries = U32::new(2);
-        Self { dinode, geometry, names: Names::Here(names) }
+        Self { dinode, geometry, names: Entries::Stuffed(names) }
     }
 
     /// Adds an entry for `dinode`, allocating leaves and table blocks as needed.
     ///
     /// # Errors
     /// If no block is free, or a leaf overflows at the maximum hash depth.
-    pub fn add(&mut self, name: &str, dinode: &Dinode, space: &mut Space<'_>) -> Result<(), Refusal> {
+    pub fn add(&mut self, name: &str, dinode: &Dinode, space: &mut Allocator<'_>) -> Result<(), LayoutError> {
         let kind = dinode.file_type().map_or(0, FileType::dirent_kind);
         let new = NewEntry::new(name.as_bytes(), dinode.num, kind);
-        if let Names::Here(names) = &mut self.names
-            && !put(names, &new)
+        if let Entries::Stuffed(names) = &mut self.names
+            && !try_insert(names, &new)
         {
             let names = std::mem::take(names);
-            self.names = Names::Hashed(Table::new(&names, &mut self.dinode, self.geometry, space)?);
+            self.names = Entries::Hashed(Table::new(&names, &mut self.dinode, self.geometry, space)?);
         }
-        if let Names::Hashed(table) = &mut self.names {
+        if let Entries::Hashed(table) = &mut self.names {
             table.add(&new, &mut self.dinode, self.geometry, space)?;
         }
         self.dinode.entries += 1;
@@ -125,8 +128,8 @@ impl<'a> Directory<'a> {
     pub fn blocks(mut self) -> Vec<(u64, Vec<u8>)> {
         let (addr, block_bytes) = (self.dinode.num.addr.get(), self.geometry.block.bytes());
         let table = match &self.names {
-            Names::Here(names) => return vec![(addr, inode::block(&self.dinode, names, block_bytes))],
-            Names::Hashed(table) => table,
+            Entries::Stuffed(names) => return vec![(addr, inode::block(&self.dinode, names, block_bytes))],
+            Entries::Hashed(table) => table,
         };
         let mut blocks: Vec<_> = table.leaves.iter().map(|leaf| (leaf.addr, leaf.block(addr))).collect();
         let pointers: Vec<u8> =
@@ -154,11 +157,11 @@ impl Table {
         names: &[u8],
         dinode: &mut Dinode,
         geometry: &Geometry,
-        space: &mut Space<'_>,
-    ) -> Result<Self, Refusal> {
-        let mut first = LeafBlock::new(grow(dinode, space)?, 0, geometry);
+        space: &mut Allocator<'_>,
+    ) -> Result<Self, LayoutError> {
+        let mut first = LeafBlock::new(allocate_block(dinode, space)?, 0, geometry);
         for (name, inum, kind) in list(names) {
-            assert!(put(&mut first.names, &NewEntry::new(&name, inum, kind)), "a leaf has more room");
+            assert!(try_insert(&mut first.names, &NewEntry::new(&name, inum, kind)), "a leaf has more room");
         }
         let table = Self {
             leaf: vec![0; geometry.hash_pointers],
@@ -182,20 +185,20 @@ impl Table {
         new: &NewEntry<'_>,
         dinode: &mut Dinode,
         geometry: &Geometry,
-        space: &mut Space<'_>,
-    ) -> Result<(), Refusal> {
+        space: &mut Allocator<'_>,
+    ) -> Result<(), LayoutError> {
         loop {
             let at = (new.hash >> (32 - self.depth)) as usize;
             let leaf = &mut self.leaves[self.leaf[at]];
-            if put(&mut leaf.names, new) {
+            if try_insert(&mut leaf.names, new) {
                 return Ok(());
             }
             if leaf.depth < self.depth {
-                self.split(at, grow(dinode, space)?, geometry);
+                self.split(at, allocate_block(dinode, space)?, geometry);
             } else if self.depth < DEPTH_MAX {
                 self.double(dinode, geometry, space)?;
             } else {
-                return Err(Refusal::TooManyJournals);
+                return Err(LayoutError::TooManyJournals);
             }
         }
     }
@@ -212,9 +215,13 @@ impl Table {
         for (name, inum, kind) in list(&old.names) {
             let moved = NewEntry::new(&name, inum, kind);
             if u64::from(moved.hash) < divider {
-                assert!(put(&mut new.names, &moved), "an empty leaf has room for what another one had");
-                let (entry, previous) = find(&old.names, &name, moved.hash).expect(OURS).expect(OURS);
-                let at = entry.at;
+                assert!(
+                    try_insert(&mut new.names, &moved),
+                    "an empty leaf has room for what another one had"
+                );
+                let (entry, previous) =
+                    find(&old.names, &name, moved.hash).expect(VALID_ENTRIES).expect(VALID_ENTRIES);
+                let at = entry.offset;
                 remove(&mut old.names, at, previous);
             }
         }
@@ -227,15 +234,15 @@ impl Table {
         &mut self,
         dinode: &mut Dinode,
         geometry: &Geometry,
-        space: &mut Space<'_>,
-    ) -> Result<(), Refusal> {
+        space: &mut Allocator<'_>,
+    ) -> Result<(), LayoutError> {
         let block_bytes = geometry.block.bytes();
-        let tree = self.tree.get_or_insert_with(|| Tree::new(geometry, 1));
+        let tree = self.tree.get_or_insert_with(|| BlockMap::new(geometry, 1));
         // Allocate in upstream's order, from the end: each half block of entries becomes a whole block.
         for part in (0..self.leaf.len() * 8 / (block_bytes / 2)).rev() {
             let bytes = part * block_bytes..(part + 1) * block_bytes;
             for index in bytes.start / geometry.payload_bytes..bytes.end.div_ceil(geometry.payload_bytes) {
-                tree.reserve(index as u64, || grow(dinode, space))?;
+                tree.reserve(index as u64, || allocate_block(dinode, space))?;
             }
         }
         self.leaf = self.leaf.iter().flat_map(|leaf| [*leaf; 2]).collect();

@@ -6,31 +6,31 @@ use gfs2_format::{BlockKind, Inum};
 use zerocopy::big_endian::{U32, U64};
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::Refusal;
-use super::space::Space;
+use super::LayoutError;
+use super::allocator::Allocator;
 
 /// Creates dinodes with consecutive formal inode numbers (`no_formal_ino`) and a common timestamp.
 #[derive(Debug)]
-pub struct Numbers {
+pub struct DinodeFactory {
     /// The formal inode number for the next dinode.
     pub next: u64,
     /// The creation time of the file system.
     pub time: Timestamp,
 }
 
-impl Numbers {
+impl DinodeFactory {
     /// Allocates a block and returns a new dinode for it.
     ///
     /// # Errors
     /// If no block is free.
     pub fn inode(
         &mut self,
-        space: &mut Space<'_>,
+        space: &mut Allocator<'_>,
         kind: FileType,
         permissions: u32,
         flags: Flags,
-    ) -> Result<Dinode, Refusal> {
-        let addr = space.take(BlockState::Dinode)?;
+    ) -> Result<Dinode, LayoutError> {
+        let addr = space.allocate(BlockState::Dinode)?;
         Ok(self.inode_at(addr, kind, permissions, flags))
     }
 
@@ -57,8 +57,8 @@ impl Numbers {
 ///
 /// # Errors
 /// If no block is free.
-pub fn grow(dinode: &mut Dinode, space: &mut Space<'_>) -> Result<u64, Refusal> {
-    let addr = space.take(BlockState::Used)?;
+pub fn allocate_block(dinode: &mut Dinode, space: &mut Allocator<'_>) -> Result<u64, LayoutError> {
+    let addr = space.allocate(BlockState::Used)?;
     dinode.goal_meta = U64::new(addr);
     dinode.blocks += 1;
     Ok(addr)

@@ -8,7 +8,7 @@ use gfs2_format::{BlockKind, Geometry, HEADER_BYTES};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U16, U64};
 
-use super::output::Output;
+use super::output::BlockWriter;
 
 /// The number of blocks at each level of a journal's block map, from the dinode down to the content.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ impl Shape {
     }
 
     /// Sets the size, block count, height and allocation goals in the journal's dinode.
-    pub fn describe(&self, dinode: &mut Dinode, geometry: &Geometry) {
+    pub fn fill_dinode(&self, dinode: &mut Dinode, geometry: &Geometry) {
         let last = dinode.num.addr.get() + self.total() - 1;
         dinode.size = U64::new(self.content() << geometry.block.shift());
         dinode.blocks = U64::new(self.total());
@@ -57,13 +57,13 @@ impl Shape {
         dinode: &Dinode,
         geometry: &Geometry,
         sequence: u64,
-        to: &mut Output<'_>,
+        to: &mut BlockWriter<'_>,
     ) -> io::Result<()> {
         let journal = dinode.num.addr.get();
         let indirect = BlockKind::Indirect.header(0);
         let mut addr = journal;
         for levels in self.levels.windows(2) {
-            let (head, room) = if addr == journal {
+            let (head, capacity) = if addr == journal {
                 (dinode.as_bytes(), geometry.dinode_pointers)
             } else {
                 (indirect.as_bytes(), geometry.indirect_pointers)
@@ -73,10 +73,10 @@ impl Shape {
             for _ in 0..levels[0] {
                 let block = to.block(addr)?;
                 block[..head.len()].copy_from_slice(head);
-                for (place, pointer) in
-                    block[head.len()..].chunks_exact_mut(8).zip(pointers.by_ref().take(room))
+                for (slot, pointer) in
+                    block[head.len()..].chunks_exact_mut(8).zip(pointers.by_ref().take(capacity))
                 {
-                    place.copy_from_slice(&pointer.to_be_bytes());
+                    slot.copy_from_slice(&pointer.to_be_bytes());
                 }
                 addr += 1;
             }

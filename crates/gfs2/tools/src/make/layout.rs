@@ -2,17 +2,17 @@
 //! equal parts.
 
 use gfs2_format::SUPERBLOCK_OFFSET;
-use gfs2_format::group_plan::{Run, divide, length_for};
-use gfs2_format::resource_group::IndexEntry;
+use gfs2_format::resource_group::RindexEntry;
+use gfs2_format::rgrp_plan::{RgrpRun, length_for, plan_rgrps};
 use zerocopy::IntoBytes;
 
-use super::{NewFileSystem, Refusal};
+use super::{LayoutError, NewFileSystem};
 
 /// The position and size of one planned resource group.
 #[derive(Clone, Copy, Debug)]
 pub struct Group {
     /// The resource group's entry in the `rindex` file.
-    pub entry: IndexEntry,
+    pub entry: RindexEntry,
     /// Distance in blocks to the next resource group, or 0 for the last one.
     pub skip: u32,
 }
@@ -20,7 +20,7 @@ pub struct Group {
 /// The positions of all resource groups of a new file system.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    runs: [Run; 3],
+    runs: [RgrpRun; 3],
 }
 
 impl Layout {
@@ -28,24 +28,24 @@ impl Layout {
     ///
     /// # Errors
     /// If they do not fit on the device.
-    pub fn new(wanted: &NewFileSystem, journal_blocks: u64) -> Result<Self, Refusal> {
+    pub fn new(wanted: &NewFileSystem, journal_blocks: u64) -> Result<Self, LayoutError> {
         let (block, stripe) = (wanted.block, wanted.stripe);
         let superblock = SUPERBLOCK_OFFSET >> block.shift();
-        let first = stripe.begin(superblock + 1);
+        let first = stripe.align(superblock + 1);
         let distance = u32::try_from(stripe.distance(length_for(block, journal_blocks)));
-        let distance = distance.map_err(|_| Refusal::StripeTooWide)?;
-        let journals = Run::new(block, first, u64::from(wanted.journals), distance);
-        let rest = wanted.blocks.checked_sub(journals.end()).ok_or(Refusal::DoesNotFit)?;
+        let distance = distance.map_err(|_| LayoutError::StripeTooWide)?;
+        let journals = RgrpRun::new(block, first, u64::from(wanted.journals), distance);
+        let rest = wanted.blocks.checked_sub(journals.end()).ok_or(LayoutError::DoesNotFit)?;
         if u64::from(journals.data()) < journal_blocks {
-            return Err(Refusal::DoesNotFit);
+            return Err(LayoutError::DoesNotFit);
         }
-        let [longer, shorter] = divide(block, stripe, wanted.group_mib, journals.end(), rest)?;
+        let [longer, shorter] = plan_rgrps(block, stripe, wanted.group_mib, journals.end(), rest)?;
         Ok(Self { runs: [journals, longer, shorter] })
     }
 
     /// The number of resource groups.
     pub fn len(&self) -> u64 {
-        self.runs.iter().map(Run::groups).sum()
+        self.runs.iter().map(RgrpRun::groups).sum()
     }
 
     /// Returns resource group number `index`, or `None` if there are fewer.
@@ -63,7 +63,7 @@ impl Layout {
 
     /// Fills `into` with the content of the `rindex` file starting at byte `from`.
     pub fn write_index(&self, from: u64, into: &mut [u8]) {
-        const ENTRY_BYTES: u64 = size_of::<IndexEntry>() as u64;
+        const ENTRY_BYTES: u64 = size_of::<RindexEntry>() as u64;
         let (mut index, mut skipped) = (from / ENTRY_BYTES, (from % ENTRY_BYTES) as usize);
         let mut rest = into;
         while !rest.is_empty() {

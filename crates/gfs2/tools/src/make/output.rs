@@ -5,21 +5,21 @@ use std::io;
 use block::{Buffer, Device};
 
 /// Maximum size of one write request.
-const PIECE_BYTES: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// A write buffer for a device. Call `finish` to write the remaining blocks.
-pub struct Output<'a> {
+pub struct BlockWriter<'a> {
     device: &'a dyn Device,
     block_bytes: usize,
     /// The device offset in bytes of the buffered blocks.
     offset: u64,
-    piece: Buffer,
-    collected: usize,
+    buffer: Buffer,
+    buffered_bytes: usize,
 }
 
-impl<'a> Output<'a> {
+impl<'a> BlockWriter<'a> {
     pub fn new(device: &'a dyn Device, block_bytes: usize) -> Self {
-        Self { device, block_bytes, offset: 0, piece: Buffer::new(PIECE_BYTES), collected: 0 }
+        Self { device, block_bytes, offset: 0, buffer: Buffer::new(BUFFER_BYTES), buffered_bytes: 0 }
     }
 
     /// Returns a zeroed buffer for the block at `addr`, which the caller fills.
@@ -28,12 +28,12 @@ impl<'a> Output<'a> {
     /// If writing earlier blocks fails.
     pub fn block(&mut self, addr: u64) -> io::Result<&mut [u8]> {
         let offset = addr * self.block_bytes as u64;
-        if self.collected == self.piece.len() || self.offset + self.collected as u64 != offset {
+        if self.buffered_bytes == self.buffer.len() || self.offset + self.buffered_bytes as u64 != offset {
             self.write()?;
             self.offset = offset;
         }
-        let block = &mut self.piece[self.collected..][..self.block_bytes];
-        self.collected += self.block_bytes;
+        let block = &mut self.buffer[self.buffered_bytes..][..self.block_bytes];
+        self.buffered_bytes += self.block_bytes;
         block.fill(0);
         Ok(block)
     }
@@ -47,8 +47,8 @@ impl<'a> Output<'a> {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let collected = std::mem::take(&mut self.collected);
-        if collected == 0 { Ok(()) } else { self.device.write_at(&self.piece[..collected], self.offset) }
+        let collected = std::mem::take(&mut self.buffered_bytes);
+        if collected == 0 { Ok(()) } else { self.device.write_at(&self.buffer[..collected], self.offset) }
     }
 
     /// Writes the buffered blocks and flushes the device.

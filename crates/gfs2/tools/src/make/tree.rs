@@ -4,11 +4,11 @@ use gfs2_format::{BlockKind, Geometry, HEADER_BYTES};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::U64;
 
-use super::Refusal;
+use super::LayoutError;
 
 /// A file's block map under construction. Indirect blocks are allocated before the blocks that they point to.
 #[derive(Clone, Debug)]
-pub struct Tree {
+pub struct BlockMap {
     dinode_pointers: u64,
     indirect_pointers: u64,
     /// The block addresses at each level, starting with the data blocks. The dinode points to the last level.
@@ -16,7 +16,7 @@ pub struct Tree {
     levels: Vec<Vec<u64>>,
 }
 
-impl Tree {
+impl BlockMap {
     /// Creates an empty map that is high enough for `blocks` data blocks.
     pub fn new(geometry: &Geometry, blocks: u64) -> Self {
         let mut tree = Self {
@@ -24,7 +24,7 @@ impl Tree {
             indirect_pointers: geometry.indirect_pointers as u64,
             levels: vec![Vec::new()],
         };
-        while tree.reach() < blocks {
+        while tree.max_blocks() < blocks {
             tree.levels.push(Vec::new());
         }
         tree
@@ -36,7 +36,7 @@ impl Tree {
     }
 
     /// The number of data blocks that the map can address at its current height.
-    fn reach(&self) -> u64 {
+    fn max_blocks(&self) -> u64 {
         (1..self.levels.len()).fold(self.dinode_pointers, |blocks, _| blocks * self.indirect_pointers)
     }
 
@@ -47,9 +47,9 @@ impl Tree {
     pub fn reserve(
         &mut self,
         index: u64,
-        mut take: impl FnMut() -> Result<u64, Refusal>,
-    ) -> Result<(), Refusal> {
-        while self.reach() <= index {
+        mut take: impl FnMut() -> Result<u64, LayoutError>,
+    ) -> Result<(), LayoutError> {
+        while self.max_blocks() <= index {
             // The dinode's pointers move into a new indirect block.
             let has_pointers = self.levels.last().is_some_and(|level| !level.is_empty());
             self.levels.push(if has_pointers { vec![take()?] } else { Vec::new() });

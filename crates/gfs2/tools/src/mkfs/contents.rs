@@ -10,13 +10,13 @@ const PROGRAM: &str = "wipefs";
 ///
 /// # Errors
 /// If wipefs cannot be run or fails.
-pub fn look(device: &Path) -> Result<Option<String>, String> {
+pub fn probe(device: &Path) -> Result<Option<String>, String> {
     let output = Command::new(PROGRAM)
         .args(["--no-act", "--noheadings", "--output", "USAGE,TYPE", "--"])
         .arg(device)
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| format!("{PROGRAM}: {}", crate::reason(&error)))?;
+        .map_err(|error| format!("{PROGRAM}: {}", crate::strerror(&error)))?;
     if !output.status.success() {
         return Err(format!("{PROGRAM}: {}", output.status));
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::describe;
 
     #[test]
-    fn a_file_system_counts_more_than_a_partition_table() {
+    fn a_file_system_takes_precedence_over_a_partition_table() {
         assert_eq!(describe(""), None);
         let table = describe("partition-table gpt\npartition-table PMBR\n");
         assert_eq!(table.as_deref(), Some("It appears to contain a partition table (gpt)."));

@@ -69,13 +69,13 @@ impl Default for Extended {
 
 /// The reason why parsing an `-o` argument stopped.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Stop {
+pub enum ParseError {
     /// `-o help` was given.
     Help,
     /// An option is unknown. Holds the error message, which is printed along with the help.
     Unknown(String),
     /// An option has an invalid value. Holds the error message.
-    Wrong(String),
+    Invalid(String),
 }
 
 impl Extended {
@@ -83,46 +83,48 @@ impl Extended {
     ///
     /// # Errors
     /// If an option is unknown or invalid, or is `help`.
-    pub fn take(&mut self, options: &str, block_bytes: u32) -> Result<(), Stop> {
+    pub fn apply(&mut self, options: &str, block_bytes: u32) -> Result<(), ParseError> {
         options.split(',').try_for_each(|option| {
             let mut parts = option.split('=');
-            self.take_one(parts.next().unwrap_or_default(), parts.next(), block_bytes)
+            self.apply_one(parts.next().unwrap_or_default(), parts.next(), block_bytes)
         })
     }
 
-    fn take_one(&mut self, key: &str, value: Option<&str>, block_bytes: u32) -> Result<(), Stop> {
+    fn apply_one(&mut self, key: &str, value: Option<&str>, block_bytes: u32) -> Result<(), ParseError> {
         let bytes = |max| {
             let value = value.filter(|value| !value.is_empty());
-            let value = value.ok_or_else(|| Stop::Wrong(format!("Missing argument to '{key}'")))?;
+            let value = value.ok_or_else(|| ParseError::Invalid(format!("Missing argument to '{key}'")))?;
             let number = size(value, block_bytes).filter(|number| *number <= max);
-            number.ok_or_else(|| Stop::Wrong(format!("Value of '{key}' is invalid")))
+            number.ok_or_else(|| ParseError::Invalid(format!("Value of '{key}' is invalid")))
         };
         match cli::find(OPTIONS, key).map(|row| row.action) {
-            None if key.is_empty() => return Err(Stop::Wrong("Missing argument to '-o' option".to_owned())),
+            None if key.is_empty() => {
+                return Err(ParseError::Invalid("Missing argument to '-o' option".to_owned()));
+            }
             Some(Key::StripeUnit) => self.stripe_unit_bytes = Some(bytes(u64::MAX)?),
             Some(Key::StripeWidth) => self.stripe_width_bytes = Some(bytes(u64::MAX)?),
             Some(Key::Align) => {
                 self.is_aligned = match value {
                     Some("0") => false,
                     Some("1") => true,
-                    _ => return Err(Stop::Wrong("Option 'align' must be either 1 or 0".to_owned())),
+                    _ => return Err(ParseError::Invalid("Option 'align' must be either 1 or 0".to_owned())),
                 }
             }
             Some(Key::Format) => {
                 self.format = bytes(u64::from(*Superblock::FORMATS.end()))? as u32;
                 if !Superblock::FORMATS.contains(&self.format) {
                     let given = value.unwrap_or_default();
-                    return Err(Stop::Wrong(format!("Invalid filesystem format: {given}")));
+                    return Err(ParseError::Invalid(format!("Invalid filesystem format: {given}")));
                 }
             }
             None if key == "root_inherit_jdata" => self.inherits_jdata = value.is_none() || bytes(1)? == 1,
             None if key == "test_topology" => {
                 self.topology = topology(value.unwrap_or_default(), block_bytes)?
             }
-            Some(Key::Help) => return Err(Stop::Help),
+            Some(Key::Help) => return Err(ParseError::Help),
             None => {
                 let text = format!("Invalid extended option (specified with -o): '{key}'");
-                return Err(Stop::Unknown(text));
+                return Err(ParseError::Unknown(text));
             }
         }
         Ok(())
@@ -130,14 +132,15 @@ impl Extended {
 }
 
 /// Parses the five colon-separated sizes of `test_topology`. Returns `None` if either sector size is 0.
-fn topology(text: &str, block_bytes: u32) -> Result<Option<Topology>, Stop> {
+fn topology(text: &str, block_bytes: u32) -> Result<Option<Topology>, ParseError> {
     let size = |text| {
-        size(text, block_bytes).ok_or_else(|| Stop::Wrong("Value of 'test_topology' is invalid".to_owned()))
+        size(text, block_bytes)
+            .ok_or_else(|| ParseError::Invalid("Value of 'test_topology' is invalid".to_owned()))
     };
-    let sizes = text.split(':').map(size).collect::<Result<Vec<u64>, Stop>>()?;
+    let sizes = text.split(':').map(size).collect::<Result<Vec<u64>, ParseError>>()?;
     let &[alignment, logical, minimum, optimal, physical] = sizes.as_slice() else {
         let few_or_many = if sizes.len() < 5 { "few" } else { "many" };
-        return Err(Stop::Wrong(format!("Too {few_or_many} topology values.")));
+        return Err(ParseError::Invalid(format!("Too {few_or_many} topology values.")));
     };
     Ok((logical != 0 && physical != 0).then_some(Topology {
         alignment_offset_bytes: alignment,
@@ -170,7 +173,7 @@ fn size(text: &str, block_bytes: u32) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Extended, Stop, size};
+    use super::{Extended, ParseError, size};
 
     #[test]
     fn sizes() {
@@ -197,7 +200,7 @@ mod tests {
     #[test]
     fn options() {
         let mut extended = Extended::default();
-        extended.take("sunit=64k,swidth=192k,align=0,format=1801,root_inherit_jdata", 4096).unwrap();
+        extended.apply("sunit=64k,swidth=192k,align=0,format=1801,root_inherit_jdata", 4096).unwrap();
         let expected = Extended {
             stripe_unit_bytes: Some(65536),
             stripe_width_bytes: Some(196_608),
@@ -207,11 +210,11 @@ mod tests {
             inherits_jdata: true,
         };
         assert_eq!(extended, expected);
-        extended.take("test_topology=0:512:65536:393216:512", 4096).unwrap();
+        extended.apply("test_topology=0:512:65536:393216:512", 4096).unwrap();
         assert_eq!(extended.topology.unwrap().optimal_io_bytes, 393_216);
-        extended.take("test_topology=0:0:0:0:0", 4096).unwrap();
+        extended.apply("test_topology=0:0:0:0:0", 4096).unwrap();
         assert_eq!(extended.topology, None);
-        for (options, wrong) in [
+        for (options, message) in [
             ("sunit", "Missing argument to 'sunit'"),
             ("format=1803", "Value of 'format' is invalid"),
             ("format=1800", "Invalid filesystem format: 1800"),
@@ -220,8 +223,12 @@ mod tests {
             ("root_inherit_jdata=", "Missing argument to 'root_inherit_jdata'"),
             ("test_topology=1:2", "Too few topology values."),
         ] {
-            assert_eq!(extended.take(options, 4096), Err(Stop::Wrong(wrong.to_owned())), "{options}");
+            assert_eq!(
+                extended.apply(options, 4096),
+                Err(ParseError::Invalid(message.to_owned())),
+                "{options}"
+            );
         }
-        assert_eq!(extended.take("help", 4096), Err(Stop::Help));
+        assert_eq!(extended.apply("help", 4096), Err(ParseError::Help));
     }
 }

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
-use gfs2_format::group_plan::{GROUP_MIB_MAX, GROUP_MIB_MIN};
+use gfs2_format::rgrp_plan::{GROUP_MIB_MAX, GROUP_MIB_MIN};
 use uuid::Uuid;
 
-use super::Stop;
+use super::Exit;
 use super::extended::{self, Extended};
 use crate::getopt::{self, flag, number, option, value};
 use crate::lock_table;
@@ -39,7 +39,7 @@ pub struct Options {
     /// Discard the device's contents first; false with `-K`.
     pub discards: bool,
     /// Do not ask for confirmation (`-O`).
-    pub is_sure: bool,
+    pub skips_confirmation: bool,
     /// The extended options (`-o`).
     pub extended: Extended,
     /// The lock protocol (`-p`).
@@ -91,7 +91,7 @@ fn usage() -> String {
     let text = "Usage:\nmkfs.gfs2 [options] <device> [size]\n\n\
                 Create a gfs2 file system on a device. If a size, in blocks, is not specified, the whole device will \
                 be used.\n\nOptions:\n";
-    text.to_owned() + &getopt::lines(&command_line(), 22)
+    text.to_owned() + &getopt::option_lines(&command_line(), 22)
 }
 
 impl Options {
@@ -99,26 +99,26 @@ impl Options {
     ///
     /// # Errors
     /// If they are invalid, or only asked for help or the version, which has then been printed.
-    pub fn read(args: Vec<OsString>) -> Result<Self, Stop> {
-        let matches = getopt::read(command_line(), args).map_err(|wrong| {
-            Stop::refused(match wrong {
-                Some(wrong) => format!("{wrong}\nPlease use '-h' for help."),
+    pub fn parse(args: Vec<OsString>) -> Result<Self, Exit> {
+        let matches = getopt::parse(command_line(), args).map_err(|message| {
+            Exit::invalid(match message {
+                Some(message) => format!("{message}\nPlease use '-h' for help."),
                 None => TOO_MANY.to_owned(),
             })
         })?;
         if matches.get_flag("h") {
-            return Err(Stop::said(&usage()));
+            return Err(Exit::print(&usage()));
         }
         if matches.get_flag("V") {
-            return Err(Stop::said(&crate::version("mkfs.gfs2")));
+            return Err(Exit::print(&crate::version("mkfs.gfs2")));
         }
         let block_bytes = number(&matches, "b", BLOCK_BYTES);
         let extended = read_extended(&matches, block_bytes)?;
         let size = matches.get_one::<String>("size");
-        let size = size.map(|size| size.parse().map_err(|_| Stop::refused(TOO_MANY))).transpose()?;
+        let size = size.map(|size| size.parse().map_err(|_| Exit::invalid(TOO_MANY))).transpose()?;
         let device = matches.get_one::<PathBuf>("device").cloned();
         let options = Self {
-            device: device.ok_or_else(|| Stop::refused("No device specified. Use -h for help"))?,
+            device: device.ok_or_else(|| Exit::invalid("No device specified. Use -h for help"))?,
             blocks: size,
             block_bytes,
             quota_change_mib: number(&matches, "c", 1),
@@ -126,7 +126,7 @@ impl Options {
             journal_mib: value(&matches, "J").map(|_| number(&matches, "J", 0)),
             journals: number(&matches, "j", 1),
             discards: !matches.get_flag("K"),
-            is_sure: matches.get_flag("O"),
+            skips_confirmation: matches.get_flag("O"),
             extended,
             lock_proto: value(&matches, "p").unwrap_or("lock_dlm").to_owned(),
             is_quiet: matches.get_flag("q"),
@@ -134,19 +134,19 @@ impl Options {
             lock_table: value(&matches, "t").unwrap_or_default().to_owned(),
             uuid: value(&matches, "U").map(str::to_owned),
         };
-        check_locking(&options.lock_proto, value(&matches, "t")).map_err(Stop::refused)?;
+        check_locking(&options.lock_proto, value(&matches, "t")).map_err(Exit::invalid)?;
         options.check(value(&matches, "j"))?;
         Ok(options)
     }
 
-    fn check(&self, journals: Option<&str>) -> Result<(), Stop> {
+    fn check(&self, journals: Option<&str>) -> Result<(), Exit> {
         let is_negative = journals.and_then(|text| text.parse::<i64>().ok()).is_some_and(|number| number < 0);
         let stripe = (self.extended.stripe_unit_bytes, self.extended.stripe_width_bytes);
-        let wrong = if !(GROUP_MIB_MIN..=GROUP_MIB_MAX).contains(&self.group_mib) {
+        let message = if !(GROUP_MIB_MIN..=GROUP_MIB_MAX).contains(&self.group_mib) {
             "Bad resource group size"
         } else if is_negative {
             let journals = journals.unwrap_or_default();
-            return Err(Stop::refused(format!("Number of journals cannot be negative: {journals}")));
+            return Err(Exit::invalid(format!("Number of journals cannot be negative: {journals}")));
         } else if self.journals == 0 {
             "No journals specified"
         } else if self.journal_mib.is_some_and(|mib| !(JOURNAL_MIB_MIN..=JOURNAL_MIB_MAX).contains(&mib)) {
@@ -158,18 +158,18 @@ impl Options {
         } else {
             return Ok(());
         };
-        Err(Stop::refused(wrong))
+        Err(Exit::invalid(message))
     }
 
     /// Returns the UUID given with `-U`, or a random one.
     ///
     /// # Errors
     /// If the given UUID is malformed.
-    pub fn uuid(&self) -> Result<Uuid, Stop> {
+    pub fn uuid(&self) -> Result<Uuid, Exit> {
         let Some(text) = &self.uuid else { return Ok(Uuid::new_v4()) };
-        let uuid = crate::uuid_of(text);
+        let uuid = crate::parse_uuid(text);
         // Upstream's message has no trailing newline either.
-        uuid.ok_or_else(|| Stop::Refused("Failed to parse UUID option.".to_owned(), Stop::REFUSED))
+        uuid.ok_or_else(|| Exit::Failed("Failed to parse UUID option.".to_owned(), Exit::REFUSED))
     }
 }
 
@@ -188,16 +188,16 @@ fn check_locking(proto: &str, table: Option<&str>) -> Result<(), String> {
 
 const TOO_MANY: &str = "More than one device specified (try -h for help)";
 
-fn read_extended(matches: &ArgMatches, block_bytes: u32) -> Result<Extended, Stop> {
+fn read_extended(matches: &ArgMatches, block_bytes: u32) -> Result<Extended, Exit> {
     let mut extended = Extended::default();
     for options in matches.get_many::<String>("o").into_iter().flatten() {
-        extended.take(options, block_bytes).map_err(|stop| match stop {
-            extended::Stop::Help => Stop::said(&extended::help()),
-            extended::Stop::Unknown(text) => {
+        extended.apply(options, block_bytes).map_err(|stop| match stop {
+            extended::ParseError::Help => Exit::print(&extended::help()),
+            extended::ParseError::Unknown(text) => {
                 print!("{}", extended::help());
-                Stop::refused(text)
+                Exit::invalid(text)
             }
-            extended::Stop::Wrong(text) => Stop::refused(text),
+            extended::ParseError::Invalid(text) => Exit::invalid(text),
         })?;
     }
     Ok(extended)

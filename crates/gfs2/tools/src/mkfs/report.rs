@@ -3,14 +3,14 @@
 use std::io::{IsTerminal, Write, stdout};
 use std::time::{Duration, Instant};
 
-use gfs2_format::group_plan::Stripe;
+use gfs2_format::rgrp_plan::Stripe;
 use uuid::Uuid;
 
 use super::Options;
 use crate::make::{Image, NewFileSystem, Step};
 
 /// The interval between updates of the progress counter.
-const EVERY: Duration = Duration::from_secs(1);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a heading for each stage of mkfs and, on a terminal, a progress counter.
 pub struct Progress {
@@ -19,39 +19,45 @@ pub struct Progress {
     journals: u64,
     groups: u64,
     /// The current stage's heading, and when its counter was last printed.
-    told: Option<(&'static str, Option<Instant>)>,
+    current: Option<(&'static str, Option<Instant>)>,
 }
 
 impl Progress {
     pub fn new(image: &Image, journals: u32, is_quiet: bool) -> Self {
         let journals = u64::from(journals);
-        Self { is_quiet, is_terminal: stdout().is_terminal(), journals, groups: image.groups(), told: None }
+        Self {
+            is_quiet,
+            is_terminal: stdout().is_terminal(),
+            journals,
+            groups: image.groups(),
+            current: None,
+        }
     }
 
     /// Reports that `step` is starting.
-    pub fn at(&mut self, step: Step) {
+    pub fn start_step(&mut self, step: Step) {
         let (heading, count) = match step {
             Step::Journal(number) => ("Adding journals: ", Some((number + 1, self.journals))),
             Step::Group(number) => ("Building resource groups: ", Some((number, self.groups))),
-            Step::OwnFiles => ("Creating quota file: ", None),
+            Step::SystemFiles => ("Creating quota file: ", None),
             Step::Superblock => ("Writing superblock and syncing: ", None),
         };
         if self.is_quiet {
             return;
         }
-        if self.told.is_none_or(|(told, _)| told != heading) {
+        if self.current.is_none_or(|(current, _)| current != heading) {
             self.done();
             print!("{heading}");
-            self.told = Some((heading, None));
+            self.current = Some((heading, None));
         }
-        let since = self.told.and_then(|(_, since)| since);
+        let since = self.current.and_then(|(_, since)| since);
         if let Some((number, of)) = count
             && self.is_terminal
-            && since.is_none_or(|since| since.elapsed() >= EVERY)
+            && since.is_none_or(|since| since.elapsed() >= UPDATE_INTERVAL)
         {
             let text = format!("[{number:>width$}/{of}]", width = of.to_string().len());
             print!("{text}{}", "\u{8}".repeat(text.len()));
-            self.told = Some((heading, Some(Instant::now())));
+            self.current = Some((heading, Some(Instant::now())));
         }
         // Progress output is not essential, so ignore a failure.
         let _ = stdout().flush();
@@ -59,7 +65,7 @@ impl Progress {
 
     /// Erases the counter and prints "Done" for the current stage, if there is one.
     pub fn done(&mut self) {
-        let Some((_, counted)) = self.told.take() else { return };
+        let Some((_, counted)) = self.current.take() else { return };
         if counted.is_some() {
             let width = 2 * self.groups.max(self.journals).to_string().len() + 3;
             print!("{}{}", " ".repeat(width), "\u{8}".repeat(width));

@@ -8,11 +8,11 @@ use std::process::Command;
 use block::{Device, FileDevice};
 use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::log::LogHeader;
-use gfs2_format::resource_group::IndexEntry;
+use gfs2_format::resource_group::RindexEntry;
 use gfs2_format::{BlockSize, SUPERBLOCK_OFFSET};
 use rustix::fs::SeekFrom;
 
-use super::{Options, wanted};
+use super::{Options, parameters};
 use crate::make::{Image, NewFileSystem};
 use crate::reader::Reader;
 
@@ -39,9 +39,9 @@ fn the_same_bytes_as_gfs2_utils() {
         println!("skip the_same_bytes_as_gfs2_utils: no {ORIGINAL}");
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (kib, options) in CASES {
-        let [theirs, ours] = ["theirs", "ours"].map(|name| folder.path().join(name));
+        let [theirs, ours] = ["theirs", "ours"].map(|name| directory.path().join(name));
         for path in [&theirs, &ours] {
             File::create(path).unwrap().set_len(kib << 10).unwrap();
         }
@@ -49,26 +49,26 @@ fn the_same_bytes_as_gfs2_utils() {
         let output = Command::new(ORIGINAL).args(words()).arg(&theirs).output().unwrap();
         assert!(output.status.success(), "{options}: {output:?}");
         let arguments = words().map(Into::into).chain([ours.clone().into()]).collect();
-        let options_read = Options::read(arguments).unwrap();
+        let options_read = Options::parse(arguments).unwrap();
         let theirs = FileDevice::open(&theirs, true).unwrap();
         let ours = FileDevice::open(&ours, true).unwrap();
         let block = BlockSize::new(options_read.block_bytes).unwrap();
         let topology = options_read.extended.topology.unwrap_or_default();
-        let mut wanted = wanted(&options_read, block, topology, ours.size_bytes()).unwrap();
-        take_chance(&theirs, &mut wanted);
+        let mut wanted = parameters(&options_read, block, topology, ours.size_bytes()).unwrap();
+        copy_random_parameters(&theirs, &mut wanted);
         Image::new(&wanted).unwrap().write(&ours, |_| {}).unwrap();
         clear_reserved(&theirs);
-        compare(folder.path(), &format!("{kib} KiB {options}"));
+        compare(directory.path(), &format!("{kib} KiB {options}"));
     }
 }
 
 /// Copies the random and time-dependent parameters from the file system that gfs2-utils made.
-fn take_chance(theirs: &FileDevice, wanted: &mut NewFileSystem) {
+fn copy_random_parameters(theirs: &FileDevice, wanted: &mut NewFileSystem) {
     let reader = Reader::new(theirs).unwrap();
     wanted.uuid = reader.superblock.uuid;
     wanted.time_s = reader.path("/").unwrap().dinode.mtime().s;
     let first_header = |number: u32| {
-        let journal = reader.own_file(&format!("jindex/journal{number}")).unwrap();
+        let journal = reader.system_file(&format!("jindex/journal{number}")).unwrap();
         let block = reader.map(&journal, 0).unwrap().unwrap();
         LogHeader::read(&reader.block(block).unwrap(), 0).unwrap().sequence.get()
     };
@@ -78,9 +78,9 @@ fn take_chance(theirs: &FileDevice, wanted: &mut NewFileSystem) {
 /// Zeroes the reserved fields of the `rindex` entries, including the spare one at the end. gfs2-utils leaves
 /// them uninitialized.
 fn clear_reserved(theirs: &FileDevice) {
-    const ENTRY_BYTES: usize = size_of::<IndexEntry>();
+    const ENTRY_BYTES: usize = size_of::<RindexEntry>();
     let reader = Reader::new(theirs).unwrap();
-    let rindex = reader.own_file("rindex").unwrap();
+    let rindex = reader.system_file("rindex").unwrap();
     let block_bytes = reader.geometry.block.bytes();
     let head = if rindex.dinode.is_stuffed() { DINODE_BYTES } else { 0 };
     let length = rindex.dinode.size.get() as usize + ENTRY_BYTES;
@@ -97,9 +97,9 @@ fn clear_reserved(theirs: &FileDevice) {
 }
 
 /// Asserts that the files `theirs` and `ours` are equal, skipping ranges that are holes in both.
-fn compare(folder: &Path, case: &str) {
+fn compare(directory: &Path, case: &str) {
     const PIECE_BYTES: u64 = 1 << 16;
-    let files = ["theirs", "ours"].map(|name| File::open(folder.join(name)).unwrap());
+    let files = ["theirs", "ours"].map(|name| File::open(directory.join(name)).unwrap());
     let length = files[0].metadata().unwrap().len();
     let mut at = 0;
     let mut compared = 0;

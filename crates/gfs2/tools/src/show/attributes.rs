@@ -1,12 +1,12 @@
 //! Shows extended attributes.
 
-use gfs2_format::attribute::{Value, attributes};
 use gfs2_format::dinode::{Dinode, Flags};
+use gfs2_format::xattr::{Value, attributes};
 use gfs2_format::{BlockKind, HEADER_BYTES};
 use serde_json::json;
 
 use super::page::Page;
-use crate::reader::{Reader, Trouble, places};
+use crate::reader::{ReadError, Reader, nonzero_pointers};
 
 /// Adds a table of the attributes in one attribute block.
 pub fn block(page: &mut Page, block: &[u8]) {
@@ -18,19 +18,19 @@ pub fn block(page: &mut Page, block: &[u8]) {
 ///
 /// # Errors
 /// If a block cannot be read.
-pub fn of(page: &mut Page, reader: &Reader<'_>, dinode: &Dinode) -> Result<(), Trouble> {
+pub fn of(page: &mut Page, reader: &Reader<'_>, dinode: &Dinode) -> Result<(), ReadError> {
     let first = dinode.eattr.get();
     if first == 0 {
         return Ok(());
     }
     let block = reader.block(first)?;
-    if !dinode.flags().has(Flags::EA_INDIRECT) {
+    if !dinode.flags().contains(Flags::EA_INDIRECT) {
         self::block(page, &block);
         return Ok(());
     }
     page.check(BlockKind::Indirect.check(&block));
     let mut all = Vec::new();
-    for (_, addr) in places(&block[HEADER_BYTES..], 0) {
+    for (_, addr) in nonzero_pointers(&block[HEADER_BYTES..], 0) {
         all.extend(rows(page, &reader.block(addr)?));
     }
     table(page, all);
@@ -49,7 +49,7 @@ fn rows(page: &mut Page, block: &[u8]) -> Vec<Vec<serde_json::Value>> {
         let Some(namespace) = attribute.namespace else { continue };
         let name = format!("{}{}", namespace.prefix(), String::from_utf8_lossy(attribute.name));
         let (length, blocks, value) = match attribute.value {
-            Value::Here(value) => (value.len(), json!(null), json!(text_or_hex(value))),
+            Value::Stuffed(value) => (value.len(), json!(null), json!(text_or_hex(value))),
             Value::Blocks(blocks, length) => {
                 (length, blocks.iter().map(|block| block.get()).collect(), json!(null))
             }

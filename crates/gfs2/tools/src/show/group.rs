@@ -1,18 +1,18 @@
 //! Shows resource group headers and bitmaps.
 
 use gfs2_format::resource_group::{
-    BLOCKS_PER_BYTE, BlockState, GroupHeader, IndexEntry, NO_ALLOCATION, TRIMMED, count, state,
+    BLOCKS_PER_BYTE, BlockState, NO_ALLOCATION, RgrpHeader, RindexEntry, TRIMMED, count, state,
 };
 use gfs2_format::{BlockKind, Geometry};
 use serde_json::json;
 use zerocopy::FromBytes;
 
-use super::atlas::Atlas;
+use super::disk_map::DiskMap;
 use super::{flags, page::Page};
 
 /// Shows a resource group's header block, and checks it against its `rindex` entry and its bitmap.
-pub fn header(page: &mut Page, atlas: &Atlas<'_>, block: &[u8], entry: Option<&IndexEntry>) {
-    let Ok((group, _)) = GroupHeader::ref_from_prefix(block) else { return };
+pub fn header(page: &mut Page, map: &DiskMap<'_>, block: &[u8], entry: Option<&RindexEntry>) {
+    let Ok((group, _)) = RgrpHeader::ref_from_prefix(block) else { return };
     page.field("free", group.free.get());
     page.explained("inodes", group.dinodes.get(), "including unlinked ones");
     page.field("flags", flags(group.flags.get(), &[(NO_ALLOCATION, "no allocation"), (TRIMMED, "trimmed")]));
@@ -24,17 +24,17 @@ pub fn header(page: &mut Page, atlas: &Atlas<'_>, block: &[u8], entry: Option<&I
     };
     page.field("first block", entry.data0.get());
     page.field("blocks", entry.data.get());
-    page.check(GroupHeader::check(block, entry));
-    check_counts(page, atlas, group, entry);
-    bitmap(page, block, entry, 0, &atlas.reader.geometry);
+    page.check(RgrpHeader::check(block, entry));
+    check_counts(page, map, group, entry);
+    bitmap(page, block, entry, 0, &map.reader.geometry);
 }
 
 /// Reports a fault if the header's free and dinode counts differ from the bitmap.
-fn check_counts(page: &mut Page, atlas: &Atlas<'_>, group: &GroupHeader, entry: &IndexEntry) {
+fn check_counts(page: &mut Page, map: &DiskMap<'_>, group: &RgrpHeader, entry: &RindexEntry) {
     let (mut free, mut dinodes) = (0, 0);
     for part in 0..entry.length.get() {
         let addr = entry.addr.get() + u64::from(part);
-        let Ok(bytes) = atlas.reader.block(addr) else {
+        let Ok(bytes) = map.reader.block(addr) else {
             page.fault(format!("block {addr} of the bitmap cannot be read"));
             return;
         };
@@ -42,7 +42,7 @@ fn check_counts(page: &mut Page, atlas: &Atlas<'_>, group: &GroupHeader, entry: 
             page.fault(format!("block {addr} of the bitmap is damaged"));
             return;
         }
-        let bitmap = &bytes[entry.part(part, &atlas.reader.geometry).1];
+        let bitmap = &bytes[entry.bitmap_part(part, &map.reader.geometry).1];
         free += count(bitmap, BlockState::Free);
         dinodes += count(bitmap, BlockState::Dinode) + count(bitmap, BlockState::Unlinked);
     }
@@ -56,8 +56,8 @@ fn check_counts(page: &mut Page, atlas: &Atlas<'_>, group: &GroupHeader, entry: 
 }
 
 /// Adds a table of one bitmap block, as runs of blocks in the same state.
-pub fn bitmap(page: &mut Page, block: &[u8], entry: &IndexEntry, part: u32, geometry: &Geometry) {
-    let (first, bytes) = entry.part(part, geometry);
+pub fn bitmap(page: &mut Page, block: &[u8], entry: &RindexEntry, part: u32, geometry: &Geometry) {
+    let (first, bytes) = entry.bitmap_part(part, geometry);
     let bitmap = &block[bytes];
     let mut runs: Vec<(u64, u64, BlockState)> = Vec::new();
     for pair in 0..bitmap.len() as u32 * BLOCKS_PER_BYTE {

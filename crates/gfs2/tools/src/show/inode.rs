@@ -4,10 +4,10 @@ use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
 use gfs2_format::{BlockKind, HEADER_BYTES};
 use serde_json::json;
 
-use super::atlas::{Atlas, Place};
+use super::disk_map::{BlockRole, DiskMap};
 use super::page::Page;
-use super::{attributes, block_or_none, bytes, flags, names, own_file, time};
-use crate::reader::{Inode, Trouble, places};
+use super::{attributes, block_or_none, bytes, directory, flags, system_file, time};
+use crate::reader::{Inode, ReadError, nonzero_pointers};
 
 const FLAGS: &[(u32, &str)] = &[
     (Flags::JDATA.0, "journaled data"),
@@ -29,45 +29,45 @@ const FLAGS: &[(u32, &str)] = &[
 /// If a related block cannot be read.
 pub fn inode(
     page: &mut Page,
-    atlas: &Atlas<'_>,
+    map: &DiskMap<'_>,
     block: &[u8],
     addr: u64,
-    place: &Place,
-) -> Result<(), Trouble> {
-    let Ok(dinode) = Dinode::of(block) else { return Ok(()) };
-    let is_copy = matches!(place, Place::Journal(..));
+    place: &BlockRole,
+) -> Result<(), ReadError> {
+    let Ok(dinode) = Dinode::from_block(block) else { return Ok(()) };
+    let is_copy = matches!(place, BlockRole::Journal(..));
     let home = if is_copy { dinode.num.addr.get() } else { addr };
-    let geometry = &atlas.reader.geometry;
-    let is_sound = page.check(Dinode::check(block, home, geometry)).is_some();
+    let geometry = &map.reader.geometry;
+    let is_valid = page.check(Dinode::check(block, home, geometry)).is_some();
     if is_copy {
         page.explained("copy of", home, "a block that a transaction has changed");
     }
-    let own = atlas.own_file(home).map(|file| file.path.clone());
+    let own = map.system_file(home).map(|file| file.path.clone());
     if let Some(path) = &own {
         page.explained("name", path.clone(), "a system file");
     }
     describe(page, dinode);
-    if !is_sound {
+    if !is_valid {
         return Ok(());
     }
-    attributes::of(page, &atlas.reader, dinode)?;
+    attributes::of(page, &map.reader, dinode)?;
     let after = &block[DINODE_BYTES..];
     if dinode.is_directory() {
-        if !dinode.flags().has(Flags::EXHASH) {
-            names::names(page, after, dinode.entries.get());
+        if !dinode.flags().contains(Flags::EXHASH) {
+            directory::names(page, after, dinode.entries.get());
         } else if dinode.is_stuffed() {
-            names::hash_table(page, &after[..(dinode.size.get() as usize).min(after.len())], 0);
+            directory::hash_table(page, &after[..(dinode.size.get() as usize).min(after.len())], 0);
         } else {
-            pointers(page, atlas, after, dinode.height.get());
+            pointers(page, map, after, dinode.height.get());
         }
         return Ok(());
     }
-    let inode = Inode { addr: home, dinode: *dinode, after: after.to_vec() };
-    let is_told = match own {
-        Some(path) if !is_copy => own_file::content(page, atlas, &path, &inode)?,
+    let inode = Inode { addr: home, dinode: *dinode, body: after.to_vec() };
+    let is_decoded = match own {
+        Some(path) if !is_copy => system_file::content(page, map, &path, &inode)?,
         _ => false,
     };
-    if is_told {
+    if is_decoded {
         return Ok(());
     }
     match dinode.file_type() {
@@ -80,7 +80,7 @@ pub fn inode(
         Some(FileType::Regular) if dinode.is_stuffed() => {
             bytes::dump(page, &after[..dinode.size.get() as usize]);
         }
-        _ => pointers(page, atlas, after, dinode.height.get()),
+        _ => pointers(page, map, after, dinode.height.get()),
     }
     Ok(())
 }
@@ -110,12 +110,8 @@ fn describe(page: &mut Page, dinode: &Dinode) {
         if height == 0 { "the content is in this block" } else { "levels of pointers" },
     );
     if dinode.is_directory() {
-        if dinode.flags().has(Flags::EXHASH) {
-            page.explained(
-                "depth",
-                dinode.depth.get(),
-                "log2 of the number of hash table entries",
-            );
+        if dinode.flags().contains(Flags::EXHASH) {
+            page.explained("depth", dinode.depth.get(), "log2 of the number of hash table entries");
         }
         page.explained("entries", dinode.entries.get(), "including . and ..");
     }
@@ -142,18 +138,20 @@ fn words(kind: FileType) -> &'static str {
 }
 
 /// Shows the pointers of an indirect block.
-pub fn indirect(page: &mut Page, atlas: &Atlas<'_>, block: &[u8]) {
+pub fn indirect(page: &mut Page, map: &DiskMap<'_>, block: &[u8]) {
     page.check(BlockKind::Indirect.check(block));
-    pointers(page, atlas, &block[HEADER_BYTES..], 0);
+    pointers(page, map, &block[HEADER_BYTES..], 0);
 }
 
 /// Adds a table of pointers, merged into contiguous runs. `height` is the inode's tree height, or 0 if
 /// unknown.
-fn pointers(page: &mut Page, atlas: &Atlas<'_>, pointers: &[u8], height: u16) {
+fn pointers(page: &mut Page, map: &DiskMap<'_>, pointers: &[u8], height: u16) {
     let mut runs: Vec<(u64, u64, u64)> = Vec::new();
-    for (place, block) in places(pointers, 0) {
-        if !atlas.groups.is_empty() && !atlas.is_for_files(block) {
-            page.fault(format!("pointer {place} leads to block {block}, which is outside the allocatable blocks"));
+    for (place, block) in nonzero_pointers(pointers, 0) {
+        if !map.groups.is_empty() && !map.is_allocatable(block) {
+            page.fault(format!(
+                "pointer {place} leads to block {block}, which is outside the allocatable blocks"
+            ));
         }
         match runs.last_mut() {
             Some((first, blocks, to)) if *first + *blocks == place && *to + *blocks == block => *blocks += 1,

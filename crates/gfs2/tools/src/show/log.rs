@@ -10,7 +10,7 @@ use zerocopy::FromBytes;
 
 use super::page::Page;
 use super::{flags, time};
-use crate::reader::{Inode, Reader, Trouble, places};
+use crate::reader::{Inode, ReadError, Reader, nonzero_pointers};
 
 const FLAGS: &[(u32, &str)] = &[
     (UNMOUNT, "unmount"),
@@ -52,11 +52,7 @@ pub fn header(page: &mut Page, block: &[u8], at: Option<u32>) {
     page.explained("tail", header.tail.get(), "the oldest journal block that replay needs");
     page.field("written", time(header.time_s.get().cast_signed(), header.time_ns.get()));
     page.field("journal", header.journal.get());
-    page.explained(
-        "total",
-        header.statfs.total.get(),
-        "this node's unsynced change of the block count",
-    );
+    page.explained("total", header.statfs.total.get(), "this node's unsynced change of the block count");
     page.field("free", header.statfs.free.get());
     page.field("inodes", header.statfs.dinodes.get());
 }
@@ -78,7 +74,7 @@ pub fn descriptor(page: &mut Page, block: &[u8]) {
 
 /// Shows a continuation block of a revoke list.
 pub fn revokes(page: &mut Page, block: &[u8]) {
-    let rows = places(&block[HEADER_BYTES..], 0).into_iter().map(|(_, addr)| vec![json!(addr)]);
+    let rows = nonzero_pointers(&block[HEADER_BYTES..], 0).into_iter().map(|(_, addr)| vec![json!(addr)]);
     page.table("revoked", &["block"], rows.collect());
 }
 
@@ -93,8 +89,9 @@ fn words(kind: DescriptorKind) -> &'static str {
 fn addresses(rest: &[u8], kind: Option<DescriptorKind>, count: u32) -> Vec<u64> {
     // Each journaled data address is followed by an escape flag.
     let each = if kind == Some(DescriptorKind::JournaledData) { 16 } else { 8 };
-    let addresses =
-        rest.chunks_exact(each).map(|bytes| places(&bytes[..8], 0).first().map_or(0, |(_, addr)| *addr));
+    let addresses = rest
+        .chunks_exact(each)
+        .map(|bytes| nonzero_pointers(&bytes[..8], 0).first().map_or(0, |(_, addr)| *addr));
     addresses.take(count as usize).collect()
 }
 
@@ -105,7 +102,7 @@ struct Run {
     blocks: u32,
     what: &'static str,
     /// For a descriptor, its addresses. For headers, the first and last sequence numbers and the flags.
-    says: Vec<Value>,
+    details: Vec<Value>,
 }
 
 const HEADER: &str = "header";
@@ -114,7 +111,7 @@ const HEADER: &str = "header";
 ///
 /// # Errors
 /// If a block cannot be read.
-pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Trouble> {
+pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), ReadError> {
     let blocks = reader.content_blocks(inode)?;
     let mut runs: Vec<Run> = Vec::new();
     let mut last: Option<LogHeader> = None;
@@ -135,31 +132,38 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
             && let Ok((descriptor, kind)) = LogDescriptor::read(&block, blocks.len() as u32)
         {
             follow = descriptor.length.get() - 1;
-            let says = addresses(&block[DESCRIPTOR_BYTES..], kind, descriptor.count.get());
+            let details = addresses(&block[DESCRIPTOR_BYTES..], kind, descriptor.count.get());
             let what = match kind {
                 Some(DescriptorKind::Metadata) => "metadata",
                 Some(DescriptorKind::Revoke) => "revokes",
                 Some(DescriptorKind::JournaledData) => "data",
                 None => "unknown",
             };
-            let says = says.into_iter().map(Value::from).collect();
-            runs.push(Run { at, blocks: descriptor.length.get(), what, says });
+            let details = details.into_iter().map(Value::from).collect();
+            runs.push(Run { at, blocks: descriptor.length.get(), what, details });
         } else {
             add_rest(&mut runs, at);
         }
     }
     match &last {
         None => page.fault("the journal has no valid log header"),
-        Some(last) if last.flags.get() & UNMOUNT != 0 => page.explained("to be put back", 0, "the journal is clean"),
+        Some(last) if last.flags.get() & UNMOUNT != 0 => {
+            page.explained("to be put back", 0, "the journal is clean")
+        }
         Some(last) => {
             let length = blocks.len() as u32;
             let left = (last.block.get() + length - last.tail.get() % length.max(1)) % length.max(1);
-            page.explained("to be put back", left, format!("blocks to replay, starting at journal block {}", last.tail));
+            page.explained(
+                "to be put back",
+                left,
+                format!("blocks to replay, starting at journal block {}", last.tail),
+            );
         }
     }
     page.field("last header", last.map(|last| last.block.get()));
-    let rows =
-        runs.into_iter().map(|run| vec![json!(run.at), json!(run.blocks), json!(run.what), run.says.into()]);
+    let rows = runs
+        .into_iter()
+        .map(|run| vec![json!(run.at), json!(run.blocks), json!(run.what), run.details.into()]);
     page.table("journal", &["place", "blocks", "what", "of"], rows.collect());
     Ok(())
 }
@@ -169,7 +173,7 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
 fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
     let (number, flags) = (header.sequence.get(), flags(header.flags.get(), FLAGS));
     if let Some(run) = runs.last_mut()
-        && let [_, last, known] = &mut run.says[..]
+        && let [_, last, known] = &mut run.details[..]
         && last.as_u64().and_then(|last| last.checked_add(1)) == Some(number)
         && *known == flags
     {
@@ -177,7 +181,7 @@ fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
         *last = json!(number);
         return;
     }
-    runs.push(Run { at, blocks: 1, what: HEADER, says: vec![json!(number), json!(number), flags] });
+    runs.push(Run { at, blocks: 1, what: HEADER, details: vec![json!(number), json!(number), flags] });
 }
 
 /// Adds a stale block from an earlier pass around the ring to the summary.
@@ -185,6 +189,6 @@ fn add_rest(runs: &mut Vec<Run>, at: u32) {
     const REST: &str = "left over";
     match runs.last_mut() {
         Some(run) if run.what == REST => run.blocks += 1,
-        _ => runs.push(Run { at, blocks: 1, what: REST, says: Vec::new() }),
+        _ => runs.push(Run { at, blocks: 1, what: REST, details: Vec::new() }),
     }
 }

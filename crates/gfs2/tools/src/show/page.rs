@@ -81,7 +81,7 @@ impl Page {
         let mut text = String::new();
         for Field { name, value, meaning } in &self.fields {
             let gap = if meaning.is_empty() { "" } else { "  " };
-            line(&mut text, format_args!("{name:width$}  {}{gap}{meaning}", shown(value)));
+            line(&mut text, format_args!("{name:width$}  {}{gap}{meaning}", format_value(value)));
         }
         for table in self.tables.iter().filter(|table| !table.rows.is_empty()) {
             line(&mut text, format_args!("\n{}", table.name));
@@ -103,11 +103,11 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
 }
 
 /// Formats a value as text, escaping control characters so that on-disk names cannot affect the terminal.
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.chars().flat_map(escape).collect(),
-        Value::Array(values) => values.iter().map(shown).collect::<Vec<_>>().join(", "),
+        Value::Array(values) => values.iter().map(format_value).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     }
 }
@@ -118,9 +118,9 @@ fn cell(value: &Value) -> String {
     match value.as_array() {
         Some(list) if list.len() > LISTED_MAX => {
             let more = list.len() - LISTED_MAX;
-            format!("{} and {more} more", shown(&list[..LISTED_MAX].into()))
+            format!("{} and {more} more", format_value(&list[..LISTED_MAX].into()))
         }
-        _ => shown(value),
+        _ => format_value(value),
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::Page;
 
     #[test]
-    fn for_people_and_for_programs() {
+    fn renders_as_text_and_as_json() {
         let mut page = Page::default();
         page.field("kind", "directory leaf");
         page.explained("next leaf", 0, "none");

@@ -4,11 +4,11 @@ use std::fs::File;
 
 use block::{Device, FileDevice};
 use gfs2_format::dinode::DINODE_BYTES;
-use gfs2_format::group_plan::Stripe;
+use gfs2_format::rgrp_plan::Stripe;
 use gfs2_format::{BlockSize, SUPERBLOCK_OFFSET};
 use serde_json::{Value, json};
 
-use super::atlas::Atlas;
+use super::disk_map::DiskMap;
 use super::{explain, find};
 use crate::make::{Image, NewFileSystem};
 use crate::reader::Reader;
@@ -46,18 +46,18 @@ fn open(file: File) -> FileDevice {
 
 /// Returns the JSON output of `show` for the argument `what`.
 fn shown(device: &FileDevice, what: &str) -> Value {
-    let atlas = Atlas::new(Reader::new(device).unwrap());
-    let addr = find(&atlas, what).unwrap();
-    explain(&atlas, addr).unwrap().json()
+    let map = DiskMap::new(Reader::new(device).unwrap());
+    let addr = find(&map, what).unwrap();
+    explain(&map, addr).unwrap().json()
 }
 
 #[test]
-fn a_whole_file_system_has_no_faults() {
+fn an_intact_file_system_has_no_faults() {
     let (device, _) = file_system();
-    let atlas = Atlas::new(Reader::new(&device).unwrap());
+    let map = DiskMap::new(Reader::new(&device).unwrap());
     // A sample of the journal's blocks is enough.
     for addr in (0..60).chain(2050..2400).chain([BLOCKS - 1]) {
-        let page = explain(&atlas, addr).unwrap();
+        let page = explain(&map, addr).unwrap();
         assert_eq!(page.json()["faults"], json!([]), "block {addr}:\n{}", page.text());
     }
     let superblock = shown(&device, "superblock");
@@ -89,12 +89,12 @@ fn damage_is_named() {
         (19 * 4096 + 500, "19", "which is outside the allocatable blocks"),
         (30 * 4096 + 30, "30", "log header: lh_hash is"),
     ] {
-        let mut whole = [0];
-        device.read_at(&mut whole, offset).unwrap();
-        device.write_at(&[whole[0] ^ 0x05], offset).unwrap();
+        let mut original = [0];
+        device.read_at(&mut original, offset).unwrap();
+        device.write_at(&[original[0] ^ 0x05], offset).unwrap();
         let faults = shown(&device, what)["faults"].to_string();
         assert!(faults.contains(fault), "{what}, byte {offset}: expected {fault:?} in {faults}");
-        device.write_at(&whole, offset).unwrap();
+        device.write_at(&original, offset).unwrap();
     }
 }
 
@@ -107,7 +107,7 @@ fn any_damage_is_shown() {
     for _ in 0..100 {
         let offsets: Vec<u64> =
             (0..3).map(|_| own[random.usize(..own.len())] * 4096 + random.u64(..600)).collect();
-        let whole: Vec<[u8; 1]> = offsets
+        let original: Vec<[u8; 1]> = offsets
             .iter()
             .map(|offset| {
                 let mut byte = [0];
@@ -116,12 +116,12 @@ fn any_damage_is_shown() {
                 byte
             })
             .collect();
-        let atlas = Atlas::new(Reader::new(&device).unwrap());
+        let map = DiskMap::new(Reader::new(&device).unwrap());
         for offset in &offsets {
             // A read error is an acceptable result.
-            let _ = explain(&atlas, offset >> atlas.reader.geometry.block.shift()).map(|page| page.text());
+            let _ = explain(&map, offset >> map.reader.geometry.block.shift()).map(|page| page.text());
         }
-        for (offset, byte) in offsets.iter().zip(&whole).rev() {
+        for (offset, byte) in offsets.iter().zip(&original).rev() {
             device.write_at(byte, *offset).unwrap();
         }
     }

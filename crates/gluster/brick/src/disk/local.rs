@@ -13,7 +13,7 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, Result};
 
-use crate::disk::{Descriptor, DirEntry, Fd, Flush, ITSELF, xattr_at};
+use crate::disk::{Descriptor, DirEntry, EMPTY_PATH, Fd, SyncScope, xattr_at};
 
 /// The buffer size for one getdents64(2).
 const LISTING_BYTES: usize = 32 << 10;
@@ -68,7 +68,7 @@ impl Descriptor for Local {
     fn open(&self, path: &[u8], flags: OFlags, mode: Mode) -> Result<Fd> {
         let flags = flags | OFlags::CLOEXEC | OFlags::NOCTTY;
         let fd = match path {
-            ITSELF => fs::open(self.proc_link(), flags - OFlags::NOFOLLOW, mode),
+            EMPTY_PATH => fs::open(self.proc_link(), flags - OFlags::NOFOLLOW, mode),
             _ => fs::openat(&self.fd, path, flags | OFlags::NOFOLLOW, mode),
         }?;
         Ok(Arc::new(Self { fd, flags, root: None }))
@@ -76,7 +76,7 @@ impl Descriptor for Local {
 
     fn stat(&self, path: &[u8]) -> Result<Stat> {
         match path {
-            ITSELF => fs::fstat(&self.fd),
+            EMPTY_PATH => fs::fstat(&self.fd),
             _ => fs::statat(&self.fd, path, AtFlags::SYMLINK_NOFOLLOW),
         }
     }
@@ -91,7 +91,7 @@ impl Descriptor for Local {
 
     fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()> {
         let (uid, gid) = (uid.map(Uid::from_raw_unchecked), gid.map(Gid::from_raw_unchecked));
-        fs::chownat(&self.fd, ITSELF, uid, gid, AtFlags::EMPTY_PATH)
+        fs::chownat(&self.fd, EMPTY_PATH, uid, gid, AtFlags::EMPTY_PATH)
     }
 
     fn chmod(&self, mode: Mode) -> Result<()> {
@@ -104,8 +104,8 @@ impl Descriptor for Local {
 
     fn get_xattr(&self, path: &[u8], name: &str, value: &mut [u8]) -> Result<usize> {
         match path {
-            ITSELF if self.is_path_only() => fs::getxattr(self.proc_link(), name, value),
-            ITSELF => fs::fgetxattr(&self.fd, name, value),
+            EMPTY_PATH if self.is_path_only() => fs::getxattr(self.proc_link(), name, value),
+            EMPTY_PATH => fs::fgetxattr(&self.fd, name, value),
             _ => xattr_at::get(&self.fd, path, name, value)
                 .unwrap_or_else(|| fs::lgetxattr(self.absolute(path), name, value)),
         }
@@ -113,8 +113,8 @@ impl Descriptor for Local {
 
     fn list_xattrs(&self, path: &[u8], list: &mut [u8]) -> Result<usize> {
         match path {
-            ITSELF if self.is_path_only() => fs::listxattr(self.proc_link(), list),
-            ITSELF => fs::flistxattr(&self.fd, list),
+            EMPTY_PATH if self.is_path_only() => fs::listxattr(self.proc_link(), list),
+            EMPTY_PATH => fs::flistxattr(&self.fd, list),
             _ => xattr_at::list(&self.fd, path, list)
                 .unwrap_or_else(|| fs::llistxattr(self.absolute(path), list)),
         }
@@ -122,16 +122,16 @@ impl Descriptor for Local {
 
     fn set_xattr(&self, path: &[u8], name: &str, value: &[u8], flags: XattrFlags) -> Result<()> {
         match path {
-            ITSELF if self.is_path_only() => fs::setxattr(self.proc_link(), name, value, flags),
-            ITSELF => fs::fsetxattr(&self.fd, name, value, flags),
+            EMPTY_PATH if self.is_path_only() => fs::setxattr(self.proc_link(), name, value, flags),
+            EMPTY_PATH => fs::fsetxattr(&self.fd, name, value, flags),
             _ => fs::lsetxattr(self.absolute(path), name, value, flags),
         }
     }
 
     fn remove_xattr(&self, path: &[u8], name: &str) -> Result<()> {
         match path {
-            ITSELF if self.is_path_only() => fs::removexattr(self.proc_link(), name),
-            ITSELF => fs::fremovexattr(&self.fd, name),
+            EMPTY_PATH if self.is_path_only() => fs::removexattr(self.proc_link(), name),
+            EMPTY_PATH => fs::fremovexattr(&self.fd, name),
             _ => fs::lremovexattr(self.absolute(path), name),
         }
     }
@@ -155,7 +155,7 @@ impl Descriptor for Local {
     fn link(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
         match path {
             // `AT_EMPTY_PATH` needs a capability that the thread loses while it has a user's credentials.
-            ITSELF => match fs::linkat(&self.fd, ITSELF, local(to)?, to_path, AtFlags::EMPTY_PATH) {
+            EMPTY_PATH => match fs::linkat(&self.fd, EMPTY_PATH, local(to)?, to_path, AtFlags::EMPTY_PATH) {
                 Err(Errno::NOENT) => {
                     fs::linkat(CWD, self.proc_link(), local(to)?, to_path, AtFlags::SYMLINK_FOLLOW)
                 }
@@ -227,11 +227,11 @@ impl Descriptor for Local {
         fs::seek(&self.fd, to)
     }
 
-    fn sync(&self, what: Flush) -> Result<()> {
-        match what {
-            Flush::Data => fs::fdatasync(&self.fd),
-            Flush::Inode => fs::fsync(&self.fd),
-            Flush::FileSystem => fs::syncfs(&self.fd),
+    fn sync(&self, scope: SyncScope) -> Result<()> {
+        match scope {
+            SyncScope::Data => fs::fdatasync(&self.fd),
+            SyncScope::Inode => fs::fsync(&self.fd),
+            SyncScope::FileSystem => fs::syncfs(&self.fd),
         }
     }
 }

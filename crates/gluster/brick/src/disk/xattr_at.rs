@@ -14,7 +14,7 @@ const LISTXATTRAT: c_long = 465;
 
 /// The kernel's `struct xattr_args`.
 #[repr(C)]
-struct Arguments {
+struct XattrArgs {
     value: u64,
     size: u32,
     flags: u32,
@@ -22,7 +22,7 @@ struct Arguments {
 
 /// Whether the calls are available. Any error means no: an old kernel returns ENOSYS, and a seccomp filter
 /// can return anything.
-static EXISTS: LazyLock<bool> = LazyLock::new(|| {
+static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
     // SAFETY: the path is a C string, and the list buffer has length 0.
     unsafe { libc::syscall(LISTXATTRAT, libc::AT_FDCWD, c"/".as_ptr(), 0, 0usize, 0usize) >= 0 }
 });
@@ -33,9 +33,9 @@ fn length(returned: c_long) -> Result<usize> {
 }
 
 pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Option<Result<usize>> {
-    let arguments = Arguments { value: value.as_mut_ptr() as u64, size: value.len() as u32, flags: 0 };
-    let (directory, flags, size) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW, size_of::<Arguments>());
-    EXISTS.then(|| {
+    let arguments = XattrArgs { value: value.as_mut_ptr() as u64, size: value.len() as u32, flags: 0 };
+    let (directory, flags, size) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW, size_of::<XattrArgs>());
+    IS_AVAILABLE.then(|| {
         path.into_with_c_str(|path| {
             name.into_with_c_str(|name| {
                 // SAFETY: both strings and the arguments outlive the call, which writes at most `value.len()`
@@ -58,7 +58,7 @@ pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Op
 
 pub fn list(directory: &OwnedFd, path: &[u8], list: &mut [u8]) -> Option<Result<usize>> {
     let (directory, flags) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW);
-    EXISTS.then(|| {
+    IS_AVAILABLE.then(|| {
         path.into_with_c_str(|path| {
             // SAFETY: the string outlives the call, which writes at most `list.len()` bytes.
             length(unsafe {

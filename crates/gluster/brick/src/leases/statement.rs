@@ -2,15 +2,15 @@
 //! request, so the client never has to infer state.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Effect, Listing, OpenDir, Reach, ReadDir, Request};
-use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_stated};
+use gluster_format::fop::{Effect, Footprint, Listing, OpenDir, ReadDir, Request};
+use gluster_format::lease::{Binding, Facts, Grant, Page, Statement, Survey, is_in_facts};
 use gluster_format::{Gfid, brick};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
-use super::Asked;
-use crate::listing::{AT_END, ENTRY_BYTES};
+use super::Incoming;
 use crate::object::Object;
+use crate::readdir::{ENTRY_BYTES, EOF_ERRNO};
 use crate::{Brick, Call};
 
 /// The maximum number of names in one page of a directory listing.
@@ -19,10 +19,10 @@ const NAMES_MAX: u32 = 2048;
 impl Brick {
     /// Builds the statement for an executed request: the grants with their attributes, and the current
     /// bindings of its names.
-    pub(super) fn state(
+    pub(super) fn build_statement(
         &self,
-        asked: &Asked<'_>,
-        reach: &Reach<'_>,
+        incoming: &Incoming<'_>,
+        reach: &Footprint<'_>,
         grants: Vec<Grant<'static>>,
     ) -> Statement<'static> {
         let mut statement = Statement { grants: Listing(grants), ..Statement::default() };
@@ -37,18 +37,19 @@ impl Brick {
                 gfid: self.resolve(&directory, name).ok()?,
             })
         }));
-        if let (Request::MkDir(_), [Binding { gfid: Some(made), .. }]) =
-            (asked.request, &statement.names.0[..])
+        if let (Request::MkDir(_), [Binding { gfid: Some(created), .. }]) =
+            (incoming.request, &statement.names.0[..])
         {
-            let survey = Survey { directory: *made, offset: 0, names_max: 0 };
-            statement.page = self.page(asked.call, &survey, &mut statement.grants.0).ok();
+            let survey = Survey { directory: *created, offset: 0, names_max: 0 };
+            statement.page = self.page(incoming.call, &survey, &mut statement.grants.0).ok();
         }
         statement
     }
 
     fn add_facts(&self, grant: &mut Grant<'static>) {
         if grant.is_leased {
-            let object = self.opened.object(&grant.gfid).map_or_else(|| self.tree.object(&grant.gfid), Ok);
+            let object =
+                self.open_inodes.object(&grant.gfid).map_or_else(|| self.tree.object(&grant.gfid), Ok);
             grant.facts = object.and_then(|object| self.facts(&object, grant.gfid)).unwrap_or_default();
         }
     }
@@ -62,7 +63,7 @@ impl Brick {
         }
         let mut facts = Facts { attributes, xattrs: Dict::default(), has_other_xattrs: false };
         for name in object.xattr_names()? {
-            if !is_stated(name.as_bytes()) {
+            if !is_in_facts(name.as_bytes()) {
                 facts.has_other_xattrs |= !brick::is_identity(&name) && name != brick::MDATA;
                 continue;
             }
@@ -100,15 +101,15 @@ impl Brick {
         let directory = self.directory(&gfid)?;
         let fd = self
             .open_directory(call, &OpenDir { gfid, ..OpenDir::default() })
-            .map_err(|why| why.errno)?
+            .map_err(|failure| failure.errno)?
             .body
             .fd;
         // Leaves space for `.`, `..` and one name of maximum length.
         let size = (names_max.min(NAMES_MAX) + 4) * ENTRY_BYTES as u32;
         let read = self.read_dir(call, &ReadDir { gfid, fd, offset, size, ..ReadDir::default() });
-        call.client.files.remove(fd, &self.opened)?;
-        let read = read.map_err(|why| why.errno)?;
-        let next = read.body.0.last().map(|entry| entry.offset).filter(|_| read.errno != AT_END);
+        call.client.fd_table.remove(fd, &self.open_inodes)?;
+        let read = read.map_err(|failure| failure.errno)?;
+        let next = read.body.0.last().map(|entry| entry.offset).filter(|_| read.errno != EOF_ERRNO);
         let mut page = Page { directory: gfid, offset, names: Listing::default(), next };
         for entry in read.body.0.into_iter().filter(|entry| !matches!(&*entry.name, b"." | b"..")) {
             let (object, found) = self.tree.entry(&directory, &entry.name)?;

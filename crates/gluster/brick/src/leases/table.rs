@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::fop::Effect;
-use gluster_format::lease::{Deferred, Grant, HANDED_ON_MAX, PATIENCE};
+use gluster_format::lease::{Deferred, Grant, KERNEL_CACHE_MAX, RECALL_TIMEOUT};
 use gluster_format::program::Callback;
 
 use super::TICK;
-use crate::{Client, ClientId, Notice};
+use crate::{Client, ClientId, Upcall};
 
 /// The maximum number of leases per client.
 const LEASES_MAX: usize = 512 << 10;
@@ -19,7 +19,7 @@ const PARKED_BYTES_MAX: usize = 256 << 20;
 
 /// After a recall, an inode is not leased again until it has been unchanged, or used by only one client, for
 /// this long.
-const CALM: Duration = Duration::from_secs(1);
+const CONTENTION_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Holder {
@@ -38,7 +38,7 @@ struct Contention {
 
 /// A call that waits for leases on an inode to be returned.
 #[derive(Debug)]
-pub struct Parked {
+pub struct ParkedCall {
     pub client: Client,
     pub xid: u32,
     pub call: Deferred<'static>,
@@ -53,7 +53,7 @@ struct Usage {
 
 /// All leases of a brick. Its clock moves only in [`LeaseTable::advance`].
 #[derive(Debug, Default)]
-pub struct Table {
+pub struct LeaseTable {
     now: Duration,
     holders: HashMap<Gfid, Vec<Holder>>,
     usage: HashMap<ClientId, Usage>,
@@ -65,27 +65,27 @@ pub struct Table {
     lagging: HashMap<Gfid, (ClientId, Duration)>,
     /// The time at which each outstanding recall was issued.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,
-    parked: BTreeMap<Gfid, Vec<Parked>>,
+    parked: BTreeMap<Gfid, Vec<ParkedCall>>,
     /// Recalls that the caller has yet to send.
-    pub notices: Vec<Notice>,
+    pub upcalls: Vec<Upcall>,
 }
 
-impl Table {
+impl LeaseTable {
     /// Recalls other clients' leases that conflict with a request. Returns whether any such lease is held.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
         let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);
-        let is_in_the_way = |holder: &Holder| match effect {
+        let conflicts = |holder: &Holder| match effect {
             Effect::Changes => true,
             Effect::Locks => holder.is_delegate,
             Effect::Inspects | Effect::Reads => lagging == Some(holder.client),
         };
         let holders = self.holders.get_mut(&gfid).into_iter().flatten();
         let mut is_held = false;
-        for holder in holders.filter(|holder| holder.client != client && is_in_the_way(holder)) {
+        for holder in holders.filter(|holder| holder.client != client && conflicts(holder)) {
             is_held = true;
             if !std::mem::replace(&mut holder.is_recalled, true) {
                 self.recalls.insert((holder.client, gfid), self.now);
-                self.notices.push(Notice::new(holder.client, Callback::RecallLease, &gfid));
+                self.upcalls.push(Upcall::new(holder.client, Callback::RecallLease, &gfid));
             }
         }
         if is_held {
@@ -112,7 +112,7 @@ impl Table {
 
     /// Marks the inodes as being changed or locked. No other client gets a lease on them until
     /// `end_operation`.
-    pub fn enter(&mut self, client: ClientId, inodes: &[Gfid]) {
+    pub fn begin_operation(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             self.touch(client, gfid, true);
             self.busy.push((*gfid, client));
@@ -120,7 +120,7 @@ impl Table {
     }
 
     /// Marks the client as lagging on each of these inodes on which it holds a lease.
-    pub fn change(&mut self, client: ClientId, inodes: &[Gfid]) {
+    pub fn mark_lagging(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             if self.holders.get(gfid).is_some_and(|all| all.iter().any(|holder| holder.client == client)) {
                 self.lagging.insert(*gfid, (client, self.now));
@@ -133,9 +133,10 @@ impl Table {
         !self.lagging.is_empty()
     }
 
-    pub fn leave(&mut self, client: ClientId, inodes: &[Gfid]) {
+    pub fn end_operation(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
-            let at = self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("the operation was begun");
+            let at =
+                self.busy.iter().position(|busy| *busy == (*gfid, client)).expect("the operation was begun");
             self.busy.swap_remove(at);
         }
     }
@@ -143,15 +144,15 @@ impl Table {
     /// Grants a lease, and a delegation if possible, unless the inode is contended. `may_delegate` must be
     /// false if another client has a lock on the inode.
     pub fn grant(&mut self, client: ClientId, gfid: Gfid, may_delegate: bool) -> Grant<'static> {
-        let is_wanted = self.touch(client, &gfid, false)
+        let is_contended = self.touch(client, &gfid, false)
             || self.busy.iter().any(|(busy, by)| *busy == gfid && *by != client)
             || self.lagging.get(&gfid).is_some_and(|(changer, _)| *changer != client)
             || self.parked.contains_key(&gfid);
         let leases = &mut self.usage.entry(client).or_default().leases;
         let holders = self.holders.get(&gfid).map_or(&[][..], Vec::as_slice);
-        let may_delegate = may_delegate && !is_wanted && !holders.iter().any(|holder| holder.is_delegate);
+        let may_delegate = may_delegate && !is_contended && !holders.iter().any(|holder| holder.is_delegate);
         let own = holders.iter().position(|holder| holder.client == client);
-        if own.map_or(is_wanted || *leases >= LEASES_MAX, |own| holders[own].is_recalled) {
+        if own.map_or(is_contended || *leases >= LEASES_MAX, |own| holders[own].is_recalled) {
             return Grant { gfid, ..Grant::default() };
         }
         let holders = self.holders.entry(gfid).or_insert_with(|| Vec::with_capacity(1));
@@ -165,7 +166,7 @@ impl Table {
     }
 
     /// Parks a call until a lease on the inode ends. Returns false if the client has too many bytes parked.
-    pub fn park(&mut self, gfid: Gfid, parked: Parked) -> bool {
+    pub fn park(&mut self, gfid: Gfid, parked: ParkedCall) -> bool {
         let bytes = &mut self.usage.entry(parked.client.id).or_default().parked_bytes;
         if *bytes > PARKED_BYTES_MAX {
             return false;
@@ -176,7 +177,7 @@ impl Table {
     }
 
     /// Ends a client's lease and returns the parked calls to retry.
-    pub fn take_back(&mut self, client: ClientId, gfid: Gfid) -> Vec<Parked> {
+    pub fn return_lease(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
         let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
         let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
         holders.remove(at);
@@ -190,14 +191,14 @@ impl Table {
             self.contend(client, gfid);
         }
         let parked = self.parked.remove(&gfid).unwrap_or_default();
-        for Parked { client, call, .. } in &parked {
+        for ParkedCall { client, call, .. } in &parked {
             self.usage.entry(client.id).and_modify(|usage| usage.parked_bytes -= call.call.len());
         }
         parked
     }
 
     /// Drops a disconnected client's leases and parked calls. Returns other clients' parked calls to retry.
-    pub fn forget(&mut self, client: ClientId) -> Vec<Parked> {
+    pub fn remove_client(&mut self, client: ClientId) -> Vec<ParkedCall> {
         if self.usage.remove(&client).is_none() {
             return Vec::new();
         }
@@ -209,16 +210,18 @@ impl Table {
         let mut held: Vec<Gfid> = held.map(|(gfid, _)| *gfid).collect();
         // Hash table order would make simulations nondeterministic.
         held.sort_unstable();
-        held.into_iter().flat_map(|gfid| self.take_back(client, gfid)).collect()
+        held.into_iter().flat_map(|gfid| self.return_lease(client, gfid)).collect()
     }
 
     /// Advances the clock and returns the clients whose recalls are overdue.
     pub fn advance(&mut self, by: Duration) -> Vec<ClientId> {
         self.now += by;
         let now = self.now;
-        self.contended.retain(|_, contention| now <= contention.shared_at.min(contention.changed_at) + CALM);
-        self.lagging.retain(|_, (_, since)| now <= *since + HANDED_ON_MAX + TICK);
-        let overdue = self.recalls.iter().filter(|(_, since)| now > **since + PATIENCE);
+        self.contended.retain(|_, contention| {
+            now <= contention.shared_at.min(contention.changed_at) + CONTENTION_BACKOFF
+        });
+        self.lagging.retain(|_, (_, since)| now <= *since + KERNEL_CACHE_MAX + TICK);
+        let overdue = self.recalls.iter().filter(|(_, since)| now > **since + RECALL_TIMEOUT);
         let mut overdue: Vec<ClientId> = overdue.map(|((client, _), _)| *client).collect();
         overdue.dedup();
         overdue
@@ -235,74 +238,74 @@ mod tests {
     const B: ClientId = ClientId(2);
     const C: ClientId = ClientId(3);
 
-    fn told(table: &mut Table) -> Vec<ClientId> {
-        table.notices.drain(..).map(|notice| notice.client).collect()
+    fn recalled_clients(table: &mut LeaseTable) -> Vec<ClientId> {
+        table.upcalls.drain(..).map(|upcall| upcall.client).collect()
     }
 
     #[test]
     fn a_lock_recalls_the_delegate_and_a_change_all_other_holders() {
-        let mut table = Table::default();
+        let mut table = LeaseTable::default();
         assert!(table.grant(A, ROOT, true).is_delegated);
         let second = table.grant(B, ROOT, true);
         assert!(second.is_leased && !second.is_delegated);
         assert!(!table.recall(A, ROOT, Effect::Locks));
         assert!(table.recall(C, ROOT, Effect::Locks));
-        assert_eq!(told(&mut table), [A]);
+        assert_eq!(recalled_clients(&mut table), [A]);
         assert!(table.recall(C, ROOT, Effect::Changes));
-        assert_eq!(told(&mut table), [B]);
+        assert_eq!(recalled_clients(&mut table), [B]);
         assert!(!table.grant(B, ROOT, true).is_leased);
     }
 
     #[test]
     fn nothing_is_leased_while_another_client_changes_it() {
-        let mut table = Table::default();
-        table.enter(A, &[ROOT]);
+        let mut table = LeaseTable::default();
+        table.begin_operation(A, &[ROOT]);
         assert!(!table.grant(B, ROOT, true).is_leased);
-        table.leave(A, &[ROOT]);
+        table.end_operation(A, &[ROOT]);
         assert!(table.grant(B, ROOT, true).is_leased);
     }
 
     #[test]
     fn a_shared_inode_is_leased_again_when_changes_end() {
-        let mut table = Table::default();
+        let mut table = LeaseTable::default();
         table.grant(A, ROOT, true);
         table.recall(B, ROOT, Effect::Changes);
-        table.take_back(A, ROOT);
+        table.return_lease(A, ROOT);
         for _ in 0..10 {
-            table.advance(CALM / 2);
-            table.enter(B, &[ROOT]);
-            table.leave(B, &[ROOT]);
+            table.advance(CONTENTION_BACKOFF / 2);
+            table.begin_operation(B, &[ROOT]);
+            table.end_operation(B, &[ROOT]);
             assert!(!table.grant(A, ROOT, true).is_leased);
         }
-        table.advance(2 * CALM);
+        table.advance(2 * CONTENTION_BACKOFF);
         assert!(table.grant(A, ROOT, true).is_leased);
     }
 
     #[test]
     fn a_reader_recalls_only_a_holder_that_has_just_made_a_change() {
-        let mut table = Table::default();
+        let mut table = LeaseTable::default();
         table.grant(A, ROOT, true);
-        table.change(A, &[ROOT]);
-        table.advance(2 * HANDED_ON_MAX);
+        table.mark_lagging(A, &[ROOT]);
+        table.advance(2 * KERNEL_CACHE_MAX);
         assert!(!table.recall(B, ROOT, Effect::Inspects));
-        table.change(A, &[ROOT]);
-        table.advance(HANDED_ON_MAX);
+        table.mark_lagging(A, &[ROOT]);
+        table.advance(KERNEL_CACHE_MAX);
         assert!(!table.grant(B, ROOT, true).is_leased);
         assert!(!table.recall(A, ROOT, Effect::Inspects));
         assert!(table.recall(B, ROOT, Effect::Inspects));
-        table.take_back(A, ROOT);
+        table.return_lease(A, ROOT);
         assert!(!table.recall(B, ROOT, Effect::Inspects));
     }
 
     #[test]
-    fn a_silent_holder_is_given_up_only_after_its_term() {
-        let mut table = Table::default();
+    fn a_holder_that_ignores_a_recall_is_overdue_only_after_its_term() {
+        let mut table = LeaseTable::default();
         table.grant(A, ROOT, true);
-        assert_eq!(table.advance(10 * PATIENCE), []);
+        assert_eq!(table.advance(10 * RECALL_TIMEOUT), []);
         table.recall(B, ROOT, Effect::Changes);
-        assert_eq!(table.advance(gluster_format::lease::TERM + CALM), []);
-        assert_eq!(table.advance(2 * CALM), [A]);
-        table.forget(A);
+        assert_eq!(table.advance(gluster_format::lease::TERM + CONTENTION_BACKOFF), []);
+        assert_eq!(table.advance(2 * CONTENTION_BACKOFF), [A]);
+        table.remove_client(A);
         assert!(!table.recall(B, ROOT, Effect::Changes));
     }
 }

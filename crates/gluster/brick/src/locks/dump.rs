@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use gluster_format::Gfid;
 
-use super::{Locks, OfInode, Owner, Range};
+use super::{InodeLocks, Locks, Owner, Range};
 
 fn state(is_held: bool) -> &'static str {
     if is_held { "ACTIVE" } else { "BLOCKED" }
@@ -15,17 +15,17 @@ fn owner(owner: &Owner) -> String {
     format!("owner={name}, client={}", owner.client.0)
 }
 
-fn range(kind: &str, range: Range, pid: u32, whose: &Owner) -> String {
+fn range(kind: &str, range: Range, pid: u32, lock_owner: &Owner) -> String {
     let (start, length) = (range.first, range.length());
-    format!("type={kind}, whence=0, start={start}, len={length}, pid = {pid}, {}", owner(whose))
+    format!("type={kind}, whence=0, start={start}, len={length}, pid = {pid}, {}", owner(lock_owner))
 }
 
-impl OfInode {
+impl InodeLocks {
     fn dump(&self) -> String {
         let mut to = "mandatory=0\n".to_owned();
         let total = |counts: &mut dyn Iterator<Item = usize>| counts.sum::<usize>();
-        let _ = writeln!(to, "entrylk-count={}", total(&mut self.entries.values().map(|queue| queue.len())));
-        for (domain, queue) in &self.entries {
+        let _ = writeln!(to, "entrylk-count={}", total(&mut self.entrylks.values().map(|queue| queue.len())));
+        for (domain, queue) in &self.entrylks {
             let _ = writeln!(to, "lock-dump.domain.domain={}", String::from_utf8_lossy(domain));
             for (number, (lock, is_held)) in queue.all().enumerate() {
                 let name = lock.name.as_deref().map(String::from_utf8_lossy).unwrap_or_default();
@@ -36,8 +36,8 @@ impl OfInode {
                 );
             }
         }
-        let _ = writeln!(to, "inodelk-count={}", total(&mut self.ranges.values().map(|queue| queue.len())));
-        for (domain, queue) in &self.ranges {
+        let _ = writeln!(to, "inodelk-count={}", total(&mut self.inodelks.values().map(|queue| queue.len())));
+        for (domain, queue) in &self.inodelks {
             let _ = writeln!(to, "lock-dump.domain.domain={}", String::from_utf8_lossy(domain));
             for (number, (lock, is_held)) in queue.all().enumerate() {
                 let kind = if lock.is_write { "WRITE" } else { "READ" };
@@ -45,8 +45,8 @@ impl OfInode {
                 let _ = writeln!(to, "inodelk.inodelk[{number}]({state})={lock}");
             }
         }
-        let _ = writeln!(to, "posixlk-count={}", self.program.all().count());
-        for (number, (lock, is_held)) in self.program.all().enumerate() {
+        let _ = writeln!(to, "posixlk-count={}", self.posix.all().count());
+        for (number, (lock, is_held)) in self.posix.all().enumerate() {
             let kind = format!("{:?}", lock.kind).to_uppercase();
             let (state, lock) = (state(is_held), range(&kind, lock.range, lock.pid, &lock.owner));
             let _ = writeln!(to, "posixlk.posixlk[{number}]({state})={lock}");
@@ -58,16 +58,16 @@ impl OfInode {
 impl Locks {
     /// The number of granted and blocked locks on all inodes.
     pub fn total(&self) -> usize {
-        let of_inode = |inode: &OfInode| {
-            let entries = inode.entries.values().map(|queue| queue.len());
-            entries.chain(inode.ranges.values().map(|queue| queue.len())).sum::<usize>()
-                + inode.program.all().count()
+        let of_inode = |inode: &InodeLocks| {
+            let entries = inode.entrylks.values().map(|queue| queue.len());
+            entries.chain(inode.inodelks.values().map(|queue| queue.len())).sum::<usize>()
+                + inode.posix.all().count()
         };
-        self.all().inodes.values().map(of_inode).sum()
+        self.table().inodes.values().map(of_inode).sum()
     }
 
     /// Returns the statedump text for each inode that has granted or blocked locks.
     pub fn dump(&self) -> Vec<(Gfid, String)> {
-        self.all().inodes.iter().map(|(gfid, inode)| (*gfid, inode.dump())).collect()
+        self.table().inodes.iter().map(|(gfid, inode)| (*gfid, inode.dump())).collect()
     }
 }

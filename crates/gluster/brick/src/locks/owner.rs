@@ -14,10 +14,10 @@ pub struct Owner {
 
 /// The reply to a blocked call, to be sent when the call is unblocked.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Ticket {
+pub struct PendingReply {
     pub client: ClientId,
     /// The RPC transaction id of the call.
     pub xid: u32,
     /// The encoded reply.
-    pub answer: Vec<u8>,
+    pub reply: Vec<u8>,
 }

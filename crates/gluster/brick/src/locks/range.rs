@@ -7,7 +7,7 @@ use gluster_format::program::Callback;
 
 use super::Owner;
 use super::queue::Lock;
-use crate::notice::Notice;
+use crate::callback::Upcall;
 
 /// An inclusive range of bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -20,7 +20,7 @@ pub struct Range {
 impl Range {
     /// Converts a request's range, in which length 0 means to the end of the file. Returns `None` on overflow
     /// or if `whence` is not `SEEK_SET`.
-    pub fn of(range: &LockRange<'_>) -> Option<Self> {
+    pub fn from_wire(range: &LockRange<'_>) -> Option<Self> {
         let last = match range.length {
             0 => u64::MAX,
             length => range.start.checked_add(length - 1)?,
@@ -45,7 +45,7 @@ impl Range {
 
 /// An INODELK: a byte-range lock that client translators such as AFR take internally.
 #[derive(Debug)]
-pub struct RangeLock {
+pub struct InodeLock {
     pub owner: Owner,
     pub range: Range,
     /// Exclusive rather than shared.
@@ -55,14 +55,14 @@ pub struct RangeLock {
     pub pids: (u32, u32),
 }
 
-impl Lock for RangeLock {
+impl Lock for InodeLock {
     fn conflicts(&self, other: &Self) -> bool {
         self.range.overlaps(other.range) && (self.is_write || other.is_write) && self.owner != other.owner
     }
     fn is_of_same_owner(&self, other: &Self) -> bool {
         self.owner == other.owner
     }
-    fn is_wanted(&self, gfid: Gfid, domain: &[u8]) -> Option<Notice> {
+    fn contention_upcall(&self, gfid: Gfid, domain: &[u8]) -> Option<Upcall> {
         let Self { owner, range, is_write, pids } = self;
         let kind = if *is_write { LockKind::Write } else { LockKind::Read };
         let contention = RangeContention {
@@ -79,6 +79,6 @@ impl Lock for RangeLock {
             domain: domain.into(),
             ..RangeContention::default()
         };
-        Some(Notice::new(owner.client, Callback::InodeLockContention, &contention))
+        Some(Upcall::new(owner.client, Callback::InodeLockContention, &contention))
     }
 }

@@ -4,9 +4,9 @@
 //! A healer locks out other healers, but applications keep using the inode. It subtracts only the pending
 //! counts that it read at the start, so a change that is missed during the heal stays recorded.
 
-mod access;
 mod background;
-mod contents;
+mod crawl;
+mod data;
 mod direction;
 mod entries;
 mod info;
@@ -14,10 +14,10 @@ mod job;
 mod metadata;
 mod moved;
 mod names;
-mod naming;
+mod on_access;
 mod options;
+mod sink_entries;
 mod split_brain;
-mod sweep;
 mod throttle;
 
 use std::collections::BTreeMap;
@@ -30,47 +30,47 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick, volfile};
 
-use super::{Answers, Counter, DIRTY, Place, Replicate};
+use super::{DIRTY, Loc, Replicate, Replies, TransactionType};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
-use crate::members::Members;
-use crate::port::Answer;
+use crate::transport::RawReply;
 
+pub use crawl::CrawlStats;
 pub use info::{HealEntry, HealStatus};
-use job::{Job, blamed};
-pub(crate) use naming::{RESCUED, Rescue};
-pub use split_brain::{Resolution, Unresolved};
-pub use sweep::Sweep;
+use job::{HealJob, blamed};
+pub(crate) use sink_entries::{ANONYMOUS_INODE_DIR_PREFIX, AnonymousInodeDir};
+pub use split_brain::{Resolution, ResolveError};
 
 /// Selects data, metadata and entry heal.
 const ALL_KINDS: [bool; 3] = [true; 3];
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
 /// changelog, and to accept the requested gfid.
-const SELF_HEALD: i32 = -6;
+const SELF_HEALD_PID: i32 = -6;
 
 /// The pid `GF_CLIENT_PID_NO_ROOT_SQUASH`, for a healer's other calls. Upstream's bricks serve any other
 /// internal pid from one thread, and their idle threads spin while a second such call is queued
 /// (`iot_worker`). Our throttle protects applications instead.
-const HEALER: i32 = -4;
+const HEALER_PID: i32 = -4;
 
 /// The SETATTR mask for all three timestamps: `GF_SET_ATTR_ATIME | GF_SET_ATTR_MTIME | GF_SET_ATTR_CTIME`.
-const TIMES: i32 = 0x10 | 0x20 | 0x40;
+const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
 
 /// The result of an attempt to heal one inode, unless it failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Healed {
+pub(crate) enum HealOutcome {
     /// The sinks are up to date now.
     Done { copied_bytes: u64 },
     /// The inode is marked but has no sink, usually because a transaction is in progress.
     InUse,
     /// Some bricks lack the inode, so its name must be healed first.
-    Unnamed,
+    NameMissing,
     /// The copies agree and no changelog is set.
-    Nothing,
+    NotNeeded,
 }
 
-impl Healed {
+impl HealOutcome {
     /// A successful heal that copied no file data.
     const DONE: Self = Self::Done { copied_bytes: 0 };
 }
@@ -78,32 +78,32 @@ impl Healed {
 /// The self-heal options and state of one replica set.
 pub(super) struct SelfHeal {
     /// The replica set, for background heals that outlive the call that started them.
-    owner: Weak<Replicate>,
+    replica_set: Weak<Replicate>,
     /// The names of the bricks' `protocol/client` translators, by replica index.
     children: Vec<String>,
-    options: options::Options,
+    options: options::HealOptions,
     throttle: Mutex<throttle::Throttle>,
-    background: Mutex<background::Background>,
-    split_brains: Mutex<access::SplitBrains>,
+    background: Mutex<background::BackgroundHeals>,
+    split_brains: Mutex<on_access::SplitBrains>,
     /// The counters of the running or most recent crawl.
-    progress: Mutex<Sweep>,
+    progress: Mutex<CrawlStats>,
     /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
     /// created concurrently would become two inodes.
-    linking: [futures_util::lock::Mutex<()>; 32],
+    link_locks: [futures_util::lock::Mutex<()>; 32],
 }
 
 impl SelfHeal {
-    pub fn new(replicate: &volfile::Volume, unit_bytes: u64, owner: Weak<Replicate>) -> Self {
-        let options = options::Options::read(replicate, unit_bytes);
+    pub fn new(replicate: &volfile::Volume, unit_bytes: u64, replica_set: Weak<Replicate>) -> Self {
+        let options = options::HealOptions::read(replicate, unit_bytes);
         Self {
-            owner,
+            replica_set,
             children: replicate.subvolumes.clone(),
             throttle: throttle::Throttle::new(options.concurrent_max).into(),
             options,
             background: Mutex::default(),
             split_brains: Mutex::default(),
             progress: Mutex::default(),
-            linking: Default::default(),
+            link_locks: Default::default(),
         }
     }
 }
@@ -114,7 +114,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+struct BrickCopy {
     attributes: Iatt,
     /// This copy's changelog: the pending counts against each brick, indexed by [`TransactionType`].
     pending: Vec<[i32; 3]>,
@@ -128,12 +128,12 @@ struct Seen {
     has_healer: bool,
 }
 
-impl Seen {
+impl BrickCopy {
     fn pending(&self, place: usize) -> [i32; 3] {
         self.pending.get(place).copied().unwrap_or_default()
     }
 
-    fn blames(&self, place: usize, counter: Counter) -> bool {
+    fn blames(&self, place: usize, counter: TransactionType) -> bool {
         self.pending(place)[counter as usize] != 0
     }
 
@@ -141,7 +141,7 @@ impl Seen {
         kind(self.attributes.mode)
     }
 
-    const fn owner(&self) -> (u32, u32, u32) {
+    const fn mode_and_owner(&self) -> (u32, u32, u32) {
         (self.attributes.mode, self.attributes.uid, self.attributes.gid)
     }
 
@@ -174,38 +174,48 @@ fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
 }
 
 /// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
-fn is_own(name: &[u8]) -> bool {
+fn is_brick_local(name: &[u8]) -> bool {
     const OWN: [&[u8]; 3] = [b"trusted.afr.", b"security.selinux", b"trusted.glusterfs.quota.size"];
     OWN.iter().any(|own| name.starts_with(own))
 }
 
-fn differ<'a, K: PartialEq>(seen: &'a [Seen], among: Members, key: impl Fn(&'a Seen) -> K) -> bool {
-    among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&seen[a]) != key(&seen[b]))
+fn differ<'a, K: PartialEq>(
+    copies: &'a [BrickCopy],
+    among: BrickSet,
+    key: impl Fn(&'a BrickCopy) -> K,
+) -> bool {
+    among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&copies[a]) != key(&copies[b]))
 }
 
 impl Replicate {
-    pub(super) fn healer(&self) -> Caller<'static> {
-        Caller { pid: HEALER, ..self.oneself() }
+    pub(super) fn healer_caller(&self) -> Caller<'static> {
+        Caller { pid: HEALER_PID, ..self.internal_caller() }
     }
 
     /// The transport's wall-clock time since the Unix epoch.
     pub(super) fn clock(&self) -> Duration {
-        let (s, nsec) = self.port.now();
+        let (s, nsec) = self.transport.now();
         Duration::new(s, nsec)
     }
 
     /// Calls one brick with the healer's credentials.
-    async fn one(&self, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
-        let one = Members::one(member);
+    async fn call_as_healer(&self, member: usize, request: Request<'_>) -> Result<RawReply, Errno> {
+        let one = BrickSet::one(member);
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
-        let caller = Caller { pid: if creates { SELF_HEALD } else { HEALER }, ..self.oneself() };
-        self.ask(one, &caller, &[], |_| request.clone()).await.into_best(one)
+        let caller =
+            Caller { pid: if creates { SELF_HEALD_PID } else { HEALER_PID }, ..self.internal_caller() };
+        self.call(one, &caller, &[], |_| request.clone()).await.into_best(one)
     }
 
     /// Sends a modifying request to one brick, unless a reconnect may have dropped the job's locks.
-    async fn mend(&self, job: &Job, member: usize, request: Request<'_>) -> Result<Answer, Errno> {
-        self.check(job)?;
-        self.one(member, request).await
+    async fn call_for_job(
+        &self,
+        job: &HealJob,
+        member: usize,
+        request: Request<'_>,
+    ) -> Result<RawReply, Errno> {
+        self.check_connections(job)?;
+        self.call_as_healer(member, request).await
     }
 
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
@@ -214,65 +224,65 @@ impl Replicate {
     /// # Errors
     /// EIO in split-brain; ENOTCONN if a required brick is down; EAGAIN if another healer has the inode;
     /// ENOENT or ESTALE if no brick has it.
-    async fn heal(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
-        let job = self.job(gfid)?;
-        let replies = self.look(Place::Inode(gfid)).await;
+    async fn heal(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
+        let job = self.start_heal_job(gfid)?;
+        let replies = self.lookup_copies(Loc::Inode(gfid)).await;
         let errors: Vec<Errno> =
             job.members.iter().filter_map(|at| replies[at].as_ref().err().copied()).collect();
         if let Some(errno) = errors.iter().find(|errno| !matches!(**errno, Errno::NOENT | Errno::STALE)) {
             return Err(*errno);
         }
         if let Some(gone) = errors.first() {
-            return if errors.len() == job.members.len() { Err(*gone) } else { Ok(Healed::Unnamed) };
+            return if errors.len() == job.members.len() { Err(*gone) } else { Ok(HealOutcome::NameMissing) };
         }
-        let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
-        if differ(&seen, job.members, Seen::kind) {
+        let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
+        if differ(&copies, job.members, BrickCopy::kind) {
             return Err(Errno::IO);
         }
-        let mut counters = self.unhealed(&seen, job.members);
+        let mut counters = self.needed_heals(&copies, job.members);
         counters.retain(|counter| kinds[*counter as usize]);
         if counters.is_empty() {
-            return Ok(Healed::Nothing);
+            return Ok(HealOutcome::NotNeeded);
         }
         // A crash can leave a brick with a file's gfid handle but not its name. Heal the name now: no trace
         // of that remains once the file is healed.
-        let named: Members = job.members.iter().filter(|at| seen[*at].attributes.nlink > 0).collect();
+        let named: BrickSet = job.members.iter().filter(|at| copies[*at].attributes.nlink > 0).collect();
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
             // If this fails, only `heal full` repairs the name.
             let _ = Box::pin(self.heal_path(member, gfid)).await;
         }
         if job.is_partial() {
-            counters.retain(|counter| !blamed(&seen, *counter).and(job.members).is_empty());
-        } else if !self.split_counters(&job, &seen).is_empty()
+            counters.retain(|counter| !blamed(&copies, *counter).intersection(job.members).is_empty());
+        } else if !self.split_brain_kinds(&job, &copies).is_empty()
             && (self.self_heal.options.favorite_child.is_none()
-                || Box::pin(self.elect(&job, None)).await.is_err())
+                || Box::pin(self.elect_source(&job, None)).await.is_err())
         {
             self.report_split_brain(gfid, b"").await;
         }
-        Box::pin(self.heal_counters(&job, &counters)).await
+        Box::pin(self.heal_kinds(&job, &counters)).await
     }
 
-    async fn heal_counters(&self, job: &Job, counters: &[Counter]) -> Result<Healed, Errno> {
+    async fn heal_kinds(&self, job: &HealJob, counters: &[TransactionType]) -> Result<HealOutcome, Errno> {
         let mut outcomes = Vec::new();
-        let mut needs_metadata = counters.contains(&Counter::Metadata);
-        if counters.contains(&Counter::Data) {
-            outcomes.push(self.heal_contents(job, &mut needs_metadata).await);
+        let mut needs_metadata = counters.contains(&TransactionType::Metadata);
+        if counters.contains(&TransactionType::Data) {
+            outcomes.push(self.heal_data(job, &mut needs_metadata).await);
         }
         if needs_metadata {
             outcomes.push(self.heal_metadata(job).await);
         }
-        if counters.contains(&Counter::Entry) {
+        if counters.contains(&TransactionType::Entry) {
             outcomes.push(self.heal_entries(job).await);
         }
-        let rank = |outcome: &Result<Healed, Errno>| match outcome {
+        let rank = |outcome: &Result<HealOutcome, Errno>| match outcome {
             Err(Errno::IO) => 0,
             Err(_) => 1,
-            Ok(Healed::Done { .. }) => 2,
+            Ok(HealOutcome::Done { .. }) => 2,
             Ok(_) => 3,
         };
         match outcomes.into_iter().min_by_key(rank) {
             // Only one brick has lost the inode during the heal, so its index entry is still needed.
-            Some(Err(Errno::NOENT | Errno::STALE)) => Ok(Healed::InUse),
+            Some(Err(Errno::NOENT | Errno::STALE)) => Ok(HealOutcome::InUse),
             Some(outcome) => outcome,
             // All sinks are disconnected.
             None => Err(Errno::NOTCONN),
@@ -281,34 +291,37 @@ impl Replicate {
 
     /// The kinds of heal that an inode needs, because a changelog is set or the `present` copies differ
     /// (`afr_selfheal_unlocked_inspect`).
-    fn unhealed(&self, seen: &[Seen], present: Members) -> Vec<Counter> {
-        let is = |kind| present.iter().any(|place| seen[place].kind() == kind);
-        let needs = |counter: &Counter| {
-            let is_marked = !blamed(seen, *counter).is_empty()
-                || seen.iter().any(|seen| seen.dirty[*counter as usize] != 0);
+    fn needed_heals(&self, copies: &[BrickCopy], present: BrickSet) -> Vec<TransactionType> {
+        let is = |kind| present.iter().any(|place| copies[place].kind() == kind);
+        let needs = |counter: &TransactionType| {
+            let is_marked = !blamed(copies, *counter).is_empty()
+                || copies.iter().any(|copies| copies.dirty[*counter as usize] != 0);
             let sizes_differ =
-                || differ(seen, present.and(self.with_contents()), |seen| seen.attributes.size);
+                || differ(copies, present.intersection(self.data_bricks()), |copies| copies.attributes.size);
             match counter {
-                Counter::Data => is(FILE) && (is_marked || sizes_differ()),
-                Counter::Metadata => {
+                TransactionType::Data => is(FILE) && (is_marked || sizes_differ()),
+                TransactionType::Metadata => {
                     is_marked
-                        || differ(seen, present, Seen::owner)
-                        || differ(seen, present, Seen::shared_xattrs)
+                        || differ(copies, present, BrickCopy::mode_and_owner)
+                        || differ(copies, present, BrickCopy::shared_xattrs)
                 }
-                Counter::Entry => is(DIRECTORY) && is_marked,
+                TransactionType::Entry => is(DIRECTORY) && is_marked,
             }
         };
-        [Counter::Data, Counter::Metadata, Counter::Entry].into_iter().filter(needs).collect()
+        [TransactionType::Data, TransactionType::Metadata, TransactionType::Entry]
+            .into_iter()
+            .filter(needs)
+            .collect()
     }
 
     /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it
     /// (`afr_handle_empty_brick`). Fails with ENOTCONN if no other brick is connected.
     pub async fn mark_empty(&self, empty: usize) -> Result<(), Errno> {
-        let empty = Members::one(empty);
+        let empty = BrickSet::one(empty);
         let mut outcome = Err(Errno::NOTCONN);
         // No lock is needed: a healer subtracts only the counts that it has seen.
-        for member in self.up().minus(empty).iter() {
-            self.add_blame(member, ROOT, self.all_of(DIRECTORY), 1, empty).await?;
+        for member in self.up().difference(empty).iter() {
+            self.add_blame(member, ROOT, self.transaction_types(DIRECTORY), 1, empty).await?;
             outcome = Ok(());
         }
         outcome
@@ -316,12 +329,12 @@ impl Replicate {
 
     /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
     /// feeds the round-trip time to the throttle.
-    async fn look(&self, place: Place<'_>) -> Vec<Result<Seen, Errno>> {
-        let mut xdata = self.wishes.clone();
+    async fn lookup_copies(&self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
+        let mut xdata = self.lookup_xdata.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
         xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
         let start = self.clock();
-        let replies = self.look_with(place, xdata).await;
+        let replies = self.lookup_copies_with(place, xdata).await;
         if replies.iter().any(Result::is_ok)
             && let Some(round_trip) = self.clock().checked_sub(start)
         {
@@ -330,26 +343,30 @@ impl Replicate {
         replies
     }
 
-    async fn look_with(&self, place: Place<'_>, xdata: Dict<'static>) -> Vec<Result<Seen, Errno>> {
+    async fn lookup_copies_with(
+        &self,
+        place: Loc<'_>,
+        xdata: Dict<'static>,
+    ) -> Vec<Result<BrickCopy, Errno>> {
         let request = |_| {
             let xdata = xdata.clone();
             Request::Lookup(match place {
-                Place::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Place::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
             })
         };
-        let answers = self.ask(self.all(), &self.healer(), &[], request).await;
-        answers.all.into_iter().map(|(_, answer)| self.seen(&answer?)).collect()
+        let replies = self.call(self.all(), &self.healer_caller(), &[], request).await;
+        replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
     }
 
-    fn seen(&self, answer: &Answer) -> Result<Seen, Errno> {
-        let (reply, _) = answer.read::<Reply<'_, PrePost>>()?;
-        let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_own(name));
+    fn decode_copy(&self, answer: &RawReply) -> Result<BrickCopy, Errno> {
+        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
         let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
-        Ok(Seen {
+        Ok(BrickCopy {
             has_writer: is_locked(&self.name),
-            has_healer: is_locked(&self.healing),
-            pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.key))).collect(),
+            has_healer: is_locked(&self.heal_domain),
+            pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.pending_key))).collect(),
             dirty: counts(reply.xdata.get(DIRTY)),
             xattrs: xattrs
                 .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))
@@ -359,11 +376,11 @@ impl Replicate {
     }
 
     /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.
-    async fn set_times(&self, on: Members, gfid: Gfid, attributes: &Iatt) -> Answers {
+    async fn set_times(&self, on: BrickSet, gfid: Gfid, attributes: &Iatt) -> Replies {
         let request = |_| {
             let attributes = attributes.clone();
-            Request::SetAttr(SetAttr { gfid, attributes, valid: TIMES, ..SetAttr::default() })
+            Request::SetAttr(SetAttr { gfid, attributes, valid: SET_TIMES, ..SetAttr::default() })
         };
-        self.ask(on, &self.healer(), &[], request).await
+        self.call(on, &self.healer_caller(), &[], request).await
     }
 }

@@ -8,9 +8,9 @@ use gluster_format::rpc::Caller;
 
 use super::Replicate;
 use crate::Errno;
-use crate::connected::Connected;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Fds;
-use crate::members::Members;
 
 /// `ENTRYLK_WRLCK`. This client takes no shared entry locks.
 const EXCLUSIVE: u32 = 1;
@@ -23,27 +23,27 @@ pub(crate) enum Lock<'a> {
     /// An exclusive FINODELK from `start` to the end of an open file, which may already be unlinked.
     Open { domain: &'a str, gfid: Gfid, start: u64, fds: Fds },
     /// An ENTRYLK on one name in a directory, or on all names if `name` is empty.
-    Name { domain: &'a str, directory: Gfid, name: &'a [u8] },
+    Entry { domain: &'a str, directory: Gfid, name: &'a [u8] },
 }
 
 /// The start of the lock range that stands for an inode's metadata (`LLONG_MAX - 1`).
 pub(crate) const METADATA_START: u64 = 0x7fff_ffff_ffff_fffe;
 
 /// The lock operation to request.
-enum Step {
+enum LockStep {
     Try,
     Wait,
     Unlock,
 }
 
 impl Lock<'_> {
-    fn request(&self, step: &Step, member: usize) -> Request<'_> {
+    fn request(&self, step: &LockStep, member: usize) -> Request<'_> {
         match self {
             Self::Open { domain, gfid, start, fds } => {
                 let command =
-                    if matches!(step, Step::Wait) { LockCommand::SetWait } else { LockCommand::Set };
+                    if matches!(step, LockStep::Wait) { LockCommand::SetWait } else { LockCommand::Set };
                 let kind =
-                    if matches!(step, Step::Unlock) { LockKind::Unlock } else { LockKind::Write } as u32;
+                    if matches!(step, LockStep::Unlock) { LockKind::Unlock } else { LockKind::Write } as u32;
                 Request::FInodeLk(FInodeLk {
                     gfid: *gfid,
                     fd: fds[member],
@@ -56,8 +56,8 @@ impl Lock<'_> {
             }
             Self::Inode { domain, gfid, range: (start, length), kind } => {
                 let command =
-                    if matches!(step, Step::Wait) { LockCommand::SetWait } else { LockCommand::Set };
-                let kind = if matches!(step, Step::Unlock) { LockKind::Unlock } else { *kind } as u32;
+                    if matches!(step, LockStep::Wait) { LockCommand::SetWait } else { LockCommand::Set };
+                let kind = if matches!(step, LockStep::Unlock) { LockKind::Unlock } else { *kind } as u32;
                 Request::InodeLk(InodeLk {
                     gfid: *gfid,
                     command: command as u32,
@@ -67,11 +67,11 @@ impl Lock<'_> {
                     ..InodeLk::default()
                 })
             }
-            Self::Name { domain, directory, name } => {
+            Self::Entry { domain, directory, name } => {
                 let command = match step {
-                    Step::Try => EntryLockCommand::TryLock,
-                    Step::Wait => EntryLockCommand::Lock,
-                    Step::Unlock => EntryLockCommand::Unlock,
+                    LockStep::Try => EntryLockCommand::TryLock,
+                    LockStep::Wait => EntryLockCommand::Lock,
+                    LockStep::Unlock => EntryLockCommand::Unlock,
                 };
                 Request::EntryLk(EntryLk {
                     gfid: *directory,
@@ -89,15 +89,15 @@ impl Lock<'_> {
 
 /// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
 #[derive(Debug)]
-pub(crate) struct Held<'a> {
+pub(crate) struct HeldLocks<'a> {
     /// The credentials with the lock owner that holds the locks.
     pub owner: Caller<'static>,
     /// The bricks on which all of the locks are held.
-    pub members: Members,
+    pub members: BrickSet,
     /// The connections on which the locks were taken. A reconnect releases them.
-    pub connected: Connected,
+    pub connected: ConnectionSnapshot,
     /// Each lock, with the bricks that granted it.
-    locks: Vec<(Lock<'a>, Members)>,
+    locks: Vec<(Lock<'a>, BrickSet)>,
 }
 
 impl Replicate {
@@ -106,16 +106,17 @@ impl Replicate {
     /// files, so it needs a negative pid to avoid a deadlock.
     fn owner_for(&self, lock: Option<&Lock<'_>>) -> Caller<'static> {
         match lock {
-            Some(Lock::Inode { domain, .. }) if *domain == self.healing => self.healer(),
-            _ => self.oneself(),
+            Some(Lock::Inode { domain, .. }) if *domain == self.heal_domain => self.healer_caller(),
+            _ => self.internal_caller(),
         }
     }
 
     /// Takes `locks` in order on all connected bricks, under a new lock owner. Fails unless a quorum grants
     /// each, because fewer bricks exclude no other client.
-    pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<Held<'a>, Errno> {
-        let (owner, connected) = (self.owner_for(locks.first()), self.connected());
-        let mut held = Held { owner, members: connected.lasting(), connected, locks: Vec::new() };
+    pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>, Errno> {
+        let (owner, connected) = (self.owner_for(locks.first()), self.snapshot_connections());
+        let mut held =
+            HeldLocks { owner, members: connected.still_connected(), connected, locks: Vec::new() };
         if !self.has_quorum(held.members) {
             return Err(Errno::NOTCONN);
         }
@@ -136,19 +137,19 @@ impl Replicate {
 
     /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
     /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work.
-    pub async fn lock_if_free<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
-        let (owner, connected) = (self.owner_for(Some(&lock)), self.connected());
-        let tried = self.ask(members, &owner, &[], |member| lock.request(&Step::Try, member)).await;
-        let got = tried.succeeded();
-        let held = Held { owner, members: got, connected, locks: vec![(lock.clone(), got)] };
-        if got == members {
+    pub async fn try_lock<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
+        let (owner, connected) = (self.owner_for(Some(&lock)), self.snapshot_connections());
+        let tried = self.call(members, &owner, &[], |member| lock.request(&LockStep::Try, member)).await;
+        let granted = tried.succeeded();
+        let held = HeldLocks { owner, members: granted, connected, locks: vec![(lock.clone(), granted)] };
+        if granted == members {
             return Ok(held);
         }
         let is_taken = tried.errors().any(|errno| errno == Errno::AGAIN);
         // If two healers hold half each, the one with the first brick wins.
-        let has_first = got.iter().next() == members.iter().next();
-        let is_mine = 2 * got.len() + usize::from(has_first) > members.len();
-        self.unlock_one(&held.owner, got, &lock).await;
+        let has_first = granted.iter().next() == members.iter().next();
+        let is_mine = 2 * granted.len() + usize::from(has_first) > members.len();
+        self.unlock_one(&held.owner, granted, &lock).await;
         match (is_taken, is_mine) {
             (true, true) => self.lock_on(members, lock).await,
             (true, false) => Err(Errno::AGAIN),
@@ -157,7 +158,7 @@ impl Replicate {
     }
 
     /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.
-    pub async fn lock_on<'a>(&self, members: Members, lock: Lock<'a>) -> Result<Held<'a>, Errno> {
+    pub async fn lock_on<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>, Errno> {
         let held = self.lock(vec![lock]).await?;
         if held.members == members {
             return Ok(held);
@@ -166,39 +167,39 @@ impl Replicate {
         Err(Errno::NOTCONN)
     }
 
-    async fn lock_one(&self, held: &Held<'_>, lock: &Lock<'_>) -> Result<Members, Errno> {
-        let ask = |whom, step| {
-            self.ask_on(&held.connected, whom, &held.owner, &[], move |member| lock.request(&step, member))
+    async fn lock_one(&self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Errno> {
+        let ask = |bricks, step| {
+            self.call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(&step, member))
         };
-        let mut answers = ask(held.members, Step::Try).await;
-        if answers.errors().any(|errno| errno == Errno::AGAIN) {
+        let mut replies = ask(held.members, LockStep::Try).await;
+        if replies.errors().any(|errno| errno == Errno::AGAIN) {
             // Fall back to blocking locks, one brick at a time. All clients use the same order, so they
             // cannot deadlock.
-            ask(answers.succeeded(), Step::Unlock).await;
-            answers.all.clear();
-            for place in held.members.iter() {
-                answers.all.extend(ask(Members::one(place), Step::Wait).await.all);
+            ask(replies.succeeded(), LockStep::Unlock).await;
+            replies.all.clear();
+            for replica in held.members.iter() {
+                replies.all.extend(ask(BrickSet::one(replica), LockStep::Wait).await.all);
             }
         }
-        let got = answers.succeeded().and(held.connected.lasting());
-        if self.has_quorum(got) {
-            return Ok(got);
+        let granted = replies.succeeded().intersection(held.connected.still_connected());
+        if self.has_quorum(granted) {
+            return Ok(granted);
         }
-        ask(got, Step::Unlock).await;
-        Err(answers.error())
+        ask(granted, LockStep::Unlock).await;
+        Err(replies.error())
     }
 
     /// Releases one lock and waits for the bricks' replies.
-    pub async fn unlock_one(&self, owner: &Caller<'_>, whom: Members, lock: &Lock<'_>) {
-        self.ask(whom, owner, &[], |member| lock.request(&Step::Unlock, member)).await;
+    pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
+        self.call(bricks, owner, &[], |member| lock.request(&LockStep::Unlock, member)).await;
     }
 
     /// Releases the locks in reverse order, without waiting for replies.
-    pub fn unlock(&self, held: Held<'_>) {
+    pub fn unlock(&self, held: HeldLocks<'_>) {
         for (lock, members) in held.locks.iter().rev() {
-            for place in members.and(held.connected.lasting()).iter() {
-                let request = lock.request(&Step::Unlock, place);
-                drop(self.port.call(self.bricks[place].number, &held.owner, &request, &[]));
+            for replica in members.intersection(held.connected.still_connected()).iter() {
+                let request = lock.request(&LockStep::Unlock, replica);
+                drop(self.transport.call(self.bricks[replica].number, &held.owner, &request, &[]));
             }
         }
     }

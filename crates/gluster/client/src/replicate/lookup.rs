@@ -8,20 +8,20 @@ use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Answers, Counter, DIRTY, Found, Lock, Place, Readable, Replicate};
+use super::{DIRTY, Loc, Lock, LookupResult, Readable, Replicate, Replies, TransactionType};
+use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
-use crate::layout::{LAYOUT, LINK, METADATA, Part, RENAME, VOLUME_COMMIT};
-use crate::members::Members;
-use crate::{Errno, Moment};
+use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
+use crate::{Errno, LogicalTime};
 
 /// An operation normally acts on the result of a lookup within this many seconds.
 const LOOKUP_AGE_S: u64 = 10;
 
 /// The successful LOOKUP replies, with their replica indices.
-type Replies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
+type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 
 /// A disagreement between the bricks that one round of LOOKUP cannot settle.
-enum Doubt {
+enum LookupMismatch {
     /// The bricks disagree on whether the name exists, or on its gfid.
     Name,
     /// Unblamed bricks have different attributes. A heal may have started after the sink's reply and finished
@@ -29,184 +29,214 @@ enum Doubt {
     Attributes,
 }
 
-fn places(replies: &Replies<'_>) -> Members {
+fn bricks_of(replies: &LookupReplies<'_>) -> BrickSet {
     replies.iter().map(|(place, _)| *place).collect()
 }
 
-fn differ<K: PartialEq>(replies: &Replies<'_>, among: Members, key: impl Fn(&Iatt) -> K) -> bool {
-    let mut keys = replies.iter().filter(|(at, _)| among.has(*at)).map(|(_, reply)| key(&reply.body.pre));
+fn differ<K: PartialEq>(replies: &LookupReplies<'_>, among: BrickSet, key: impl Fn(&Iatt) -> K) -> bool {
+    let mut keys =
+        replies.iter().filter(|(at, _)| among.contains(*at)).map(|(_, reply)| key(&reply.body.pre));
     keys.next().is_some_and(|first| keys.any(|other| other != first))
 }
 
 impl Replicate {
     /// Looks up a name or gfid on all connected bricks. A name on which they disagree is healed first.
-    pub async fn lookup(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
-        let found = self.look_up(caller, place).await?;
-        if matches!(place, Place::Inode(_)) || !found.readable.is_split() {
+    pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+        let found = self.lookup_and_reconcile(caller, place).await?;
+        if matches!(place, Loc::Inode(_)) || !found.readable.is_split_brain() {
             return Ok(found);
         }
-        if Box::pin(self.meet_split_brain(&found)).await {
-            return self.look_up(caller, place).await;
+        if Box::pin(self.handle_split_brain(&found)).await {
+            return self.lookup_and_reconcile(caller, place).await;
         }
         // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
-        if self.majority() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
+        if self.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
-    async fn look_up(&self, caller: &Caller<'_>, place: Place<'_>) -> Result<Found, Errno> {
-        let mut look = self.look_once(caller, place).await;
-        if matches!(look.1, Some(Doubt::Attributes)) {
-            look = self.look_once(caller, place).await;
+    async fn lookup_and_reconcile(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult, Errno> {
+        let mut look = self.lookup_once(caller, place).await;
+        if matches!(look.1, Some(LookupMismatch::Attributes)) {
+            look = self.lookup_once(caller, place).await;
         }
         match (look, place) {
-            ((_, Some(Doubt::Name)), Place::Name(parent, name)) => {
-                Box::pin(self.settle_name(caller, parent, name)).await
+            ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
+                Box::pin(self.reconcile_name(caller, parent, name)).await
             }
             ((found, _), _) => found,
         }
     }
 
-    pub(super) async fn ask_for(&self, whom: Members, caller: &Caller<'_>, place: Place<'_>) -> Answers {
+    pub(super) async fn call_lookup(&self, bricks: BrickSet, caller: &Caller<'_>, place: Loc<'_>) -> Replies {
         let request = |_| {
-            let xdata = self.wishes.clone();
+            let xdata = self.lookup_xdata.clone();
             Request::Lookup(match place {
-                Place::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Place::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
             })
         };
-        self.ask(whom, caller, &[], request).await
+        self.call(bricks, caller, &[], request).await
     }
 
     /// Whether a recent lookup got no reply from this brick, so that its entries were not checked.
-    pub(super) fn was_unheard(&self, brick: usize) -> bool {
-        self.bricks[brick].unheard_at_s.load(Ordering::Relaxed) + LOOKUP_AGE_S > self.clock().as_secs()
+    pub(super) fn missed_recent_lookup(&self, brick: usize) -> bool {
+        self.bricks[brick].missed_lookup_at_s.load(Ordering::Relaxed) + LOOKUP_AGE_S > self.clock().as_secs()
     }
 
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
-    fn replies<'a>(&self, answers: &'a Answers) -> Result<Replies<'a>, Errno> {
-        if !self.has_quorum(answers.heard()) {
+    fn decode_lookups<'a>(&self, replies: &'a Replies) -> Result<LookupReplies<'a>, Errno> {
+        if !self.has_quorum(replies.replied()) {
             return Err(Errno::NOTCONN);
         }
-        answers.each().map(|(place, answer)| Ok((place, answer.read()?.0))).collect()
+        replies.successes().map(|(place, answer)| Ok((place, answer.decode()?.0))).collect()
     }
 
-    async fn look_once(
+    async fn lookup_once(
         &self,
         caller: &Caller<'_>,
-        place: Place<'_>,
-    ) -> (Result<Found, Errno>, Option<Doubt>) {
-        let epoch = self.trust_epoch();
-        let answers = self.ask_for(self.up(), caller, place).await;
-        for brick in self.all().minus(answers.heard()).iter() {
-            self.bricks[brick].unheard_at_s.store(self.clock().as_secs(), Ordering::Relaxed);
+        place: Loc<'_>,
+    ) -> (Result<LookupResult, Errno>, Option<LookupMismatch>) {
+        let epoch = self.readable_epoch();
+        let answers = self.call_lookup(self.up(), caller, place).await;
+        for brick in self.all().difference(answers.replied()).iter() {
+            self.bricks[brick].missed_lookup_at_s.store(self.clock().as_secs(), Ordering::Relaxed);
         }
-        let replies = match self.replies(&answers) {
+        let replies = match self.decode_lookups(&answers) {
             Ok(replies) => replies,
             Err(errno) => return (Err(errno), None),
         };
         // A brick was killed after creating the name but before setting its gfid.
-        let is_half_made = self.size() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
+        let is_half_made = self.replica_count() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
         if replies.is_empty() {
             // A replaced brick is empty, so its ENOENT counts only if it is a source for the parent
             // directory.
-            if let Place::Name(parent, _) = place
-                && answers.heard() != self.all()
+            if let Loc::Name(parent, _) = place
+                && answers.replied() != self.all()
             {
                 match Box::pin(self.entry_readable(caller, parent)).await {
-                    Ok(sources) if sources.and(answers.heard()).is_empty() => return (Err(Errno::IO), None),
+                    Ok(sources) if sources.intersection(answers.replied()).is_empty() => {
+                        return (Err(Errno::IO), None);
+                    }
                     Ok(_) => {}
                     Err(errno) => return (Err(errno), None),
                 }
             }
-            return (Err(answers.error()), is_half_made.then_some(Doubt::Name));
+            return (Err(answers.error()), is_half_made.then_some(LookupMismatch::Name));
         }
-        let found = self.found(&replies, epoch);
-        let doubt = if is_half_made
+        let found = self.combine_lookups(&replies, epoch);
+        let mismatch = if is_half_made
             || !answers.absent().is_empty()
             || differ(&replies, self.all(), |found| found.gfid)
         {
-            Some(Doubt::Name)
+            Some(LookupMismatch::Name)
         } else {
-            let unblamed = |counter| self.all().minus(self.accused(&replies, counter));
+            let unblamed = |counter| self.all().difference(self.accused(&replies, counter));
             let size = |found: &Iatt| (kind(found.mode) == FILE).then_some(found.size);
-            (differ(&replies, unblamed(Counter::Data).and(self.with_contents()), size)
-                || differ(&replies, unblamed(Counter::Metadata), |found| (found.mode, found.uid, found.gid)))
-            .then_some(Doubt::Attributes)
+            (differ(&replies, unblamed(TransactionType::Data).intersection(self.data_bricks()), size)
+                || differ(&replies, unblamed(TransactionType::Metadata), |found| {
+                    (found.mode, found.uid, found.gid)
+                }))
+            .then_some(LookupMismatch::Attributes)
         };
         match found {
             // The inode is being removed, or only a stale brick still has it.
             Err(_)
                 if self.has_quorum(answers.absent())
-                    || answers.succeeded().or(answers.absent()) == self.all() =>
+                    || answers.succeeded().union(answers.absent()) == self.all() =>
             {
-                (Err(answers.error()), doubt)
+                (Err(answers.error()), mismatch)
             }
-            found => (found, doubt),
+            found => (found, mismatch),
         }
     }
 
     /// The bricks that have all entries of `directory`.
-    async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<Members, Errno> {
-        Ok(self.look_once(caller, Place::Inode(directory)).await.0?.readable.data)
+    async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet, Errno> {
+        Ok(self.lookup_once(caller, Loc::Inode(directory)).await.0?.readable.data)
     }
 
     /// Resolves a name on which the bricks disagree, under an entry lock. A client may be changing the name,
     /// or may have died doing so without setting a dirty mark.
-    async fn settle_name(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<Found, Errno> {
+    async fn reconcile_name(
+        &self,
+        caller: &Caller<'_>,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<LookupResult, Errno> {
         if self.up() == self.all() {
             // If the heal fails, the directory's changelog decides below.
             let _ = Box::pin(self.heal_name(parent, name)).await;
         }
-        let held = self.lock(vec![Lock::Name { domain: &self.name, directory: parent, name }]).await?;
-        let epoch = self.trust_epoch();
+        let held = self.lock(vec![Lock::Entry { domain: &self.name, directory: parent, name }]).await?;
+        let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
-        let answers =
-            self.ask_for(held.members.and(held.connected.lasting()), caller, Place::Name(parent, name)).await;
+        let answers = self
+            .call_lookup(
+                held.members.intersection(held.connected.still_connected()),
+                caller,
+                Loc::Name(parent, name),
+            )
+            .await;
         self.unlock(held);
-        let (sources, mut replies) = (sources?, self.replies(&answers)?);
-        let knowing = places(&replies).and(sources);
-        let deniers = answers.absent().and(sources);
+        let (sources, mut replies) = (sources?, self.decode_lookups(&answers)?);
+        let sources_with_name = bricks_of(&replies).intersection(sources);
+        let sources_without_name = answers.absent().intersection(sources);
         if replies.is_empty() {
             return Err(answers.error());
         }
-        if knowing.is_empty() && !deniers.is_empty() && !self.outvote(places(&replies)) {
+        if sources_with_name.is_empty()
+            && !sources_without_name.is_empty()
+            && !self.intersects_every_quorum(bricks_of(&replies))
+        {
             // A source that lacks the name but is blamed for the inode's data may have lost the name in a
             // power failure.
-            let is_suspect = deniers.minus(self.accused(&replies, Counter::Data)).is_empty();
-            let may_be_outvoted = self.outvote(self.all().minus(answers.absent()));
+            let is_suspect =
+                sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
+            let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
             return Err(if is_suspect && may_be_outvoted { Errno::NOTCONN } else { Errno::NOENT });
         }
-        let deciding = if knowing.is_empty() { places(&replies) } else { knowing };
+        let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
         if differ(&replies, deciding, |found| found.gfid) {
             // A gfid split-brain: the name refers to different inodes on equally good bricks.
             return Err(Errno::IO);
         }
-        let gfid = replies.iter().find(|(at, _)| deciding.has(*at)).map(|(_, reply)| reply.body.pre.gfid);
+        let gfid =
+            replies.iter().find(|(at, _)| deciding.contains(*at)).map(|(_, reply)| reply.body.pre.gfid);
         replies.retain(|(_, reply)| Some(reply.body.pre.gfid) == gfid);
-        self.found(&replies, epoch)
+        self.combine_lookups(&replies, epoch)
     }
 
-    fn accused(&self, replies: &Replies<'_>, counter: Counter) -> Members {
+    fn accused(&self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
         replies
             .iter()
             .map(|(_, reply)| self.blamed_in(&reply.xdata, counter))
-            .fold(Members::NONE, Members::or)
+            .fold(BrickSet::NONE, BrickSet::union)
     }
 
     /// Whether a quorum blames `brick`. If every brick is blamed, self-heal picks its sources among those
     /// that no quorum blames.
-    fn is_convicted(&self, replies: &Replies<'_>, counter: Counter, brick: usize) -> bool {
-        let accusers = replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).has(brick));
+    fn is_blamed_by_quorum(
+        &self,
+        replies: &LookupReplies<'_>,
+        counter: TransactionType,
+        brick: usize,
+    ) -> bool {
+        let accusers =
+            replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).contains(brick));
         self.has_quorum(accusers.map(|(by, _)| *by).collect())
     }
 
     /// Drops copies that are shorter than the longest clean one (`afr_accuse_smallfiles`). Appends are not
     /// flushed before the post-op, so a power failure can leave a short copy that no changelog blames. A
     /// dirty copy's size is ignored, because a write or truncation may be in progress.
-    fn longest(replies: &Replies<'_>, among: Members) -> Members {
+    fn longest(replies: &LookupReplies<'_>, among: BrickSet) -> BrickSet {
         let is_dirty = |reply: &Reply<'_, PrePost>| {
-            reply.xdata.get(DIRTY).and_then(Value::as_bytes).is_some_and(|mark| Counter::Data.is_set(mark))
+            reply
+                .xdata
+                .get(DIRTY)
+                .and_then(Value::as_bytes)
+                .is_some_and(|mark| TransactionType::Data.is_set(mark))
         };
-        let copies = replies.iter().filter(|(at, _)| among.has(*at));
+        let copies = replies.iter().filter(|(at, _)| among.contains(*at));
         let size =
             copies.clone().filter(|(_, reply)| !is_dirty(reply)).map(|(_, reply)| reply.body.pre.size).max();
         copies.filter(|(_, reply)| Some(reply.body.pre.size) >= size).map(|(at, _)| *at).collect()
@@ -214,53 +244,58 @@ impl Replicate {
 
     /// Combines the replies about one inode. Fails with ENOTCONN unless a quorum has the inode: fewer bricks
     /// may not know that they are stale.
-    fn found(&self, replies: &Replies<'_>, epoch: (u64, Moment)) -> Result<Found, Errno> {
-        let there = places(replies);
-        if !self.has_quorum(there) {
+    fn combine_lookups(
+        &self,
+        replies: &LookupReplies<'_>,
+        epoch: (u64, LogicalTime),
+    ) -> Result<LookupResult, Errno> {
+        let present = bricks_of(replies);
+        if !self.has_quorum(present) {
             return Err(Errno::NOTCONN);
         }
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
-        let unblamed = |counter| there.minus(self.accused(replies, counter));
+        let unblamed = |counter| present.difference(self.accused(replies, counter));
         let data = match kind(mode) {
-            DIRECTORY if unblamed(Counter::Entry).is_empty() && there == self.all() => {
-                let sane = replies
-                    .iter()
-                    .filter(|(at, reply)| !self.blamed_in(&reply.xdata, Counter::Entry).has(*at));
+            DIRECTORY if unblamed(TransactionType::Entry).is_empty() && present == self.all() => {
+                let sane = replies.iter().filter(|(at, reply)| {
+                    !self.blamed_in(&reply.xdata, TransactionType::Entry).contains(*at)
+                });
                 sane.map(|(at, _)| *at)
-                    .filter(|at| !self.is_convicted(replies, Counter::Entry, *at))
+                    .filter(|at| !self.is_blamed_by_quorum(replies, TransactionType::Entry, *at))
                     .collect()
             }
-            DIRECTORY => unblamed(Counter::Entry),
-            _ => Self::longest(replies, unblamed(Counter::Data).and(self.with_contents())),
+            DIRECTORY => unblamed(TransactionType::Entry),
+            _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.data_bricks())),
         };
-        let mut readable = Readable { data, metadata: unblamed(Counter::Metadata), epoch };
-        self.review(gfid, mode, there, &mut readable);
-        let choice = readable.is_split().then(|| self.split_brain_choice(&gfid)).flatten();
-        let best = |counter, first: Members, second: Members| {
+        let mut readable = Readable { data, metadata: unblamed(TransactionType::Metadata), epoch };
+        self.apply_heal_policy(gfid, mode, present, &mut readable);
+        let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
+        let best = |counter, first: BrickSet, second: BrickSet| {
             let is_convicted = |at| {
                 first.is_empty()
-                    && (self.is_convicted(replies, counter, at)
-                        || counter == Counter::Data && !self.with_contents().has(at))
+                    && (self.is_blamed_by_quorum(replies, counter, at)
+                        || counter == TransactionType::Data && !self.data_bricks().contains(at))
             };
-            let rank = |at: usize| (choice != Some(at), !first.has(at), is_convicted(at), !second.has(at));
+            let rank =
+                |at: usize| (choice != Some(at), !first.contains(at), is_convicted(at), !second.contains(at));
             &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum has it").1
         };
         // One brick may have the good data and another the good metadata.
         let (contents, reply) = (
-            best(Counter::Data, readable.data, readable.metadata),
-            best(Counter::Metadata, readable.metadata, readable.data),
+            best(TransactionType::Data, readable.data, readable.metadata),
+            best(TransactionType::Metadata, readable.metadata, readable.data),
         );
         let Iatt { mode, uid, gid, .. } = reply.body.pre;
         let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
-        Ok(Found {
+        Ok(LookupResult {
             attributes: Iatt { mode, uid, gid, ..contents.body.pre },
             readable,
-            is_from_all: there == self.all(),
-            part: bytes(LAYOUT).and_then(Part::decode),
+            is_from_all: present == self.all(),
+            range: bytes(LAYOUT).and_then(HashRange::decode),
             commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
             rename: bytes(RENAME).map(<[u8]>::to_vec),
-            has_metadata: bytes(METADATA).is_some(),
-            link: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
+            is_mds: bytes(MDS).is_some(),
+            link_to: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
         })
     }
 }

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use gluster_format::Gfid;
 use gluster_format::volfile::Volume;
 
-use super::{Counter, Readable, Replicate};
+use super::{Readable, Replicate, TransactionType};
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::members::Members;
-use crate::port::Port;
+use crate::transport::Transport;
 
 /// The values of `read-hash-mode`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Mode {
+enum ReadHashMode {
     /// Mode 0: the first readable brick.
     First,
     /// Modes 1 and 2: a hash of the gfid XORed with this salt. In mode 2 each client has its own salt.
@@ -42,51 +42,53 @@ pub(super) struct ReadPolicy {
     preferred: Option<usize>,
     /// `choose-local`: prefer a brick on this machine.
     prefers_local: bool,
-    mode: Mode,
+    mode: ReadHashMode,
     /// Each brick's load, by replica index.
     loads: Vec<Load>,
 }
 
 impl ReadPolicy {
-    pub fn new(options: &Volume, bricks: usize, port: &dyn Port) -> Self {
+    pub fn new(options: &Volume, bricks: usize, transport: &dyn Transport) -> Self {
         let by_index = options.get("read-subvolume-index").and_then(|index| index.parse().ok());
         let by_name = options.subvolumes.iter().position(|name| options.get("read-subvolume") == Some(name));
         Self {
-            preferred: by_index.or(by_name).filter(|place| *place < bricks),
+            preferred: by_index.or(by_name).filter(|replica| *replica < bricks),
             prefers_local: options.flag("choose-local").unwrap_or(true),
             mode: match options.get("read-hash-mode") {
-                Some("0") => Mode::First,
-                Some("2") => Mode::Hash(port.new_gfid()),
-                Some("3") => Mode::FewestReads,
-                Some("4") => Mode::LowestLatency,
-                Some("5") => Mode::LatencyTimesReads,
-                _ => Mode::Hash(Gfid::default()),
+                Some("0") => ReadHashMode::First,
+                Some("2") => ReadHashMode::Hash(transport.new_gfid()),
+                Some("3") => ReadHashMode::FewestReads,
+                Some("4") => ReadHashMode::LowestLatency,
+                Some("5") => ReadHashMode::LatencyTimesReads,
+                _ => ReadHashMode::Hash(Gfid::default()),
             },
             loads: (0..bricks).map(|_| Load::default()).collect(),
         }
     }
 
-    fn by_mode(&self, gfid: &Gfid, among: Members) -> Option<usize> {
-        among.iter().min_by_key(|place| {
-            let Load { reads, latency_ns } = &self.loads[*place];
+    fn by_mode(&self, gfid: &Gfid, among: BrickSet) -> Option<usize> {
+        among.iter().min_by_key(|replica| {
+            let Load { reads, latency_ns } = &self.loads[*replica];
             match self.mode {
-                Mode::First => 0,
-                Mode::Hash(salt) => {
+                ReadHashMode::First => 0,
+                ReadHashMode::Hash(salt) => {
                     let hash = super_fast_hash(&std::array::from_fn(|at| gfid[at] ^ salt[at]));
-                    u64::from(hash as usize % self.loads.len() != *place)
+                    u64::from(hash as usize % self.loads.len() != *replica)
                 }
-                Mode::FewestReads => reads.load(Relaxed),
-                Mode::LowestLatency => latency_ns.load(Relaxed),
-                Mode::LatencyTimesReads => latency_ns.load(Relaxed).saturating_mul(reads.load(Relaxed) + 1),
+                ReadHashMode::FewestReads => reads.load(Relaxed),
+                ReadHashMode::LowestLatency => latency_ns.load(Relaxed),
+                ReadHashMode::LatencyTimesReads => {
+                    latency_ns.load(Relaxed).saturating_mul(reads.load(Relaxed) + 1)
+                }
             }
         })
     }
 
-    fn record_latency(&self, place: usize, sample_ns: u64) {
+    fn record_latency(&self, replica: usize, sample_ns: u64) {
         for (other, load) in self.loads.iter().enumerate() {
             let old = load.latency_ns.load(Relaxed);
             // The other bricks' estimates decay, so that a brick that was slow once is tried again.
-            let new = if other == place { old - old / 4 + sample_ns / 4 } else { old - old / 256 };
+            let new = if other == replica { old - old / 4 + sample_ns / 4 } else { old - old / 256 };
             load.latency_ns.store(new, Relaxed);
         }
     }
@@ -108,57 +110,62 @@ fn super_fast_hash(bytes: &Gfid) -> u32 {
 }
 
 /// The `preferred` bricks among `members`, or all of `members` if none is preferred.
-const fn narrow(members: Members, preferred: Members) -> Members {
-    if members.and(preferred).is_empty() { members } else { members.and(preferred) }
+const fn narrow(members: BrickSet, preferred: BrickSet) -> BrickSet {
+    if members.intersection(preferred).is_empty() { members } else { members.intersection(preferred) }
 }
 
 impl Replicate {
     /// The bricks that may serve a read. Empty means that the read must fail.
-    pub(super) fn read_candidates(&self, inode: &Inode, readable: Readable, counter: Counter) -> Members {
-        let good = if counter == Counter::Metadata { readable.metadata } else { readable.data };
+    pub(super) fn read_candidates(
+        &self,
+        inode: &Inode,
+        readable: Readable,
+        counter: TransactionType,
+    ) -> BrickSet {
+        let good = if counter == TransactionType::Metadata { readable.metadata } else { readable.data };
         if !good.is_empty() {
             good
         } else if inode.is_directory()
-            && counter != Counter::Metadata
+            && counter != TransactionType::Metadata
             && self.up() == self.all()
-            && readable.epoch.0 == self.trust_epoch().0
+            && readable.epoch.0 == self.readable_epoch().0
         {
             // The directory's entries are about to be merged. Until then, list any brick's, as upstream does.
             self.all()
         } else {
-            self.split_brain_choice(&inode.gfid).map_or(Members::NONE, Members::one)
+            self.split_brain_choice(&inode.gfid).map_or(BrickSet::NONE, BrickSet::one)
         }
     }
 
     /// Those of `members` that are on this machine, or all if none is.
-    pub(super) fn nearest(&self, members: Members) -> Members {
+    pub(super) fn nearest(&self, members: BrickSet) -> BrickSet {
         narrow(
             members,
-            members.iter().filter(|place| self.port.is_local(self.bricks[*place].number)).collect(),
+            members.iter().filter(|replica| self.transport.is_local(self.bricks[*replica].number)).collect(),
         )
     }
 
     /// Picks the brick to read from among `candidates`, by the volume's read policy.
-    pub(super) fn read_child(&self, gfid: &Gfid, candidates: Members, readable: Readable) -> Option<usize> {
+    pub(super) fn read_child(&self, gfid: &Gfid, candidates: BrickSet, readable: Readable) -> Option<usize> {
         let policy = &self.read_policy;
-        let among = narrow(candidates, self.with_contents());
+        let among = narrow(candidates, self.data_bricks());
         // Replies carry attributes, so prefer a brick with both good data and good metadata.
-        let among = narrow(among, readable.data.and(readable.metadata));
-        let among = narrow(among, policy.preferred.map_or(Members::NONE, Members::one));
+        let among = narrow(among, readable.data.intersection(readable.metadata));
+        let among = narrow(among, policy.preferred.map_or(BrickSet::NONE, BrickSet::one));
         policy.by_mode(gfid, if policy.prefers_local { self.nearest(among) } else { among })
     }
 
     /// Awaits a read from one brick, and records its load and latency if the read policy uses them.
-    pub(super) async fn measured<T>(&self, place: usize, read: impl Future<Output = T>) -> T {
+    pub(super) async fn measured<T>(&self, replica: usize, read: impl Future<Output = T>) -> T {
         let policy = &self.read_policy;
-        if matches!(policy.mode, Mode::First | Mode::Hash(_)) {
+        if matches!(policy.mode, ReadHashMode::First | ReadHashMode::Hash(_)) {
             return read.await;
         }
         let start = self.clock();
-        policy.loads[place].reads.fetch_add(1, Relaxed);
+        policy.loads[replica].reads.fetch_add(1, Relaxed);
         let outcome = read.await;
-        policy.loads[place].reads.fetch_sub(1, Relaxed);
-        policy.record_latency(place, self.clock().saturating_sub(start).as_nanos() as u64);
+        policy.loads[replica].reads.fetch_sub(1, Relaxed);
+        policy.record_latency(replica, self.clock().saturating_sub(start).as_nanos() as u64);
         outcome
     }
 }
@@ -167,7 +174,7 @@ impl Replicate {
 mod tests {
     use super::*;
 
-    fn policy(mode: Mode) -> ReadPolicy {
+    fn policy(mode: ReadHashMode) -> ReadPolicy {
         let load =
             |(reads, latency_ns): (u64, u64)| Load { reads: reads.into(), latency_ns: latency_ns.into() };
         let loads = [(9, 100_000), (0, 900_000), (1, 200_000)].map(load).into();
@@ -175,15 +182,15 @@ mod tests {
     }
 
     #[test]
-    fn load_and_latency_choose() {
-        let modes = [Mode::LowestLatency, Mode::FewestReads, Mode::LatencyTimesReads];
-        assert_eq!(modes.map(|mode| policy(mode).by_mode(&[0; 16], Members::first(3))), [0, 1, 2].map(Some));
+    fn modes_choose_by_load_and_latency() {
+        let modes = [ReadHashMode::LowestLatency, ReadHashMode::FewestReads, ReadHashMode::LatencyTimesReads];
+        assert_eq!(modes.map(|mode| policy(mode).by_mode(&[0; 16], BrickSet::first(3))), [0, 1, 2].map(Some));
     }
 
     #[test]
     fn a_slow_brick_is_tried_again() {
-        let policy = policy(Mode::LowestLatency);
+        let policy = policy(ReadHashMode::LowestLatency);
         (0..1000).for_each(|_| policy.record_latency(0, 100_000));
-        assert_eq!(policy.by_mode(&[0; 16], Members::first(2)), Some(1));
+        assert_eq!(policy.by_mode(&[0; 16], BrickSet::first(2)), Some(1));
     }
 }

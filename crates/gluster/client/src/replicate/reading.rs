@@ -3,11 +3,11 @@
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
-use super::{Counter, Replicate};
+use super::{Replicate, TransactionType};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::members::Members;
-use crate::port::Answer;
+use crate::transport::RawReply;
 
 impl Replicate {
     /// Sends a request to one brick with a good copy, and fails over to another if it disconnects.
@@ -15,9 +15,9 @@ impl Replicate {
         &self,
         inode: &Inode,
         caller: &Caller<'_>,
-        counter: Counter,
+        counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Answer, Errno> {
+    ) -> Result<RawReply, Errno> {
         self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
     }
 
@@ -26,14 +26,14 @@ impl Replicate {
         &self,
         inode: &Inode,
         caller: &Caller<'_>,
-        counter: Counter,
+        counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, Answer), Errno> {
+    ) -> Result<(usize, RawReply), Errno> {
         loop {
-            let epoch = self.port.epoch();
+            let epoch = self.transport.epoch();
             match self.try_to_read(inode, caller, counter, &request).await {
                 // The set of connected bricks has changed, so a retry may succeed.
-                Err(Errno::IO | Errno::NOTCONN) if self.port.epoch() != epoch => {}
+                Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
                 outcome => return outcome,
             }
         }
@@ -43,20 +43,20 @@ impl Replicate {
         &self,
         inode: &Inode,
         caller: &Caller<'_>,
-        counter: Counter,
+        counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<(usize, Answer), Errno> {
+    ) -> Result<(usize, RawReply), Errno> {
         let readable = self.readable(inode).await?;
         let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {
             // No brick has a good copy: split-brain.
             return Err(Errno::IO);
         }
-        while let Some(place) = self.read_child(&inode.gfid, members, readable) {
-            let one = Members::one(place);
-            match self.measured(place, self.ask(one, caller, &[], &request)).await.into_best(one) {
-                Err(Errno::NOTCONN) => members = members.minus(one),
-                answer => return Ok((place, answer?)),
+        while let Some(replica) = self.read_child(&inode.gfid, members, readable) {
+            let one = BrickSet::one(replica);
+            match self.measured(replica, self.call(one, caller, &[], &request)).await.into_best(one) {
+                Err(Errno::NOTCONN) => members = members.difference(one),
+                answer => return Ok((replica, answer?)),
             }
         }
         Err(Errno::NOTCONN)

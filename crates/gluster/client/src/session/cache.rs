@@ -6,16 +6,16 @@ use std::time::Duration;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::FXattrOp;
 use gluster_format::iatt::Iatt;
-use gluster_format::lease::{Facts, Grant, HANDED_ON_MAX, Statement, Survey};
+use gluster_format::lease::{Facts, Grant, KERNEL_CACHE_MAX, Statement, Survey};
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, ROOT, brick};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
+use super::activity::{ActivityTable, LogicalTime};
 use super::names::Names;
-use super::traffic::{Moment, Traffic};
-use super::{Cover, Sent};
+use super::{InFlightCall, LeaseCoverage};
 use crate::layout::LINK;
 use crate::replicate::DIRTY;
 
@@ -25,15 +25,15 @@ const DIRECTORY_BYTES: usize = 512;
 
 /// The lookup that misses for this many times in a directory also prefetches a first page of its entries.
 const MISSES_BEFORE_SURVEY: u32 = 4;
-const NAMES_UNASKED: u32 = 256;
-const NAMES_OF_A_PAGE: u32 = 2048;
+const NAMES_PER_PREFETCH: u32 = 256;
+const NAMES_PER_PAGE: u32 = 2048;
 
 /// The longest file name (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
 
 /// A cached directory entry of one brick, with its inode's attributes.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Listed {
+pub struct CachedDirEntry {
     pub name: Vec<u8>,
     pub attributes: Iatt,
     /// The inode has the xattr `trusted.glusterfs.dht.linkto`.
@@ -64,7 +64,7 @@ impl Lease {
     }
 }
 
-fn packed(facts: &Facts<'_>) -> Box<[u8]> {
+fn encode_facts(facts: &Facts<'_>) -> Box<[u8]> {
     let mut bytes = Vec::with_capacity(512);
     facts.write(&mut bytes);
     bytes.as_slice().into()
@@ -76,7 +76,7 @@ pub(super) struct Cache {
     leases: LruCache<Gfid, Lease, FxBuildHasher>,
     bytes: usize,
     pub bytes_max: usize,
-    traffic: Traffic,
+    activity: ActivityTable,
     /// Leases that the brick has recalled and that are not returned yet.
     recalled: BTreeSet<Gfid>,
     /// Leases that were evicted or unusable but are not returned yet, with the time at which they were
@@ -90,7 +90,7 @@ impl Default for Cache {
             leases: LruCache::unbounded_with_hasher(FxBuildHasher),
             bytes: 0,
             bytes_max: 16 << 20,
-            traffic: Traffic::default(),
+            activity: ActivityTable::default(),
             recalled: BTreeSet::new(),
             dropped: BTreeMap::new(),
         }
@@ -108,12 +108,12 @@ impl Cache {
 
     /// The inode's lease, unless a change is in flight. Other clients may see such a change before its reply
     /// arrives here.
-    fn settled(&mut self, gfid: &Gfid) -> Option<&Lease> {
-        self.leases.get(gfid).filter(|_| self.traffic[gfid].changing == 0)
+    fn stable_lease(&mut self, gfid: &Gfid) -> Option<&Lease> {
+        self.leases.get(gfid).filter(|_| self.activity[gfid].changing == 0)
     }
 
     pub fn facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {
-        self.settled(gfid)?.facts()
+        self.stable_lease(gfid)?.facts()
     }
 
     /// The cached facts, unless the brick might refuse this caller because of an ACL. The kernel has already
@@ -126,16 +126,16 @@ impl Cache {
     /// cache miss.
     pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
         let is_refused =
-            name.len() > NAME_BYTES_MAX || *directory == ROOT && name == brick::PRIVATE.as_bytes();
+            name.len() > NAME_BYTES_MAX || *directory == ROOT && name == brick::INTERNAL_DIR.as_bytes();
         self.facts_for(caller, directory).filter(|_| !is_refused && !matches!(name, b"." | b".."))?;
         self.leases.peek(directory)?.names.as_ref()?.get(name)
     }
 
-    pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<Listed>> {
+    pub fn listing(&mut self, caller: &Caller<'_>, directory: &Gfid) -> Option<Vec<CachedDirEntry>> {
         self.facts_for(caller, directory)?;
         let listed = |(name, gfid): (&[u8], Gfid)| {
-            let facts = self.leases.peek(&gfid).filter(|_| self.traffic[&gfid].changing == 0)?.facts()?;
-            Some(Listed {
+            let facts = self.leases.peek(&gfid).filter(|_| self.activity[&gfid].changing == 0)?.facts()?;
+            Some(CachedDirEntry {
                 name: name.to_vec(),
                 has_link: facts.xattrs.contains(LINK),
                 attributes: facts.attributes,
@@ -145,7 +145,7 @@ impl Cache {
     }
 
     pub fn next_page(&mut self, directory: &Gfid, is_first: bool) -> Option<Survey> {
-        let page = |offset| Survey { directory: *directory, offset, names_max: NAMES_OF_A_PAGE };
+        let page = |offset| Survey { directory: *directory, offset, names_max: NAMES_PER_PAGE };
         let Some(names) = self.leases.peek(directory).and_then(|lease| lease.names.as_ref()) else {
             return is_first.then(|| page(0));
         };
@@ -153,18 +153,18 @@ impl Cache {
         if is_first
             && names.all().is_some_and(|all| all.map(|(_, gfid)| gfid).chain([*directory]).any(is_unknown))
         {
-            self.edit(directory, |lease| lease.names().survey_anew());
+            self.edit(directory, |lease| lease.names().restart_prefetch());
             return Some(page(0));
         }
         names.next_offset().map(page)
     }
 
     /// Counts a cache miss in `directory`. Returns the prefetch that the lookup should carry, if one is due.
-    pub fn missed_in(&mut self, directory: &Gfid) -> Option<Survey> {
+    pub fn note_miss(&mut self, directory: &Gfid) -> Option<Survey> {
         let names = self.leases.peek_mut(directory)?.names.as_mut()?;
         names.misses = names.misses.saturating_add(1);
         let offset = names.next_offset().filter(|_| names.misses == MISSES_BEFORE_SURVEY)?;
-        Some(Survey { directory: *directory, offset, names_max: NAMES_UNASKED })
+        Some(Survey { directory: *directory, offset, names_max: NAMES_PER_PREFETCH })
     }
 
     /// Applies a pre-op or post-op locally, if the inode is delegated and no brick is blamed. Returns the
@@ -172,7 +172,7 @@ impl Cache {
     pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
         /// The XATTROP operation `GF_XATTROP_ADD_ARRAY`.
         const ADD: u32 = 0;
-        let lease = self.settled(&mark.gfid).filter(|lease| lease.is_delegated)?;
+        let lease = self.stable_lease(&mark.gfid).filter(|lease| lease.is_delegated)?;
         let mut facts = lease.facts().filter(|_| mark.flags == ADD && mark.xdata.pairs.is_empty())?;
         let mut sums = Dict::default();
         for (key, change) in &mark.values.pairs {
@@ -188,9 +188,9 @@ impl Cache {
             }
             sums.push(key.to_vec(), Value::Binary(sum.to_vec().into()));
         }
-        let facts = packed(&facts);
+        let facts = encode_facts(&facts);
         self.edit(&mark.gfid, |lease| lease.facts = Some(facts));
-        self.traffic[&mark.gfid].changed = Moment::now();
+        self.activity[&mark.gfid].changed = LogicalTime::now();
         Some(sums)
     }
 
@@ -204,40 +204,41 @@ impl Cache {
 
     /// Records that a call is being sent. The inodes that it changes are not served from the cache until it
     /// completes.
-    pub fn expect(&mut self, sent: &mut Sent) {
+    pub fn note_call(&mut self, sent: &mut InFlightCall) {
         let named =
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
         sent.inodes.extend(sent.names.iter().filter_map(named));
         for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
-            self.traffic[gfid].changing += 1;
+            self.activity[gfid].changing += 1;
         }
     }
 
     /// Updates the cache from the statement in a call's reply.
-    pub fn learn(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
+    pub fn apply_statement(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let Statement { grants, names, page } = statement;
         let changed = || {
             let touched = sent.inodes.iter().chain(grants.0.iter().map(|grant| &grant.gfid));
             touched.take_while(|_| sent.is_change)
         };
         for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
-            self.traffic[gfid].changing -= 1;
+            self.activity[gfid].changing -= 1;
         }
         changed().for_each(|gfid| self.edit(gfid, |lease| lease.facts = None));
         // The brick reads a page's inodes by name. If the directory changed meanwhile, the facts may be
         // another inode's.
         let is_steady =
-            page.as_ref().is_none_or(|page| self.traffic[&page.directory].is_quiet_since(sent.moment));
+            page.as_ref().is_none_or(|page| self.activity[&page.directory].is_quiet_since(sent.moment));
         grants.0.iter().for_each(|grant| self.accept(now, sent.moment, grant, is_steady));
         let is_stated = |cache: &Self, directory: &Gfid| {
             let grant = grants.0.iter().find(|grant| grant.gfid == *directory);
-            grant.is_some_and(|grant| grant.is_leased) && cache.traffic[directory].is_quiet_since(sent.moment)
+            grant.is_some_and(|grant| grant.is_leased)
+                && cache.activity[directory].is_quiet_since(sent.moment)
         };
         for (directory, name) in &sent.names {
             if !is_stated(self, directory)
                 || !names.0.iter().any(|it| (&it.directory, &*it.name) == (directory, name))
             {
-                self.edit(directory, |lease| lease.names().doubt(name));
+                self.edit(directory, |lease| lease.names().invalidate(name));
             }
         }
         for binding in &names.0 {
@@ -248,14 +249,14 @@ impl Cache {
         if let Some(page) = page.as_ref().filter(|page| is_stated(self, &page.directory)) {
             self.edit(&page.directory, |lease| lease.names().add(page));
         }
-        changed().for_each(|gfid| self.traffic[gfid].changed = Moment::now());
-        self.make_room(now, sent, statement);
+        changed().for_each(|gfid| self.activity[gfid].changed = LogicalTime::now());
+        self.evict(now, sent, statement);
     }
 
-    fn accept(&mut self, now: Duration, sent: Moment, grant: &Grant<'_>, is_steady: bool) {
+    fn accept(&mut self, now: Duration, sent: LogicalTime, grant: &Grant<'_>, is_steady: bool) {
         let gfid = &grant.gfid;
-        if !grant.is_leased || self.traffic[gfid].ended > sent || self.recalled.contains(gfid) {
-            self.traffic[gfid].uncovered = Moment::now();
+        if !grant.is_leased || self.activity[gfid].ended > sent || self.recalled.contains(gfid) {
+            self.activity[gfid].uncovered = LogicalTime::now();
             if grant.is_leased && !self.leases.contains(gfid) {
                 self.dropped.insert(*gfid, now);
             }
@@ -266,16 +267,16 @@ impl Cache {
             self.leases.put(*gfid, Lease::default());
             self.bytes += LEASE_BYTES;
         }
-        let facts = grant.facts.as_ref().filter(|_| is_steady && self.traffic[gfid].is_quiet_since(sent));
+        let facts = grant.facts.as_ref().filter(|_| is_steady && self.activity[gfid].is_quiet_since(sent));
         self.edit(gfid, |lease| {
             lease.is_delegated |= grant.is_delegated;
-            lease.facts = facts.map(packed).or(lease.facts.take());
+            lease.facts = facts.map(encode_facts).or(lease.facts.take());
         });
     }
 
     /// Drops the leases on inodes that the call has removed, and evicts the least recently used ones above
     /// the memory limit.
-    fn make_room(&mut self, now: Duration, sent: &Sent, statement: &Statement<'_>) {
+    fn evict(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let is_named =
             |gfid| statement.names.0.iter().any(|name| name.directory == gfid || name.gfid == Some(gfid));
         for grant in statement.grants.0.iter().filter(|grant| !sent.names.is_empty() && grant.is_leased) {
@@ -295,8 +296,8 @@ impl Cache {
     }
 
     /// Dropped leases that can be returned, because the kernel's cached results from them have expired.
-    pub fn spent(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
-        let is_spent = |gfid, since| now > since + 2 * HANDED_ON_MAX && !self.recalled.contains(gfid);
+    pub fn returnable(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
+        let is_spent = |gfid, since| now > since + 2 * KERNEL_CACHE_MAX && !self.recalled.contains(gfid);
         self.dropped
             .iter()
             .filter(|(gfid, since)| is_spent(*gfid, **since))
@@ -306,29 +307,29 @@ impl Cache {
     }
 
     pub fn recall(&mut self, gfid: Gfid) -> bool {
-        self.end(&gfid);
+        self.invalidate(&gfid);
         self.recalled.insert(gfid)
     }
 
-    pub fn give_back(&mut self, gfid: Gfid) {
-        self.end(&gfid);
+    pub fn note_returned(&mut self, gfid: Gfid) {
+        self.invalidate(&gfid);
         self.recalled.remove(&gfid);
     }
 
-    fn end(&mut self, gfid: &Gfid) {
+    fn invalidate(&mut self, gfid: &Gfid) {
         self.remove(gfid);
         self.dropped.remove(gfid);
-        self.traffic[gfid].ended = Moment::now();
+        self.activity[gfid].ended = LogicalTime::now();
     }
 
-    pub fn cover(&self, gfid: &Gfid, since: Moment, until: Duration) -> Cover {
-        let slot = &self.traffic[gfid];
+    pub fn coverage(&self, gfid: &Gfid, since: LogicalTime, until: Duration) -> LeaseCoverage {
+        let slot = &self.activity[gfid];
         if slot.ended.max(slot.uncovered) > since || self.dropped.contains_key(gfid) {
-            Cover::Uncovered
+            LeaseCoverage::Uncovered
         } else if self.leases.contains(gfid) {
-            Cover::Until(until)
+            LeaseCoverage::Until(until)
         } else {
-            Cover::Unconcerned
+            LeaseCoverage::NotInvolved
         }
     }
 }

@@ -29,13 +29,13 @@ struct Key {
 
 /// A decoded lock or unlock request.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct LockRequest {
     gfid: Gfid,
     key: Key,
     kind: LockKind,
 }
 
-impl Asked {
+impl LockRequest {
     fn of(caller: &Caller<'_>, request: &Request<'_>) -> Option<Self> {
         let range = |range: &LockRange<'_>| {
             Some((Extent::Range(range.start, range.length), LockKind::of(range.kind)?))
@@ -74,7 +74,7 @@ impl Asked {
 
 #[derive(Debug)]
 struct Lock {
-    asked: Asked,
+    request: LockRequest,
     /// The encoded request of a locally granted lock, until it is sent to the brick.
     unannounced: Option<Deferred<'static>>,
 }
@@ -86,53 +86,58 @@ pub(super) struct Locks(FxHashMap<Gfid, Vec<Lock>>);
 impl Locks {
     /// Grants a lock on a delegated inode locally. Returns false if it may conflict with another lock of this
     /// client.
-    pub fn take(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
-        let Some(asked) = Asked::of(caller, request) else { return false };
-        let locks = self.0.entry(asked.gfid).or_default();
-        let is_free = !locks.iter().any(|lock| lock.asked.may_conflict(&asked));
+    pub fn try_grant_locally(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
+        let Some(lock_request) = LockRequest::of(caller, request) else { return false };
+        let locks = self.0.entry(lock_request.gfid).or_default();
+        let is_free = !locks.iter().any(|lock| lock.request.may_conflict(&lock_request));
         if is_free {
-            locks.push(Lock { asked, unannounced: Some(Deferred::new(caller, request, &[])) });
+            locks
+                .push(Lock { request: lock_request, unannounced: Some(Deferred::new(caller, request, &[])) });
         }
         is_free
     }
 
     /// Handles the unlock of a lock that the brick never saw. Returns false for any other request.
     pub fn release(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
-        Asked::of(caller, request)
-            .is_some_and(|asked| asked.kind == LockKind::Unlock && self.remove(&asked, false))
+        LockRequest::of(caller, request).is_some_and(|lock_request| {
+            lock_request.kind == LockKind::Unlock && self.remove(&lock_request, false)
+        })
     }
 
-    fn remove(&mut self, asked: &Asked, is_announced: bool) -> bool {
-        let Some(locks) = self.0.get_mut(&asked.gfid) else { return false };
+    fn remove(&mut self, lock_request: &LockRequest, is_announced: bool) -> bool {
+        let Some(locks) = self.0.get_mut(&lock_request.gfid) else { return false };
         let is_meant =
-            |lock: &Lock| lock.asked.key == asked.key && lock.unannounced.is_none() == is_announced;
+            |lock: &Lock| lock.request.key == lock_request.key && lock.unannounced.is_none() == is_announced;
         let Some(at) = locks.iter().position(is_meant) else { return false };
         locks.remove(at);
         if locks.is_empty() {
-            self.0.remove(&asked.gfid);
+            self.0.remove(&lock_request.gfid);
         }
         true
     }
 
     /// Tracks a lock or unlock request that is sent to the brick. Before a lock request, the inode's locally
     /// granted locks are added to `prelude`.
-    pub fn ask(
+    pub fn note_request(
         &mut self,
         caller: &Caller<'_>,
         request: &Request<'_>,
         prelude: &mut Vec<Deferred<'static>>,
-    ) -> Option<Asked> {
-        let asked = Asked::of(caller, request)?;
-        if asked.kind != LockKind::Unlock {
-            self.announce(&asked.gfid, prelude);
-            self.0.entry(asked.gfid).or_default().push(Lock { asked: asked.clone(), unannounced: None });
+    ) -> Option<LockRequest> {
+        let lock_request = LockRequest::of(caller, request)?;
+        if lock_request.kind != LockKind::Unlock {
+            self.announce(&lock_request.gfid, prelude);
+            self.0
+                .entry(lock_request.gfid)
+                .or_default()
+                .push(Lock { request: lock_request.clone(), unannounced: None });
         }
-        Some(asked)
+        Some(lock_request)
     }
 
-    pub fn answered(&mut self, asked: &Asked, has_succeeded: bool) {
-        if has_succeeded == (asked.kind == LockKind::Unlock) {
-            self.remove(asked, true);
+    pub fn note_reply(&mut self, lock_request: &LockRequest, has_succeeded: bool) {
+        if has_succeeded == (lock_request.kind == LockKind::Unlock) {
+            self.remove(lock_request, true);
         }
     }
 

@@ -45,12 +45,12 @@ impl Names {
     }
 
     /// Forgets a name that may have changed. The cache is then no longer complete.
-    pub fn doubt(&mut self, name: &[u8]) {
+    pub fn invalidate(&mut self, name: &[u8]) {
         self.remove(name);
-        self.survey_anew();
+        self.restart_prefetch();
     }
 
-    pub fn survey_anew(&mut self) {
+    pub fn restart_prefetch(&mut self) {
         (self.surveyed, self.is_complete, self.misses) = (0, false, 0);
     }
 

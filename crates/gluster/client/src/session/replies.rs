@@ -2,32 +2,32 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, Lookup, PrePost, Reply, Request, Values};
-use gluster_format::lease::is_stated;
+use gluster_format::lease::is_in_facts;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
 use super::cache::Cache;
 use crate::Errno;
-use crate::port::Answer;
+use crate::transport::RawReply;
 
 /// Prefixes of application xattrs, which a brick stores but never synthesizes.
-const PLAIN: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];
+const APPLICATION_XATTRS: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security."];
 
-fn written<'a, B: Xdr<'a>>(reply: &Reply<'a, B>) -> Answer {
+fn encode<'a, B: Xdr<'a>>(reply: &Reply<'a, B>) -> RawReply {
     let mut record = Vec::with_capacity(512);
     reply.write(&mut record);
-    Answer { record, results: 0 }
+    RawReply { record, results: 0 }
 }
 
-pub(super) fn success<'a>(body: impl Xdr<'a>) -> Answer {
-    written(&Reply { result: 0, errno: 0, xdata: Dict::ABSENT, body })
+pub(super) fn success<'a>(body: impl Xdr<'a>) -> RawReply {
+    encode(&Reply { result: 0, errno: 0, xdata: Dict::ABSENT, body })
 }
 
-fn failure<'a, B: Xdr<'a> + Default>(errno: Errno) -> Answer {
-    written(&Reply { result: -1, errno: errno.0, xdata: Dict::ABSENT, body: B::default() })
+fn failure<'a, B: Xdr<'a> + Default>(errno: Errno) -> RawReply {
+    encode(&Reply { result: -1, errno: errno.0, xdata: Dict::ABSENT, body: B::default() })
 }
 
-pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Request<'_>) -> Option<Answer> {
+pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Request<'_>) -> Option<RawReply> {
     match request {
         Request::Lookup(request) => lookup(cache, caller, request),
         Request::Stat(request) if request.xdata.pairs.is_empty() => {
@@ -38,16 +38,16 @@ pub(super) fn from_cache(cache: &mut Cache, caller: &Caller<'_>, request: &Reque
             if request.name.is_empty() {
                 return Some(success(Values::default()));
             }
-            let is_plain = PLAIN.iter().any(|prefix| request.name.starts_with(prefix));
+            let is_plain = APPLICATION_XATTRS.iter().any(|prefix| request.name.starts_with(prefix));
             is_plain.then(|| failure::<Values<'_>>(Errno::NODATA))
         }
         _ => None,
     }
 }
 
-fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Option<Answer> {
+fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Option<RawReply> {
     let is_known =
-        |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| is_stated(key) && !key.contains(&b'*');
+        |(key, _): &(std::borrow::Cow<'_, [u8]>, Value<'_>)| is_in_facts(key) && !key.contains(&b'*');
     if !request.xdata.pairs.iter().all(is_known) {
         return None;
     }
@@ -60,5 +60,5 @@ fn lookup(cache: &mut Cache, caller: &Caller<'_>, request: &Lookup<'_>) -> Optio
     let mut facts = cache.facts(&gfid)?;
     facts.xattrs.pairs.retain(|(key, _)| request.xdata.contains(key));
     let body = PrePost { pre: facts.attributes, ..PrePost::default() };
-    Some(written(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))
+    Some(encode(&Reply { result: 0, errno: 0, xdata: facts.xattrs, body }))
 }

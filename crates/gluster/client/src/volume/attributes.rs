@@ -7,12 +7,12 @@ use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Reply, Request, 
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::moving::COPIED;
+use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, MTIME, Volume, as_directory, merge};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::members::Members;
-use crate::replicate::{Answers, Counter};
+use crate::replicate::{Replies, TransactionType};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
 const SET_MODE: i32 = 0x1;
@@ -59,25 +59,28 @@ impl SetAttributes {
 impl Volume {
     /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
     /// resulting attributes.
-    async fn everywhere(
+    async fn on_all_copies(
         &self,
         inode: &Inode,
         act: impl AsyncFn(usize) -> Result<Iatt, Errno>,
     ) -> Result<Iatt, Errno> {
         if inode.is_directory() {
-            return Self::merged(inode, join_all((0..self.subvolumes.len()).map(|at| act(at))).await);
+            return Self::merge_directory_attributes(
+                inode,
+                join_all((0..self.subvolumes.len()).map(|at| act(at))).await,
+            );
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
-        self.at_its_place(inode, act).await
+        self.on_cached_subvolume(inode, act).await
     }
 
     /// Merges the subvolumes' attributes of a directory. Owner and mode come from the MDS.
-    fn merged(inode: &Inode, said: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
-        let owner = inode.layout().and_then(|layout| layout.model());
+    fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
+        let owner = inode.layout().and_then(|layout| layout.heal_source());
         let mut error = Errno::NOTCONN;
         let (mut merged, mut owned): (Option<Iatt>, _) = (None, None);
-        for (at, said) in said.into_iter().enumerate() {
-            match said {
+        for (at, results) in results.into_iter().enumerate() {
+            match results {
                 Ok(attributes) => {
                     if owner == Some(at) {
                         owned = Some((attributes.mode, attributes.uid, attributes.gid));
@@ -87,7 +90,7 @@ impl Volume {
                         None => merged = Some(attributes),
                     }
                 }
-                Err(errno) => error = error.or(errno),
+                Err(errno) => error = error.higher(errno),
             }
         }
         let mut merged = merged.ok_or(error)?;
@@ -102,9 +105,10 @@ impl Volume {
     /// # Errors
     /// ENOENT or ESTALE if the inode no longer exists; ENOTCONN without quorum; EIO without a good copy.
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt, Errno> {
-        let open = &inode.nameless_fds();
+        let open = &inode.unlinked_fds();
         let ask = async |at: usize| {
-            let counter = if inode.is_directory() { Counter::Metadata } else { Counter::Data };
+            let counter =
+                if inode.is_directory() { TransactionType::Metadata } else { TransactionType::Data };
             let gfid = inode.gfid;
             let request = |member: usize| match open {
                 Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
@@ -115,16 +119,16 @@ impl Volume {
                 Err(Errno::IO) => return Box::pin(replicate.split_brain_attributes(gfid)).await,
                 answer => answer?,
             };
-            let found = answer.read::<Reply<'_, Attributes>>()?.0.body.attributes;
-            if inode.readable(at).is_none_or(|readable| readable.metadata.has(member)) {
+            let found = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
+            if inode.readable(at).is_none_or(|readable| readable.metadata.contains(member)) {
                 return Ok(found);
             }
             // That brick has good data but stale metadata, so read mode and owner from another.
-            let answer = Box::pin(replicate.read(inode, caller, Counter::Metadata, request)).await?;
-            let Iatt { mode, uid, gid, .. } = answer.read::<Reply<'_, Attributes>>()?.0.body.attributes;
+            let answer = Box::pin(replicate.read(inode, caller, TransactionType::Metadata, request)).await?;
+            let Iatt { mode, uid, gid, .. } = answer.decode::<Reply<'_, Attributes>>()?.0.body.attributes;
             Ok(Iatt { mode, uid, gid, ..found })
         };
-        self.everywhere(inode, ask).await
+        self.on_all_copies(inode, ask).await
     }
 
     /// Changes an inode's mode, owner or times, and returns the new attributes.
@@ -138,9 +142,9 @@ impl Volume {
         changes: &SetAttributes,
     ) -> Result<Iatt, Errno> {
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
-        let caller = &self.at_this_time(caller, if has_owner { CTIME } else { 0 });
+        let caller = &self.with_timestamp(caller, if has_owner { CTIME } else { 0 });
         let (attributes, valid) = &changes.request();
-        let open = &inode.nameless_fds();
+        let open = &inode.unlinked_fds();
         let set = async |at: usize, attributes: &Iatt| {
             let request = |member: usize| {
                 let (gfid, attributes, valid) = (inode.gfid, attributes.clone(), *valid);
@@ -153,18 +157,18 @@ impl Volume {
                 }
             };
             let (replicate, mut change) =
-                (&self.subvolumes[at], self.metadata_change(at, inode.gfid, open.as_ref()));
-            let current = inode.readable(at).map_or(Members::NONE, |readable| readable.metadata);
+                (&self.subvolumes[at], self.metadata_transaction(at, inode.gfid, open.as_ref()));
+            let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body =
-                |answers: Answers| Ok(answers.into_best(current)?.read::<Reply<'_, PrePost>>()?.0.body);
+                |replies: Replies| Ok(replies.into_best(current)?.decode::<Reply<'_, PrePost>>()?.0.body);
             if changes.mode.is_none() || inode.is_directory() || !self.is_distributed() {
-                return body(replicate.change(caller, change, request).await?);
+                return body(replicate.transact(caller, change, request).await?);
             }
             // A chmod would make a migrated source look like the real file. The migration's switch takes this
             // lock too, so check the location under it.
             let held = replicate.lock(std::mem::take(&mut change.locks)).await?;
-            let done = match Box::pin(self.confirm_place(inode, at)).await {
-                Ok(()) => replicate.change_under(&held, caller, &change, request).await,
+            let done = match Box::pin(self.confirm_subvolume(inode, at)).await {
+                Ok(()) => replicate.transact_locked(&held, caller, &change, request).await,
                 Err(errno) => Err(errno),
             };
             replicate.unlock(held);
@@ -173,14 +177,14 @@ impl Volume {
         let set_all = async |at: usize| {
             self.subvolumes[at].refuse_split_brain(inode).await?;
             let done = set(at, attributes).await?;
-            if !inode.is_directory() && self.has_left(inode, at, &done.pre).await {
+            if !inode.is_directory() && self.is_migrated_away(inode, at, &done.pre).await {
                 // Restore the mode, or the migrated source would look like the real file.
-                self.instance(at, inode.gfid).chmod(done.pre.mode).await?;
+                self.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
                 return Ok(done.pre);
             }
-            if changes.mode.is_some() && self.is_copied_by_upstream(inode, at, &done.pre).await? {
+            if changes.mode.is_some() && self.is_migrated_by_upstream(inode, at, &done.pre).await? {
                 // Keep the phase-1 bits, so that writers still see that the file is being migrated.
-                let marked = Iatt { mode: attributes.mode | COPIED, ..attributes.clone() };
+                let marked = Iatt { mode: attributes.mode | PHASE_ONE_BITS, ..attributes.clone() };
                 return Ok(set(at, &marked).await?.post);
             }
             Ok(done.post)
@@ -188,30 +192,30 @@ impl Volume {
         if inode.is_directory() && self.is_distributed() {
             let layout = inode.layout().filter(|_| has_owner);
             // Change the MDS first, which `replicate_from_mds` relies on.
-            let first = match layout.as_ref().and_then(|layout| layout.model()) {
+            let first = match layout.as_ref().and_then(|layout| layout.heal_source()) {
                 Some(model) => Some((model, Box::pin(set_all(model)).await)),
                 None => None,
             };
             let set_once = async |at: usize| match &first {
-                Some((model, said)) if *model == at => said.clone(),
+                Some((model, results)) if *model == at => results.clone(),
                 _ => set_all(at).await,
             };
-            let said = join_all((0..self.subvolumes.len()).map(&set_once)).await;
+            let results = join_all((0..self.subvolumes.len()).map(&set_once)).await;
             // A failure on the MDS fails the call, because a heal would undo the change on the others. If the
             // MDS is unknown, any failed subvolume may be it. If it is being removed, it may have handed over
             // its attributes already.
-            let is_leaving: &[bool] = &self.distribution.is_decommissioned;
-            let owner = layout.and_then(|layout| layout.metadata).filter(|owner| !is_leaving[*owner]);
-            for (at, said) in
-                said.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
+            let is_leaving: &[bool] = &self.options.is_decommissioned;
+            let owner = layout.and_then(|layout| layout.mds).filter(|owner| !is_leaving[*owner]);
+            for (at, results) in
+                results.iter().enumerate().filter(|_| has_owner && inode.gfid != gluster_format::ROOT)
             {
                 if owner.is_none_or(|owner| owner == at) {
-                    super::instance::optional(said.clone())?;
+                    super::subvolume_inode::optional(results.clone())?;
                 }
             }
-            return Self::merged(inode, said);
+            return Self::merge_directory_attributes(inode, results);
         }
-        self.everywhere(inode, set_all).await
+        self.on_all_copies(inode, set_all).await
     }
 
     /// Sets the size of a file that need not be open, and returns the new attributes.
@@ -219,9 +223,9 @@ impl Volume {
     /// # Errors
     /// The bricks' error, or ENOTCONN without quorum.
     pub async fn truncate(&self, caller: &Caller<'_>, inode: &Arc<Inode>, size: u64) -> Result<Iatt, Errno> {
-        let caller = &self.at_this_time(caller, CTIME | MTIME);
+        let caller = &self.with_timestamp(caller, CTIME | MTIME);
         let request =
             |_, _| Request::Truncate(Truncate { gfid: inode.gfid, offset: size, ..Truncate::default() });
-        self.change_contents(caller, (inode, None), &[], request).await
+        self.modify_data(caller, (inode, None), &[], request).await
     }
 }

@@ -10,34 +10,34 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use super::Volume;
-use super::instance::{Instance, maintainer, optional};
 use super::lookup::is_complete;
-use super::renaming::Entry;
+use super::rename::HashedEntry;
+use super::subvolume_inode::{SubvolumeInode, dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::RENAME;
-use crate::replicate::{Found, Lock, Place};
+use crate::replicate::{Loc, Lock, LookupResult};
 
 /// The lock domain that serializes directory renames between different parents, like Linux's
 /// `s_vfs_rename_mutex`. Without it, if two directories moved into each other, each brick would refuse
 /// whichever rename arrived second. Upstream has no such lock.
-const TOPOLOGY: &str = "lockstep.dht.topology";
+const TOPOLOGY_DOMAIN: &str = "lockstep.dht.topology";
 
 /// The intent record of a directory rename: the old and new entry, each as parent gfid and name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Intent<'a> {
+pub(super) struct RenameIntent<'a> {
     pub old: (Gfid, &'a [u8]),
     pub new: (Gfid, &'a [u8]),
 }
 
-impl<'a> Intent<'a> {
+impl<'a> RenameIntent<'a> {
     /// Encodes the xattr value `GFID/OLD/GFID/NEW`.
     fn encode(self) -> Vec<u8> {
         let path = |(parent, name)| [Uuid::from_bytes(parent).to_string().as_bytes(), name].join(&b'/');
         [path(self.old), path(self.new)].join(&b'/')
     }
 
-    fn of(found: &'a Found) -> Option<Self> {
+    fn of(found: &'a LookupResult) -> Option<Self> {
         let mut words = found.rename.as_ref()?.split(|byte| *byte == b'/');
         let mut name = || Some((Uuid::try_parse_ascii(words.next()?).ok()?.into_bytes(), words.next()?));
         Some(Self { old: name()?, new: name()? }).filter(|intent| intent.old != intent.new)
@@ -45,11 +45,11 @@ impl<'a> Intent<'a> {
 }
 
 /// The rename intents in the subvolumes' lookup results, each with its directory's gfid.
-fn intents(found: &[Result<Found, Errno>]) -> Vec<(Gfid, Intent<'_>)> {
+fn intents(found: &[Result<LookupResult, Errno>]) -> Vec<(Gfid, RenameIntent<'_>)> {
     let mut all: Vec<_> = found
         .iter()
         .flatten()
-        .filter_map(|found| Some((found.attributes.gfid, Intent::of(found)?)))
+        .filter_map(|found| Some((found.attributes.gfid, RenameIntent::of(found)?)))
         .collect();
     all.dedup();
     all
@@ -61,11 +61,11 @@ impl Volume {
         &self,
         caller: &Caller<'_>,
         source: &Inode,
-        old: &Entry<'_>,
-        new: &Entry<'_>,
+        old: &HashedEntry<'_>,
+        new: &HashedEntry<'_>,
         target: Option<&Inode>,
     ) -> Result<(), Errno> {
-        let lock = Lock::Inode { domain: TOPOLOGY, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
+        let lock = Lock::Inode { domain: TOPOLOGY_DOMAIN, gfid: ROOT, range: (0, 0), kind: LockKind::Write };
         let held =
             self.subvolumes[0].lock(Vec::from_iter((old.parent != new.parent).then_some(lock))).await?;
         let renamed = self.rename_copies(caller, source, old, new, target).await;
@@ -78,40 +78,41 @@ impl Volume {
         &self,
         caller: &Caller<'_>,
         source: &Inode,
-        old: &Entry<'_>,
-        new: &Entry<'_>,
+        old: &HashedEntry<'_>,
+        new: &HashedEntry<'_>,
         target: Option<&Inode>,
     ) -> Result<(), Errno> {
-        let (gfid, intent) = (source.gfid, Intent { old: old.place(), new: new.place() });
-        let rename = self.rename_at(caller, new.belongs, intent.old, intent.new, target);
+        let (gfid, intent) =
+            (source.gfid, RenameIntent { old: old.parent_and_name(), new: new.parent_and_name() });
+        let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target);
         if !self.is_distributed() {
             return rename.await;
         }
         if !self.subvolumes.iter().all(|subvolume| subvolume.is_connected()) {
             return Err(Errno::NOTCONN);
         }
-        let epoch = self.port.epoch();
-        self.confirm(caller, old, Some(source)).await?;
-        self.confirm(caller, new, target).await?;
+        let epoch = self.transport.epoch();
+        self.confirm_entry(caller, old, Some(source)).await?;
+        self.confirm_entry(caller, new, target).await?;
         self.confirm_layout(old).await?;
         self.confirm_layout(new).await?;
         // Remove the target from the other subvolumes first: any may find it not empty, and a replaced target
         // cannot be restored.
         if let Some(target) = target {
-            self.rmdir_but_one(caller, intent.new, target, new.belongs).await?;
+            self.rmdir_except_hashed(caller, intent.new, target, new.hashed).await?;
         }
         let record = intent.encode();
-        let recorded = self.instances(gfid).map(|copy| copy.set_xattr(RENAME, &record));
+        let recorded = self.subvolume_inodes(gfid).map(|copy| copy.set_xattr(RENAME, &record));
         join_all(recorded).await.into_iter().collect::<Result<(), _>>()?;
         self.flush_directory(gfid).await?;
         rename.await?;
-        let others: Vec<_> = (0..self.subvolumes.len()).filter(|at| *at != new.belongs).collect();
+        let others: Vec<_> = (0..self.subvolumes.len()).filter(|at| *at != new.hashed).collect();
         self.rename_on(caller, &others, gfid, intent).await?;
         self.retire_intent(gfid, intent, epoch).await
     }
 
-    fn instances(&self, gfid: Gfid) -> impl Iterator<Item = Instance<'_>> {
-        (0..self.subvolumes.len()).map(move |at| self.instance(at, gfid))
+    fn subvolume_inodes(&self, gfid: Gfid) -> impl Iterator<Item = SubvolumeInode<'_>> {
+        (0..self.subvolumes.len()).map(move |at| self.inode_on(at, gfid))
     }
 
     /// Applies the rename on the subvolumes that are `behind`. If one refuses, all are rolled back to the old
@@ -121,21 +122,21 @@ impl Volume {
         caller: &Caller<'_>,
         behind: &[usize],
         gfid: Gfid,
-        Intent { old, new }: Intent<'_>,
+        RenameIntent { old, new }: RenameIntent<'_>,
     ) -> Result<(), Errno> {
         let rename = async |at: usize, old: (Gfid, &[u8]), new| {
             // A reconnect may have dropped our locks, and another client may have finished the rename and
             // reused the name.
-            if !self.instance(at, gfid).has_name(old.0, old.1).await? {
+            if !self.inode_on(at, gfid).has_name(old.0, old.1).await? {
                 return Ok(());
             }
             self.rename_at(caller, at, old, new, None).await
         };
-        let epoch = self.port.epoch();
+        let epoch = self.transport.epoch();
         let done: Result<(), Errno> =
             join_all(behind.iter().map(|at| rename(*at, old, new))).await.into_iter().collect();
         // The refusal may come from a stale replica, while the good replica's reply was lost.
-        if done.is_err() && self.port.epoch() != epoch {
+        if done.is_err() && self.transport.epoch() != epoch {
             return Err(Errno::NOTCONN);
         }
         if !matches!(done, Ok(()) | Err(Errno::NOTCONN | Errno::IO)) {
@@ -148,38 +149,38 @@ impl Volume {
 
     /// Flushes both parents and removes the intent record. The record stays if a brick has reconnected since
     /// `epoch`, because it may have lost the rename in a power failure.
-    async fn retire_intent(&self, gfid: Gfid, intent: Intent<'_>, epoch: u64) -> Result<(), Errno> {
+    async fn retire_intent(&self, gfid: Gfid, intent: RenameIntent<'_>, epoch: u64) -> Result<(), Errno> {
         self.flush_directory(intent.new.0).await?;
         if intent.old.0 != intent.new.0 {
             self.flush_directory(intent.old.0).await?;
         }
-        let retire = async |copy: Instance<'_>| {
-            if Intent::of(&copy.lookup().await?) == Some(intent) && self.port.epoch() == epoch {
+        let retire = async |copy: SubvolumeInode<'_>| {
+            if RenameIntent::of(&copy.lookup().await?) == Some(intent) && self.transport.epoch() == epoch {
                 copy.remove_xattrs(&[RENAME]).await?;
             }
             Ok::<_, Errno>(())
         };
         // Failures are ignored: the next lookup removes a leftover record.
-        join_all(self.instances(gfid).map(&retire)).await;
+        join_all(self.subvolume_inodes(gfid).map(&retire)).await;
         Ok(())
     }
 
     /// Looks up a name on all subvolumes, after finishing any rename recorded there. Fails with EAGAIN if
     /// another rename has started. The caller must not hold any namespace lock.
-    pub(super) async fn look_past_renames(
+    pub(super) async fn lookup_after_renames(
         &self,
         caller: &Caller<'_>,
-        place: Place<'_>,
-    ) -> Result<Vec<Result<Found, Errno>>, Errno> {
-        let before = self.look_at_all(caller, place).await;
+        place: Loc<'_>,
+    ) -> Result<Vec<Result<LookupResult, Errno>>, Errno> {
+        let before = self.lookup_on_all(caller, place).await;
         let ended = intents(&before);
-        if ended.is_empty() || matches!(place, Place::Inode(_)) || !is_complete(&before) {
+        if ended.is_empty() || matches!(place, Loc::Inode(_)) || !is_complete(&before) {
             return Ok(before);
         }
         for (gfid, intent) in &ended {
-            Box::pin(self.end_rename(*gfid, *intent)).await?;
+            Box::pin(self.recover_rename(*gfid, *intent)).await?;
         }
-        let found = self.look_at_all(caller, place).await;
+        let found = self.lookup_on_all(caller, place).await;
         if intents(&found).iter().all(|intent| ended.contains(intent)) {
             Ok(found)
         } else {
@@ -188,14 +189,15 @@ impl Volume {
     }
 
     /// Waits for a directory rename in progress, or finishes an abandoned one.
-    pub(super) async fn end_rename(&self, gfid: Gfid, intent: Intent<'_>) -> Result<(), Errno> {
-        let epoch = self.port.epoch();
-        let (old, new) = join(self.lockable(intent.old), self.lockable(intent.new)).await;
+    pub(super) async fn recover_rename(&self, gfid: Gfid, intent: RenameIntent<'_>) -> Result<(), Errno> {
+        let epoch = self.transport.epoch();
+        let (old, new) = join(self.hashed_entry(intent.old), self.hashed_entry(intent.new)).await;
         let names = match (old?, new?) {
             (Some(old), Some(new)) => self.protect_both(&old, &new).await,
-            (Some(one), None) | (None, Some(one)) => {
-                self.protect(one.belongs, one.parent, one.name).await.map(|held| vec![(one.belongs, held)])
-            }
+            (Some(one), None) | (None, Some(one)) => self
+                .protect_namespace(one.hashed, one.parent, one.name)
+                .await
+                .map(|held| vec![(one.hashed, held)]),
             (None, None) => Ok(Vec::new()),
         };
         let names = optional(names)?.ok_or(Errno::AGAIN)?;
@@ -203,7 +205,7 @@ impl Volume {
             let (ahead, behind) =
                 (self.holders(gfid, intent.new).await?, self.holders(gfid, intent.old).await?);
             if !ahead.is_empty() {
-                match self.rename_on(&maintainer(), &behind, gfid, intent).await {
+                match self.rename_on(&dht_caller(), &behind, gfid, intent).await {
                     Err(errno @ (Errno::NOTCONN | Errno::IO)) => return Err(errno),
                     Err(_) => return Err(Errno::AGAIN),
                     Ok(()) => {}
@@ -211,7 +213,11 @@ impl Volume {
             }
             // Keep the record: a disconnected brick may be the only one that applied the rename, and
             // self-heal may spread it.
-            if self.subvolumes.iter().any(|subvolume| subvolume.connected().to.contains(&None)) {
+            if self
+                .subvolumes
+                .iter()
+                .any(|subvolume| subvolume.snapshot_connections().connections.contains(&None))
+            {
                 return Ok(());
             }
             self.retire_intent(gfid, intent, epoch).await
@@ -223,23 +229,24 @@ impl Volume {
 
     /// Finds the hashed subvolume on which a name must be locked. Returns `None` if the parent, or its copy
     /// with that hash range, has been removed.
-    pub(super) async fn lockable<'a>(
+    pub(super) async fn hashed_entry<'a>(
         &self,
         (parent, name): (Gfid, &'a [u8]),
-    ) -> Result<Option<Entry<'a>>, Errno> {
-        let found = self.look_at_all(&maintainer(), Place::Inode(parent)).await;
+    ) -> Result<Option<HashedEntry<'a>>, Errno> {
+        let found = self.lookup_on_all(&dht_caller(), Loc::Inode(parent)).await;
         if !is_complete(&found) {
             return Err(Errno::NOTCONN);
         }
-        let hashed = optional(self.gather(&found, parent))?.and_then(|(layout, _)| layout.subvolume(name));
-        Ok(hashed.map(|belongs| Entry { parent, name, belongs }))
+        let hashed = optional(self.merge_directory_lookups(&found, parent))?
+            .and_then(|(layout, _)| layout.hashed_subvolume(name));
+        Ok(hashed.map(|belongs| HashedEntry { parent, name, hashed: belongs }))
     }
 
     /// The subvolumes on which the directory `gfid` has this name.
     async fn holders(&self, gfid: Gfid, (parent, name): (Gfid, &[u8])) -> Result<Vec<usize>, Errno> {
         let mut holders = Vec::new();
-        let answers = join_all(self.instances(gfid).map(|copy| copy.has_name(parent, name))).await;
-        for (at, has) in answers.into_iter().enumerate() {
+        let replies = join_all(self.subvolume_inodes(gfid).map(|copy| copy.has_name(parent, name))).await;
+        for (at, has) in replies.into_iter().enumerate() {
             // An entry without a gfid (ENODATA) is a different directory.
             if has != Err(Errno::NODATA) && has? {
                 holders.push(at);

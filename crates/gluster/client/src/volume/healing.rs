@@ -7,24 +7,24 @@ use uuid::Uuid;
 
 use super::Volume;
 use crate::Errno;
-use crate::replicate::{HealEntry, Sweep};
+use crate::replicate::{CrawlStats, HealEntry};
 
 /// The position of a brick in a volume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct BrickPlace {
+pub struct BrickPosition {
     /// The index of the brick's subvolume.
     pub subvolume: usize,
     /// The brick's replica index within the subvolume.
-    pub member: usize,
+    pub replica: usize,
 }
 
 impl Volume {
     /// The connected bricks on `server`, or on all servers if it is `None`.
-    pub async fn bricks_of(&self, server: Option<Uuid>) -> Vec<BrickPlace> {
+    pub async fn bricks_of(&self, server: Option<Uuid>) -> Vec<BrickPosition> {
         let servers = join_all(self.subvolumes.iter().map(|subvolume| subvolume.servers())).await;
         let bricks = servers.into_iter().enumerate().flat_map(|(subvolume, servers)| {
             let own = servers.into_iter().filter(move |(_, other)| server.is_none() || *other == server);
-            own.map(move |(member, _)| BrickPlace { subvolume, member })
+            own.map(move |(replica, _)| BrickPosition { subvolume, replica })
         });
         bricks.collect()
     }
@@ -38,17 +38,17 @@ impl Volume {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects or too few bricks are connected.
-    pub async fn heal(&self, brick: BrickPlace, is_full: bool) -> Result<Sweep, Errno> {
-        self.subvolumes[brick.subvolume].sweep(brick.member, is_full).await
+    pub async fn heal(&self, brick: BrickPosition, is_full: bool) -> Result<CrawlStats, Errno> {
+        self.subvolumes[brick.subvolume].crawl(brick.replica, is_full).await
     }
 
     /// The counters of the crawl that is running in a brick's subvolume.
-    pub fn heal_progress(&self, brick: BrickPlace) -> Sweep {
-        self.subvolumes[brick.subvolume].sweep_progress()
+    pub fn heal_progress(&self, brick: BrickPosition) -> CrawlStats {
+        self.subvolumes[brick.subvolume].crawl_progress()
     }
 
     /// Whether enough bricks of a brick's subvolume are connected to heal.
-    pub fn can_heal(&self, brick: BrickPlace) -> bool {
+    pub fn can_heal(&self, brick: BrickPosition) -> bool {
         self.subvolumes[brick.subvolume].can_heal()
     }
 
@@ -58,24 +58,24 @@ impl Volume {
     }
 
     /// The UUID of a brick's server, if the brick is connected and reports it.
-    pub async fn server_of(&self, brick: BrickPlace) -> Option<Uuid> {
+    pub async fn server_of(&self, brick: BrickPosition) -> Option<Uuid> {
         let servers = self.subvolumes[brick.subvolume].servers().await;
-        servers.into_iter().find(|(member, _)| *member == brick.member)?.1
+        servers.into_iter().find(|(member, _)| *member == brick.replica)?.1
     }
 
     /// Reports each inode in a brick's indices that needs healing.
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub async fn heal_info(&self, brick: BrickPlace, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        self.subvolumes[brick.subvolume].heal_info(brick.member, report).await
+    pub async fn heal_info(&self, brick: BrickPosition, report: impl FnMut(HealEntry)) -> Result<(), Errno> {
+        self.subvolumes[brick.subvolume].heal_info(brick.replica, report).await
     }
 
     /// Makes the other replicas blame a new or replaced brick for everything, so that self-heal fills it.
     ///
     /// # Errors
     /// ENOTCONN if no other replica is connected.
-    pub async fn mark_empty(&self, brick: BrickPlace) -> Result<(), Errno> {
-        self.subvolumes[brick.subvolume].mark_empty(brick.member).await
+    pub async fn mark_empty(&self, brick: BrickPosition) -> Result<(), Errno> {
+        self.subvolumes[brick.subvolume].mark_empty(brick.replica).await
     }
 }

@@ -9,15 +9,15 @@ use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::directory_renames::Intent;
-use super::instance::{Instance, Xattrs, optional};
+use super::directory_renames::RenameIntent;
+use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
-use super::names::new_gfid;
+use super::subvolume_inode::{SubvolumeInode, Xattrs, optional};
 use super::{SetAttributes, Volume};
 use crate::Errno;
 use crate::inode::DIRECTORY;
-use crate::layout::{LAYOUT, Layout, Part, UNCOMMITTED};
-use crate::replicate::Found;
+use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
+use crate::replicate::LookupResult;
 
 /// Limit on the depth of a reconstructed path. Cached names can form a cycle after other clients' renames.
 const DEPTH_MAX: usize = 2048;
@@ -28,7 +28,7 @@ impl Volume {
     pub(super) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
         while gfid != ROOT && names.len() < DEPTH_MAX {
-            let Some((parent, name)) = self.inodes.known(&gfid).and_then(|inode| inode.name()) else { break };
+            let Some((parent, name)) = self.inodes.find(&gfid).and_then(|inode| inode.name()) else { break };
             names.push(name);
             gfid = parent;
         }
@@ -47,7 +47,7 @@ impl Volume {
     /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
     /// directory `is_new`, full subvolumes are left out.
     pub(super) async fn shares(&self, gfid: Gfid, path: &[u8], is_new: bool) -> Vec<(usize, u64)> {
-        let options = &self.distribution;
+        let options = &self.options;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
         order.sort_by_key(|at| &self.subvolumes[*at].name);
         let id = Uuid::from_bytes(gfid).to_string();
@@ -86,30 +86,26 @@ impl Volume {
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
-        let commit = if self.distribution.optimizes_lookups { self.known_commit() } else { UNCOMMITTED };
+        let commit = if self.options.optimizes_lookups { self.commit_hash() } else { UNCOMMITTED };
         let shares = self.shares(gfid, &self.path(parent, Some(name)), true).await;
-        Layout { metadata: Some(first), ..self.empty_layout().divided(&shares, commit) }
+        Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) }
     }
 
     pub(super) fn empty_layout(&self) -> Layout {
-        Layout {
-            parts: vec![None; self.subvolumes.len()],
-            metadata: None,
-            hash: Arc::clone(&self.distribution.hash),
-        }
+        Layout { ranges: vec![None; self.subvolumes.len()], mds: None, hash: Arc::clone(&self.options.hash) }
     }
 
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
-    pub(super) async fn heal_owner(&self, found: &[Result<Found, Errno>], layout: &Layout) {
-        let Some((model, Ok(Found { attributes, .. }))) = layout.metadata.map(|at| (at, &found[at])) else {
+    pub(super) async fn heal_owner(&self, found: &[Result<LookupResult, Errno>], layout: &Layout) {
+        let Some((model, Ok(LookupResult { attributes, .. }))) = layout.mds.map(|at| (at, &found[at])) else {
             return;
         };
-        let differs = |own: &Found| ownership(&own.attributes) != ownership(attributes);
+        let differs = |own: &LookupResult| ownership(&own.attributes) != ownership(attributes);
         for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
-            let copy: Instance<'_> = self.instance(at, attributes.gfid);
+            let copy: SubvolumeInode<'_> = self.inode_on(at, attributes.gfid);
             let apply = async |attributes: &Iatt, _: &Xattrs| copy.set(ownership(attributes)).await;
             // The next lookup tries again.
-            let _ = Box::pin(follow_model(self.instance(model, attributes.gfid), apply)).await;
+            let _ = Box::pin(replicate_from_mds(self.inode_on(model, attributes.gfid), apply)).await;
         }
     }
 
@@ -118,23 +114,23 @@ impl Volume {
     pub(super) async fn heal_directory(
         &self,
         (parent, name): (Gfid, &[u8]),
-        found: &[Result<Found, Errno>],
+        found: &[Result<LookupResult, Errno>],
         layout: &mut Layout,
     ) -> Result<(), Errno> {
         let missing: Vec<_> = (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NOENT))).collect();
-        let at = layout.model().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
+        let at = layout.heal_source().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
         let record = &model.rename;
-        let (mode, model) = (model.attributes.mode & 0o7777, self.instance(at, model.attributes.gfid));
+        let (mode, model) = (model.attributes.mode & 0o7777, self.inode_on(at, model.attributes.gfid));
         // Without the lock, this would resurrect a directory that is being removed or renamed.
-        let hashed = self.lockable((parent, name)).await?.map_or(model.at, |entry| entry.belongs);
-        let guard = self.protect(hashed, parent, name).await?;
+        let hashed = self.hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
+        let guard = self.protect_namespace(hashed, parent, name).await?;
         let healed = async {
             if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
                 return Err(Errno::AGAIN);
             }
             for at in &missing {
-                let copy = self.instance(*at, model.gfid);
+                let copy = self.inode_on(*at, model.gfid);
                 if let Some(found) = optional(copy.lookup().await)? {
                     // A concurrent mkdir has finished meanwhile.
                     if copy.has_name(parent, name).await? {
@@ -143,8 +139,9 @@ impl Volume {
                     let member = found.readable.data.iter().next().unwrap_or_default();
                     return Ok(Some(copy.subvolume().locate(member, copy.gfid).await.ok_or(Errno::AGAIN)?));
                 }
-                let mut xdata = new_gfid(model.gfid);
-                let part = Part { commit: layout.commit().unwrap_or(UNCOMMITTED), ..Part::default() };
+                let mut xdata = gfid_xdata(model.gfid);
+                let part =
+                    HashRange { commit: layout.commit().unwrap_or(UNCOMMITTED), ..HashRange::default() };
                 xdata.push(LAYOUT.as_bytes(), Value::Binary(part.encode().to_vec().into()));
                 let request = MkDir { parent, mode, umask: 0, name: name.into(), xdata };
                 match copy.create(parent, name, DIRECTORY, Request::MkDir(request)).await {
@@ -153,7 +150,7 @@ impl Volume {
                     made => made?,
                 }
                 copy_directory_metadata(model, copy).await?;
-                layout.parts[*at] = Some(part);
+                layout.ranges[*at] = Some(part);
             }
             Ok(None)
         };
@@ -162,9 +159,9 @@ impl Volume {
         let Some((other_parent, other_name)) = healed? else { return Ok(()) };
         // The subvolume has the directory under another name: upstream's renames leave no record. A second
         // directory with this gfid would hide the first one's files, so finish the rename.
-        let intent = Intent { old: (other_parent, &other_name), new: (parent, name) };
+        let intent = RenameIntent { old: (other_parent, &other_name), new: (parent, name) };
         if intent.old != intent.new {
-            self.end_rename(model.gfid, intent).await?;
+            self.recover_rename(model.gfid, intent).await?;
         }
         Err(Errno::AGAIN)
     }
@@ -173,8 +170,8 @@ impl Volume {
 /// Calls `apply` to copy a directory's attributes from `model` to other subvolumes, until the model stays
 /// unchanged. Repeating is needed because `apply` may overwrite a client's change, which always reaches the
 /// model first. Returns false if the model kept changing.
-pub(super) async fn follow_model(
-    model: Instance<'_>,
+pub(super) async fn replicate_from_mds(
+    model: SubvolumeInode<'_>,
     apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<(), Errno>,
 ) -> Result<bool, Errno> {
     let mut applied = None;
@@ -200,12 +197,15 @@ pub(super) fn ownership(like: &Iatt) -> SetAttributes {
 
 /// Copies a directory's owner, mode, xattrs and times to another subvolume. Gives up if clients keep changing
 /// them, since those changes reach the copy too.
-pub(super) async fn copy_directory_metadata(model: Instance<'_>, copy: Instance<'_>) -> Result<(), Errno> {
+pub(super) async fn copy_directory_metadata(
+    model: SubvolumeInode<'_>,
+    copy: SubvolumeInode<'_>,
+) -> Result<(), Errno> {
     let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
         copy.chown(attributes).await?;
         copy.replace_xattrs(xattrs).await?;
         copy.chmod(attributes.mode).await?;
         copy.set_times(attributes).await
     };
-    follow_model(model, apply).await.map(drop)
+    replicate_from_mds(model, apply).await.map(drop)
 }

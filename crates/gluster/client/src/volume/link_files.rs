@@ -9,24 +9,24 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::instance::{ONLY_CLOSED, ONLY_LINK_FILE, maintainer, optional};
-use super::lookup::file_among;
-use super::renaming::Entry;
+use super::lookup::data_file_among;
+use super::rename::HashedEntry;
+use super::subvolume_inode::{ONLY_CLOSED, ONLY_LINK_FILE, dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::Layout;
-use crate::replicate::{Found, Place};
+use crate::replicate::{Loc, LookupResult};
 
 impl Volume {
     /// The volume's commit hash, as last read from the root directory.
-    pub(super) fn known_commit(&self) -> u32 {
-        self.commit.load(Relaxed)
+    pub(super) fn commit_hash(&self) -> u32 {
+        self.commit_hash.load(Relaxed)
     }
 
     /// Updates the commit hash from lookups of the root. Every rebalance replaces it before changing a
     /// layout; before the first it is 0.
-    pub(super) fn learn_commit(&self, root: &[Result<Found, Errno>]) {
-        self.commit.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
+    pub(super) fn update_commit_hash(&self, root: &[Result<LookupResult, Errno>]) {
+        self.commit_hash.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }
 
     /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
@@ -35,14 +35,14 @@ impl Volume {
     /// Upstream skips this for a committed layout (`lookup-optimize`). But a power failure can remove a link
     /// file or directory from the hashed subvolume alone and leave the layout committed, which would make an
     /// fsynced file unreachable.
-    pub(super) async fn look_elsewhere(
+    pub(super) async fn lookup_everywhere(
         &self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
         hashed: usize,
         has_link: bool,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let found = self.search(caller, Place::Name(parent, name)).await;
+        let found = self.search(caller, Loc::Name(parent, name)).await;
         let needs_repair = match &found {
             Ok((inode, _)) => !inode.is_directory() && inode.subvolume() != hashed,
             Err(errno) => has_link && *errno == Errno::NOENT,
@@ -63,34 +63,35 @@ impl Volume {
     /// Creates, redirects or removes a name's link file so that it matches the file's location. Returns
     /// whether the name exists.
     pub(super) async fn repair_link_file(&self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
-        let (directory, _) = self.find_directory(&maintainer(), Place::Inode(parent), parent).await?;
-        let hashed = self.layout(&maintainer(), &directory).await?.subvolume(name).ok_or(Errno::IO)?;
-        self.protected(hashed, (parent, name), self.repair_protected(parent, name, hashed)).await
+        let (directory, _) = self.lookup_directory(&dht_caller(), Loc::Inode(parent), parent).await?;
+        let hashed = self.layout(&dht_caller(), &directory).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
+        self.with_namespace_lock(hashed, (parent, name), self.repair_link_file_locked(parent, name, hashed))
+            .await
     }
 
-    pub(super) async fn repair_protected(
+    pub(super) async fn repair_link_file_locked(
         &self,
         parent: Gfid,
         name: &[u8],
         hashed: usize,
     ) -> Result<bool, Errno> {
-        let found = self.look_at_all(&maintainer(), Place::Name(parent, name)).await;
-        let data = file_among(&found, Some(hashed));
+        let found = self.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
+        let data = data_file_among(&found, Some(hashed));
         let found: Vec<_> = found.iter().cloned().map(optional).collect::<Result<_, _>>()?;
         let present = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref()?)));
-        let links = present().filter(|(_, found)| found.is_link());
-        let mut is_linked = found[hashed].as_ref().is_some_and(|found| !found.is_link());
+        let links = present().filter(|(_, found)| found.is_link_file());
+        let mut is_linked = found[hashed].as_ref().is_some_and(|found| !found.is_link_file());
         for (at, link) in links {
-            let instance = self.instance(at, link.attributes.gfid);
+            let instance = self.inode_on(at, link.attributes.gfid);
             match data.filter(|(_, data)| data.attributes.gfid == instance.gfid) {
-                Some((has, _)) if at == hashed => {
+                Some((cached, _)) if at == hashed => {
                     is_linked = true;
-                    if link.link.as_ref() != Some(&self.subvolumes[has].name) {
-                        instance.point_at(has).await?;
+                    if link.link_to.as_ref() != Some(&self.subvolumes[cached].name) {
+                        instance.set_link_to(cached).await?;
                     }
                 }
                 // The link file is the destination of a migration.
-                Some((_, data)) if data.link.is_some() => {}
+                Some((_, data)) if data.link_to.is_some() => {}
                 _ => match instance.unlink(parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await {
                     // A client opened it before the file migrated. It is harmless, because no lookup starts
                     // on that subvolume.
@@ -100,9 +101,9 @@ impl Volume {
             }
         }
         match data {
-            Some((has, data)) if !is_linked && !super::names::is_directory(&data.attributes) => {
-                let link = self.instance(hashed, data.attributes.gfid);
-                link.create_link_file(parent, name, has).await?;
+            Some((cached, data)) if !is_linked && !super::entry_ops::is_directory(&data.attributes) => {
+                let link = self.inode_on(hashed, data.attributes.gfid);
+                link.create_link_file(parent, name, cached).await?;
                 link.chown(&data.attributes).await.map(|()| true)
             }
             _ => Ok(data.is_some()),
@@ -125,12 +126,12 @@ impl Volume {
             return create.await;
         }
         // The lock keeps lookups from removing the new link file as stale.
-        let guard = self.protect(hashed, parent, name).await?;
-        let link = self.instance(hashed, gfid);
+        let guard = self.protect_namespace(hashed, parent, name).await?;
+        let link = self.inode_on(hashed, gfid);
         let created = async {
-            self.confirm_layout(&Entry { parent, name, belongs: hashed }).await?;
+            self.confirm_layout(&HashedEntry { parent, name, hashed }).await?;
             // A client with the previous layout may have created the name on another subvolume.
-            if layout.is_migrating() && !self.is_free(&maintainer(), parent, name).await? {
+            if layout.is_migrating() && !self.is_name_free(&dht_caller(), parent, name).await? {
                 return Err(Errno::EXIST);
             }
             if at != hashed {
@@ -141,7 +142,7 @@ impl Volume {
         let created = created.await;
         if created.as_ref().is_err_and(|errno| *errno != Errno::AGAIN) {
             // If this fails too, the next lookup repairs it.
-            let _ = Box::pin(self.repair_protected(parent, name, hashed)).await;
+            let _ = Box::pin(self.repair_link_file_locked(parent, name, hashed)).await;
         }
         self.subvolumes[hashed].unlock(guard);
         created

@@ -13,25 +13,25 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::listed_once::ListedOnce;
-use super::lookup::file_among;
-use super::names::is_directory;
+use super::entry_ops::is_directory;
+use super::listing_dedup::ListingDedup;
+use super::lookup::data_file_among;
 use super::rebalance::RECORD;
+use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::layout::{LINK, Layout};
-use crate::members::Members;
-use crate::replicate::{Counter, Place, RESCUED, is_link};
-use crate::{Errno, Listed};
+use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType, is_link};
+use crate::{CachedDirEntry, Errno};
 
 /// The size of one READDIRP request.
-const BYTES: u32 = 128 << 10;
+const READDIR_BYTES: u32 = 128 << 10;
 
 /// The `d_type` of a directory (`DT_DIR`).
-const KIND_DIRECTORY: u32 = 4;
+const DT_DIR: u32 = 4;
 
 /// One entry of a directory listing.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Named {
+pub struct DirEntry {
     pub name: Vec<u8>,
     /// The file type, as `d_type` of readdir(3).
     pub kind: u32,
@@ -51,7 +51,7 @@ pub struct Named {
 
 /// An open directory stream. Entries are numbered from 0, and exclude `.` and `..`.
 #[derive(Debug)]
-pub struct Listing {
+pub struct DirStream {
     directory: Arc<Inode>,
     cursor: Mutex<Cursor>,
 }
@@ -66,8 +66,8 @@ pub(super) struct Cursor {
     offset: u64,
     /// The entry number of `batch[0]`.
     first: u64,
-    batch: Vec<Named>,
-    once: ListedOnce,
+    batch: Vec<DirEntry>,
+    dedup: ListingDedup,
     /// The last batch came from a lease cache and held all of its subvolume's entries.
     was_whole: bool,
 }
@@ -84,11 +84,11 @@ impl Volume {
     ///
     /// # Errors
     /// ENOTDIR if the inode is not a directory.
-    pub fn list(&self, directory: Arc<Inode>) -> Result<Listing, Errno> {
+    pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream, Errno> {
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
-        Ok(Listing { directory, cursor: Mutex::default() })
+        Ok(DirStream { directory, cursor: Mutex::default() })
     }
 
     /// Passes entries to `take`, starting at entry `number`, until it returns false or the current batch
@@ -96,16 +96,16 @@ impl Volume {
     ///
     /// # Errors
     /// The bricks' error.
-    pub async fn read_list(
+    pub async fn read_dir(
         &self,
         caller: &Caller<'_>,
-        listing: &Listing,
+        listing: &DirStream,
         number: u64,
-        mut take: impl FnMut(u64, &Named) -> bool,
+        mut take: impl FnMut(u64, &DirEntry) -> bool,
     ) -> Result<bool, Errno> {
         let mut cursor = listing.cursor.lock().await;
         if number < cursor.first {
-            self.close(&listing.directory, &mut cursor);
+            self.close_cursor(&listing.directory, &mut cursor);
             *cursor = Cursor::default();
         }
         let layout = self.layout(caller, &listing.directory).await?;
@@ -133,29 +133,29 @@ impl Volume {
     }
 
     pub(super) async fn flush_directory(&self, gfid: Gfid) -> Result<(), Errno> {
-        let sync = |at| self.instance(at, gfid).sync_directory_on_each(gfid);
+        let sync = |at| self.inode_on(at, gfid).sync_directory_on_each(gfid);
         for (subvolume, all) in
             self.subvolumes.iter().zip(join_all((0..self.subvolumes.len()).map(sync)).await)
         {
             for done in
                 all.into_iter().filter(|done| *done != Err(Errno::NOTCONN) || !subvolume.is_connected())
             {
-                super::instance::optional(done)?;
+                super::subvolume_inode::optional(done)?;
             }
         }
         Ok(())
     }
 
     /// Closes a directory stream's descriptor on the brick.
-    pub async fn end_list(&self, listing: &Listing) {
+    pub async fn close_dir(&self, listing: &DirStream) {
         let mut cursor = listing.cursor.lock().await;
-        self.close(&listing.directory, &mut cursor);
+        self.close_cursor(&listing.directory, &mut cursor);
     }
 
-    pub(super) fn close(&self, directory: &Inode, cursor: &mut Cursor) {
+    pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
         if let Some((member, fd)) = cursor.open.take() {
             let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
-            self.subvolumes[cursor.subvolume].tell(Members::one(member), &Caller::default(), request);
+            self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
         }
     }
 
@@ -169,21 +169,21 @@ impl Volume {
     ) -> Result<bool, Errno> {
         cursor.first += cursor.batch.len() as u64;
         cursor.batch.clear();
-        cursor.once.observe(layout);
+        cursor.dedup.observe(layout);
         while cursor.subvolume < self.subvolumes.len() {
             match self.next_batch(caller, directory, cursor).await {
                 Ok(Some(mut names)) => {
                     names
                         .iter()
                         .filter(|named| named.is_link)
-                        .for_each(|link| cursor.once.expect(&link.name));
+                        .for_each(|link| cursor.dedup.note_link_file(&link.name));
                     names.retain(|named| {
-                        self.is_shown(layout, named, &cursor.once)
-                            && (!self.is_distributed() || cursor.once.admit(&named.name))
+                        self.is_shown(layout, named, &cursor.dedup)
+                            && (!self.is_distributed() || cursor.dedup.admit(&named.name))
                     });
                     for named in &mut names {
                         named.is_hashed =
-                            !self.is_distributed() || layout.subvolume(&named.name) == Some(named.at);
+                            !self.is_distributed() || layout.hashed_subvolume(&named.name) == Some(named.at);
                     }
                     cursor.batch = names;
                     if !cursor.batch.is_empty() {
@@ -194,27 +194,32 @@ impl Volume {
                 // If a subvolume is down, list the others anyway.
                 Ok(None) | Err(Errno::NOTCONN) => {}
                 // A new subvolume does not have every directory yet.
-                Err(Errno::NOENT | Errno::STALE) if layout.parts[cursor.subvolume].is_none() => {}
+                Err(Errno::NOENT | Errno::STALE) if layout.ranges[cursor.subvolume].is_none() => {}
                 Err(errno) => return Err(errno),
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
-            if self.is_distributed() && cursor.subvolume == self.subvolumes.len() && cursor.once.repeats() {
+            if self.is_distributed()
+                && cursor.subvolume == self.subvolumes.len()
+                && cursor.dedup.start_second_pass()
+            {
                 cursor.subvolume = 0;
             }
         }
         while self.subvolumes.iter().all(|subvolume| subvolume.is_connected())
-            && let Some(name) = cursor.once.next_unresolved()
+            && let Some(name) = cursor.dedup.next_unresolved()
         {
-            let found = Box::pin(self.look_at_all(caller, Place::Name(directory.gfid, &name))).await;
-            cursor.batch.extend(file_among(&found, layout.subvolume(&name)).map(|(at, file)| Named {
-                name: name.into(),
-                kind: file.attributes.mode >> 12,
-                attributes: file.attributes.clone(),
-                is_leased: false,
-                is_hashed: false,
-                at,
-                is_link: false,
-                is_in_migration: file.link.is_some(),
+            let found = Box::pin(self.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
+            cursor.batch.extend(data_file_among(&found, layout.hashed_subvolume(&name)).map(|(at, file)| {
+                DirEntry {
+                    name: name.into(),
+                    kind: file.attributes.mode >> 12,
+                    attributes: file.attributes.clone(),
+                    is_leased: false,
+                    is_hashed: false,
+                    at,
+                    is_link: false,
+                    is_in_migration: file.link_to.is_some(),
+                }
             }));
         }
         Ok(!cursor.batch.is_empty())
@@ -226,7 +231,7 @@ impl Volume {
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
-    ) -> Result<Option<Vec<Named>>, Errno> {
+    ) -> Result<Option<Vec<DirEntry>>, Errno> {
         let at = cursor.subvolume;
         if std::mem::take(&mut cursor.was_whole) {
             return Ok(None);
@@ -235,13 +240,16 @@ impl Volume {
             return self.fetch(caller, directory, cursor).await;
         }
         if at == 0 {
-            join_all(self.subvolumes.iter().map(|subvolume| subvolume.survey(caller, &directory.gfid))).await;
+            join_all(
+                self.subvolumes.iter().map(|subvolume| subvolume.prefetch_directory(caller, &directory.gfid)),
+            )
+            .await;
         }
-        let Some(all) = self.subvolumes[at].listing(caller, directory).await else {
+        let Some(all) = self.subvolumes[at].cached_listing(caller, directory).await else {
             return self.fetch(caller, directory, cursor).await;
         };
         cursor.was_whole = true;
-        let named = |Listed { name, attributes, has_link }| Named {
+        let named = |CachedDirEntry { name, attributes, has_link }| DirEntry {
             name,
             kind: attributes.mode >> 12,
             is_link: has_link && is_link(&attributes),
@@ -260,30 +268,31 @@ impl Volume {
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
-    ) -> Result<Option<Vec<Named>>, Errno> {
+    ) -> Result<Option<Vec<DirEntry>>, Errno> {
         let (at, gfid) = (cursor.subvolume, directory.gfid);
         let subvolume = &self.subvolumes[at];
         let (member, fd) = match cursor.open {
             Some(open) => open,
             None => {
                 let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-                let (member, answer) = subvolume.read_from(directory, caller, Counter::Data, request).await?;
-                *cursor.open.insert((member, answer.read::<Reply<'_, OpenedFd>>()?.0.body.fd))
+                let (member, answer) =
+                    subvolume.read_from(directory, caller, TransactionType::Data, request).await?;
+                *cursor.open.insert((member, answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd))
             }
         };
         let request = |_| {
             let xdata = Dict::from_iter([LINK, RECORD].map(|key| (key.as_bytes(), Value::Uint(256))));
-            Request::ReadDirP(ReadDir { gfid, fd, offset: cursor.offset, size: BYTES, xdata })
+            Request::ReadDirP(ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, xdata })
         };
-        let one = Members::one(member);
-        let answer = subvolume.ask(one, caller, &[], request).await.into_best(one)?;
-        let entries = answer.read::<Reply<'_, Entries<EntryPlus<'_>>>>()?.0.body.0;
+        let one = BrickSet::one(member);
+        let answer = subvolume.call(one, caller, &[], request).await.into_best(one)?;
+        let entries = answer.decode::<Reply<'_, Entries<EntryPlus<'_>>>>()?.0.body.0;
         let Some(last) = entries.last() else {
-            self.close(directory, cursor);
+            self.close_cursor(directory, cursor);
             return Ok(None);
         };
         cursor.offset = last.offset;
-        let named = |entry: EntryPlus<'_>| Named {
+        let named = |entry: EntryPlus<'_>| DirEntry {
             name: entry.name.to_vec(),
             kind: entry.kind,
             is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
@@ -300,30 +309,33 @@ impl Volume {
     /// Whether an entry belongs in the listing. Link files do not. A directory is shown where it is first
     /// seen, since a new subvolume may lack it; once names are no longer remembered, only on its hashed
     /// subvolume.
-    fn is_shown(&self, layout: &Layout, named: &Named, once: &ListedOnce) -> bool {
+    fn is_shown(&self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
         if named.is_private() {
             return false;
         }
         if named.is_directory() && !once.has_room() {
-            let belongs = layout.subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
+            let belongs =
+                layout.hashed_subvolume(&named.name).filter(|at| self.subvolumes[*at].is_connected());
             return belongs.unwrap_or_default() == named.at;
         }
         !named.is_link
     }
 
     /// The inode of a listed entry, if its attributes are reliable without a lookup.
-    pub fn listed(&self, named: &Named) -> Option<Arc<Inode>> {
+    pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
         let is_known =
             named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);
-        is_known.then(|| self.inodes.get(named.attributes.gfid, named.attributes.mode, named.at))
+        is_known.then(|| self.inodes.get_or_insert(named.attributes.gfid, named.attributes.mode, named.at))
     }
 
     /// Whether one subvolume's copy of a directory has no entry.
     pub(super) async fn is_empty_on(&self, at: usize, directory: &Inode) -> Result<bool, Errno> {
         let mut cursor = Cursor::on(at);
-        while let Some(names) = self.fetch(&super::instance::maintainer(), directory, &mut cursor).await? {
-            if !names.iter().all(Named::is_dot) {
-                self.close(directory, &mut cursor);
+        while let Some(names) =
+            self.fetch(&super::subvolume_inode::dht_caller(), directory, &mut cursor).await?
+        {
+            if !names.iter().all(DirEntry::is_dot) {
+                self.close_cursor(directory, &mut cursor);
                 return Ok(false);
             }
         }
@@ -334,14 +346,18 @@ impl Volume {
     ///
     /// # Errors
     /// ENOTEMPTY if the directory has any other entry.
-    pub(super) async fn clear_links(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(), Errno> {
+    pub(super) async fn remove_stale_link_files(
+        &self,
+        caller: &Caller<'_>,
+        directory: &Inode,
+    ) -> Result<(), Errno> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);
             while let Some(names) = self.next_batch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();
                 if rest.peek().is_some_and(|named| !named.is_link) {
-                    self.close(directory, &mut cursor);
+                    self.close_cursor(directory, &mut cursor);
                     return Err(Errno::NOTEMPTY);
                 }
                 links.extend(rest);
@@ -361,14 +377,14 @@ impl Volume {
     }
 }
 
-impl Named {
+impl DirEntry {
     pub(super) fn is_directory(&self) -> bool {
-        self.kind == KIND_DIRECTORY || is_directory(&self.attributes)
+        self.kind == DT_DIR || is_directory(&self.attributes)
     }
 
     /// Whether the entry is `.`, `..` or the anonymous inode directory, which listings hide.
     pub(super) fn is_private(&self) -> bool {
-        self.is_dot() || self.name.starts_with(RESCUED.as_bytes())
+        self.is_dot() || self.name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
     }
 
     fn is_dot(&self) -> bool {

@@ -8,29 +8,32 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::instance::{maintainer, optional};
-use super::moving::is_phase_one;
-use super::names::{is_directory, new_gfid};
+use super::entry_ops::{gfid_xdata, is_directory};
+use super::migration::is_phase_one;
+use super::subvolume_inode::{dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::{Found, Place};
+use crate::replicate::{Loc, LookupResult};
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails
 /// with ESTALE.
 pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// Picks the authoritative data file, and its subvolume, from the subvolumes' lookups of one name or gfid.
-pub(super) fn file_among(found: &[Result<Found, Errno>], hashed: Option<usize>) -> Option<(usize, &Found)> {
+pub(super) fn data_file_among(
+    found: &[Result<LookupResult, Errno>],
+    hashed: Option<usize>,
+) -> Option<(usize, &LookupResult)> {
     let there = || found.iter().enumerate().filter_map(|(at, found)| Some((at, found.as_ref().ok()?)));
     let named = there().find(|(at, _)| Some(*at) == hashed).map(|(_, found)| found.attributes.gfid);
     // An interrupted rename can leave two files. A phase-1 source is outdated as soon as its destination is
     // no longer a link file.
-    let rank = |found: &Found| (Some(found.attributes.gfid) != named, is_phase_one(&found.attributes));
-    there().filter(|(_, found)| !found.is_link()).min_by_key(|(_, found)| rank(found))
+    let rank = |found: &LookupResult| (Some(found.attributes.gfid) != named, is_phase_one(&found.attributes));
+    there().filter(|(_, found)| !found.is_link_file()).min_by_key(|(_, found)| rank(found))
 }
 
 /// Whether every subvolume gave a definite result, rather than ENOTCONN or EIO.
-pub(super) fn is_complete(found: &[Result<Found, Errno>]) -> bool {
+pub(super) fn is_complete(found: &[Result<LookupResult, Errno>]) -> bool {
     !found.iter().any(|found| matches!(found, Err(Errno::NOTCONN | Errno::IO)))
 }
 
@@ -47,14 +50,14 @@ impl Volume {
         name: &[u8],
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         for _ in 0..ATTEMPTS_MAX {
-            match self.look_up_once(caller, parent, name).await {
-                Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.settle_name(parent, name)).await?,
+            match self.lookup_once(caller, parent, name).await {
+                Err(Errno::AGAIN | Errno::NODATA) => Box::pin(self.repair_name(parent, name)).await?,
                 // Either a power failure has undone the unlink, or this lookup raced with it.
-                Ok((inode, attributes)) if inode.is_nameless() => {
-                    if Box::pin(self.instance(inode.subvolume(), inode.gfid).has_name(parent.gfid, name))
+                Ok((inode, attributes)) if inode.is_unlinked() => {
+                    if Box::pin(self.inode_on(inode.subvolume(), inode.gfid).has_name(parent.gfid, name))
                         .await?
                     {
-                        inode.regain_name();
+                        inode.note_link();
                     }
                     return Ok((inode, attributes));
                 }
@@ -66,74 +69,78 @@ impl Volume {
 
     /// One attempt at a lookup. Fails with EAGAIN if the subvolumes' replies are inconsistent, and with
     /// ENODATA if one has the name without a gfid.
-    async fn look_up_once(
+    async fn lookup_once(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
         let layout = self.layout(caller, parent).await?;
-        let place = Place::Name(parent.gfid, name);
-        let Some(mut at) = layout.subvolume(name) else { return Box::pin(self.search(caller, place)).await };
+        let place = Loc::Name(parent.gfid, name);
+        let Some(mut at) = layout.hashed_subvolume(name) else {
+            return Box::pin(self.search(caller, place)).await;
+        };
         let hashed = at;
         let elsewhere =
-            |has_link| Box::pin(self.look_elsewhere(caller, (parent.gfid, name), hashed, has_link));
+            |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {
             Err(Errno::NOENT | Errno::STALE) if self.is_distributed() => return elsewhere(false).await,
             found => found?,
         };
         let gfid = found.attributes.gfid;
         if is_directory(&found.attributes) {
-            return self.find_directory(caller, place, gfid).await;
+            return self.lookup_directory(caller, place, gfid).await;
         }
-        if found.is_link() {
-            let Some(to) = found.link.and_then(|link| self.linked(&link)) else {
+        if found.is_link_file() {
+            let Some(to) = found.link_to.and_then(|link| self.subvolume_named(&link)) else {
                 return elsewhere(true).await;
             };
             (at, found) = match self.subvolumes[to].lookup(caller, place).await {
-                Ok(found) if !found.is_link() && found.attributes.gfid == gfid => (to, found),
+                Ok(found) if !found.is_link_file() && found.attributes.gfid == gfid => (to, found),
                 Ok(_) | Err(Errno::NOENT | Errno::STALE) => return elsewhere(true).await,
                 Err(errno) => return Err(errno),
             };
         }
-        if found.link.is_some() && is_phase_one(&found.attributes) {
+        if found.link_to.is_some() && is_phase_one(&found.attributes) {
             return Box::pin(self.search(caller, place)).await;
         }
-        Ok((self.know(at, &found), found.attributes))
+        Ok((self.register_inode(at, &found), found.attributes))
     }
 
     /// Waits for a client that is changing the name, then repairs it. Assigns a gfid to an entry that was put
     /// on a brick by hand or whose creation was interrupted. Fails with EIO if the subvolumes have different
     /// directories and none is empty.
-    async fn settle_name(&self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        let hashed = self.layout(&maintainer(), parent).await?.subvolume(name).unwrap_or_default();
+    async fn repair_name(&self, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        let hashed = self.layout(&dht_caller(), parent).await?.hashed_subvolume(name).unwrap_or_default();
         let parent = parent.gfid;
-        self.protected(hashed, (parent, name), async {
-            let found = self.look_at_all(&maintainer(), Place::Name(parent, name)).await;
+        self.with_namespace_lock(hashed, (parent, name), async {
+            let found = self.lookup_on_all(&dht_caller(), Loc::Name(parent, name)).await;
             let all = || found.iter().flatten().map(|found| &found.attributes);
             let mut directory: Option<Gfid> = all().find(|found| is_directory(found)).map(|found| found.gfid);
             if directory.is_some_and(|gfid| all().any(|other| other.gfid != gfid)) {
-                return self.remove_rival((parent, name), &found).await;
+                return self.remove_conflicting_directory((parent, name), &found).await;
             }
             for at in (0..found.len()).filter(|at| matches!(found[*at], Err(Errno::NODATA))) {
                 if directory.is_none() && !is_complete(&found) {
                     return Err(Errno::NOTCONN);
                 }
-                let gfid = *directory.get_or_insert_with(|| self.port.new_gfid());
+                let gfid = *directory.get_or_insert_with(|| self.transport.new_gfid());
                 let request = |_| {
                     Request::Lookup(Lookup {
                         parent,
                         name: name.into(),
-                        xdata: new_gfid(gfid),
+                        xdata: gfid_xdata(gfid),
                         ..Lookup::default()
                     })
                 };
                 // A disconnected replica may have assigned a gfid already.
                 let replicate = &self.subvolumes[at];
-                if replicate.connected().to.contains(&None) {
+                if replicate.snapshot_connections().connections.contains(&None) {
                     return Err(Errno::NOTCONN);
                 }
-                replicate.ask(replicate.connected().lasting(), &maintainer(), &[], request).await;
+                replicate
+                    .call(replicate.snapshot_connections().still_connected(), &dht_caller(), &[], request)
+                    .await;
             }
             Ok(())
         })
@@ -141,23 +148,23 @@ impl Volume {
     }
 
     /// Whether a name is unused: no subvolume has anything but a link file under it.
-    pub(super) async fn is_free(
+    pub(super) async fn is_name_free(
         &self,
         caller: &Caller<'_>,
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool, Errno> {
-        let layout = self.inodes.known(&parent).and_then(|parent| parent.layout());
+        let layout = self.inodes.find(&parent).and_then(|parent| parent.layout());
         let is_migrating = layout.is_some_and(|layout| layout.is_migrating());
         for _ in 0..ATTEMPTS_MAX {
-            let epoch = self.port.epoch();
+            let epoch = self.transport.epoch();
             if is_migrating {
-                Box::pin(self.overrule_absent(parent, name)).await?;
+                Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
             }
-            let found = self.look_at_all(caller, Place::Name(parent, name)).await;
-            match file_among(&found, None) {
+            let found = self.lookup_on_all(caller, Loc::Name(parent, name)).await;
+            match data_file_among(&found, None) {
                 None if !is_complete(&found) => break,
-                None if is_migrating && self.port.epoch() != epoch => {}
+                None if is_migrating && self.transport.epoch() != epoch => {}
                 file => return Ok(file.is_none()),
             }
         }
@@ -167,12 +174,14 @@ impl Volume {
     /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume.
-    pub(super) async fn overrule_absent(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+    pub(super) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
         for (at, subvolume) in self.subvolumes.iter().enumerate() {
-            if subvolume.connected().to.contains(&None) {
+            if subvolume.snapshot_connections().connections.contains(&None) {
                 let nothing = Request::Stat(Stat { gfid: parent, ..Stat::default() });
                 optional(
-                    self.instance(at, parent).change(self.entry_change(at, parent, name), nothing).await,
+                    self.inode_on(at, parent)
+                        .transact(self.entry_transaction(at, parent, name), nothing)
+                        .await,
                 )?;
             }
         }
@@ -183,30 +192,30 @@ impl Volume {
     pub(super) async fn search(
         &self,
         caller: &Caller<'_>,
-        place: Place<'_>,
+        place: Loc<'_>,
     ) -> Result<(Arc<Inode>, Iatt), Errno> {
-        let mut found = self.look_at_all(caller, place).await;
-        if found.iter().any(Result::is_ok) && found.iter().flatten().all(Found::is_link) {
+        let mut found = self.lookup_on_all(caller, place).await;
+        if found.iter().any(Result::is_ok) && found.iter().flatten().all(LookupResult::is_link_file) {
             // A migration may have switched between the replies of its destination and its source.
-            found = self.look_at_all(caller, place).await;
+            found = self.lookup_on_all(caller, place).await;
         }
         if let Some(directory) = found.iter().flatten().find(|found| is_directory(&found.attributes)) {
-            return self.find_directory(caller, place, directory.attributes.gfid).await;
+            return self.lookup_directory(caller, place, directory.attributes.gfid).await;
         }
         // A disconnected subvolume may have the file, which is an error. A new subvolume may lack the
         // directory, which is not.
         let failure = |at: usize| {
             found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };
-        if let Some((at, file)) = file_among(&found, None) {
+        if let Some((at, file)) = data_file_among(&found, None) {
             let destination = file
-                .link
+                .link_to
                 .as_ref()
                 .filter(|_| is_phase_one(&file.attributes))
-                .and_then(|link| self.linked(link));
+                .and_then(|link| self.subvolume_named(link));
             return destination
                 .and_then(failure)
-                .map_or_else(|| Ok((self.know(at, file), file.attributes.clone())), Err);
+                .map_or_else(|| Ok((self.register_inode(at, file), file.attributes.clone())), Err);
         }
         let is_stale = found.iter().all(|found| matches!(found, Err(Errno::STALE)));
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))

@@ -5,13 +5,13 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Request, RmDir};
 use gluster_format::rpc::Caller;
 
-use super::instance::{maintainer, optional};
+use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
-use super::names::is_directory;
-use super::{CTIME, PARENT, Volume};
+use super::subvolume_inode::{dht_caller, optional};
+use super::{CTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::replicate::{Found, Lock, Place};
+use crate::replicate::{Loc, Lock, LookupResult};
 
 impl Volume {
     /// Removes an empty directory from all subvolumes, the hashed one last.
@@ -22,7 +22,7 @@ impl Volume {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name).await {
                 Err(Errno::AGAIN) => {
-                    Box::pin(self.find_directory(caller, Place::Inode(parent.gfid), parent.gfid)).await?;
+                    Box::pin(self.lookup_directory(caller, Loc::Inode(parent.gfid), parent.gfid)).await?;
                 }
                 done => return done,
             }
@@ -32,20 +32,20 @@ impl Volume {
 
     /// One attempt at an rmdir. Fails with EAGAIN if the parent's layout has changed.
     async fn try_rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
-        let caller = &self.at_this_time(caller, CTIME | PARENT);
+        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
         let (directory, _) = self.lookup(caller, parent, name).await?;
         if !directory.is_directory() {
             return Err(Errno::NOTDIR);
         }
-        self.clear_links(caller, &directory).await?;
+        self.remove_stale_link_files(caller, &directory).await?;
         let entry = self.entry(caller, parent, name).await?;
-        let hashed = entry.belongs;
+        let hashed = entry.hashed;
         let remove = async {
             self.confirm_layout(&entry).await?;
-            self.rmdir_but_one(caller, (parent.gfid, name), &directory, hashed).await?;
+            self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
-        let removed = self.protected(hashed, (parent.gfid, name), remove).await;
+        let removed = self.with_namespace_lock(hashed, (parent.gfid, name), remove).await;
         if removed.is_err() && self.is_distributed() {
             // An entry was created meanwhile. This lookup, or a later one, recreates the directory where it
             // was already removed.
@@ -56,7 +56,7 @@ impl Volume {
 
     /// Removes a directory from every subvolume except `last`, its hashed one. The caller holds the namespace
     /// lock.
-    pub(super) async fn rmdir_but_one(
+    pub(super) async fn rmdir_except_hashed(
         &self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
@@ -66,7 +66,7 @@ impl Volume {
         if !self.is_distributed() {
             return Ok(());
         }
-        if !self.instance(last, directory.gfid).has_name(parent, name).await? {
+        if !self.inode_on(last, directory.gfid).has_name(parent, name).await? {
             return Err(Errno::STALE);
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
@@ -79,12 +79,12 @@ impl Volume {
             }
             // One replica's ENOENT can hide that the others refused, or are disconnected and still have the
             // directory.
-            let epoch = self.port.epoch();
-            Box::pin(self.overrule_absent(parent, name)).await?;
-            if self.instance(at, directory.gfid).has_name(parent, name).await? {
+            let epoch = self.transport.epoch();
+            Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
+            if self.inode_on(at, directory.gfid).has_name(parent, name).await? {
                 return Err(Errno::NOTEMPTY);
             }
-            if self.port.epoch() == epoch { Ok(()) } else { Err(Errno::NOTCONN) }
+            if self.transport.epoch() == epoch { Ok(()) } else { Err(Errno::NOTCONN) }
         };
         join_all(others.map(&remove)).await.into_iter().collect()
     }
@@ -92,10 +92,10 @@ impl Volume {
     /// Resolves a name that has different inodes on different subvolumes, by removing an empty directory
     /// among them. Such a directory is left when a power failure undoes its removal or a mkdir fails halfway.
     /// Fails with EIO if there is none. The caller holds the namespace lock.
-    pub(super) async fn remove_rival(
+    pub(super) async fn remove_conflicting_directory(
         &self,
         (parent, name): (Gfid, &[u8]),
-        found: &[Result<Found, Errno>],
+        found: &[Result<LookupResult, Errno>],
     ) -> Result<(), Errno> {
         if !is_complete(found) {
             return Err(Errno::NOTCONN);
@@ -106,10 +106,10 @@ impl Volume {
         // layout (never used), then the oldest.
         rivals.retain(|(_, found)| found.rename.is_none());
         rivals.sort_by_key(|(_, found)| {
-            (found.part.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
+            (found.range.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
         });
         for (at, rival) in rivals {
-            let directory = self.know(at, rival);
+            let directory = self.register_inode(at, rival);
             let own =
                 || copies().filter(|(_, found)| found.attributes.gfid == directory.gfid).map(|(at, _)| at);
             let mut is_empty = true;
@@ -119,7 +119,7 @@ impl Volume {
             }
             if is_empty {
                 for at in own() {
-                    optional(self.rmdir_at(&maintainer(), at, parent, name, directory.gfid).await)?;
+                    optional(self.rmdir_at(&dht_caller(), at, parent, name, directory.gfid).await)?;
                 }
                 return Ok(());
             }
@@ -136,11 +136,11 @@ impl Volume {
         gfid: Gfid,
     ) -> Result<(), Errno> {
         let domain = &*self.subvolumes[at].name;
-        let mut change = self.entry_change(at, parent, name);
+        let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.
-        let inside = Lock::Name { domain, directory: gfid, name: &[] };
+        let inside = Lock::Entry { domain, directory: gfid, name: &[] };
         change.locks.insert(usize::from(gfid > parent), inside);
         let request = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
-        self.subvolumes[at].change(caller, change, request).await.map(drop)
+        self.subvolumes[at].transact(caller, change, request).await.map(drop)
     }
 }

@@ -7,7 +7,7 @@ use gluster_format::Gfid;
 use super::Volume;
 use crate::Errno;
 use crate::inode::{DIRECTORY, Inode};
-use crate::replicate::{Place, Replicate, Resolution, Unresolved};
+use crate::replicate::{Loc, Replicate, Resolution, ResolveError};
 
 /// The virtual xattrs `GF_AFR_SBRAIN_STATUS`, `GF_AFR_SBRAIN_CHOICE`, `GF_AFR_SPB_CHOICE_TIMEOUT` (in
 /// minutes) and `GF_AFR_SBRAIN_RESOLVE`.
@@ -29,21 +29,21 @@ impl FileName<'_> {
     async fn identify(self, on: &Replicate) -> Result<(Gfid, u32), Errno> {
         match self {
             Self::Path(path) => on.identify_path(path).await,
-            Self::Gfid(gfid) => on.identify(Place::Inode(gfid)).await,
+            Self::Gfid(gfid) => on.identify(Loc::Inode(gfid)).await,
         }
     }
 }
 
 /// Combines the subvolumes' results for one file. A source brick is in only one of them, so "invalid brick"
 /// from the others is ignored.
-fn combined(outcomes: Vec<Result<(), Unresolved>>) -> Result<(), Unresolved> {
-    let rank = |outcome: &Result<(), Unresolved>| match outcome {
-        Err(Unresolved::NotSplit) => 0,
-        Err(Unresolved::Brick) => 1,
+fn combined(outcomes: Vec<Result<(), ResolveError>>) -> Result<(), ResolveError> {
+    let rank = |outcome: &Result<(), ResolveError>| match outcome {
+        Err(ResolveError::NotSplit) => 0,
+        Err(ResolveError::Brick) => 1,
         Ok(()) => 2,
         Err(_) => 3,
     };
-    outcomes.into_iter().max_by_key(rank).unwrap_or(Err(Unresolved::NotSplit))
+    outcomes.into_iter().max_by_key(rank).unwrap_or(Err(ResolveError::NotSplit))
 }
 
 impl Volume {
@@ -57,7 +57,7 @@ impl Volume {
             outcome = match file.identify(subvolume).await {
                 Ok((_, kind)) => Ok(kind == DIRECTORY),
                 Err(Errno::IO) => return Err(Errno::IO),
-                Err(errno) => outcome.map_err(|earlier| earlier.or(errno)),
+                Err(errno) => outcome.map_err(|earlier| earlier.higher(errno)),
             };
         }
         outcome
@@ -71,7 +71,7 @@ impl Volume {
         &self,
         file: FileName<'_>,
         by: Resolution<'_>,
-    ) -> Result<(), Unresolved> {
+    ) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
         for subvolume in &self.subvolumes {
             if let Ok((gfid, _)) = file.identify(subvolume).await {
@@ -90,11 +90,11 @@ impl Volume {
         parent: &[u8],
         name: &[u8],
         by: Resolution<'_>,
-    ) -> Result<(), Unresolved> {
+    ) -> Result<(), ResolveError> {
         let mut outcomes = Vec::new();
         for subvolume in &self.subvolumes {
             if let Ok((directory, _)) = subvolume.identify_path(parent).await
-                && subvolume.identify(Place::Name(directory, name)).await == Err(Errno::IO)
+                && subvolume.identify(Loc::Name(directory, name)).await == Err(Errno::IO)
             {
                 outcomes.push(subvolume.resolve_name(directory, name, by).await);
             }
@@ -106,7 +106,7 @@ impl Volume {
     fn replica_sets(&self, inode: &Inode) -> Vec<&Replicate> {
         let holders =
             if inode.is_directory() { &self.subvolumes } else { &self.subvolumes[inode.subvolume()..][..1] };
-        holders.iter().map(|set| &**set).filter(|set| set.size() > 1).collect()
+        holders.iter().map(|set| &**set).filter(|set| set.replica_count() > 1).collect()
     }
 
     /// The value of `replica.split-brain-status` if `name` asks for it; `None` for any other xattr.

@@ -12,7 +12,7 @@ use crate::replicate::Replicate;
 
 /// The xdata key by which an upstream brick says that the figures are a directory's quota, and cover the
 /// whole volume.
-const OF_QUOTA: &str = "quota-deem-statfs";
+const QUOTA_KEY: &str = "quota-deem-statfs";
 
 /// The STATFS result of one brick or subvolume.
 #[derive(Clone, Debug)]
@@ -33,31 +33,35 @@ impl Volume {
     ///
     /// # Errors
     /// The bricks' error, if none replies successfully.
-    pub async fn room(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
+    pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs, Errno> {
         let directory: Gfid = if inode.is_directory() { inode.gfid } else { ROOT };
-        let asked = self.subvolumes.iter().map(async |subvolume| {
-            let (mut said, mut error) = ask(subvolume, caller, directory).await;
+        let calls = self.subvolumes.iter().map(async |subvolume| {
+            let (mut results, mut error) = statfs_bricks(subvolume, caller, directory).await;
             if directory != ROOT && matches!(error, Some(Errno::NOENT | Errno::STALE)) {
                 // A brick that is new or being healed lacks the directory.
-                (said, error) = ask(subvolume, caller, ROOT).await;
+                (results, error) = statfs_bricks(subvolume, caller, ROOT).await;
             }
-            fullest(said).ok_or(error.unwrap_or(Errno::NOTCONN))
+            fullest(results).ok_or(error.unwrap_or(Errno::NOTCONN))
         });
-        let said: Vec<Result<Figures, Errno>> = join_all(asked).await;
-        let error: Option<Errno> = said.iter().find_map(|said| said.as_ref().err().copied());
-        total(said.into_iter().flatten().collect()).ok_or(error.unwrap_or(Errno::NOTCONN))
+        let results: Vec<Result<Figures, Errno>> = join_all(calls).await;
+        let error: Option<Errno> = results.iter().find_map(|results| results.as_ref().err().copied());
+        total(results.into_iter().flatten().collect()).ok_or(error.unwrap_or(Errno::NOTCONN))
     }
 }
 
 /// Calls STATFS on a subvolume's data bricks. Returns their results, and the first error other than ENOTCONN.
-async fn ask(subvolume: &Replicate, caller: &Caller<'_>, gfid: Gfid) -> (Vec<Figures>, Option<Errno>) {
+async fn statfs_bricks(
+    subvolume: &Replicate,
+    caller: &Caller<'_>,
+    gfid: Gfid,
+) -> (Vec<Figures>, Option<Errno>) {
     let request = |_| Request::StatFs(StatFsOf { gfid, ..StatFsOf::default() });
-    let answers = subvolume.ask(subvolume.with_contents(), caller, &[], request).await;
-    let figures = answers.each().filter_map(|(_, answer)| {
-        let (reply, _) = answer.read::<Reply<'_, StatFs>>().ok()?;
-        Some(Figures { is_of_quota: reply.xdata.contains(OF_QUOTA), statfs: reply.body })
+    let replies = subvolume.call(subvolume.data_bricks(), caller, &[], request).await;
+    let figures = replies.successes().filter_map(|(_, answer)| {
+        let (reply, _) = answer.decode::<Reply<'_, StatFs>>().ok()?;
+        Some(Figures { is_of_quota: reply.xdata.contains(QUOTA_KEY), statfs: reply.body })
     });
-    (figures.collect(), answers.errors().find(|errno| *errno != Errno::NOTCONN))
+    (figures.collect(), replies.errors().find(|errno| *errno != Errno::NOTCONN))
 }
 
 /// The result of the fullest brick, since a replica set is full when any brick is (`afr_statfs_cbk`).

@@ -7,17 +7,17 @@ use gluster_format::Gfid;
 use gluster_format::fop::Request;
 
 use super::*;
-use crate::port::{Answer, Task};
+use crate::transport::{RawReply, Task};
 
 /// A transport whose bricks accept every request. It records the order in which they were called.
 #[derive(Default)]
-struct Called(Mutex<Vec<usize>>);
+struct RecordingTransport(Mutex<Vec<usize>>);
 
-impl Port for Called {
-    fn call(&self, brick: usize, _: &Caller<'_>, _: &Request<'_>, _: &[u8]) -> oneshot::Receiver<Answer> {
+impl Transport for RecordingTransport {
+    fn call(&self, brick: usize, _: &Caller<'_>, _: &Request<'_>, _: &[u8]) -> oneshot::Receiver<RawReply> {
         self.0.lock().unwrap().push(brick);
         let (sender, receiver) = oneshot::channel();
-        sender.send(Answer { record: vec![0; 20], results: 0 }).unwrap();
+        sender.send(RawReply { record: vec![0; 20], results: 0 }).unwrap();
         receiver
     }
     fn connection(&self, _: usize) -> Option<u32> {
@@ -36,7 +36,7 @@ impl Port for Called {
     fn new_gfid(&self) -> Gfid {
         ROOT
     }
-    fn new_owner(&self) -> u64 {
+    fn new_lock_owner(&self) -> u64 {
         1
     }
 }
@@ -46,7 +46,7 @@ fn a_layout_is_locked_in_the_order_of_the_subvolumes_names() {
     let volfile = "volume v-client-9 type protocol/client end-volume
         volume v-client-10 type protocol/client end-volume
         volume v-dht type cluster/distribute subvolumes v-client-9 v-client-10 end-volume";
-    let port = Arc::new(Called::default());
+    let port = Arc::new(RecordingTransport::default());
     let volume = Volume::new(&Graph::read(volfile).unwrap(), &[9, 10], Arc::clone(&port) as _);
     volume.unlock_layout(volume.lock_layout(ROOT).now_or_never().unwrap().unwrap());
     assert_eq!(*port.0.lock().unwrap(), [10, 9, 10, 9]);

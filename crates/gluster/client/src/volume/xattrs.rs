@@ -9,20 +9,21 @@ use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Reply, Request, Set
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::instance::optional;
-use super::moving::attributes_in;
+use super::migration::attributes_in;
+use super::subvolume_inode::optional;
 use super::{CTIME, Volume};
 use crate::Errno;
 use crate::inode::Inode;
-use crate::port::Answer;
-use crate::replicate::{Answers, Counter, Held};
+use crate::replicate::{HeldLocks, Replies, TransactionType};
+use crate::transport::RawReply;
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
-const DISTRIBUTION: &str = "trusted.glusterfs.";
+const GLUSTERFS_PREFIX: &str = "trusted.glusterfs.";
 
 /// Prefixes of GlusterFS's internal xattrs, which applications can neither see nor set.
-const OWN: [&str; 5] = [DISTRIBUTION, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
+const INTERNAL_PREFIXES: [&str; 5] =
+    [GLUSTERFS_PREFIX, "trusted.afr.", "trusted.gfid", "trusted.pgfid.", "trusted.ec."];
 
 /// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
@@ -52,23 +53,23 @@ impl Volume {
         inode: &Inode,
         name: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Errno> {
-        if is_own(name) {
+        if is_internal(name) {
             return Err(Errno::NODATA);
         }
         if let Some(value) = self.replica_xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
-        let model: Option<usize> = inode.layout().and_then(|layout| layout.model());
+        let model: Option<usize> = inode.layout().and_then(|layout| layout.heal_source());
         let ask = async |at: usize| {
-            if self.can_move(inode) {
+            if self.can_migrate(inode) {
                 return self.read_movable_xattrs(caller, inode, at, name).await;
             }
             let at: usize = model.filter(|_| inode.is_directory()).unwrap_or(at);
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
-        let answer: Answer = self.at_its_place(inode, ask).await?.ok_or(Errno::NODATA)?;
-        let values = answer.read::<Reply<'_, Values<'_>>>()?.0.body.values;
-        let visible = values.pairs.iter().filter(|(key, _)| !is_own(key));
+        let answer: RawReply = self.on_cached_subvolume(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let values = answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values;
+        let visible = values.pairs.iter().filter(|(key, _)| !is_internal(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
     }
 
@@ -78,11 +79,11 @@ impl Volume {
         inode: &Inode,
         at: usize,
         name: &[u8],
-    ) -> Result<Answer, Errno> {
+    ) -> Result<RawReply, Errno> {
         let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
         let request =
             |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
-        self.subvolumes[at].read(inode, caller, Counter::Metadata, request).await
+        self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
     }
 
     /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
@@ -93,21 +94,21 @@ impl Volume {
         inode: &Inode,
         at: usize,
         name: &[u8],
-    ) -> Result<(Option<Answer>, Option<Iatt>), Errno> {
+    ) -> Result<(Option<RawReply>, Option<Iatt>), Errno> {
         let read = self.read_xattrs(caller, inode, at, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
             // A destination gets its ACL only after it has become the file, so finish any switch first.
-            let found = self.instance(at, inode.gfid).lookup().await?;
+            let found = self.inode_on(at, inode.gfid).lookup().await?;
             if Box::pin(self.is_switching(inode, at, &found)).await? {
-                Box::pin(self.end_switch(inode, at)).await?;
+                Box::pin(self.finish_switch(inode, at)).await?;
             }
             (read.await, found.attributes)
         } else {
             // Either order will do: a source keeps the xattrs that it had when it was last the file.
             let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
-            let stat = self.subvolumes[at].read(inode, caller, Counter::Metadata, request);
+            let stat = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
             let (answer, stat) = join(read, stat).await;
-            (answer, stat?.read::<Reply<'_, Attributes>>()?.0.body.attributes)
+            (answer, stat?.decode::<Reply<'_, Attributes>>()?.0.body.attributes)
         };
         match answer {
             Err(Errno::NODATA) => Ok((None, Some(seen))),
@@ -130,16 +131,16 @@ impl Volume {
         if let Some(value) = value.filter(|_| Self::is_split_brain_command(name)) {
             return Box::pin(self.split_brain_command(inode, name, value)).await;
         }
-        let is_of_distribution = name.starts_with(DISTRIBUTION.as_bytes());
-        if is_own(name) && (self.is_distributed() || !is_of_distribution) {
+        let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
+        if is_internal(name) && (self.is_distributed() || !is_of_distribution) {
             return Err(Errno::PERM);
         }
-        let caller = &self.at_this_time(caller, CTIME);
+        let caller = &self.with_timestamp(caller, CTIME);
         let change = XattrChange { name, value, flags, is_repeated: false };
         if inode.is_directory() {
             return self.change_directory_xattr(caller, inode, change).await;
         }
-        if self.can_move(inode) {
+        if self.can_migrate(inode) {
             return self.change_movable_xattr(caller, inode, change).await;
         }
         self.change_xattr(caller, inode, inode.subvolume(), change, None).await.map(drop)
@@ -153,7 +154,8 @@ impl Volume {
         inode: &Inode,
         change: XattrChange<'_>,
     ) -> Result<(), Errno> {
-        let model: usize = inode.layout().and_then(|layout| layout.model()).unwrap_or(inode.subvolume());
+        let model: usize =
+            inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
         let others = (0..self.subvolumes.len()).filter(|at| *at != model);
         let done = join_all(others.map(|at| self.change_xattr(caller, inode, at, change.repeated(), None)));
@@ -171,13 +173,14 @@ impl Volume {
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
             self.subvolumes[at].refuse_split_brain(inode).await?;
-            let held: Held<'_> = Box::pin(self.lock_outside_switch(inode, at)).await?;
+            let held: HeldLocks<'_> = Box::pin(self.lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
             self.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
             is_made.store(true, Relaxed);
             // Upstream's rebalance takes no lock, and relies on clients to repeat changes on the destination.
-            if let Some(copy) = optional(Box::pin(self.copied_to(inode, at, &seen)).await)?.flatten()
+            if let Some(copy) =
+                optional(Box::pin(self.migration_destination(inode, at, &seen)).await)?.flatten()
                 && let Err(Errno::NOTCONN) =
                     Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
             {
@@ -185,7 +188,7 @@ impl Volume {
             }
             Ok(((), Some(seen)))
         };
-        self.at_its_place(inode, make).await
+        self.on_cached_subvolume(inode, make).await
     }
 
     /// Changes an xattr on one subvolume's copy. Returns the inode's attributes if the bricks report them.
@@ -195,11 +198,11 @@ impl Volume {
         inode: &Inode,
         at: usize,
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
-        held: Option<&Held<'_>>,
+        held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>, Errno> {
         let (gfid, replicate) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
-            let xdata: Dict<'_> = self.wish_for_attributes();
+            let xdata: Dict<'_> = self.attributes_xdata();
             match value {
                 Some(value) => {
                     let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
@@ -208,13 +211,13 @@ impl Volume {
                 None => Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), xdata }),
             }
         };
-        let mut change = self.metadata_change(at, gfid, None);
-        let done: Result<Answers, Errno> = if let Some(held) = held {
+        let mut change = self.metadata_transaction(at, gfid, None);
+        let done: Result<Replies, Errno> = if let Some(held) = held {
             change.locks.clear();
-            replicate.change_under(held, caller, &change, request).await
+            replicate.transact_locked(held, caller, &change, request).await
         } else {
             replicate.refuse_split_brain(inode).await?;
-            replicate.change(caller, change, request).await
+            replicate.transact(caller, change, request).await
         };
         match done {
             Err(Errno::NODATA) if is_repeated && value.is_none() => Ok(None),
@@ -223,6 +226,6 @@ impl Volume {
     }
 }
 
-pub(super) fn is_own(name: &[u8]) -> bool {
-    OWN.iter().any(|own| name.starts_with(own.as_bytes()))
+pub(super) fn is_internal(name: &[u8]) -> bool {
+    INTERNAL_PREFIXES.iter().any(|own| name.starts_with(own.as_bytes()))
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Place;
+use super::BrickSpec;
 
 /// A peer as the responding server sees it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -19,9 +19,9 @@ pub struct PeerStatus {
 /// The kind of process in a row of `volume status`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Role {
+pub enum ProcessRole {
     /// The `glusterfsd` of this brick.
-    Brick(Place),
+    Brick(BrickSpec),
     /// The self-heal daemon.
     SelfHeal,
 }
@@ -29,7 +29,7 @@ pub enum Role {
 /// One row of `volume status`: a brick process or a self-heal daemon.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ProcessStatus {
-    pub role: Role,
+    pub role: ProcessRole,
     /// The UUID of the server that runs the process.
     pub server: Uuid,
     /// The server's name, or `localhost` for the responding server.
@@ -43,7 +43,8 @@ pub struct ProcessStatus {
     /// The brick's connected clients. Filled only for an in-depth request.
     pub clients: Vec<ClientStatus>,
     /// The number of entries in the brick's heal index. Set only for an in-depth request.
-    pub noted: Option<usize>,
+    #[serde(rename = "noted")]
+    pub pending_heals: Option<usize>,
 }
 
 /// A client connection to a brick.

@@ -2,7 +2,7 @@
 
 pub use gluster_format::volfile::boolean;
 
-use super::{Check, VolumeOption};
+use super::{ValueType, VolumeOption};
 use crate::Refusal;
 
 /// Parses a non-negative number, optionally followed by one of `units`.
@@ -93,34 +93,36 @@ impl VolumeOption {
             })
         };
         let number_format = || Refusal(format!("invalid number format \"{value}\" in option \"{name}\""));
-        match self.check {
-            Check::Any => Ok(()),
-            Check::Boolean if boolean(value).is_some() => Ok(()),
-            Check::Boolean => {
+        match self.value_type {
+            ValueType::Any => Ok(()),
+            ValueType::Boolean if boolean(value).is_some() => Ok(()),
+            ValueType::Boolean => {
                 Refusal::new(format!("option {name} {value}: '{value}' is not a valid boolean value"))
             }
-            Check::Int(least, most) => {
+            ValueType::Int(least, most) => {
                 in_range(value.trim().parse().map_err(|_| number_format())?, (least, most))
             }
-            Check::Size(least, most) => in_range(size_bytes(value).ok_or_else(number_format)?, (least, most)),
-            Check::Seconds(least, most) => {
+            ValueType::Size(least, most) => {
+                in_range(size_bytes(value).ok_or_else(number_format)?, (least, most))
+            }
+            ValueType::Seconds(least, most) => {
                 let invalid = || Refusal(format!("invalid time format \"{value}\" in \"option {name}\""));
                 in_range(seconds(value).ok_or_else(invalid)?, (least, most))
             }
-            Check::PercentOrSize if !value.ends_with('%') && size_bytes(value).is_some() => Ok(()),
-            Check::Percent | Check::PercentOrSize => match percent(value) {
+            ValueType::PercentOrSize if !value.ends_with('%') && size_bytes(value).is_some() => Ok(()),
+            ValueType::Percent | ValueType::PercentOrSize => match percent(value) {
                 Some(share) if (0.0..=100.0).contains(&share) => Ok(()),
                 Some(share) => {
                     Refusal::new(format!("'{share:.6}' in 'option {name} {value}' is out of range [0 - 100]"))
                 }
                 None => Refusal::new(format!("invalid percent format \"{value}\" in \"option {name}\"")),
             },
-            Check::Path if value.contains("../") => Refusal::new(format!("invalid path given '{value}'")),
-            Check::Path if value.starts_with('/') => Ok(()),
-            Check::Path => {
+            ValueType::Path if value.contains("../") => Refusal::new(format!("invalid path given '{value}'")),
+            ValueType::Path if value.starts_with('/') => Ok(()),
+            ValueType::Path => {
                 Refusal::new(format!("option {name} {value}: '{value}' is not an absolute path name"))
             }
-            Check::Addresses => {
+            ValueType::Addresses => {
                 match value.split(',').find(|word| !word.is_empty() && !is_address(word.trim())) {
                     None => Ok(()),
                     Some(word) => Refusal::new(format!(
@@ -128,8 +130,8 @@ impl VolumeOption {
                     )),
                 }
             }
-            Check::OneOf(words) if words.iter().any(|word| word.eq_ignore_ascii_case(value)) => Ok(()),
-            Check::OneOf(words) => Refusal::new(format!(
+            ValueType::OneOf(words) if words.iter().any(|word| word.eq_ignore_ascii_case(value)) => Ok(()),
+            ValueType::OneOf(words) => Refusal::new(format!(
                 "option {name} {value}: '{value}' is not valid (possible options are {}.)",
                 words.join(", ")
             )),
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_upstreams() {
+    fn error_messages_match_upstream() {
         assert_eq!(refused("cluster.eager-lock", "on"), None);
         assert_eq!(
             refused("cluster.eager-lock", "maybe").as_deref(),

@@ -68,17 +68,17 @@ const TRANSLATORS: &[(&str, Support)] = &[
 ];
 
 const ASSERTION: Support = Support::Unsupported(Degraded, "a mount goes on while a brick is down");
-const OF_DAEMONS: Support = NoEffect("Lockstep's daemons get this as an argument");
-const FIXED_PLACE: Support = NoEffect("glusterd always writes the value that Lockstep uses");
+const DAEMON_ARGUMENT: Support = NoEffect("Lockstep's daemons get this as an argument");
+const FIXED_VALUE: Support = NoEffect("glusterd always writes the value that Lockstep uses");
 
 /// Translator options that no volume option sets under that name: translator, name and support class. `*`
 /// matches any text, and the first match wins. An unsupported option is accepted while it is off.
 const GENERATED: &[(&str, &str, Support)] = &[
     ("cluster/distribute", "assert-no-child-down", ASSERTION),
-    ("cluster/distribute", "commit-hash", OF_DAEMONS),
+    ("cluster/distribute", "commit-hash", DAEMON_ARGUMENT),
     ("cluster/distribute", "decommissioned-bricks", Implemented),
-    ("cluster/distribute", "node-uuid", OF_DAEMONS),
-    ("cluster/distribute", "rebalance-cmd", OF_DAEMONS),
+    ("cluster/distribute", "node-uuid", DAEMON_ARGUMENT),
+    ("cluster/distribute", "rebalance-cmd", DAEMON_ARGUMENT),
     (
         "cluster/distribute",
         "rebalance-filter",
@@ -92,17 +92,17 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("cluster/replicate", "*lk-trace", class::LOGGING),
     ("cluster/replicate", "afr-dirty-xattr", Implemented),
     ("cluster/replicate", "consistent-io", ASSERTION),
-    ("cluster/replicate", "iam-nfs-daemon", OF_DAEMONS),
+    ("cluster/replicate", "iam-nfs-daemon", DAEMON_ARGUMENT),
     (
         "cluster/replicate",
         "metadata-splitbrain-forced-heal",
         Support::Unsupported(Degraded, "no split brain is healed by force"),
     ),
-    ("cluster/replicate", "node-uuid", OF_DAEMONS),
+    ("cluster/replicate", "node-uuid", DAEMON_ARGUMENT),
     ("cluster/replicate", "pre-op-compat", class::REPLICATION),
     ("cluster/replicate", "afr-pending-xattr", Implemented),
     ("cluster/replicate", "arbiter-count", Implemented),
-    ("cluster/replicate", "iam-self-heal-daemon", FIXED_PLACE),
+    ("cluster/replicate", "iam-self-heal-daemon", FIXED_VALUE),
     ("cluster/replicate", "thin-arbiter", class::THIN_ARBITER),
     ("cluster/replicate", "volume-id", Implemented),
     ("debug/io-stats", "log-level", class::LOGGING),
@@ -113,9 +113,9 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("features/bitrot-stub", "export", class::FOR_BITROT),
     ("features/changelog", "changelog-brick", class::FOR_CHANGELOG),
     ("features/changelog", "changelog-notification", class::FOR_BITROT),
-    ("features/index", "index-base", FIXED_PLACE),
-    ("features/index", "xattrop-dirty-watchlist", FIXED_PLACE),
-    ("features/index", "xattrop-pending-watchlist", FIXED_PLACE),
+    ("features/index", "index-base", FIXED_VALUE),
+    ("features/index", "xattrop-dirty-watchlist", FIXED_VALUE),
+    ("features/index", "xattrop-pending-watchlist", FIXED_VALUE),
     ("features/index", "xattrop64-watchlist", class::DISPERSE),
     ("features/marker", "quota-version", class::FOR_QUOTA),
     ("features/marker", "timestamp-file", class::FOR_CHANGELOG),
@@ -145,7 +145,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
     ("protocol/client", "remote-subvolume", Implemented),
     ("protocol/client", "username", Implemented),
     ("protocol/server", "strict-auth-accept", Implemented),
-    ("protocol/server", "auth-path", FIXED_PLACE),
+    ("protocol/server", "auth-path", FIXED_VALUE),
     ("protocol/server", "auth.addr.*.allow", Implemented),
     ("protocol/server", "auth.addr.*.reject", Implemented),
     ("protocol/server", "auth.login.*.ssl-allow", class::TLS_PARAMETER),
@@ -169,7 +169,7 @@ const GENERATED: &[(&str, &str, Support)] = &[
 ];
 
 /// Whether `text` matches `pattern`, in which one `*` stands for any text.
-pub(crate) fn fits(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         None => pattern == text,
@@ -197,8 +197,9 @@ pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'stati
 
 /// The support class of an option that only `glusterd` writes, or `None` if it is unknown.
 pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
-    let (.., support) =
-        GENERATED.iter().find(|(kinds, names, _)| fits(kinds, base(kind)) && fits(names, name))?;
+    let (.., support) = GENERATED
+        .iter()
+        .find(|(kinds, names, _)| matches_pattern(kinds, base(kind)) && matches_pattern(names, name))?;
     let is_off: bool = boolean(value) == Some(false) || name.ends_with(".ssl-allow") && value == "*";
     Some(if matches!(support, Support::Unsupported(..)) && is_off { NEUTRAL } else { *support })
 }

@@ -1,7 +1,7 @@
 //! Applies `add-brick`, `replace-brick` and `reset-brick`.
 
 use super::create::check_order;
-use super::{Brick, NewBrick, Pool, State, Volume};
+use super::{Brick, NewBrick, Pool, Volume, VolumeState};
 use crate::Refusal;
 
 impl Pool {
@@ -42,7 +42,7 @@ impl Pool {
         let Some(volume) = self.volumes.iter().find(|volume| volume.name == name) else {
             return Refusal::new(format!("volume: {name} does not exist"));
         };
-        if volume.state != State::Started {
+        if volume.state != VolumeState::Started {
             return Refusal::new(format!("volume: {name} is not started"));
         }
         if !volume.is_replicated() {
@@ -98,12 +98,12 @@ fn added_to_each_set(
     if volume.has_arbiter {
         return Refusal::new("Increasing replica count for arbiter volumes is not supported.");
     }
-    if volume.state == State::Stopped {
+    if volume.state == VolumeState::Stopped {
         return Refusal::new(
             " Volume must not be in stopped state when replica-count needs to  be increased.",
         );
     }
-    if count != volume.sets() * (wanted - have) {
+    if count != volume.subvolume_count() * (wanted - have) {
         return Refusal::new(format!(
             "Incorrect number of bricks ({count}) supplied for replica count ({wanted})."
         ));

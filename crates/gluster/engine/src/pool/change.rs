@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, State, Volume};
+use super::{NewBrick, NewVolume, Peer, Pool, Volume, VolumeState};
 use crate::Refusal;
-use crate::rebalance::{Mode, RemovalStep};
+use crate::rebalance::{RebalanceMode, RemovalStep};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -15,14 +15,9 @@ pub enum Change {
     /// Adds a server, or further names of a known one.
     AddPeer(Peer),
     /// Adds a host name or address to a peer.
-    NamePeer {
-        peer: Uuid,
-        name: String,
-    },
+    NamePeer { peer: Uuid, name: String },
     /// Removes a peer. Refused while it hosts bricks.
-    RemovePeer {
-        peer: Uuid,
-    },
+    RemovePeer { peer: Uuid },
     /// `volume create`.
     Create(Box<NewVolume>),
     /// `volume start`.
@@ -38,9 +33,7 @@ pub enum Change {
         force: bool,
     },
     /// `volume delete`.
-    Delete {
-        volume: String,
-    },
+    Delete { volume: String },
     /// `volume set`.
     Set {
         /// A volume name, or `all` for the pool-wide options.
@@ -56,16 +49,9 @@ pub enum Change {
         key: Option<String>,
     },
     /// `volume heal … enable` and `disable`.
-    SetHealing {
-        volume: String,
-        what: Healing,
-        is_on: bool,
-    },
+    SetHealing { volume: String, what: HealFeature, is_on: bool },
     /// `volume profile … start` and `stop`.
-    Profile {
-        volume: String,
-        is_on: bool,
-    },
+    Profile { volume: String, is_on: bool },
     /// `volume add-brick`.
     AddBricks {
         volume: String,
@@ -89,12 +75,10 @@ pub enum Change {
         volume: String,
         /// The id of the new task.
         id: Uuid,
-        mode: Mode,
+        mode: RebalanceMode,
     },
     /// `volume rebalance … stop`.
-    StopRebalance {
-        volume: String,
-    },
+    StopRebalance { volume: String },
     /// `volume remove-brick`.
     RemoveBricks {
         volume: String,
@@ -115,9 +99,10 @@ pub enum Change {
 /// A self-heal feature that `volume heal` can enable or disable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Healing {
+pub enum HealFeature {
     /// `cluster.self-heal-daemon`: self-heal daemons run for the volume.
-    ByItself,
+    #[serde(rename = "by-itself")]
+    Daemon,
     /// `cluster.granular-entry-heal`: bricks record which names need healing, not only which directories.
     Granular,
 }
@@ -221,26 +206,26 @@ impl Pool {
 
     fn start(&mut self, name: &str, force: bool) -> Result<(), Refusal> {
         self.change_volume(name, |volume| {
-            if volume.state == State::Started && !force {
+            if volume.state == VolumeState::Started && !force {
                 return Refusal::new(format!("Volume {name} already started"));
             }
-            volume.state = State::Started;
+            volume.state = VolumeState::Started;
             Ok(())
         })
     }
 
     fn stop(&mut self, name: &str, force: bool) -> Result<(), Refusal> {
         self.change_volume(name, |volume| {
-            if volume.state != State::Started && !force {
+            if volume.state != VolumeState::Started && !force {
                 return Refusal::new(format!("Volume {name} is not in the started state"));
             }
-            volume.state = State::Stopped;
+            volume.state = VolumeState::Stopped;
             Ok(())
         })
     }
 
     fn delete(&mut self, name: &str) -> Result<(), Refusal> {
-        if self.volume(name)?.state == State::Started {
+        if self.volume(name)?.state == VolumeState::Started {
             return Refusal::new(format!(
                 "Volume {name} has been started.Volume needs to be stopped before deletion."
             ));

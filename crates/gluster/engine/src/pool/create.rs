@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Brick, Pool, State, Volume};
+use super::{Brick, Pool, Volume, VolumeState};
 use crate::Refusal;
 
 /// The parameters of `volume create`, with host names resolved and random values drawn.
@@ -44,7 +44,7 @@ impl std::fmt::Display for NewBrick {
 }
 
 /// Whether `above` is `path` or one of its ancestors.
-fn is_above(above: &str, path: &str) -> bool {
+fn is_ancestor_or_same(above: &str, path: &str) -> bool {
     let rest = path.strip_prefix(above.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -64,7 +64,8 @@ impl Pool {
             let known = known.map(|brick| (brick.server, brick.path.as_str()));
             let before = new[..index].iter().map(|brick| (brick.server, brick.path.as_str()));
             let is_taken = known.chain(before).any(|(server, path)| {
-                server == brick.server && (is_above(path, &brick.path) || is_above(&brick.path, path))
+                server == brick.server
+                    && (is_ancestor_or_same(path, &brick.path) || is_ancestor_or_same(&brick.path, path))
             });
             if is_taken {
                 return Refusal::new(format!(
@@ -94,12 +95,12 @@ impl Pool {
             replicas: new.replicas.max(1),
             has_arbiter: new.has_arbiter,
             bricks: numbered.map(|(number, brick)| brick.numbered(&new.name, number)).collect(),
-            options: standard_options(new.replicas > 1),
+            options: default_options(new.replicas > 1),
             user: new.user.clone(),
             password: new.password.clone(),
             task: None,
             preserved: Vec::new(),
-            state: State::Created,
+            state: VolumeState::Created,
             version: 1,
         });
         Ok(())
@@ -133,7 +134,7 @@ pub(super) fn check_order(bricks: &[NewBrick], replicas: usize) -> Result<(), Re
 }
 
 /// The options that GlusterFS 10.3 sets on each new volume (`glusterd_enable_default_options`), newest first.
-pub fn standard_options(is_replicated: bool) -> Vec<(String, String)> {
+pub fn default_options(is_replicated: bool) -> Vec<(String, String)> {
     let all = [
         (is_replicated, "cluster.granular-entry-heal", "on"),
         (true, "storage.fips-mode-rchecksum", "on"),
@@ -146,12 +147,15 @@ pub fn standard_options(is_replicated: bool) -> Vec<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_above;
+    use super::is_ancestor_or_same;
 
     #[test]
-    fn folders_within_folders() {
-        assert!(is_above("/exports/a", "/exports/a") && is_above("/exports/a", "/exports/a/b"));
-        assert!(is_above("/", "/exports") && !is_above("/exports/a", "/exports/ab"));
-        assert!(!is_above("/exports/a/b", "/exports/a"));
+    fn nested_paths_are_detected() {
+        assert!(
+            is_ancestor_or_same("/exports/a", "/exports/a")
+                && is_ancestor_or_same("/exports/a", "/exports/a/b")
+        );
+        assert!(is_ancestor_or_same("/", "/exports") && !is_ancestor_or_same("/exports/a", "/exports/ab"));
+        assert!(!is_ancestor_or_same("/exports/a/b", "/exports/a"));
     }
 }

@@ -1,17 +1,17 @@
 //! Applies `volume set`, `volume reset` and the other commands that change options.
 
-use super::create::standard_options;
-use super::{Healing, Pool, State, Volume};
+use super::create::default_options;
+use super::{HealFeature, Pool, Volume, VolumeState};
 use crate::Refusal;
-use crate::graph;
-use crate::options::{self, MAX_OP_VERSION, OF_ALL, SINCE_11, TABLE, VolumeOption};
+use crate::options::{self, GLOBAL_OPTIONS, MAX_OP_VERSION, SINCE_11, TABLE, VolumeOption};
 use crate::store::OP_VERSION;
+use crate::volgen;
 
 /// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
 pub(super) const PROFILE: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
 
 /// Keys that must be changed with a dedicated command, and that command's syntax.
-const ELSEWHERE: [(&str, &str); 4] = [
+const DEDICATED_COMMANDS: [(&str, &str); 4] = [
     ("features.bitrot", "bitrot <VOLNAME> {enable|disable}"),
     ("features.scrub-freq", "bitrot <VOLNAME> scrub-frequency {hourly|daily|weekly|biweekly|monthly}"),
     ("features.scrub", "bitrot <VOLNAME> scrub {pause|resume}"),
@@ -27,7 +27,7 @@ impl Pool {
             let mut options = self.options.clone();
             for (typed, value) in new {
                 let key = options::key(typed)?;
-                check_for_all(key, value)?;
+                check_global(key, value)?;
                 replace(&mut options, key, value);
             }
             self.options = options;
@@ -37,7 +37,7 @@ impl Pool {
         self.change_volume(name, |volume| {
             for (typed, value) in new {
                 let key = options::key(typed)?;
-                check_for(volume, key, value)?;
+                check_for_volume(volume, key, value)?;
                 replace(&mut volume.options, key, value);
             }
             check_values(volume)
@@ -61,14 +61,19 @@ impl Pool {
     }
 
     /// Applies `volume heal … enable` or `disable`, without the validation of `volume set`.
-    pub(super) fn set_healing(&mut self, name: &str, what: Healing, is_on: bool) -> Result<(), Refusal> {
+    pub(super) fn set_healing(
+        &mut self,
+        name: &str,
+        feature: HealFeature,
+        is_on: bool,
+    ) -> Result<(), Refusal> {
         if !self.volume(name)?.is_replicated() {
             return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
         }
         self.change_volume(name, |volume| {
-            let key = match what {
-                Healing::ByItself => "cluster.self-heal-daemon",
-                Healing::Granular => "cluster.granular-entry-heal",
+            let key = match feature {
+                HealFeature::Daemon => "cluster.self-heal-daemon",
+                HealFeature::Granular => "cluster.granular-entry-heal",
             };
             replace(&mut volume.options, key, if is_on { "enable" } else { "disable" });
             Ok(())
@@ -87,7 +92,7 @@ impl Pool {
         });
         let key = key.transpose()?;
         if name == "all" {
-            if key.is_some_and(|key| !is_of_all(key)) && !is_unknown_but_stored {
+            if key.is_some_and(|key| !is_global(key)) && !is_unknown_but_stored {
                 return Refusal::new("Not a valid option for all volumes");
             }
             self.options.retain(|(own, _)| key.is_some_and(|key| own != key));
@@ -99,10 +104,10 @@ impl Pool {
             // Upstream restores the default options, except `performance.client-io-threads`. Granular entry
             // heal is restored only before the first start, because later there can be missing names that it
             // has no record of.
-            let is_granular = volume.is_replicated() && volume.state == State::Created;
-            for (own, value) in standard_options(is_granular).into_iter().rev() {
+            let is_granular = volume.is_replicated() && volume.state == VolumeState::Created;
+            for (own, value) in default_options(is_granular).into_iter().rev() {
                 let is_reset = key.is_none_or(|key| own == key) && own != "performance.client-io-threads";
-                if is_reset && !volume.options.iter().any(|(there, _)| *there == own) {
+                if is_reset && !volume.options.iter().any(|(present, _)| *present == own) {
                     volume.options.insert(0, (own, value));
                 }
             }
@@ -124,12 +129,12 @@ fn check(key: &str, value: &str) -> Result<(), Refusal> {
     TABLE.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))
 }
 
-fn is_of_all(key: &str) -> bool {
-    OF_ALL.iter().any(|(own, _)| *own == key)
+fn is_global(key: &str) -> bool {
+    GLOBAL_OPTIONS.iter().any(|(own, _)| *own == key)
 }
 
-fn check_for_all(key: &str, value: &str) -> Result<(), Refusal> {
-    if !is_of_all(key) {
+fn check_global(key: &str, value: &str) -> Result<(), Refusal> {
+    if !is_global(key) {
         return Refusal::new("Not a valid option for all volumes");
     }
     match key {
@@ -150,8 +155,8 @@ fn check_for_all(key: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
-fn check_for(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
-    if let Some((_, instead)) = ELSEWHERE.iter().find(|(own, _)| *own == key) {
+fn check_for_volume(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
+    if let Some((_, instead)) = DEDICATED_COMMANDS.iter().find(|(own, _)| *own == key) {
         return Refusal::new(format!(
             " 'gluster volume set <VOLNAME> {key}' is invalid command. Use 'gluster volume {instead}' instead."
         ));
@@ -165,7 +170,7 @@ fn check_for(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
              instead."
         ));
     }
-    if is_of_all(key) {
+    if is_global(key) {
         return Refusal::new("Not a valid option for single volume");
     }
     SINCE_11.iter().filter(|option| option.key == key).try_for_each(|option| option.check(value))?;
@@ -193,13 +198,15 @@ fn check_for(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
                 ));
             }
         },
-        "cluster.subvols-per-directory" if value.parse().is_ok_and(|sets: usize| sets > volume.sets()) => {
+        "cluster.subvols-per-directory"
+            if value.parse().is_ok_and(|sets: usize| sets > volume.subvolume_count()) =>
+        {
             return Refusal::new(format!(
                 "subvols-per-directory({value}) is greater than the number of subvolumes({}).",
-                volume.sets()
+                volume.subvolume_count()
             ));
         }
-        "cluster.granular-entry-heal" if volume.state != State::Created => {
+        "cluster.granular-entry-heal" if volume.state != VolumeState::Created => {
             return Refusal::new(format!(
                 " 'gluster volume set <VOLNAME> {key} {{enable, disable}}' is not supported. Use 'gluster volume heal \
                  <VOLNAME> granular-entry-heal {{enable, disable}}' instead."
@@ -218,18 +225,18 @@ fn check_values(volume: &Volume) -> Result<(), Refusal> {
         // Upstream rejects WORM on a read-only volume, and gives the reason only in its log.
         return Refusal::new("Error, Validation Failed");
     }
-    let there = graph::translators(volume);
-    let is_asked = |option: &VolumeOption| match option.name {
+    let present = volgen::translators(volume);
+    let is_validated = |option: &VolumeOption| match option.name {
         // The NFS graph is never generated.
         "!nfsperf" => false,
-        "!heal-timeout" | "!self-heal-daemon" => there.contains(option.translator),
+        "!heal-timeout" | "!self-heal-daemon" => present.contains(option.translator),
         name => {
             // A `!` option controls graph generation, so it is always validated.
-            there.contains(option.translator) || name.starts_with('!') && option.translator != "nfs/server"
+            present.contains(option.translator) || name.starts_with('!') && option.translator != "nfs/server"
         }
     };
-    let asked = TABLE.iter().filter(|option| is_asked(option));
-    asked.into_iter().try_for_each(|option| {
+    let validated = TABLE.iter().filter(|option| is_validated(option));
+    validated.into_iter().try_for_each(|option| {
         let own = volume.options.iter().find(|(key, _)| key == option.key);
         own.map_or(Ok(()), |(_, value)| option.check(value))
     })

@@ -3,26 +3,26 @@
 
 use uuid::Uuid;
 
-use super::{Brick, State, Volume};
+use super::{Brick, Volume, VolumeState};
 use crate::Refusal;
-use crate::rebalance::{Mode, RemovalStep, Task};
+use crate::rebalance::{RebalanceMode, RemovalStep, Task};
 
 impl Volume {
     /// Checks that the volume can be rebalanced, like `glusterd_rebalance_cmd_validate`.
     fn check_rebalance(&self) -> Result<(), Refusal> {
         let name = &self.name;
-        if self.sets() < 2 {
+        if self.subvolume_count() < 2 {
             return Refusal::new(format!(
                 "Volume {name} is not a distribute volume or contains only 1 brick.\nNot performing rebalance"
             ));
         }
-        if self.state != State::Started {
+        if self.state != VolumeState::Started {
             return Refusal::new(format!("Volume {name} needs to be started to perform rebalance"));
         }
         Ok(())
     }
 
-    pub(super) fn start_rebalance(&mut self, id: Uuid, mode: Mode) -> Result<(), Refusal> {
+    pub(super) fn start_rebalance(&mut self, id: Uuid, mode: RebalanceMode) -> Result<(), Refusal> {
         self.check_rebalance()?;
         if self.removal().is_some() {
             return Refusal::new(format!(
@@ -64,22 +64,22 @@ impl Volume {
             self.task.take_if(|_| step == RemovalStep::Stop);
             return Ok(());
         }
-        let fewer = self.check_counts(typed.len(), replicas)?;
-        self.check_sets(typed, fewer)?;
-        let is_meant = |brick: &&Brick| typed.contains(&brick.to_string());
-        let ids: Vec<String> = self.bricks.iter().filter(is_meant).map(|brick| brick.id.clone()).collect();
+        let reduced_replicas = self.check_counts(typed.len(), replicas)?;
+        self.check_sets(typed, reduced_replicas)?;
+        let is_selected = |brick: &&Brick| typed.contains(&brick.to_string());
+        let ids: Vec<String> = self.bricks.iter().filter(is_selected).map(|brick| brick.id.clone()).collect();
         if step == RemovalStep::Start {
-            self.check_removal_start(fewer)?;
-            self.task = Some(Task::new(self, id, Mode::Force, ids));
+            self.check_removal_start(reduced_replicas)?;
+            self.task = Some(Task::new(self, id, RebalanceMode::Force, ids));
             return Ok(());
         }
-        let active = self.bricks.iter().filter(is_meant).find(|brick| !self.is_decommissioned(brick));
+        let active = self.bricks.iter().filter(is_selected).find(|brick| !self.is_decommissioned(brick));
         if let Some(brick) = active.filter(|_| step == RemovalStep::Commit) {
             return Refusal::new(format!("Brick {brick} is not decommissioned. Use start or force option"));
         }
         self.bricks.retain(|brick| !ids.contains(&brick.id));
         self.task = None;
-        if let Some(replicas) = fewer {
+        if let Some(replicas) = reduced_replicas {
             (self.replicas, self.has_arbiter) = (replicas, false);
         }
         if !self.is_replicated() {
@@ -102,14 +102,14 @@ impl Volume {
         Ok(())
     }
 
-    fn check_removal_start(&self, fewer: Option<u32>) -> Result<(), Refusal> {
+    fn check_removal_start(&self, reduced_replicas: Option<u32>) -> Result<(), Refusal> {
         let name = &self.name;
-        if fewer.is_some() {
+        if reduced_replicas.is_some() {
             return Refusal::new(
                 "Migration of data is not needed when reducing replica count. Use the 'force' option",
             );
         }
-        if self.state != State::Started {
+        if self.state != VolumeState::Started {
             return Refusal::new(format!(
                 "Volume {name} needs to be started before remove-brick (you can use 'force' or 'commit' to override this behavior)"
             ));
@@ -135,7 +135,7 @@ impl Volume {
                 format!("given replica count ({wanted}) option is more than volume {name}'s replica count ({have})")
             }
             Some(wanted) if wanted < have => {
-                let needed = self.sets() * (have - wanted) as usize;
+                let needed = self.subvolume_count() * (have - wanted) as usize;
                 if count == needed {
                     return Ok(Some(wanted));
                 }
@@ -144,7 +144,7 @@ impl Volume {
             Some(_) if !is_whole_sets => {
                 format!("number of bricks provided ({count}) is not valid. need at least {have} (or {have}xN)")
             }
-            _ if self.is_replicated() && self.sets() == 1 => {
+            _ if self.is_replicated() && self.subvolume_count() == 1 => {
                 "Removing bricks from replicate configuration is not allowed without reducing replica count explicitly.".into()
             }
             None if !is_whole_sets => format!("Remove brick incorrect brick count of {count} for replica {have}"),
@@ -153,7 +153,7 @@ impl Volume {
     }
 
     /// Checks that the bricks are whole replica sets, or the same number from each set.
-    fn check_sets(&self, typed: &[String], fewer: Option<u32>) -> Result<(), Refusal> {
+    fn check_sets(&self, typed: &[String], reduced_replicas: Option<u32>) -> Result<(), Refusal> {
         let all: Vec<String> = self.bricks.iter().map(Brick::to_string).collect();
         if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {
             return Refusal::new(format!("Incorrect brick {unknown} for volume {}", self.name));
@@ -161,12 +161,15 @@ impl Volume {
         for set in all.chunks(self.replicas as usize) {
             let leaving = set.iter().filter(|brick| typed.contains(brick)).count() as u32;
             let keeps_arbiter = self.has_arbiter && !typed.contains(&set[set.len() - 1]);
-            return Refusal::new(match fewer {
+            return Refusal::new(match reduced_replicas {
                 None if !leaving.is_multiple_of(self.replicas) => {
                     "Bricks not from same subvol for replica".into()
                 }
-                Some(fewer) if leaving != self.replicas - fewer => {
-                    format!("Remove exactly {} brick(s) from each subvolume.", self.replicas - fewer)
+                Some(reduced_replicas) if leaving != self.replicas - reduced_replicas => {
+                    format!(
+                        "Remove exactly {} brick(s) from each subvolume.",
+                        self.replicas - reduced_replicas
+                    )
                 }
                 Some(1) if keeps_arbiter => {
                     "Removed bricks must contain arbiter when converting to plain distribute.".into()

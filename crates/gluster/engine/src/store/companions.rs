@@ -4,7 +4,7 @@
 use support::Risk::Degraded;
 use support::Support::{self, Implemented, NoEffect, Unsupported};
 
-use crate::findings::{Finding, Part};
+use crate::findings::{Component, Finding};
 use crate::options::class;
 
 /// A kind of auxiliary file in the working directory, such as a hook script.
@@ -85,6 +85,6 @@ impl Companion {
     pub fn check(&self, path: &str, text: &str) -> Option<Finding> {
         let name: &str = path.rsplit('/').next().unwrap_or(path);
         let setting = self.support.check(path).filter(|_| (self.is_in_use)(name, text))?;
-        Some(Finding { setting, part: Part::Management })
+        Some(Finding { setting, component: Component::Management })
     }
 }

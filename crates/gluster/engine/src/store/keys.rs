@@ -6,11 +6,11 @@ use gluster_format::volfile::boolean;
 use support::Risk::{Degraded, Unsafe};
 use support::Support::{self, Implemented, NoEffect, Unsupported};
 
-use crate::options::{self, NEUTRAL, class, fits};
+use crate::options::{self, NEUTRAL, class, matches_pattern};
 
 /// A kind of key-value file that glusterd reads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum File {
+pub enum FileKind {
     /// `vols/VOLUME/info`: a volume's structure and options.
     Info,
     /// `vols/VOLUME/bricks/HOST:-PATH`: one brick.
@@ -29,14 +29,14 @@ pub enum File {
 
 /// A key pattern (`*` matches any text), its support class, and the values with which an unsupported key is
 /// accepted.
-pub type Row = (&'static str, Support, &'static [&'static str]);
+pub type KeyRow = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
 const FOR_TIERING: Support = NoEffect("it applies only to tiered volumes");
 const NO_RDMA: Support = NoEffect("GlusterFS 10 has no RDMA transport either");
 const ANY_PORT: Support = Unsupported(Unsafe, "Lockstep's glusterd answers clients on any source port");
 
-const INFO: &[Row] = &[
+const INFO: &[KeyRow] = &[
     ("type", Unsupported(Unsafe, "Lockstep serves only distributed and replicated volumes"), &["0", "2"]),
     ("count", Implemented, &[]),
     ("status", Implemented, &[]),
@@ -70,7 +70,7 @@ const INFO: &[Row] = &[
     ("port", class::OBSOLETE, &[]),
 ];
 
-const BRICK: &[Row] = &[
+const BRICK: &[KeyRow] = &[
     ("uuid", Implemented, &[]),
     ("hostname", Implemented, &[]),
     ("path", Implemented, &[]),
@@ -90,7 +90,7 @@ const BRICK: &[Row] = &[
     ("vg", class::OBSOLETE, &[]),
 ];
 
-const NODE_STATE: &[Row] = &[
+const NODE_STATE: &[KeyRow] = &[
     ("rebalance_status", Implemented, &[]),
     ("status", Implemented, &[]),
     ("rebalance_op", Implemented, &[]),
@@ -108,23 +108,23 @@ const NODE_STATE: &[Row] = &[
     ("rb_*", class::OBSOLETE, &[]),
 ];
 
-const IDENTITY: &[Row] = &[
+const IDENTITY: &[KeyRow] = &[
     ("UUID", Implemented, &[]),
     ("operating-version", Implemented, &[]),
     ("snap-max-*", class::FOR_SNAPSHOTS, &[]),
 ];
 
-const OPTIONS: &[Row] = &[
+const OPTIONS: &[KeyRow] = &[
     ("global-option-version", Implemented, &[]),
     ("auto-delete", class::FOR_SNAPSHOTS, &[]),
     ("snap-*", class::FOR_SNAPSHOTS, &[]),
     ("nfs-ganesha", class::GANESHA, &["off"]),
 ];
 
-const PEER: &[Row] =
+const PEER: &[KeyRow] =
     &[("uuid", Implemented, &[]), ("state", Implemented, &[]), ("hostname*", Implemented, &[])];
 
-const DAEMON: &[Row] = &[
+const DAEMON: &[KeyRow] = &[
     ("working-directory", Implemented, &[]),
     ("run-directory", Implemented, &[]),
     ("logging-directory", Implemented, &[]),
@@ -159,7 +159,7 @@ const DAEMON: &[Row] = &[
     ("*", Unsupported(Degraded, "Lockstep does not know this option"), &[]),
 ];
 
-impl File {
+impl FileKind {
     pub const ALL: [Self; 7] =
         [Self::Info, Self::Brick, Self::NodeState, Self::Identity, Self::Options, Self::Peer, Self::Daemon];
 
@@ -177,7 +177,7 @@ impl File {
     }
 
     /// The table of the keys that this kind of file can contain.
-    pub const fn keys(self) -> &'static [Row] {
+    pub const fn keys(self) -> &'static [KeyRow] {
         match self {
             Self::Info => INFO,
             Self::Brick => BRICK,
@@ -190,8 +190,8 @@ impl File {
     }
 
     /// The first row whose pattern matches the key.
-    fn row(self, key: &str) -> Option<&'static Row> {
-        self.keys().iter().find(|(pattern, ..)| fits(pattern, key))
+    fn row(self, key: &str) -> Option<&'static KeyRow> {
+        self.keys().iter().find(|(pattern, ..)| matches_pattern(pattern, key))
     }
 
     /// Whether the key belongs to the file's own structure, and so is neither an option nor unknown.

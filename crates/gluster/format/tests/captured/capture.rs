@@ -28,9 +28,9 @@ fn uncompressed(path: &Path) -> Vec<u8> {
 
 /// The records of all captures, except replies whose call was sent before the capture began.
 pub fn records() -> Vec<Record> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures");
     let entries =
-        std::fs::read_dir(&folder).expect("tests/captures").map(|entry| entry.expect("readable").path());
+        std::fs::read_dir(&directory).expect("tests/captures").map(|entry| entry.expect("readable").path());
     let mut files: Vec<_> = entries.filter(|path| path.extension().is_some_and(|e| e == "zst")).collect();
     files.sort();
     files.iter().flat_map(|path| of_file(path)).collect()

@@ -8,8 +8,8 @@ use gluster_format::store::StoreFile;
 use gluster_format::volfile;
 
 fn files(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/volfiles");
-    let entries = std::fs::read_dir(folder).expect("tests/volfiles").map(|entry| entry.expect("readable"));
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/volfiles");
+    let entries = std::fs::read_dir(directory).expect("tests/volfiles").map(|entry| entry.expect("readable"));
     let named = entries.map(|entry| {
         (
             entry.file_name().into_string().expect("ASCII"),
@@ -20,7 +20,7 @@ fn files(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
 }
 
 #[test]
-fn volfiles_are_written_again() {
+fn volfiles_round_trip() {
     let volfiles = files(|name| name.ends_with(".vol"));
     assert_eq!(volfiles.len(), 4);
     for (name, text) in volfiles {
@@ -31,7 +31,7 @@ fn volfiles_are_written_again() {
 }
 
 #[test]
-fn store_files_are_written_again() {
+fn store_files_round_trip() {
     let stores = files(|name| !name.ends_with(".vol"));
     assert!(stores.len() >= 5);
     for (name, text) in stores {
@@ -40,7 +40,7 @@ fn store_files_are_written_again() {
 }
 
 #[test]
-fn broken_volfiles_say_where() {
+fn volfile_errors_give_the_location() {
     for (text, found) in [
         ("volume a\n type b\n", "the end of the file"),
         ("volume a\n type b\n color red\nend-volume", "`color` on line 3"),

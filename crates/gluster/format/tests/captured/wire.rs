@@ -19,7 +19,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use crate::capture::{Record, records};
 
 /// Decodes and re-encodes a `T`. Returns the new encoding and the length of the payload that followed it.
-fn again<'a, T: Xdr<'a>>(bytes: &'a [u8]) -> Result<(Vec<u8>, usize), String> {
+fn round_trip<'a, T: Xdr<'a>>(bytes: &'a [u8]) -> Result<(Vec<u8>, usize), String> {
     let mut from = Reader::new(bytes);
     let value = T::read(&mut from).map_err(|e| e.to_string())?;
     let mut to = Vec::new();
@@ -37,22 +37,22 @@ fn fop(procedure: Fop, is_reply: bool, bytes: &[u8]) -> Result<(Vec<u8>, usize),
         return Ok((to, from.rest().len()));
     }
     match procedure {
-        Fop::Read => again::<ReadReply<'_>>(bytes),
-        Fop::Stat | Fop::FStat => again::<Reply<'_, Attributes>>(bytes),
-        Fop::MkNod | Fop::MkDir | Fop::SymLink | Fop::Link => again::<Reply<'_, Linked>>(bytes),
-        Fop::Create => again::<Reply<'_, Created>>(bytes),
-        Fop::Rename => again::<Reply<'_, Renamed>>(bytes),
-        Fop::ReadLink => again::<Reply<'_, Target<'_>>>(bytes),
-        Fop::Open | Fop::OpenDir => again::<Reply<'_, OpenedFd>>(bytes),
-        Fop::StatFs => again::<Reply<'_, StatFs>>(bytes),
-        Fop::Lk => again::<Reply<'_, LockRange<'_>>>(bytes),
+        Fop::Read => round_trip::<ReadReply<'_>>(bytes),
+        Fop::Stat | Fop::FStat => round_trip::<Reply<'_, Attributes>>(bytes),
+        Fop::MkNod | Fop::MkDir | Fop::SymLink | Fop::Link => round_trip::<Reply<'_, Linked>>(bytes),
+        Fop::Create => round_trip::<Reply<'_, Created>>(bytes),
+        Fop::Rename => round_trip::<Reply<'_, Renamed>>(bytes),
+        Fop::ReadLink => round_trip::<Reply<'_, Target<'_>>>(bytes),
+        Fop::Open | Fop::OpenDir => round_trip::<Reply<'_, OpenedFd>>(bytes),
+        Fop::StatFs => round_trip::<Reply<'_, StatFs>>(bytes),
+        Fop::Lk => round_trip::<Reply<'_, LockRange<'_>>>(bytes),
         Fop::GetXattr | Fop::FGetXattr | Fop::XattrOp | Fop::FXattrOp => {
-            again::<Reply<'_, Values<'_>>>(bytes)
+            round_trip::<Reply<'_, Values<'_>>>(bytes)
         }
-        Fop::RChecksum => again::<Reply<'_, Checksum<'_>>>(bytes),
-        Fop::Seek => again::<Reply<'_, SeekOffset>>(bytes),
-        Fop::ReadDir => again::<Reply<'_, Listing<Entry<'_>>>>(bytes),
-        Fop::ReadDirP => again::<Reply<'_, Listing<EntryPlus<'_>>>>(bytes),
+        Fop::RChecksum => round_trip::<Reply<'_, Checksum<'_>>>(bytes),
+        Fop::Seek => round_trip::<Reply<'_, SeekOffset>>(bytes),
+        Fop::ReadDir => round_trip::<Reply<'_, Listing<Entry<'_>>>>(bytes),
+        Fop::ReadDirP => round_trip::<Reply<'_, Listing<EntryPlus<'_>>>>(bytes),
         Fop::Lookup
         | Fop::Unlink
         | Fop::RmDir
@@ -64,8 +64,8 @@ fn fop(procedure: Fop, is_reply: bool, bytes: &[u8]) -> Result<(Vec<u8>, usize),
         | Fop::FSetAttr
         | Fop::Fallocate
         | Fop::Discard
-        | Fop::ZeroFill => again::<Reply<'_, PrePost>>(bytes),
-        _ => again::<Reply<'_, ()>>(bytes),
+        | Fop::ZeroFill => round_trip::<Reply<'_, PrePost>>(bytes),
+        _ => round_trip::<Reply<'_, ()>>(bytes),
     }
 }
 
@@ -74,30 +74,30 @@ fn rewritten(record: &Record) -> Option<Result<(Vec<u8>, usize), String>> {
     let (program, version, procedure) = record.procedure;
     Some(match ((program, version), procedure, record.is_reply) {
         (program::FOP, _, is_reply) => fop(Fop::of(procedure)?, is_reply, bytes),
-        (program::DUMP, 1, false) => again::<DumpRequest>(bytes),
-        (program::DUMP, 1, true) => again::<DumpReply<'_>>(bytes),
-        (program::DUMP, 2, true) => again::<Done<'_>>(bytes),
-        (program::HANDSHAKE, 1, false) => again::<SetVolume<'_>>(bytes),
-        (program::HANDSHAKE, 1, true) => again::<SetVolumeReply<'_>>(bytes),
-        (program::HANDSHAKE, 2, false) => again::<GetSpec<'_>>(bytes),
-        (program::HANDSHAKE, 2, true) => again::<GetSpecReply<'_>>(bytes),
-        (program::PORTMAP, 1, false) => again::<PortByBrick<'_>>(bytes),
-        (program::PORTMAP, 1, true) => again::<PortByBrickReply>(bytes),
-        (program::PORTMAP, 4, false) => again::<SignIn<'_>>(bytes),
-        (program::PORTMAP, 4, true) => again::<SignedReply>(bytes),
+        (program::DUMP, 1, false) => round_trip::<DumpRequest>(bytes),
+        (program::DUMP, 1, true) => round_trip::<DumpReply<'_>>(bytes),
+        (program::DUMP, 2, true) => round_trip::<Done<'_>>(bytes),
+        (program::HANDSHAKE, 1, false) => round_trip::<SetVolume<'_>>(bytes),
+        (program::HANDSHAKE, 1, true) => round_trip::<SetVolumeReply<'_>>(bytes),
+        (program::HANDSHAKE, 2, false) => round_trip::<GetSpec<'_>>(bytes),
+        (program::HANDSHAKE, 2, true) => round_trip::<GetSpecReply<'_>>(bytes),
+        (program::PORTMAP, 1, false) => round_trip::<PortByBrick<'_>>(bytes),
+        (program::PORTMAP, 1, true) => round_trip::<PortByBrickReply>(bytes),
+        (program::PORTMAP, 4, false) => round_trip::<SignIn<'_>>(bytes),
+        (program::PORTMAP, 4, true) => round_trip::<SignedReply>(bytes),
         (program::CLI, 3, _) => return None,
-        (program::CLI, _, false) => again::<CliRequest<'_>>(bytes),
-        (program::CLI, _, true) => again::<CliReply<'_>>(bytes),
-        (program::MANAGEMENT_HANDSHAKE, 1, false) => again::<Versions<'_>>(bytes),
-        (program::MANAGEMENT_HANDSHAKE, 1, true) => again::<VersionsReply<'_>>(bytes),
-        (program::FRIEND, 1, false) => again::<Probe<'_>>(bytes),
-        (program::FRIEND, 1, true) => again::<ProbeReply<'_>>(bytes),
+        (program::CLI, _, false) => round_trip::<CliRequest<'_>>(bytes),
+        (program::CLI, _, true) => round_trip::<CliReply<'_>>(bytes),
+        (program::MANAGEMENT_HANDSHAKE, 1, false) => round_trip::<Versions<'_>>(bytes),
+        (program::MANAGEMENT_HANDSHAKE, 1, true) => round_trip::<VersionsReply<'_>>(bytes),
+        (program::FRIEND, 1, false) => round_trip::<Probe<'_>>(bytes),
+        (program::FRIEND, 1, true) => round_trip::<ProbeReply<'_>>(bytes),
         _ => return None,
     })
 }
 
 #[test]
-fn every_record_is_read_and_written_again() {
+fn every_record_round_trips() {
     let mut counts: BTreeMap<_, u32> = BTreeMap::new();
     for record in records() {
         let Some(outcome) = rewritten(&record) else { continue };
@@ -117,7 +117,7 @@ fn every_record_is_read_and_written_again() {
 }
 
 #[test]
-fn headers_of_calls_are_written_again() {
+fn call_headers_round_trip() {
     for record in records().iter().filter(|record| !record.is_reply) {
         let message = Message::read(&mut Reader::new(&record.bytes)).expect("read before");
         let Message::Call(call) = message else { panic!("{} is a call", record.place) };
@@ -128,7 +128,7 @@ fn headers_of_calls_are_written_again() {
 }
 
 #[test]
-fn serialized_dictionaries_are_written_again() {
+fn serialized_dictionaries_round_trip() {
     let setvolumes =
         records().into_iter().filter(|r| (r.procedure.0, r.procedure.2) == (program::HANDSHAKE.0, 1));
     let mut seen = 0;

@@ -4,7 +4,7 @@ use futures_executor::block_on;
 use gluster_client::{Errno, HealEntry, HealStatus, Volume};
 use uuid::Uuid;
 
-use super::{Brick, Failure, say, strerror};
+use super::{Brick, Failure, print_line, strerror};
 
 const XML_START: &str =
     "<?xml version=\"1.0\" encoding=\"UTF-8\" standalone=\"yes\"?>\n<cliOutput>\n  <healInfo>";
@@ -49,7 +49,7 @@ impl Listing {
     /// values for [`Self::totals`].
     fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
         let mut counts = vec![0_u64; self.totals().len()];
-        let outcome = block_on(volume.heal_info(brick.place, |entry| {
+        let outcome = block_on(volume.heal_info(brick.position, |entry| {
             for (count, (_, _, status)) in counts.iter_mut().zip(self.totals()) {
                 *count += u64::from(status.is_none_or(|status| status == entry.status));
             }
@@ -68,7 +68,7 @@ impl Listing {
 
 pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
     for brick in bricks {
-        say(format!("Brick {}", brick.name));
+        print_line(format!("Brick {}", brick.name));
         let (status, values) = listing.scan(volume, brick, |entry| {
             let remark = match entry.status {
                 _ if listing == Listing::SplitBrain => "",
@@ -76,13 +76,13 @@ pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
                 HealStatus::SplitBrain => " - Is in split-brain",
                 HealStatus::PossiblyHealing => " - Possibly undergoing heal",
             };
-            say([&entry.path, remark.as_bytes()].concat());
+            print_line([&entry.path, remark.as_bytes()].concat());
         });
-        say(format!("Status: {status}"));
+        print_line(format!("Status: {status}"));
         for ((label, ..), value) in listing.totals().iter().zip(values) {
-            say(format!("{label}: {value}"));
+            print_line(format!("{label}: {value}"));
         }
-        say("");
+        print_line("");
     }
 }
 
@@ -102,16 +102,16 @@ pub fn xml_failure(errno: Errno, message: &str) -> String {
 }
 
 pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
-    say(format!("{XML_START}\n    <bricks>"));
-    let element = |name: &str, text: &str| say(format!("        <{name}>{}</{name}>", escaped(text)));
+    print_line(format!("{XML_START}\n    <bricks>"));
+    let element = |name: &str, text: &str| print_line(format!("        <{name}>{}</{name}>", escaped(text)));
     for brick in bricks {
         let server =
-            block_on(volume.server_of(brick.place)).map_or_else(|| "-".to_owned(), |id| id.to_string());
-        say(format!("      <brick hostUuid=\"{server}\">"));
+            block_on(volume.server_of(brick.position)).map_or_else(|| "-".to_owned(), |id| id.to_string());
+        print_line(format!("      <brick hostUuid=\"{server}\">"));
         element("name", &brick.name);
         let (status, values) = listing.scan(volume, brick, |entry| {
             let path = escaped(&String::from_utf8_lossy(&entry.path));
-            say(format!("        <file gfid=\"{}\">{path}</file>", Uuid::from_bytes(entry.gfid)));
+            print_line(format!("        <file gfid=\"{}\">{path}</file>", Uuid::from_bytes(entry.gfid)));
         });
         if listing == Listing::Summary && values[0] == UNKNOWN {
             // This odd text is what GlusterFS 10.3 prints for a brick that is down, so parsers expect it.
@@ -120,9 +120,9 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
             element("status", &status);
             listing.totals().iter().zip(values).for_each(|((_, name, _), value)| element(name, &value));
         }
-        say("      </brick>");
+        print_line("      </brick>");
     }
-    say(format!("    </bricks>\n{}", xml_end(0, 0, "<opErrstr/>")));
+    print_line(format!("    </bricks>\n{}", xml_end(0, 0, "<opErrstr/>")));
 }
 
 /// Fails unless all bricks are up and no heal is pending. Only then may granular entry heal be enabled,
@@ -130,7 +130,7 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
 pub fn check_healed(volume: &Volume, bricks: &[Brick]) -> Result<(), Failure> {
     let outcome = bricks.iter().try_for_each(|brick| {
         let mut outcome = Ok(());
-        block_on(volume.heal_info(brick.place, |_| outcome = Err(Errno::AGAIN))).and(outcome)
+        block_on(volume.heal_info(brick.position, |_| outcome = Err(Errno::AGAIN))).and(outcome)
     });
     outcome.map_err(|errno| {
         let again = "Please execute the command again after";

@@ -5,10 +5,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use futures_executor::block_on;
-use gluster_client::{Errno, FileName, HealStatus, Resolution, Unresolved, Volume};
+use gluster_client::{Errno, FileName, HealStatus, Resolution, ResolveError, Volume};
 use uuid::Uuid;
 
-use super::{Brick, Failure, say, strerror};
+use super::{Brick, Failure, print_line, strerror};
 
 fn lookup_failed(shown: &str, errno: Errno) -> Failure {
     // Upstream exits with EINVAL whatever was wrong with a path.
@@ -36,15 +36,15 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
         })?;
         match block_on(volume.resolve_name(parent, name.as_bytes(), by)) {
             Ok(()) => {
-                say(format!("GFID split-brain resolved for file {shown}"));
+                print_line(format!("GFID split-brain resolved for file {shown}"));
                 return Ok(());
             }
-            Err(Unresolved::NotSplit) => {}
-            Err(Unresolved::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
+            Err(ResolveError::NotSplit) => {}
+            Err(ResolveError::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
             Err(why) => {
-                say(lookup_failed(&shown, Errno::IO).1);
+                print_line(lookup_failed(&shown, Errno::IO).1);
                 // Upstream exits with 0 here, and its tests rely on this being the last line.
-                say(format!("{why} for file {shown}"));
+                print_line(format!("{why} for file {shown}"));
                 return Ok(());
             }
         }
@@ -59,24 +59,24 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
             return Err(Failure::plain("'bigger-file' not a valid option for directories.".into()));
         }
         Resolution::SourceBrick(_) if is_directory => {
-            say(format!(
+            print_line(format!(
                 "'source-brick' option used on a directory ({shown}). Performing conservative merge."
             ));
         }
         _ => {}
     }
     block_on(volume.resolve_split_brain(file, by)).map_err(|why| match why {
-        Unresolved::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
+        ResolveError::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
         why => Failure::plain(format!("Healing {shown} failed: {why}.")),
     })?;
-    say(format!("Healed {shown}."));
+    print_line(format!("Healed {shown}."));
     Ok(())
 }
 
 /// Resolves every split brain in a brick's indices in favour of that brick.
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
-    block_on(volume.heal_info(brick.place, |entry| {
+    block_on(volume.heal_info(brick.position, |entry| {
         split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;
@@ -85,9 +85,9 @@ pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
         let shown = format!("gfid:{}", Uuid::from_bytes(gfid));
         match inode(volume, FileName::Gfid(gfid), &shown, Resolution::SourceBrick(&brick.child)) {
             Ok(()) => healed += 1,
-            Err(Failure(_, message)) => say(message),
+            Err(Failure(_, message)) => print_line(message),
         }
     }
-    say(format!("Status: Connected\nNumber of healed entries: {healed}\n"));
+    print_line(format!("Status: Connected\nNumber of healed entries: {healed}\n"));
     Ok(())
 }

@@ -14,8 +14,8 @@ use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Handler, Outcome, refusal};
-use crate::nodes::number;
+use super::{Handler, Outcome, to_fuse_errno};
+use crate::nodes::inode_number;
 
 fn attr(ino: u64, found: &Iatt) -> Attr {
     Attr {
@@ -40,24 +40,25 @@ fn attr(ino: u64, found: &Iatt) -> Attr {
 
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
-        EntryOut { nodeid: self.nodes.introduce(inode), attr: self.attr(found), ..EntryOut::default() }
+        EntryOut { nodeid: self.nodes.register(inode), attr: self.attr(found), ..EntryOut::default() }
     }
 
     pub(super) fn attr(&self, found: &Iatt) -> Attr {
         /// The two mode bits that mark a file under migration, which applications must not see
         /// (`DHT_STRIP_PHASE1_FLAGS`).
-        const MOVES: u32 = 0o3000;
+        const PHASE_ONE_BITS: u32 = 0o3000;
         let is_file = found.mode & 0o170_000 == 0o100_000;
-        let is_moved = self.is_distributed.load(Relaxed) && is_file && found.mode & MOVES == MOVES;
+        let is_moved =
+            self.is_distributed.load(Relaxed) && is_file && found.mode & PHASE_ONE_BITS == PHASE_ONE_BITS;
         Attr {
-            mode: if is_moved { found.mode & !MOVES } else { found.mode },
+            mode: if is_moved { found.mode & !PHASE_ONE_BITS } else { found.mode },
             ..attr(self.ino(&found.gfid), found)
         }
     }
 
     /// The inode number that applications see, folded to 32 bits with `enable-ino32` (`GF_FUSE_SQUASH_INO`).
     pub(super) fn ino(&self, gfid: &Gfid) -> u64 {
-        let whole: u64 = number(gfid);
+        let whole: u64 = inode_number(gfid);
         // readdir(3) skips an entry whose number is 0.
         if self.options.has_32_bit_inodes {
             ((whole ^ whole >> 32) & u64::from(u32::MAX)).max(1)
@@ -75,15 +76,15 @@ impl Handler {
         caller: &Caller<'_>,
         volume: &Volume,
         inode: &Arc<Inode>,
-        asked: &SetattrIn,
+        args: &SetattrIn,
     ) -> Outcome {
-        let is = |bit: u32| asked.valid & bit != 0;
+        let is = |bit: u32| args.valid & bit != 0;
         let mut found = None;
         if is(FATTR_SIZE) {
-            let file = if is(FATTR_FH) { self.files.get(asked.fh).ok() } else { None };
+            let file = if is(FATTR_FH) { self.files.get(args.fh).ok() } else { None };
             found = Some(match file {
-                Some(file) => file.volume.truncate_open(caller, &file.what, asked.size).await,
-                None => volume.truncate(caller, inode, asked.size).await,
+                Some(file) => file.volume.truncate_open(caller, &file.handle, args.size).await,
+                None => volume.truncate(caller, inode, args.size).await,
             });
         }
         let now = || {
@@ -94,15 +95,15 @@ impl Handler {
             if is(current) { Some(now()) } else { is(given).then_some((s as i64, nsec)) }
         };
         let changes = SetAttributes {
-            mode: is(FATTR_MODE).then_some(asked.mode & 0o7777),
-            uid: is(FATTR_UID).then_some(asked.uid),
-            gid: is(FATTR_GID).then_some(asked.gid),
-            atime: time(FATTR_ATIME, FATTR_ATIME_NOW, asked.atime, asked.atimensec),
-            mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, asked.mtime, asked.mtimensec),
+            mode: is(FATTR_MODE).then_some(args.mode & 0o7777),
+            uid: is(FATTR_UID).then_some(args.uid),
+            gid: is(FATTR_GID).then_some(args.gid),
+            atime: time(FATTR_ATIME, FATTR_ATIME_NOW, args.atime, args.atimensec),
+            mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, args.mtime, args.mtimensec),
         };
-        let found = match found.transpose().map_err(refusal)? {
+        let found = match found.transpose().map_err(to_fuse_errno)? {
             Some(found) if changes == SetAttributes::default() => found,
-            _ => volume.set_attributes(caller, inode, &changes).await.map_err(refusal)?,
+            _ => volume.set_attributes(caller, inode, &changes).await.map_err(to_fuse_errno)?,
         };
         // An empty SETATTR precedes an unprivileged write to a set-ID file.
         let is_empty = changes == SetAttributes::default() && !is(FATTR_SIZE);
@@ -126,14 +127,14 @@ impl Handler {
             return Ok(found);
         }
         let changes = SetAttributes { mode: Some(mode & !bits), ..SetAttributes::default() };
-        Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(refusal)
+        Box::pin(volume.set_attributes(&Caller::default(), inode, &changes)).await.map_err(to_fuse_errno)
     }
 
-    pub(super) async fn room(&self, caller: &Caller<'_>, volume: &Volume, inode: Arc<Inode>) -> Outcome {
+    pub(super) async fn statfs(&self, caller: &Caller<'_>, volume: &Volume, inode: Arc<Inode>) -> Outcome {
         // The mount's root may be a subdirectory with a quota.
         let directory: Arc<Inode> =
             if inode.is_directory() { inode } else { self.inode(volume, ROOT_ID).await? };
-        let found = volume.room(caller, &directory).await.map_err(refusal)?;
+        let found = volume.statfs(caller, &directory).await.map_err(to_fuse_errno)?;
         Ok(Answer::Statfs(StatfsOut {
             blocks: found.blocks,
             bfree: found.bfree,

@@ -11,9 +11,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::locks::owner;
-use super::{Handler, Open, Outcome, done, refusal};
-use crate::kernel::Promise;
-use crate::nodes::held;
+use super::{Handler, Open, Outcome, done, to_fuse_errno};
+use crate::kernel_cache::PendingReply;
+use crate::nodes::locked;
 
 /// Flags of fallocate(2) and lseek(2), from linux/falloc.h and unistd.h.
 const FALLOC_KEEP_SIZE: u32 = 1;
@@ -28,11 +28,11 @@ impl Handler {
         volume: &Arc<Volume>,
         request: Unique,
         node: u64,
-        what: Arc<Handle>,
+        handle: Arc<Handle>,
     ) -> OpenOut {
         // Bypass the page cache: the data of a file in split-brain depends on `replica.split-brain-choice`.
-        let open_flags = if what.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
-        let fh = self.files.add(request, node, what.flags, Open { volume: Arc::clone(volume), what });
+        let open_flags = if handle.inode.is_in_split_brain() { FOPEN_DIRECT_IO } else { 0 };
+        let fh = self.files.add(request, node, handle.flags, Open { volume: Arc::clone(volume), handle });
         OpenOut { fh, open_flags, ..OpenOut::default() }
     }
 
@@ -53,91 +53,98 @@ impl Handler {
     /// Closes a file, and releases the locks that belong to it (flock(2), OFD locks).
     pub(super) async fn release(&self, node: u64, fh: u64) {
         let file = self.files.remove(fh);
-        held(&self.locks).set(node, fh, &[]);
+        locked(&self.locks).set(node, fh, &[]);
         if let Some(file) = file {
-            file.volume.unlock_all(&file.what).await;
-            file.volume.release(&file.what).await;
+            file.volume.unlock_all(&file.handle).await;
+            file.volume.release(&file.handle).await;
         }
     }
 
-    pub(super) async fn read(&self, call: Call, read: &ReadIn, promise: &Promise) {
+    pub(super) async fn read(&self, call: Call, read: &ReadIn, pending: &PendingReply) {
         let caller = self.caller(&call.request());
         let done = match self.file(read.fh).await {
-            Ok(file) => file.volume.read(&caller, &file.what, read.offset, read.size).await.map_err(refusal),
+            Ok(file) => {
+                file.volume.read(&caller, &file.handle, read.offset, read.size).await.map_err(to_fuse_errno)
+            }
             Err(errno) => Err(errno),
         };
-        self.note_read(promise, call.request().node, read);
+        self.note_read(pending, call.request().node, read);
         match done {
             // A hold began during the read and dropped the kernel's pages. Do not fill them again.
-            _ if self.is_held() => call.answer(Err(Errno::IO)),
+            _ if self.is_on_hold() => call.answer(Err(Errno::IO)),
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
             Err(errno) => call.answer(Err(errno)),
         }
     }
 
     /// Executes a request that addresses a file handle. Returns `None` for any other request.
-    pub(super) async fn answer_open(
+    pub(super) async fn dispatch_file_request(
         &self,
         caller: &Caller<'_>,
         request: &Request<'_>,
     ) -> Result<Option<Answer>, Errno> {
         let answer = match request.operation {
-            Operation::Releasedir(asked) => {
-                self.release_directory(asked.fh).await;
+            Operation::Releasedir(args) => {
+                self.release_directory(args.fh).await;
                 Ok(Answer::Done)
             }
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                let found =
-                    file.volume.write(caller, &file.what, write.offset, bytes).await.map_err(refusal)?;
+                let found = file
+                    .volume
+                    .write(caller, &file.handle, write.offset, bytes)
+                    .await
+                    .map_err(to_fuse_errno)?;
                 if write.write_flags & WRITE_KILL_SUIDGID != 0 {
                     let mode = found.mode;
-                    if self.drop_privileges(&file.volume, &file.what.inode, found).await?.mode != mode {
+                    if self.drop_privileges(&file.volume, &file.handle.inode, found).await?.mode != mode {
                         // After a direct write the kernel would still execute the file as set-ID, from its
                         // cached mode.
-                        self.kernel.forget_attributes(request.node);
+                        self.kernel.invalidate_attributes(request.node);
                     }
                 }
                 Ok(Answer::Written(write.size))
             }
-            Operation::Flush(asked) => {
-                let file = self.file(asked.fh).await?;
-                let owner = Caller { lock_owner: owner(asked.lock_owner), ..caller.clone() };
-                let flushed = file.volume.flush(&owner, &file.what).await;
-                self.record_locks(request.node, asked.fh);
+            Operation::Flush(args) => {
+                let file = self.file(args.fh).await?;
+                let owner = Caller { lock_owner: owner(args.lock_owner), ..caller.clone() };
+                let flushed = file.volume.flush(&owner, &file.handle).await;
+                self.record_locks(request.node, args.fh);
                 done(flushed)
             }
-            Operation::Fsync(asked) => {
-                let file = self.file(asked.fh).await?;
-                done(file.volume.sync(caller, &file.what, asked.fsync_flags & 1 != 0).await)
+            Operation::Fsync(args) => {
+                let file = self.file(args.fh).await?;
+                done(file.volume.fsync(caller, &file.handle, args.fsync_flags & 1 != 0).await)
             }
-            Operation::Release(asked) => {
-                self.release(request.node, asked.fh).await;
+            Operation::Release(args) => {
+                self.release(request.node, args.fh).await;
                 Ok(Answer::Done)
             }
-            Operation::Fallocate(asked) => self.allocate(caller, asked).await,
-            Operation::Lseek(asked) if matches!(asked.whence, SEEK_DATA | SEEK_HOLE) => {
-                let file = self.file(asked.fh).await?;
-                let found = file.volume.seek(caller, &file.what, asked.offset, asked.whence == SEEK_HOLE);
-                Ok(Answer::Offset(found.await.map_err(refusal)?))
+            Operation::Fallocate(args) => self.allocate(caller, args).await,
+            Operation::Lseek(args) if matches!(args.whence, SEEK_DATA | SEEK_HOLE) => {
+                let file = self.file(args.fh).await?;
+                let found = file.volume.seek(caller, &file.handle, args.offset, args.whence == SEEK_HOLE);
+                Ok(Answer::Offset(found.await.map_err(to_fuse_errno)?))
             }
-            Operation::Getlk(asked) => self.lock(caller, request.node, asked, LockCommand::Get).await,
-            Operation::Setlk(asked) => self.lock(caller, request.node, asked, LockCommand::Set).await,
+            Operation::Getlk(args) => self.lock(caller, request.node, args, LockCommand::Get).await,
+            Operation::Setlk(args) => self.lock(caller, request.node, args, LockCommand::Set).await,
             _ => return Ok(None),
         };
         answer.map(Some)
     }
 
-    async fn allocate(&self, caller: &Caller<'_>, asked: &FallocateIn) -> Outcome {
-        let what = match asked.mode {
-            0 => Allocation::Room { keeps_size: false },
-            FALLOC_KEEP_SIZE => Allocation::Room { keeps_size: true },
-            mode if mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE => Allocation::Hole,
-            FALLOC_ZERO_RANGE => Allocation::Zeroes { keeps_size: false },
-            mode if mode == FALLOC_KEEP_SIZE | FALLOC_ZERO_RANGE => Allocation::Zeroes { keeps_size: true },
+    async fn allocate(&self, caller: &Caller<'_>, args: &FallocateIn) -> Outcome {
+        let what = match args.mode {
+            0 => Allocation::Allocate { keeps_size: false },
+            FALLOC_KEEP_SIZE => Allocation::Allocate { keeps_size: true },
+            mode if mode == FALLOC_KEEP_SIZE | FALLOC_PUNCH_HOLE => Allocation::PunchHole,
+            FALLOC_ZERO_RANGE => Allocation::ZeroRange { keeps_size: false },
+            mode if mode == FALLOC_KEEP_SIZE | FALLOC_ZERO_RANGE => {
+                Allocation::ZeroRange { keeps_size: true }
+            }
             _ => return Err(Errno::OPNOTSUPP),
         };
-        let file = self.file(asked.fh).await?;
-        done(file.volume.allocate(caller, &file.what, what, (asked.offset, asked.length)).await)
+        let file = self.file(args.fh).await?;
+        done(file.volume.allocate(caller, &file.handle, what, (args.offset, args.length)).await)
     }
 }

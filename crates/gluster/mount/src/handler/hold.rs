@@ -12,7 +12,7 @@ use fuse::{Operation, Request};
 
 use super::Handler;
 use crate::health;
-use crate::nodes::held;
+use crate::nodes::locked;
 use crate::volfile::Findings;
 
 /// The unsupported settings of the current volfile, and whether they have put the mount on hold.
@@ -26,24 +26,24 @@ impl Handler {
     /// Records the current volfile's unsupported settings, which may start or end a hold.
     pub fn set_findings(&self, findings: Findings) {
         let holds: bool = findings.objection().is_some();
-        *held(&self.hold.findings) = findings;
+        *locked(&self.hold.findings) = findings;
         if self.hold.is_held.swap(holds, AcqRel) != holds {
-            self.kernel.forget_inodes();
+            self.kernel.invalidate_all_inodes();
         }
     }
 
     pub fn findings(&self) -> Findings {
-        held(&self.hold.findings).clone()
+        locked(&self.hold.findings).clone()
     }
 
-    pub(super) fn is_held(&self) -> bool {
+    pub(super) fn is_on_hold(&self) -> bool {
         self.hold.is_held.load(Acquire)
     }
 
     /// Whether a request must fail because of a hold. Requests that close, unlock, report health or unmount
     /// are still served.
-    pub(super) fn is_barred(&self, request: &Request<'_>) -> bool {
-        self.is_held()
+    pub(super) fn is_refused_by_hold(&self, request: &Request<'_>) -> bool {
+        self.is_on_hold()
             && match request.operation {
                 Operation::Forget(_)
                 | Operation::BatchForget(_)
@@ -53,7 +53,7 @@ impl Handler {
                 | Operation::Release(_)
                 | Operation::Releasedir(_)
                 | Operation::Statfs => false,
-                Operation::Setlk(asked) | Operation::Setlkw(asked) => asked.lk.kind != libc::F_UNLCK as u32,
+                Operation::Setlk(args) | Operation::Setlkw(args) => args.lk.kind != libc::F_UNLCK as u32,
                 Operation::Getxattr(_, name) if name == health::XATTR => false,
                 // umount(8) stats the root, and `--upgrade` opens it.
                 Operation::Getattr(_) | Operation::Opendir(_) => request.node != ROOT_ID,

@@ -6,33 +6,33 @@ use std::sync::Arc;
 
 use fuse::abi::{EntryOut, ReadIn};
 use fuse::{Answer, Directory, Entry, Errno};
-use gluster_client::{Inode, Listing, Named, Volume};
+use gluster_client::{DirEntry, DirStream, Inode, Volume};
 use gluster_format::rpc::Caller;
 
-use super::{Handler, Open, Outcome, refusal};
-use crate::kernel::Promise;
-use crate::nodes::held;
+use super::{Handler, Open, Outcome, to_fuse_errno};
+use crate::kernel_cache::PendingReply;
+use crate::nodes::locked;
 
 /// The entries at the first two offsets of every directory.
 const DOTS: [&str; 2] = [".", ".."];
 
 /// The extra context of a READDIRPLUS: the pending reply, and the directory's node ID and inode.
-type Plus<'a> = (&'a Promise, u64, &'a Inode);
+type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
 impl Handler {
     /// The open directory `fh`. One inherited from a predecessor is reopened first.
-    async fn directory(&self, volume: &Arc<Volume>, fh: u64) -> Result<Arc<Open<Listing>>, Errno> {
+    async fn directory(&self, volume: &Arc<Volume>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
         if let Some((node, _)) = self.directories.inherited(fh) {
-            let what = volume.list(self.inode(volume, node).await?).map_err(refusal)?;
-            self.directories.replace(fh, Open { volume: Arc::clone(volume), what });
+            let handle = volume.open_dir(self.inode(volume, node).await?).map_err(to_fuse_errno)?;
+            self.directories.replace(fh, Open { volume: Arc::clone(volume), handle });
         }
         self.directories.get(fh)
     }
 
     pub(super) async fn release_directory(&self, fh: u64) {
-        held(&self.positions).close(fh);
+        locked(&self.positions).close(fh);
         if let Some(listing) = self.directories.remove(fh) {
-            listing.volume.end_list(&listing.what).await;
+            listing.volume.close_dir(&listing.handle).await;
         }
     }
 
@@ -54,12 +54,12 @@ impl Handler {
             push(&Entry { ino, next_offset, kind, name: OsStr::new(name) }, &EntryOut::default())
         });
         let start = read.offset.saturating_sub(DOTS.len() as u64);
-        let resumed = held(&self.positions).seek(read.fh, start);
+        let resumed = locked(&self.positions).seek(read.fh, start);
         let mut index = start - resumed.base;
         while has_room {
             let mut next = None;
-            let take = |_, named: &Named| next.replace(named.clone()).is_some();
-            listing.volume.read_list(caller, &listing.what, index, take).await.map_err(refusal)?;
+            let take = |_, named: &DirEntry| next.replace(named.clone()).is_some();
+            listing.volume.read_dir(caller, &listing.handle, index, take).await.map_err(to_fuse_errno)?;
             let Some(named) = next else { break };
             let position = resumed.base + index;
             index += 1;
@@ -77,7 +77,7 @@ impl Handler {
                 &known,
             );
             if has_room {
-                held(&self.positions).deliver(read.fh, position, &named.name);
+                locked(&self.positions).deliver(read.fh, position, &named.name);
             } else {
                 self.nodes.forget(known.nodeid, 1);
             }
@@ -90,20 +90,20 @@ impl Handler {
         &self,
         caller: &Caller<'_>,
         volume: &Volume,
-        (promise, node, directory): Plus<'_>,
-        named: &Named,
+        (pending, node, directory): Plus<'_>,
+        named: &DirEntry,
     ) -> Option<EntryOut> {
         let mut entry = if named.is_leased {
             // The listing may be as old as the directory handle, so look the name up in the current lease
             // cache.
             let (inode, found) = volume.lookup(caller, directory, &named.name).await.ok()?;
             self.entry(inode, &found)
-        } else if self.links.has_leases() {
+        } else if self.connections.has_leases() {
             return None;
         } else {
-            self.entry(volume.listed(named)?, &named.attributes)
+            self.entry(volume.inode_of_entry(named)?, &named.attributes)
         };
-        self.set_timeouts(promise, node, OsStr::from_bytes(&named.name), &mut entry);
+        self.set_timeouts(pending, node, OsStr::from_bytes(&named.name), &mut entry);
         Some(entry)
     }
 }

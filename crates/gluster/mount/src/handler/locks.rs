@@ -13,8 +13,8 @@ use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::{Handler, Outcome, refusal};
-use crate::nodes::held;
+use super::{Handler, Outcome, to_fuse_errno};
+use crate::nodes::locked;
 
 /// The number of unmatched INTERRUPTs to remember, in case their request is about to block.
 const EARLY_INTERRUPTS_MAX: usize = 4096;
@@ -105,11 +105,11 @@ impl LockRecords {
 impl Handler {
     /// Updates the records after a request on `fh`, which may also have changed locks taken through the node's other handles.
     pub(super) fn record_locks(&self, node: u64, fh: u64) {
-        let mut records = held(&self.locks);
+        let mut records = locked(&self.locks);
         let others: FxHashSet<_> = records.of_node(node).map(|record| record[1]).collect();
         for fh in std::iter::once(fh).chain(others.into_iter().filter(|other| *other != fh)) {
             if let Ok(file) = self.files.get(fh) {
-                records.set(node, fh, &file.what.locks());
+                records.set(node, fh, &file.handle.locks());
             }
         }
     }
@@ -119,14 +119,14 @@ impl Handler {
         &self,
         caller: &Caller<'_>,
         node: u64,
-        asked: &LkIn,
+        args: &LkIn,
         command: LockCommand,
     ) -> Outcome {
-        let (file, range) = (self.file(asked.fh).await?, range(asked));
+        let (file, range) = (self.file(args.fh).await?, range(args));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
-        let found = file.volume.lock(&caller, &file.what, command, &range).await.map_err(refusal);
+        let found = file.volume.lock(&caller, &file.handle, command, &range).await.map_err(to_fuse_errno);
         if command != LockCommand::Get {
-            self.record_locks(node, asked.fh);
+            self.record_locks(node, args.fh);
             return found.map(|_| Answer::Done);
         }
         let found = found?;
@@ -145,47 +145,47 @@ impl Handler {
     pub(super) async fn lock_or_wait(
         &self,
         request: &Request<'_>,
-        asked: &LkIn,
+        args: &LkIn,
         serving: RwLockReadGuard<'_, ()>,
     ) -> Outcome {
         let caller = self.caller(request);
-        match self.lock(&caller, request.node, asked, LockCommand::Set).await {
+        match self.lock(&caller, request.node, args, LockCommand::Set).await {
             Err(Errno::AGAIN) => drop(serving),
             outcome => return outcome,
         }
-        self.wait_for_lock(caller, request.node, request.unique, asked).await
+        self.wait_for_lock(caller, request.node, request.unique, args).await
     }
 
-    async fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, asked: &LkIn) -> Outcome {
-        let (file, range) = (self.file(asked.fh).await?, range(asked));
+    async fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, args: &LkIn) -> Outcome {
+        let (file, range) = (self.file(args.fh).await?, range(args));
         let caller = Caller { lock_owner: range.owner.clone(), ..caller };
-        if asked.lk_flags & LK_FLOCK != 0 && !file.what.locks().is_empty() {
+        if args.lk_flags & LK_FLOCK != 0 && !file.handle.locks().is_empty() {
             // flock(2) drops a shared lock before it waits for an exclusive one; otherwise two upgrades deadlock.
-            let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..asked.lk }, ..*asked };
+            let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..args.lk }, ..*args };
             self.lock(&caller, node, &unlock, LockCommand::Set).await?;
         }
-        let interrupt = held(&self.waiters).add(unique);
-        let outcome = file.volume.wait_for_lock(&caller, &file.what, &range, interrupt).await;
-        held(&self.waiters).waiting.remove(&unique.number());
-        outcome.map_err(refusal)?;
-        if !Arc::ptr_eq(&file, &self.file(asked.fh).await?) {
+        let interrupt = locked(&self.waiters).add(unique);
+        let outcome = file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await;
+        locked(&self.waiters).waiting.remove(&unique.number());
+        outcome.map_err(to_fuse_errno)?;
+        if !Arc::ptr_eq(&file, &self.file(args.fh).await?) {
             // The graph was switched during the wait, and the new handle has no record of the lock.
-            return self.lock(&caller, node, asked, LockCommand::Set).await;
+            return self.lock(&caller, node, args, LockCommand::Set).await;
         }
-        self.record_locks(node, asked.fh);
+        self.record_locks(node, args.fh);
         Ok(Answer::Done)
     }
 }
 
-fn range(asked: &LkIn) -> LockRange<'static> {
-    let kind = match asked.lk.kind as i32 {
+fn range(args: &LkIn) -> LockRange<'static> {
+    let kind = match args.lk.kind as i32 {
         libc::F_RDLCK => LockKind::Read,
         libc::F_WRLCK => LockKind::Write,
         _ => LockKind::Unlock,
     } as u32;
     // A flock(2) lock belongs to the open file, not to a process.
-    let owner = owner(if asked.lk_flags & LK_FLOCK != 0 { asked.fh | 1 << 63 } else { asked.owner });
-    let FileLock { start, end, pid, .. } = asked.lk;
+    let owner = owner(if args.lk_flags & LK_FLOCK != 0 { args.fh | 1 << 63 } else { args.owner });
+    let FileLock { start, end, pid, .. } = args.lk;
     let length = if end >= i64::MAX as u64 { 0 } else { end - start + 1 };
     LockRange { kind, whence: 0, start, length, pid, owner }
 }

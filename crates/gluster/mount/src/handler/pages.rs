@@ -9,48 +9,53 @@ use fuse::abi::{CreateOut, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, GETATTR_FH, READ_L
 use fuse::{Answer, Operation, Request};
 
 use super::{Handler, Outcome};
-use crate::kernel::Promise;
-use crate::nodes::held;
+use crate::kernel_cache::PendingReply;
+use crate::nodes::locked;
 
 impl Handler {
     /// Whether a request's results for `node` are covered by leases; `None` if not all bricks grant leases.
-    fn is_leased(&self, promise: &Promise, node: u64) -> Option<bool> {
-        self.kernel.lease_left(&self.links, promise, node).map(|left| !left.is_zero())
+    fn is_leased(&self, pending: &PendingReply, node: u64) -> Option<bool> {
+        self.kernel.lease_left(&self.connections, pending, node).map(|left| !left.is_zero())
     }
 
     /// Remembers a node whose pages are being filled without a lease. Call it before replying to a READ.
-    pub(super) fn note_read(&self, promise: &Promise, node: u64, read: &ReadIn) {
+    pub(super) fn note_read(&self, pending: &PendingReply, node: u64, read: &ReadIn) {
         let fills_pages = read.read_flags & READ_LOCKOWNER == 0;
-        if fills_pages && self.is_leased(promise, node) == Some(false) {
-            held(&self.unleased_pages).entry(node).or_default();
+        if fills_pages && self.is_leased(pending, node) == Some(false) {
+            locked(&self.unleased_pages).entry(node).or_default();
         }
     }
 
     /// How long the kernel may cache a node's attributes. Zero while the node has unleased pages, so that the
     /// kernel asks before each read.
-    pub(super) fn attribute_timeout(&self, promise: &Promise, node: u64) -> Duration {
-        if held(&self.unleased_pages).contains_key(&node) {
+    pub(super) fn attribute_timeout(&self, pending: &PendingReply, node: u64) -> Duration {
+        if locked(&self.unleased_pages).contains_key(&node) {
             return Duration::ZERO;
         }
-        self.kernel.timeout(&self.links, promise, node, None).unwrap_or(self.options.attributes)
+        self.kernel.timeout(&self.connections, pending, node, None).unwrap_or(self.options.attribute_timeout)
     }
 
     /// Sets the page-cache flags of an open reply, and drops unleased pages at the GETATTR that precedes a
     /// read.
-    pub(super) async fn check_pages(&self, promise: &Promise, request: &Request<'_>, outcome: &mut Outcome) {
+    pub(super) async fn check_pages(
+        &self,
+        pending: &PendingReply,
+        request: &Request<'_>,
+        outcome: &mut Outcome,
+    ) {
         match (outcome, request.operation) {
-            (Ok(Answer::Opened(open)), Operation::Open(asked)) => {
-                open.open_flags |= self.cache_mode(promise, request.node, asked.flags as i32);
+            (Ok(Answer::Opened(open)), Operation::Open(args)) => {
+                open.open_flags |= self.cache_mode(pending, request.node, args.flags as i32);
             }
-            (Ok(Answer::Created(CreateOut { entry, open })), Operation::Create(asked, _)) => {
-                open.open_flags |= self.cache_mode(promise, entry.nodeid, asked.flags as i32);
+            (Ok(Answer::Created(CreateOut { entry, open })), Operation::Create(args, _)) => {
+                open.open_flags |= self.cache_mode(pending, entry.nodeid, args.flags as i32);
             }
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
-            (Ok(Answer::Attr(out)), Operation::Getattr(asked)) if asked.getattr_flags & GETATTR_FH != 0 => {
+            (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
                 let (node, size) = (request.node, out.attr.size);
-                let before = match self.is_leased(promise, node) {
-                    Some(false) => held(&self.unleased_pages).insert(node, Some(size)),
-                    _ => held(&self.unleased_pages).remove(&node),
+                let before = match self.is_leased(pending, node) {
+                    Some(false) => locked(&self.unleased_pages).insert(node, Some(size)),
+                    _ => locked(&self.unleased_pages).remove(&node),
                 };
                 // On a new size the kernel drops the pages itself, and a notification would make it ignore this answer.
                 if before.is_some_and(|before| before.is_none_or(|before| before == size)) {
@@ -61,14 +66,14 @@ impl Handler {
         }
     }
 
-    fn cache_mode(&self, promise: &Promise, node: u64, flags: i32) -> u32 {
+    fn cache_mode(&self, pending: &PendingReply, node: u64, flags: i32) -> u32 {
         // A cached write becomes visible before the bricks have ordered it, and a cached append at the wrong
         // offset.
         let is_write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
-        let is_shared = !self.is_leased(promise, node).unwrap_or(!self.options.attributes.is_zero());
+        let is_shared = !self.is_leased(pending, node).unwrap_or(!self.options.attribute_timeout.is_zero());
         let is_unsafe = is_shared || flags & libc::O_APPEND != 0;
-        let bypasses = self.options.past_cache || is_write_only || is_unsafe && self.can_map_uncached;
-        let keeps = !is_shared && !held(&self.unleased_pages).contains_key(&node);
+        let bypasses = self.options.direct_io || is_write_only || is_unsafe && self.can_map_uncached;
+        let keeps = !is_shared && !locked(&self.unleased_pages).contains_key(&node);
         (if bypasses { FOPEN_DIRECT_IO } else { 0 }) | if keeps { FOPEN_KEEP_CACHE } else { 0 }
     }
 
@@ -76,7 +81,7 @@ impl Handler {
     pub(super) fn forget(&self, node: u64, times: u64) {
         self.nodes.forget(node, times);
         if self.nodes.gfid(node).is_none() {
-            held(&self.unleased_pages).remove(&node);
+            locked(&self.unleased_pages).remove(&node);
         }
     }
 }

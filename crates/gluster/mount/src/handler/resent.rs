@@ -15,16 +15,16 @@ use gluster_client::{Inode, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Handler, Outcome, refusal};
+use super::{Handler, Outcome, to_fuse_errno};
 use crate::identity::is_created_by;
-use crate::kernel::Promise;
+use crate::kernel_cache::PendingReply;
 
 impl Handler {
-    pub(super) async fn answer_resent(&self, request: &Request<'_>, promise: &Promise) -> Outcome {
+    pub(super) async fn answer_resent(&self, request: &Request<'_>, pending: &PendingReply) -> Outcome {
         if let Some(answer) = self.earlier_answer(request).await? {
             return Ok(answer);
         }
-        match (self.answer(request, promise).await, request.operation) {
+        match (self.dispatch(request, pending).await, request.operation) {
             (Err(Errno::NODATA), Operation::Removexattr(_)) => Ok(Answer::Done),
             // A brick may have been working on the predecessor's call until now.
             (Err(errno @ (Errno::EXIST | Errno::NOENT)), _) => {
@@ -39,8 +39,12 @@ impl Handler {
         match request.operation {
             Operation::Write(write, bytes) => {
                 let file = self.file(write.fh).await?;
-                let is_done = file.what.flags & libc::O_APPEND as u32 != 0
-                    && file.volume.finish_append(&file.what, write.offset, bytes).await.map_err(refusal)?;
+                let is_done = file.handle.flags & libc::O_APPEND as u32 != 0
+                    && file
+                        .volume
+                        .finish_append(&file.handle, write.offset, bytes)
+                        .await
+                        .map_err(to_fuse_errno)?;
                 Ok(is_done.then_some(Answer::Written(write.size)))
             }
             Operation::Open(_) | Operation::Create(..) => {
@@ -57,7 +61,7 @@ impl Handler {
         volume: &Arc<Volume>,
         request: &Request<'_>,
     ) -> Result<Option<Answer>, Errno> {
-        let named = async |name| self.named(volume, request.node, name).await;
+        let named = async |name| self.lookup_optional(volume, request.node, name).await;
         let created = async |name| {
             named(name)
                 .await
@@ -69,9 +73,9 @@ impl Handler {
             Operation::Mkdir(_, name) | Operation::Mknod(_, name) | Operation::Symlink { name, .. } => {
                 created(name).await?.map(entry)
             }
-            Operation::Create(asked, name) => {
+            Operation::Create(args, name) => {
                 let Some((inode, found)) = created(name).await? else { return Ok(None) };
-                let handle = volume.reclaim(inode, asked.flags, &[]).await.map_err(refusal)?;
+                let handle = volume.reclaim(inode, args.flags, &[]).await.map_err(to_fuse_errno)?;
                 Some(self.created(volume, request, handle, &found))
             }
             Operation::Link { old_node, name } => named(name)
@@ -86,7 +90,7 @@ impl Handler {
                     (self.inode(volume, request.node).await?, self.inode(volume, new_dir).await?);
                 let finished =
                     volume.finish_rename((&from, name.as_bytes()), (&to, new_name.as_bytes()), is_known);
-                finished.await.map_err(refusal)?.then_some(Answer::Done)
+                finished.await.map_err(to_fuse_errno)?.then_some(Answer::Done)
             }
             Operation::Setxattr { name, value, flags, .. } if flags == libc::XATTR_CREATE as u32 => {
                 let inode = self.inode(volume, request.node).await?;
@@ -99,7 +103,7 @@ impl Handler {
 
     /// Looks up a name, and returns `None` if it does not exist. This also heals a name that only some
     /// replicas or subvolumes have.
-    async fn named(
+    async fn lookup_optional(
         &self,
         volume: &Volume,
         parent: u64,
@@ -108,7 +112,7 @@ impl Handler {
         let parent = self.inode(volume, parent).await?;
         match volume.lookup(&Caller::default(), &parent, name.as_bytes()).await {
             Err(gluster_client::Errno::NOENT) => Ok(None),
-            found => found.map(Some).map_err(refusal),
+            found => found.map(Some).map_err(to_fuse_errno),
         }
     }
 }

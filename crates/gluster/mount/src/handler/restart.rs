@@ -6,8 +6,8 @@ use std::time::Duration;
 use fuse::{Answer, Call, Errno};
 use gluster_client::Handle;
 
-use super::{Handler, Open, refusal};
-use crate::nodes::held;
+use super::{Handler, Open, to_fuse_errno};
+use crate::nodes::locked;
 
 /// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
 pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
@@ -29,9 +29,9 @@ impl Handler {
         let _one_at_a_time = self.reclaiming.lock().await;
         if let Some((node, flags)) = self.files.inherited(fh) {
             let volume = &*self.volume().await;
-            let (inode, locks) = (self.inode(volume, node).await?, held(&self.locks).of(node, fh));
-            let what = volume.reclaim(inode, flags, &locks).await.map_err(refusal)?;
-            self.files.replace(fh, Open { volume: Arc::clone(volume), what });
+            let (inode, locks) = (self.inode(volume, node).await?, locked(&self.locks).of(node, fh));
+            let handle = volume.reclaim(inode, flags, &locks).await.map_err(to_fuse_errno)?;
+            self.files.replace(fh, Open { volume: Arc::clone(volume), handle });
         }
         self.files.get(fh)
     }
@@ -39,7 +39,7 @@ impl Handler {
     /// Invalidates the kernel's caches and reopens the predecessor's files. Runs before any request is
     /// served.
     pub async fn take_over(&self) {
-        self.kernel.forget_inodes();
+        self.kernel.invalidate_all_inodes();
         for fh in self.files.handles() {
             if let Err(why) = self.file(fh).await {
                 tracing::warn!(%why, "cannot reopen a file of the previous daemon; its next use retries");
@@ -50,9 +50,9 @@ impl Handler {
     /// Unlocks and closes all files. An unmount discards queued RELEASEs, and bricks would keep those files'
     /// locks for a grace period.
     pub async fn close_all(&self) {
-        for (_, file) in self.files.each() {
-            file.volume.unlock_all(&file.what).await;
-            file.volume.release(&file.what).await;
+        for (_, file) in self.files.entries() {
+            file.volume.unlock_all(&file.handle).await;
+            file.volume.release(&file.handle).await;
         }
     }
 
@@ -75,11 +75,11 @@ impl Handler {
             front::holder::restart()
         });
         let _drained = self.serving.write().await;
-        for (_, file) in self.files.each() {
+        for (_, file) in self.files.entries() {
             // A delayed post-op would leave the file marked for healing.
-            file.volume.end_writing(&file.what).await;
+            file.volume.release_eager_lock(&file.handle).await;
         }
-        self.links.settle().await;
+        self.connections.flush_deferred().await;
         front::holder::restart()
     }
 }

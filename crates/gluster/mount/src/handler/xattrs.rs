@@ -6,15 +6,15 @@ use fuse::{Answer, Errno, Operation};
 use gluster_client::{Inode, Volume};
 use gluster_format::rpc::Caller;
 
-use super::{Handler, Outcome, done, refusal};
-use crate::nodes::held;
+use super::{Handler, Outcome, done, to_fuse_errno};
+use crate::nodes::locked;
 
 /// A virtual xattr that reports the number of FUSE requests, of calls on the current brick connections, and
 /// of blocked lock requests.
 const COUNTS: &str = "lockstep.counts";
 
 /// The prefix of the xattrs that hold POSIX ACLs.
-const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
+const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 
 const CAPABILITY: &[u8] = b"security.capability";
 const LABEL: &[u8] = b"security.selinux";
@@ -26,7 +26,7 @@ impl Handler {
         match name {
             CAPABILITY => !self.options.has_capabilities,
             LABEL => !self.options.has_labels,
-            _ => !self.options.has_acl && name.starts_with(ACCESS_LISTS),
+            _ => !self.options.has_acl && name.starts_with(ACL_PREFIX),
         }
     }
 
@@ -49,30 +49,30 @@ impl Handler {
                 Err(Errno::OPNOTSUPP)
             }
             Operation::Removexattr(name)
-                if !self.options.has_acl && name.as_bytes().starts_with(ACCESS_LISTS) =>
+                if !self.options.has_acl && name.as_bytes().starts_with(ACL_PREFIX) =>
             {
                 Err(Errno::OPNOTSUPP)
             }
-            Operation::Getxattr(asked, name) if name == crate::health::XATTR => {
-                sized(crate::health::of(volume, &self.findings()).into_bytes(), asked.size)
+            Operation::Getxattr(args, name) if name == crate::health::XATTR => {
+                sized(crate::health::of(volume, &self.findings()).into_bytes(), args.size)
             }
-            Operation::Getxattr(asked, name) if name == COUNTS => {
-                let (requests, calls) = (self.traffic.requests(), self.links.calls());
-                let waiters = held(&self.waiters).count();
+            Operation::Getxattr(args, name) if name == COUNTS => {
+                let (requests, calls) = (self.traffic.requests(), self.connections.calls());
+                let waiters = locked(&self.waiters).count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),
-                    asked.size,
+                    args.size,
                 )
             }
-            Operation::Getxattr(asked, name) => {
-                let found = volume.xattrs(caller, inode, name.as_bytes()).await.map_err(refusal)?;
+            Operation::Getxattr(args, name) => {
+                let found = volume.xattrs(caller, inode, name.as_bytes()).await.map_err(to_fuse_errno)?;
                 let value = found.into_iter().find(|(key, _)| key == name.as_bytes()).ok_or(Errno::NODATA)?.1;
-                sized(value, asked.size)
+                sized(value, args.size)
             }
-            Operation::Listxattr(asked) => {
-                let found = volume.xattrs(caller, inode, b"").await.map_err(refusal)?;
+            Operation::Listxattr(args) => {
+                let found = volume.xattrs(caller, inode, b"").await.map_err(to_fuse_errno)?;
                 let names = found.into_iter().map(|(name, _)| name).filter(|name| !self.hides(name));
-                sized(names.flat_map(|name| name.into_iter().chain([0])).collect(), asked.size)
+                sized(names.flat_map(|name| name.into_iter().chain([0])).collect(), args.size)
             }
             Operation::Setxattr { name, value, flags, .. } => {
                 done(volume.set_xattr(caller, inode, name.as_bytes(), Some(value), flags).await)

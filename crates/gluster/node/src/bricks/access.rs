@@ -26,14 +26,14 @@ pub struct Access {
 
 impl Access {
     /// Whether the client may use the brick. A client that sends credentials is judged by those alone.
-    pub fn admits(&self, peer: Option<SocketAddr>, asked: &Dict<'_>) -> bool {
-        if let (Some(user), Some(password)) = (asked.text("username"), asked.text("password")) {
+    pub fn admits(&self, peer: Option<SocketAddr>, handshake: &Dict<'_>) -> bool {
+        if let (Some(user), Some(password)) = (handshake.text("username"), handshake.text("password")) {
             let knows = |(name, secret): &(String, String)| {
-                name.as_bytes() == user && is_same(secret.as_bytes(), password)
+                name.as_bytes() == user && constant_time_eq(secret.as_bytes(), password)
             };
             return self.logins.iter().any(knows);
         }
-        self.admits_from(peer, subdirectory(asked))
+        self.admits_from(peer, subdirectory(handshake))
     }
 
     /// Whether a client without credentials may mount `directory` from this address.
@@ -53,8 +53,8 @@ impl Access {
 }
 
 /// The directory that a SETVOLUME asks to mount, `/` by default.
-pub fn subdirectory<'a>(asked: &'a Dict<'_>) -> &'a [u8] {
-    asked.text(SUBDIRECTORY_KEY).unwrap_or(b"/")
+pub fn subdirectory<'a>(handshake: &'a Dict<'_>) -> &'a [u8] {
+    handshake.text(SUBDIRECTORY_KEY).unwrap_or(b"/")
 }
 
 /// The patterns of one rule that apply to `directory`. A rule for a directory does not cover its
@@ -105,7 +105,7 @@ impl Squash {
 }
 
 /// Compares in a time that does not depend on where the contents differ.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
@@ -202,17 +202,21 @@ mod tests {
     }
 
     #[test]
-    fn root_counts_as_nobody_but_for_the_pool_itself() {
+    fn root_is_squashed_except_for_trusted_internal_clients() {
         let squash = Squash { root: true, user: (65_534, 65_534), ..Squash::default() };
-        let who = |uid, pid, is_trusted| {
+        let squashed = |uid, pid, is_trusted| {
             let caller = Caller { uid, pid, groups: vec![0, 7], ..Caller::default() };
             squash.apply(&caller, is_trusted).map(|caller| (caller.uid, caller.groups))
         };
-        assert_eq!(who(0, 100, false), Some((65_534, vec![65_534, 7])));
-        assert_eq!(who(0, 100, true), Some((65_534, vec![65_534, 7])));
-        assert_eq!(who(1000, 100, false), Some((1000, vec![65_534, 7])));
-        assert_eq!(who(0, -6, true), None);
-        assert_eq!(who(0, -6, false), Some((65_534, vec![65_534, 7])), "an untrusted client can claim any pid");
+        assert_eq!(squashed(0, 100, false), Some((65_534, vec![65_534, 7])));
+        assert_eq!(squashed(0, 100, true), Some((65_534, vec![65_534, 7])));
+        assert_eq!(squashed(1000, 100, false), Some((1000, vec![65_534, 7])));
+        assert_eq!(squashed(0, -6, true), None);
+        assert_eq!(
+            squashed(0, -6, false),
+            Some((65_534, vec![65_534, 7])),
+            "an untrusted client can claim any pid"
+        );
         assert_eq!(Squash::default().apply(&Caller::default(), false), None);
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gluster_brick::{Brick, Client};
 
-use super::Bricks;
+use super::BrickService;
 
 /// Long enough for a restarted mount daemon that first waits 10 s for a dead server.
 const GRACE: Duration = Duration::from_secs(15);
@@ -16,19 +16,19 @@ const GRACE: Duration = Duration::from_secs(15);
 const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
 
-impl Bricks {
+impl BrickService {
     /// Preserves a disconnected client's reclaimable state for the grace period. Call this before
     /// `Brick::release_client`.
     pub(super) fn begin_grace(&self, brick: &Arc<Brick>, client: &Client) {
         if PERIODS.load(Relaxed) >= PERIODS_MAX {
             return;
         }
-        let Some(keeper) = brick.keep_for_reclaim(client).map(Arc::new) else { return };
+        let Some(placeholder) = brick.keep_for_reclaim(client).map(Arc::new) else { return };
         let (brick, server) = (Arc::downgrade(brick), self.server.get().cloned());
         PERIODS.fetch_add(1, Relaxed);
         let end = move || {
             if let Some((brick, server)) = brick.upgrade().zip(server.as_ref().and_then(Weak::upgrade)) {
-                server.service.take_turns(brick.forget(&keeper));
+                server.service.send_unblocked(brick.release_client(&placeholder));
             }
             PERIODS.fetch_sub(1, Relaxed);
         };

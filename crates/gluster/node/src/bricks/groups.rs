@@ -19,12 +19,12 @@ type Entry = (Instant, Vec<u32>);
 
 /// Caches each user's supplementary groups for `server.gid-timeout`.
 #[derive(Debug)]
-pub struct Groups {
+pub struct GroupCache {
     timeout: Duration,
     cache: Mutex<HashMap<(u32, u32), Entry>>,
 }
 
-impl Groups {
+impl GroupCache {
     pub fn new(timeout: Duration) -> Self {
         Self { timeout, cache: Mutex::default() }
     }

@@ -19,78 +19,79 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::{Bricks, Served};
-use gluster_rpc::{Listener, Server, caller};
+use super::{BrickService, Export};
+use gluster_rpc::{Listener, Server, client};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The memory budget for thousands of idle connections.
 const MEMORY_KIB: u64 = 150 << 10;
 
 /// A temporary brick, served on a loopback port until dropped.
-struct Ground {
-    server: Arc<Server<Bricks>>,
+struct TestBrick {
+    server: Arc<Server<BrickService>>,
     address: SocketAddr,
     name: String,
-    folder: TempDir,
+    directory: TempDir,
 }
 
-impl Drop for Ground {
+impl Drop for TestBrick {
     fn drop(&mut self) {
-        self.server.end();
+        self.server.shutdown();
     }
 }
 
-impl Ground {
+impl TestBrick {
     /// Returns `None` unless run as root, which `trusted.*` xattrs require.
     fn new(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             eprintln!("skip {test}: not root");
             return None;
         }
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let root = folder.path().join("brick");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let root = directory.path().join("brick");
         let name = root.display().to_string();
         let id = Uuid::new_v4();
         std::fs::create_dir_all(root.join(".glusterfs/indices")).expect("the brick directory");
         let mark = gluster_format::brick::VOLUME_ID;
-        rustix::fs::setxattr(&root, mark, id.as_bytes(), rustix::fs::XattrFlags::empty()).expect("the volume id is set");
+        rustix::fs::setxattr(&root, mark, id.as_bytes(), rustix::fs::XattrFlags::empty())
+            .expect("the volume id is set");
         let text = format!(
             "volume v-posix\n type storage/posix\n option directory {name}\n option volume-id {id}\nend-volume\n\
              volume v-server\n type protocol/server\n subvolumes {name}\nend-volume\n"
         );
-        let (served, options, policy) = Served::of(&text, "here").expect("a volfile");
+        let (served, options, policy) = Export::from_volfile(&text, "here").expect("a volfile");
         let bricks =
-            Bricks::new(vec![(served, Brick::open(options, policy).expect("a brick"))], "test".into());
+            BrickService::new(vec![(served, Brick::open(options, policy).expect("a brick"))], "test".into());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("the listener is bound");
         let server = Arc::new(Server::new(bricks, vec![Listener::Tcp(listener)]).expect("a server"));
-        server.service.answers_through(&server);
+        server.service.set_server(&server);
         let works = Arc::clone(&server);
         std::thread::spawn(move || works.run(4));
-        Some(Self { server, address, name, folder })
+        Some(Self { server, address, name, directory })
     }
 
     fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).expect("the brick accepts connections");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream
     }
 
     /// Connects and completes SETVOLUME.
     fn client(&self) -> TcpStream {
         let mut stream = self.connect();
-        let wishes = [("remote-subvolume", self.name.as_str()), ("process-uuid", "test-client")];
-        let wishes = Dict::from_iter(wishes.map(|(key, value)| (key.as_bytes(), Value::text(value))));
+        let handshake = [("remote-subvolume", self.name.as_str()), ("process-uuid", "test-client")];
+        let handshake = Dict::from_iter(handshake.map(|(key, value)| (key.as_bytes(), Value::text(value))));
         let (number, version) = program::HANDSHAKE;
-        let request = bytes(&SetVolume { dict: wishes.serialize().into() });
-        let answer = caller::call(&mut stream, 1, (number, version, 1), &request).expect("an answer");
+        let request = bytes(&SetVolume { dict: handshake.serialize().into() });
+        let answer = client::call(&mut stream, 1, (number, version, 1), &request).expect("an answer");
         assert_eq!(SetVolumeReply::read(&mut Reader::new(&answer)).expect("a reply").result, 0);
         stream
     }
 
     /// Asserts that a well-behaved client is still served.
-    fn serves(&self, stream: &mut TcpStream) {
+    fn assert_serves(&self, stream: &mut TcpStream) {
         let request = Lookup { gfid: ROOT, ..Lookup::default() };
         assert_eq!(ask(stream, Fop::Lookup, &request), Ok(()));
     }
@@ -105,7 +106,7 @@ fn bytes<'a>(value: &impl Xdr<'a>) -> Vec<u8> {
 /// Sends a request and returns the errno of its reply.
 fn ask<'a>(stream: &mut TcpStream, fop: Fop, request: &impl Xdr<'a>) -> Result<(), Errno> {
     let (number, version) = program::FOP;
-    let answer = caller::call(stream, 2, (number, version, fop as u32), &bytes(request)).expect("an answer");
+    let answer = client::call(stream, 2, (number, version, fop as u32), &bytes(request)).expect("an answer");
     let mut from = Reader::new(&answer);
     // Every reply starts with `op_ret` and `op_errno`.
     let (result, errno) = (i32::read(&mut from).expect("a result"), i32::read(&mut from).expect("an error"));
@@ -113,39 +114,39 @@ fn ask<'a>(stream: &mut TcpStream, fop: Fop, request: &impl Xdr<'a>) -> Result<(
 }
 
 /// Whether the server has closed the connection.
-fn is_ended(mut stream: TcpStream) -> bool {
+fn is_closed(mut stream: TcpStream) -> bool {
     matches!(stream.read(&mut [0; 1]), Ok(0) | Err(_))
 }
 
 #[test]
-fn what_is_no_call_ends_its_own_connection() {
-    let Some(ground) = Ground::new("a_malformed_record_closes_only_its_connection") else { return };
-    let mut good = ground.client();
+fn a_malformed_record_closes_only_its_connection() {
+    let Some(test_brick) = TestBrick::new("a_malformed_record_closes_only_its_connection") else { return };
+    let mut good = test_brick.client();
     let long = [0xff; 64];
     let call_of_nothing = [[0x80, 0, 0, 4].as_slice(), &[0; 4]].concat();
-    for said in [&long[..], &call_of_nothing, b"GET / HTTP/1.0\r\n\r\n"] {
-        let mut stream = ground.connect();
-        stream.write_all(said).expect("the brick accepts the bytes");
-        assert!(is_ended(stream), "{said:?}");
-        ground.serves(&mut good);
+    for record in [&long[..], &call_of_nothing, b"GET / HTTP/1.0\r\n\r\n"] {
+        let mut stream = test_brick.connect();
+        stream.write_all(record).expect("the brick accepts the bytes");
+        assert!(is_closed(stream), "{record:?}");
+        test_brick.assert_serves(&mut good);
     }
     // A file operation before SETVOLUME.
-    let mut early = ground.connect();
+    let mut early = test_brick.connect();
     let (number, version) = program::FOP;
-    assert!(caller::call(&mut early, 1, (number, version, Fop::Lookup as u32), &[0; 64]).is_err());
+    assert!(client::call(&mut early, 1, (number, version, Fop::Lookup as u32), &[0; 64]).is_err());
     // A dictionary that claims more pairs than it has bytes.
-    let mut liar = ground.client();
+    let mut liar = test_brick.client();
     let mut request = bytes(&Lookup { gfid: ROOT, ..Lookup::default() });
     let end = request.len();
     request[end - 4..].copy_from_slice(&u32::MAX.to_be_bytes());
-    assert!(caller::call(&mut liar, 1, (number, version, Fop::Lookup as u32), &request).is_err());
-    ground.serves(&mut good);
+    assert!(client::call(&mut liar, 1, (number, version, Fop::Lookup as u32), &request).is_err());
+    test_brick.assert_serves(&mut good);
 }
 
 #[test]
-fn open_files_are_their_clients() {
-    let Some(ground) = Ground::new("descriptors_are_private_to_a_connection") else { return };
-    let (mut one, mut other) = (ground.client(), ground.client());
+fn descriptors_are_private_to_a_connection() {
+    let Some(test_brick) = TestBrick::new("descriptors_are_private_to_a_connection") else { return };
+    let (mut one, mut other) = (test_brick.client(), test_brick.client());
     assert_eq!(ask(&mut one, Fop::OpenDir, &OpenDir { gfid: ROOT, ..OpenDir::default() }), Ok(()));
     let stat = |fd| FStat { gfid: ROOT, fd, ..FStat::default() };
     assert_eq!(ask(&mut one, Fop::FStat, &stat(0)), Ok(()));
@@ -157,13 +158,13 @@ fn open_files_are_their_clients() {
 
 /// SETVOLUME is small, so a large record from an unauthenticated client is rejected.
 #[test]
-fn a_stranger_who_says_much_is_not_heard() {
-    let Some(ground) = Ground::new("large_records_need_authentication") else { return };
-    let mut stranger = ground.connect();
+fn large_records_need_authentication() {
+    let Some(test_brick) = TestBrick::new("large_records_need_authentication") else { return };
+    let mut stranger = test_brick.connect();
     stranger.write_all(&[0x80, 0, 0x40, 1]).expect("the brick accepts the bytes");
-    assert!(is_ended(stranger));
+    assert!(is_closed(stranger));
     // An authenticated client may send large records.
-    let mut good = ground.client();
+    let mut good = test_brick.client();
     let xdata = Dict::from_iter([(&b"much"[..], Value::Binary(vec![0; 1 << 20].into()))]);
     assert_eq!(ask(&mut good, Fop::Lookup, &Lookup { gfid: ROOT, xdata, ..Lookup::default() }), Ok(()));
 }
@@ -171,16 +172,17 @@ fn a_stranger_who_says_much_is_not_heard() {
 /// Each connection announces the largest allowed record and sends almost all of it.
 #[test]
 fn thousands_that_stall_cost_little() {
-    let Some(ground) = Ground::new("thousands_that_stall_cost_little") else { return };
+    let Some(test_brick) = TestBrick::new("thousands_that_stall_cost_little") else { return };
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("the soft limit can be raised to the hard limit");
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
+        .expect("the soft limit can be raised to the hard limit");
     // This process holds both ends of each connection.
     let count = limit.maximum.map_or(5000, |files| (files / 3).min(5000));
-    let mut good = ground.client();
+    let mut good = test_brick.client();
     let before = resident_kib();
     let stalled: Vec<TcpStream> = (0..count)
         .map(|_| {
-            let mut stream = ground.connect();
+            let mut stream = test_brick.connect();
             stream
                 .write_all(&[0x80, 0, 0x40, 0])
                 .and_then(|()| stream.write_all(&[7; 16_000]))
@@ -188,11 +190,11 @@ fn thousands_that_stall_cost_little() {
             stream
         })
         .collect();
-    ground.serves(&mut good);
+    test_brick.assert_serves(&mut good);
     let cost = resident_kib().saturating_sub(before);
     assert!(cost < MEMORY_KIB, "{cost} KiB for {count} connections");
     drop(stalled);
-    ground.serves(&mut good);
+    test_brick.assert_serves(&mut good);
 }
 
 fn resident_kib() -> u64 {

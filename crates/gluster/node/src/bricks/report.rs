@@ -8,7 +8,7 @@ use gluster_rpc::Server;
 use observe::text::count;
 use observe::{Kind, Program, Registration, Subject, condition, metric};
 
-use super::{Bricks, Entry};
+use super::{BrickService, BrickSlot};
 
 /// How often bricks are sampled, which bounds the delay of events for pending heals and low space.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -16,12 +16,13 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds the time and memory spent on counting the heal index.
 const PENDING_HEALS_MAX: usize = 100_000;
 
-impl Bricks {
+impl BrickService {
     /// Registers the daemon with `lockstep status`, under the name of its first brick.
-    pub fn observed(server: &Arc<Server<Self>>, host: String) -> Registration {
-        let first = server.service.bricks.iter().find_map(Entry::brick);
-        let instance =
-            first.map(|brick| format!("{}:{}", brick.volume(), brick.folder().display())).unwrap_or_default();
+    pub fn register_observer(server: &Arc<Server<Self>>, host: String) -> Registration {
+        let first = server.service.bricks.iter().find_map(BrickSlot::brick);
+        let instance = first
+            .map(|brick| format!("{}:{}", brick.volume(), brick.root_path().display()))
+            .unwrap_or_default();
         let server = Arc::downgrade(server);
         let report = move || server.upgrade().map(|server| server.service.report(&host)).unwrap_or_default();
         observe::serve(Program::Glusterfsd, &instance, report).sampled(SAMPLE_INTERVAL)
@@ -30,13 +31,13 @@ impl Bricks {
     fn report(&self, host: &str) -> Vec<Subject> {
         let served =
             self.bricks.iter().enumerate().filter_map(|(number, entry)| Some((number, entry.brick()?)));
-        served.map(|(number, brick)| describe(&brick, host, self.users(number).len())).collect()
+        served.map(|(number, brick)| describe(&brick, host, self.connections_to(number).len())).collect()
     }
 }
 
 fn describe(brick: &Brick, host: &str, clients: usize) -> Subject {
     let mut subject = Subject::new(Kind::Volume, brick.volume(), "");
-    let name = format!("{host}:{}", brick.folder().display());
+    let name = format!("{host}:{}", brick.root_path().display());
     let labels = [("brick", &*name)];
     let pending = brick.pending_heals(PENDING_HEALS_MAX);
     if pending > 0 {
@@ -49,7 +50,7 @@ fn describe(brick: &Brick, host: &str, clients: usize) -> Subject {
         subject.measure_with(&metric::BRICK_FREE_BYTES, &labels, free);
         subject.measure_with(&metric::BRICK_SIZE_BYTES, &labels, size);
     }
-    let [total, _] = brick.periods(false);
+    let [total, _] = brick.profile(false);
     for (metric, value) in [
         (&metric::BRICK_OPERATIONS, total.calls.iter().map(|calls| calls.count).sum()),
         (&metric::BRICK_READ_BYTES, total.read_bytes),

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use gluster_brick::{Modes, Options, Policy, Reserve};
+use gluster_brick::{BrickConfig, Modes, Policy, Reserve};
 use gluster_engine::Refusal;
-use gluster_engine::options::{self, Check, boolean, seconds, size_bytes};
+use gluster_engine::options::{self, ValueType, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::{self, Volume};
 use support::{Risk, Support, Unsupported};
 use uuid::Uuid;
 
-use super::groups::Groups;
+use super::groups::GroupCache;
 use super::{Access, Squash};
 
 const SERVER: &str = "protocol/server";
@@ -23,23 +23,23 @@ const UPCALL: &str = "features/upcall";
 
 /// The name under which a brick is exported, and its current access settings.
 #[derive(Debug)]
-pub struct Served {
+pub struct Export {
     /// The `remote-subvolume` that clients ask for, which is the brick's path.
     pub name: String,
     pub volume_id: Uuid,
-    terms: RwLock<Arc<Terms>>,
+    access_policy: RwLock<Arc<AccessPolicy>>,
 }
 
 /// Which clients may use a brick, and how their credentials are mapped.
 #[derive(Debug, Default)]
-pub struct Terms {
+pub struct AccessPolicy {
     pub access: Access,
     pub squash: Squash,
     /// With `manage-gids`, the source of callers' supplementary groups.
-    groups: Option<Groups>,
+    groups: Option<GroupCache>,
 }
 
-impl Terms {
+impl AccessPolicy {
     /// Whether requests can run with other credentials than the client sends.
     pub const fn maps_callers(&self) -> bool {
         self.squash.is_on() || self.groups.is_some()
@@ -80,22 +80,22 @@ impl std::fmt::Display for VolfileError {
     }
 }
 
-impl Served {
+impl Export {
     /// A snapshot of the current access settings.
-    pub fn terms(&self) -> Arc<Terms> {
-        Arc::clone(&self.terms.read().unwrap_or_else(PoisonError::into_inner))
+    pub fn access_policy(&self) -> Arc<AccessPolicy> {
+        Arc::clone(&self.access_policy.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Replaces the access settings after a volfile reload.
-    pub fn set_terms(&self, terms: Arc<Terms>) {
-        *self.terms.write().unwrap_or_else(PoisonError::into_inner) = terms;
+    pub fn set_access_policy(&self, terms: Arc<AccessPolicy>) {
+        *self.access_policy.write().unwrap_or_else(PoisonError::into_inner) = terms;
     }
 
     /// Parses a brick's volfile into its export, identity and options. `host` is this server's name.
     ///
     /// # Errors
     /// If the volfile is malformed, incomplete, or unsafe to serve.
-    pub fn of(text: &str, host: &str) -> Result<(Self, Options, Policy), VolfileError> {
+    pub fn from_volfile(text: &str, host: &str) -> Result<(Self, BrickConfig, Policy), VolfileError> {
         let volumes = volfile::parse(text).map_err(VolfileError::Malformed)?;
         let find = |kind: &str| volumes.iter().find(|volume| volume.kind == kind);
         let posix = find(POSIX).ok_or(VolfileError::Missing("a volume of type storage/posix"))?;
@@ -103,11 +103,13 @@ impl Served {
         let directory = posix.get("directory").ok_or(VolfileError::Missing("`option directory`"))?;
         let id = posix.get("volume-id").and_then(|id| Uuid::try_parse(id).ok());
         let volume_id = id.ok_or(VolfileError::Missing("`option volume-id` with a UUID"))?;
-        let name = server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
+        let name =
+            server.subvolumes.first().ok_or(VolfileError::Missing("a subvolume of protocol/server"))?;
         check_support(&volumes, name)?;
-        let terms = Terms { access: access(server, name), squash: squash(server), groups: groups(server) };
-        let served = Self { name: name.clone(), volume_id, terms: RwLock::new(Arc::new(terms)) };
-        let options = Options {
+        let terms =
+            AccessPolicy { access: access(server, name), squash: squash(server), groups: groups(server) };
+        let served = Self { name: name.clone(), volume_id, access_policy: RwLock::new(Arc::new(terms)) };
+        let options = BrickConfig {
             directory: PathBuf::from(directory),
             volume_id,
             volume: posix.name.strip_suffix("-posix").unwrap_or(&posix.name).to_owned(),
@@ -131,7 +133,7 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
         let switches = options::all().filter(|option| {
             option.translator == volume.kind
                 && option.support == Support::Implemented
-                && matches!(option.check, Check::Boolean)
+                && matches!(option.value_type, ValueType::Boolean)
         });
         for option in switches {
             volume
@@ -151,7 +153,7 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
 
 /// Collects the translators' options into a [`Policy`], with defaults for missing or invalid values.
 fn policy(volumes: &[Volume]) -> Policy {
-    let own = Policy::default();
+    let defaults = Policy::default();
     let get = |kind: &str, key: &str| volumes.iter().find(|volume| volume.kind == kind)?.get(key);
     let is_on = |kind: &str, key: &str| get(kind, key).and_then(boolean);
     let number = |key: &str| get(POSIX, key).and_then(|value| value.parse().ok());
@@ -162,28 +164,28 @@ fn policy(volumes: &[Volume]) -> Policy {
     let id = |key: &str| get(POSIX, key).and_then(|value| value.parse::<u32>().ok());
     let mode = |key: &str| get(POSIX, key).and_then(|value| u32::from_str_radix(value, 8).ok());
     let modes = |kept: &str, forced: &str| Modes {
-        kept: mode(kept).unwrap_or(own.file_modes.kept),
-        forced: mode(forced).unwrap_or(own.file_modes.forced),
+        mask: mode(kept).unwrap_or(defaults.file_modes.mask),
+        forced: mode(forced).unwrap_or(defaults.file_modes.forced),
     };
     let health_interval = time(POSIX, "health-check-interval", Duration::from_secs(30));
     let contention_pause = time(LOCKS, "notify-contention-delay", Duration::from_secs(5));
     let cached_for = time(UPCALL, "cache-invalidation-timeout", Duration::from_secs(60));
     Policy {
         is_arbiter: volumes.iter().any(|volume| volume.kind == "features/arbiter"),
-        is_read_only: is_on("features/read-only", "read-only").unwrap_or(own.is_read_only),
-        is_write_once: is_on("features/worm", "worm").unwrap_or(own.is_write_once),
-        reserve: get(POSIX, "reserve").and_then(reserve).unwrap_or(own.reserve),
-        shared_by: number("shared-brick-count").unwrap_or(own.shared_by),
+        is_read_only: is_on("features/read-only", "read-only").unwrap_or(defaults.is_read_only),
+        is_worm: is_on("features/worm", "worm").unwrap_or(defaults.is_worm),
+        reserve: get(POSIX, "reserve").and_then(reserve).unwrap_or(defaults.reserve),
+        shared_brick_count: number("shared-brick-count").unwrap_or(defaults.shared_brick_count),
         owner: (id("brick-uid"), id("brick-gid")),
         file_modes: modes("create-mask", "force-create-mode"),
         directory_modes: modes("create-directory-mask", "force-directory-mode"),
-        names_max: number("max-hardlinks").unwrap_or(own.names_max),
+        max_hardlinks: number("max-hardlinks").unwrap_or(defaults.max_hardlinks),
         health_interval: Some(health_interval).filter(|interval| !interval.is_zero()),
-        health_timeout: time(POSIX, "health-check-timeout", own.health_timeout),
-        contention_pause: is_on(LOCKS, "notify-contention").unwrap_or(true).then_some(contention_pause),
-        cached_for: is_on(UPCALL, "cache-invalidation").unwrap_or(false).then_some(cached_for),
-        keeps_times: is_on(POSIX, "ctime").unwrap_or(own.keeps_times),
-        keeps_labels: volumes.iter().any(|volume| volume.kind == "features/selinux")
+        health_timeout: time(POSIX, "health-check-timeout", defaults.health_timeout),
+        contention_interval: is_on(LOCKS, "notify-contention").unwrap_or(true).then_some(contention_pause),
+        invalidation_timeout: is_on(UPCALL, "cache-invalidation").unwrap_or(false).then_some(cached_for),
+        stores_times: is_on(POSIX, "ctime").unwrap_or(defaults.stores_times),
+        stores_selinux_labels: volumes.iter().any(|volume| volume.kind == "features/selinux")
             && is_on("features/selinux", "selinux").unwrap_or(true),
     }
 }
@@ -199,16 +201,16 @@ fn reserve(value: &str) -> Option<Reserve> {
     }
 }
 
-fn groups(server: &Volume) -> Option<Groups> {
+fn groups(server: &Volume) -> Option<GroupCache> {
     let timeout_s: u64 = server.get("gid-timeout").and_then(|seconds| seconds.parse().ok()).unwrap_or(300);
-    (server.flag("manage-gids") == Some(true)).then(|| Groups::new(Duration::from_secs(timeout_s)))
+    (server.flag("manage-gids") == Some(true)).then(|| GroupCache::new(Duration::from_secs(timeout_s)))
 }
 
 fn squash(server: &Volume) -> Squash {
     /// The uid and gid of `nfsnobody`.
-    const NOBODY: u32 = 65_534;
+    const ANONYMOUS_ID: u32 = 65_534;
     let is_on = |key: &str| server.get(key).and_then(boolean) == Some(true);
-    let id = |key: &str| server.get(key).and_then(|id| id.parse().ok()).unwrap_or(NOBODY);
+    let id = |key: &str| server.get(key).and_then(|id| id.parse().ok()).unwrap_or(ANONYMOUS_ID);
     Squash { root: is_on("root-squash"), all: is_on("all-squash"), user: (id("anonuid"), id("anongid")) }
 }
 

@@ -7,26 +7,26 @@
 
 use std::time::{Duration, Instant};
 
-use gluster_engine::admin::{Maker, Place, Role};
-use gluster_engine::pool::{Brick, Change, Peer, Pool, State, Volume};
+use gluster_engine::admin::{BrickSpec, Implementation, ProcessRole};
+use gluster_engine::pool::{Brick, Change, Peer, Pool, Volume, VolumeState};
 use gluster_engine::{Refusal, store};
 use sha2::{Digest as _, Sha256};
 
-use super::consensus::{Kept, number};
-use super::orders::Step;
-use super::peers::{self, Invitation, Question, Reply, Secret, Welcome};
+use super::commands::Phase;
+use super::consensus::{RaftStorage, raft_id};
+use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest, Secret};
 use super::server::Glusterd;
-use super::{names, state_path};
+use super::{raft_log_path, resolve};
 
 /// How long `hand-back` waits for all servers to write their stores.
-const PATIENCE: Duration = Duration::from_secs(10);
+const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which `hand-back` polls them.
 const POLL: Duration = Duration::from_millis(100);
 
 /// A digest of all volumes' configuration. It proves that two servers have the same store, and outsiders
 /// cannot compute it because it covers the volumes' passwords.
-pub fn likeness(pool: &Pool) -> [u8; 32] {
+pub fn volumes_digest(pool: &Pool) -> [u8; 32] {
     let mut volumes: Vec<_> = pool.volumes.iter().collect();
     volumes.sort_by_key(|volume| &volume.name);
     let mut digest = Sha256::new();
@@ -55,28 +55,28 @@ impl Glusterd {
         } else if !self.consensus().is_member() {
             self.check_adoptable(&pool)?;
             let mut own_name = None;
-            let mut trouble = Vec::new();
+            let mut problems = Vec::new();
             for peer in &others {
                 match self.invite(peer, true) {
-                    Ok(Welcome::Joined { caller, .. }) => own_name = own_name.or(Some(caller)),
-                    Ok(Welcome::Refused(refusal)) => {
-                        trouble.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
+                    Ok(InvitationReply::Joined { caller, .. }) => own_name = own_name.or(Some(caller)),
+                    Ok(InvitationReply::Refused(refusal)) => {
+                        problems.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
                     }
-                    Ok(_) => trouble.push(format!(
+                    Ok(_) => problems.push(format!(
                         "{}: its volumes differ from this server's, or it belongs to another pool",
                         peer.name()
                     )),
                     Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
-                        trouble.push(format!("{}: GlusterFS's own glusterd is running there", peer.name()));
+                        problems.push(format!("{}: GlusterFS's own glusterd is running there", peer.name()));
                     }
                     Err(_) if force => {}
-                    Err(error) => trouble.push(format!("{}: {error}", peer.name())),
+                    Err(error) => problems.push(format!("{}: {error}", peer.name())),
                 }
             }
-            if !trouble.is_empty() {
+            if !problems.is_empty() {
                 return Refusal::new(format!(
                     "nothing is taken over. All servers of the pool have to run this glusterd, with the same volumes:\n{}",
-                    trouble.join("\n")
+                    problems.join("\n")
                 ));
             }
             let secret = Secret::new();
@@ -86,14 +86,14 @@ impl Glusterd {
                 own.names.extend(own_name);
             }
             tracing::info!("adopting the pool stored in {}", self.settings.directory.display());
-            self.change_pool(secret, Kept::founded(&state_path(&self.settings), self.id, pool));
+            self.change_pool(secret, RaftStorage::founded(&raft_log_path(&self.settings), self.id, pool));
         }
         let mut missing = Vec::new();
         for peer in others {
             let outcome = match self.invite(peer, false) {
-                Ok(Welcome::Member { .. }) => Ok(()),
-                Ok(Welcome::Joined { .. }) => self.consensus().propose(Change::AddPeer(peer.clone())),
-                Ok(Welcome::Refused(refusal)) => Err(refusal),
+                Ok(InvitationReply::Member { .. }) => Ok(()),
+                Ok(InvitationReply::Joined { .. }) => self.consensus().propose(Change::AddPeer(peer.clone())),
+                Ok(InvitationReply::Refused(refusal)) => Err(refusal),
                 Ok(_) => Refusal::new("it belongs to another pool"),
                 Err(error) => Refusal::new(error.to_string()),
             };
@@ -111,19 +111,19 @@ impl Glusterd {
     }
 
     /// Invites a server named in the store. With `is_dry_run`, only asks whether it would join.
-    fn invite(&self, peer: &Peer, is_question: bool) -> std::io::Result<Welcome> {
+    fn invite(&self, peer: &Peer, is_dry_run: bool) -> std::io::Result<InvitationReply> {
         let invitation = Invitation {
             from: self.id,
             secret: self.secret(),
-            likeness: Some(likeness(&self.pool())),
-            is_question,
+            volumes_digest: Some(volumes_digest(&self.pool())),
+            is_dry_run,
             roster: None,
         };
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name does not resolve");
-        for address in peer.names.iter().flat_map(|name| names::addresses(name)) {
-            match peers::join(self.route(address), &invitation) {
+        for address in peer.names.iter().flat_map(|name| resolve::addresses(name)) {
+            match peers::send_invitation(self.route(address), &invitation) {
                 Ok(welcome) => {
-                    self.has_seen(number(peer.id), address);
+                    self.record_address(raft_id(peer.id), address);
                     return Ok(welcome);
                 }
                 Err(error) => last = error,
@@ -141,10 +141,10 @@ impl Glusterd {
             self.consensus().propose(Change::HandBack)?;
         }
         let pool = self.pool();
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + HAND_BACK_TIMEOUT;
         loop {
-            let replies = self.ask_all(pool.peers.iter().map(|peer| peer.id), |_| Question::HandBack);
-            let late = replies.iter().filter(|(_, reply)| !matches!(reply, Ok(Reply::Done)));
+            let replies = self.request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::HandBack);
+            let late = replies.iter().filter(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
             let late: Vec<&str> = late.filter_map(|(id, _)| Some(pool.peer(*id)?.name())).collect();
             if late.is_empty() {
                 return Ok(());
@@ -165,15 +165,21 @@ impl Glusterd {
     ///
     /// # Errors
     /// If the restart would interrupt service without `force`, or fails.
-    pub fn exchange(&self, pool: &Pool, brick: &Place, maker: Maker, force: bool) -> Result<(), Refusal> {
+    pub fn switch_brick(
+        &self,
+        pool: &Pool,
+        brick: &BrickSpec,
+        implementation: Implementation,
+        force: bool,
+    ) -> Result<(), Refusal> {
         let named = brick.to_string();
-        let place = |volume: &Volume| volume.bricks.iter().position(|brick| brick.to_string() == named);
-        let found = pool.volumes.iter().find_map(|volume| Some((volume, place(volume)?)));
+        let position = |volume: &Volume| volume.bricks.iter().position(|brick| brick.to_string() == named);
+        let found = pool.volumes.iter().find_map(|volume| Some((volume, position(volume)?)));
         let Some((volume, index)) = found else {
             return Refusal::new(format!("{brick} is not a brick of any volume"));
         };
         let name = &volume.name;
-        if volume.state != State::Started {
+        if volume.state != VolumeState::Started {
             return Refusal::new(format!("Volume {name} is not started"));
         }
         if !force {
@@ -185,7 +191,7 @@ impl Glusterd {
             let first = index - index % volume.replicas as usize;
             let processes = self.processes_of(volume, false);
             let runs = |brick: &Brick| {
-                let role = Role::Brick(brick.into());
+                let role = ProcessRole::Brick(brick.into());
                 processes.iter().any(|process| process.role == role && process.pid.is_some())
             };
             let set = &volume.bricks[first..first + volume.replicas as usize];
@@ -195,43 +201,48 @@ impl Glusterd {
                 ));
             }
         }
-        let question = Question::Exchange { volume: name.clone(), path: brick.path.clone(), maker, force };
-        self.demand(volume.bricks[index].server, &brick.host, question, Step::PreValidation)
+        let request = PeerRequest::SwitchBrick {
+            volume: name.clone(),
+            path: brick.path.clone(),
+            maker: implementation,
+            force,
+        };
+        self.require(volume.bricks[index].server, &brick.host, request, Phase::PreValidation)
     }
 
     /// Restarts a brick of this server with the given implementation.
-    pub(super) fn exchange_own(
+    pub(super) fn switch_local_brick(
         &self,
         name: &str,
         path: &str,
-        maker: Maker,
+        implementation: Implementation,
         force: bool,
     ) -> Result<(), Refusal> {
         let pool = self.pool();
         let volume = pool.volume(name)?;
         let brick = volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path);
         let brick = brick.ok_or_else(|| Refusal(format!("{path} is not a brick of volume {name}")))?;
-        let missed = missed_by_others(path);
+        let missed = pending_heals(path);
         if missed > 0 && !force {
             return Refusal::new(format!(
                 "{missed} files wait to be healed from {brick}: wait until 'gluster volume heal {name} info' has none, or use 'force'"
             ));
         }
-        self.check_blank(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
+        self.mark_if_empty(volume, brick).map_err(|error| Refusal(format!("{brick}: {error:#}")))?;
         let port = self.processes.brick(name, brick).map(|running| running.port);
         self.processes.stop_brick(name, brick);
-        let started = self.start_brick(volume, brick, maker, port);
+        let started = self.start_brick(volume, brick, implementation, port);
         started.or_else(|error| {
             tracing::error!("brick {brick} cannot be started: {error}");
             // Any running brick is better than none.
-            let _ = self.start_brick(volume, brick, Maker::Lockstep, port);
+            let _ = self.start_brick(volume, brick, Implementation::Lockstep, port);
             Refusal::new(format!("{brick}: {error}"))
         })
     }
 }
 
 /// Counts the entries in a brick's heal index (`indices/xattrop`), without the base files.
-fn missed_by_others(brick: &str) -> usize {
+fn pending_heals(brick: &str) -> usize {
     let entries =
         std::fs::read_dir(format!("{brick}/.glusterfs/indices/xattrop")).into_iter().flatten().flatten();
     entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"xattrop-")).count()

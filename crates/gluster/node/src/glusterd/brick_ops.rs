@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use gluster_engine::admin::{BrickStatistics, BusyFile, ClientStatus, Place, Wanted};
+use gluster_engine::admin::{BrickSpec, BrickStatistics, ClientStatus, StatisticsQuery, TopFile};
 use gluster_engine::pool::Volume;
 use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
@@ -15,7 +15,7 @@ use gluster_format::program::{self, Brick};
 use gluster_format::statistics::Period;
 use gluster_format::xdr::{Reader, Xdr};
 
-use gluster_rpc::caller::{self, broken};
+use gluster_rpc::client::{self, protocol_error};
 
 /// The processes reply once an operation has started, not when it completes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
 pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
     let input = Dict::from_iter([(&b"cmd"[..], Value::Int(STATUS_CLIENTS))]);
     let output = call(socket, Brick::Status, brick, &input)?;
-    let output = Dict::deserialize(&output).map_err(broken)?;
+    let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let count = output.number("clientcount").unwrap_or_default();
     let client = |number: i64| {
         let value = |what: &str| output.number(format!("client{number}.{what}")).unwrap_or_default();
@@ -63,25 +63,25 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
 ///
 /// # Errors
 /// If the brick does not reply, or rejects the request.
-pub fn statistics(socket: &Path, place: Place, wanted: &Wanted) -> io::Result<BrickStatistics> {
-    let input = match wanted {
-        Wanted::Periods { what, is_peek } => {
+pub fn statistics(socket: &Path, place: BrickSpec, query: &StatisticsQuery) -> io::Result<BrickStatistics> {
+    let input = match query {
+        StatisticsQuery::Periods { what, is_peek } => {
             vec![("info-op", Value::Int(*what as i64)), ("peek", Value::Int(i64::from(*is_peek)))]
         }
-        Wanted::Busiest { with: 0, .. } => vec![("clear-stats", Value::Int(1))],
-        Wanted::Busiest { with, files_max, blocks } => {
-            let mut wishes =
+        StatisticsQuery::Busiest { with: 0, .. } => vec![("clear-stats", Value::Int(1))],
+        StatisticsQuery::Busiest { with, files_max, blocks } => {
+            let mut pairs =
                 vec![("top-op", Value::Int((*with).into())), ("list-cnt", Value::Int((*files_max).into()))];
             if let Some((size, count)) = *blocks {
-                wishes.push(("blk-size", Value::Uint(size.into())));
-                wishes.push(("blk-cnt", Value::Uint(count.into())));
+                pairs.push(("blk-size", Value::Uint(size.into())));
+                pairs.push(("blk-cnt", Value::Uint(count.into())));
             }
-            wishes
+            pairs
         }
     };
     let input = Dict::from_iter(input.into_iter().map(|(key, value)| (key.as_bytes(), value)));
     let output = call(socket, Brick::XlatorInfo, &place.path, &input)?;
-    let output = Dict::deserialize(&output).map_err(broken)?;
+    let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let text = |key: String| output.text(key).map(|text| String::from_utf8_lossy(text).into_owned());
     let count = |key: String| output.number(key).map(|count| count as u64);
     let open_files =
@@ -89,9 +89,9 @@ pub fn statistics(socket: &Path, place: Place, wanted: &Wanted) -> io::Result<Br
     let time = |what: &str, n: i32| output.number(format!("time-{what}-{n}")).unwrap_or_default();
     let busiest = (1..).map_while(|n| {
         let (value, path) = (count(format!("value-{n}"))?, text(format!("filename-{n}"))?);
-        Some(BusyFile { value, path, at: (time("sec", n), time("usec", n)) })
+        Some(TopFile { value, path, at: (time("sec", n), time("usec", n)) })
     });
-    let fraction = |key: &str| output.get(key).and_then(Value::as_fraction);
+    let fraction = |key: &str| output.get(key).and_then(Value::as_float);
     Ok(BrickStatistics {
         brick: place,
         is_cleared: output.contains("stats-cleared"),
@@ -116,10 +116,13 @@ fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Re
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
     let (number, version) = program::BRICK;
-    let answer = caller::call(&mut stream, 1, (number, version, operation as u32), &arguments)?;
-    let reply = BrickOpReply::read(&mut Reader::new(&answer)).map_err(broken)?;
+    let answer = client::call(&mut stream, 1, (number, version, operation as u32), &arguments)?;
+    let reply = BrickOpReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
     if reply.result != 0 {
-        return Err(io::Error::other(format!("the process rejected the request: {}", String::from_utf8_lossy(&reply.error))));
+        return Err(io::Error::other(format!(
+            "the process rejected the request: {}",
+            String::from_utf8_lossy(&reply.error)
+        )));
     }
     Ok(reply.output.into_owned())
 }

@@ -6,11 +6,11 @@
 
 #[cfg(test)]
 mod agreement;
-mod kept;
 mod ready;
 mod recovery;
 #[cfg(test)]
 mod restarts;
+mod storage;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use kept::{Kept, write_whole};
 pub use recovery::LogCopy;
+pub use storage::{RaftStorage, write_atomically};
 
 /// The interval of Raft's logical clock.
 const TICK: Duration = Duration::from_millis(200);
@@ -39,14 +39,14 @@ const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
 
 /// How long a proposal may take to commit before its command fails.
-const PATIENCE: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A proposal that has not committed is sent again after this long, in case it was lost on its way to the
 /// leader. If both copies commit, the second is refused or changes nothing.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+const RESUBMIT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A server's Raft node id: the first half of its UUID, and never 0.
-pub fn number(id: Uuid) -> u64 {
+pub fn raft_id(id: Uuid) -> u64 {
     id.as_u64_pair().0.max(1)
 }
 
@@ -60,7 +60,7 @@ struct Proposal {
 
 impl Proposal {
     /// Decodes an entry. Returns `None` for the empty entry that a new leader appends.
-    fn of(entry: &Entry) -> Option<Self> {
+    fn decode(entry: &Entry) -> Option<Self> {
         let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if is_about_members { &entry.context } else { &entry.data };
         if bytes.is_empty() {
@@ -68,7 +68,10 @@ impl Proposal {
         }
         // Skipping the entry would make this server diverge permanently. It must be upgraded first.
         Some(serde_json::from_slice(bytes).unwrap_or_else(|error| {
-            panic!("entry {} of the pool's log was written by a later release; upgrade this server: {error}", entry.index)
+            panic!(
+                "entry {} of the pool's log was written by a later release; upgrade this server: {error}",
+                entry.index
+            )
         }))
     }
 }
@@ -80,7 +83,7 @@ enum Event {
     /// The delivery result of a message: its recipient, whether it arrived, and whether it was a snapshot.
     Sent(u64, bool, bool),
     /// Replaces this server's log, when it joins or leaves a pool.
-    Become(Box<Kept>, SyncSender<()>),
+    ReplaceLog(Box<RaftStorage>, SyncSender<()>),
     /// Requests a copy of the log.
     Copy(SyncSender<LogCopy>),
     End,
@@ -88,23 +91,23 @@ enum Event {
 
 /// A new state of the configuration, with the changes that led to it.
 #[derive(Debug)]
-pub struct News {
+pub struct Committed {
     /// The complete configuration.
     pub pool: Arc<Pool>,
     /// The changes since the previous state. Empty at startup and after a snapshot.
-    pub because: Vec<Change>,
+    pub changes: Vec<Change>,
     /// The state comes from the replicated log. Otherwise this server only found it in its store, and may
     /// serve the volumes but not write the store.
-    pub is_agreed: bool,
+    pub is_replicated: bool,
 }
 
 /// The outputs of the Raft thread. The methods run on that thread and must not block.
-pub trait Audience: Send + 'static {
+pub trait RaftHost: Send + 'static {
     /// Sends an encoded Raft message to a server. The message may be lost.
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>);
 
     /// Reports a new state of the configuration.
-    fn changed(&self, news: News);
+    fn changed(&self, news: Committed);
 }
 
 /// A handle to the Raft thread.
@@ -121,24 +124,24 @@ impl Consensus {
     ///
     /// # Errors
     /// If Raft rejects the stored state.
-    pub fn start(kept: Kept, audience: impl Audience) -> Result<Self, raft::Error> {
+    pub fn start(storage: RaftStorage, host: impl RaftHost) -> Result<Self, raft::Error> {
         let (sender, inbox) = channel();
         let has_leader = Arc::new(AtomicBool::new(false));
-        let is_member = Arc::new(AtomicBool::new(kept.is_member()));
-        let mut member = Member {
-            node: node(kept)?,
-            waiting: HashMap::new(),
-            audience: Box::new(audience),
+        let is_member = Arc::new(AtomicBool::new(storage.is_member()));
+        let mut driver = RaftDriver {
+            new_raw_node: new_raw_node(storage)?,
+            pending: HashMap::new(),
+            host: Box::new(host),
             has_leader: Arc::clone(&has_leader),
             is_member: Arc::clone(&is_member),
         };
         // Apply all committed entries before serving anything, so that no component acts on an outdated
         // configuration.
-        member.settle();
-        member.tell(Vec::new());
+        driver.process_ready();
+        driver.publish(Vec::new());
         std::thread::Builder::new()
             .name("consensus".into())
-            .spawn(move || member.run(&inbox))
+            .spawn(move || driver.run(&inbox))
             .expect("cannot start the Raft thread");
         Ok(Self { events: sender, has_leader, is_member })
     }
@@ -169,14 +172,14 @@ impl Consensus {
     }
 
     /// Replaces this server's log, and waits until the new one is in use.
-    pub fn become_member(&self, kept: Kept) {
+    pub fn replace_log(&self, storage: RaftStorage) {
         let (reply, done) = sync_channel(1);
-        let _ = self.events.send(Event::Become(Box::new(kept), reply));
+        let _ = self.events.send(Event::ReplaceLog(Box::new(storage), reply));
         let _ = done.recv();
     }
 
     /// A copy of this server's log, or `None` if it is not a voter.
-    pub fn copy(&self) -> Option<LogCopy> {
+    pub fn copy_log(&self) -> Option<LogCopy> {
         let (reply, copy) = sync_channel(1);
         let _ = self.events.send(Event::Copy(reply));
         copy.recv().ok()
@@ -199,73 +202,74 @@ impl Consensus {
 }
 
 /// A proposal whose command is waiting for the result.
-struct Waiting {
+struct PendingProposal {
     change: Change,
-    since: Instant,
-    asked: Instant,
+    proposed_at: Instant,
+    submitted_at: Instant,
     reply: SyncSender<Result<(), Refusal>>,
 }
 
 /// The state of the Raft thread.
-struct Member {
-    node: RawNode<Kept>,
-    waiting: HashMap<Uuid, Waiting>,
-    audience: Box<dyn Audience>,
+struct RaftDriver {
+    new_raw_node: RawNode<RaftStorage>,
+    pending: HashMap<Uuid, PendingProposal>,
+    host: Box<dyn RaftHost>,
     has_leader: Arc<AtomicBool>,
     is_member: Arc<AtomicBool>,
 }
 
-fn node(kept: Kept) -> Result<RawNode<Kept>, raft::Error> {
+fn new_raw_node(storage: RaftStorage) -> Result<RawNode<RaftStorage>, raft::Error> {
     let config = Config {
-        id: kept.number,
+        id: storage.raft_id,
         election_tick: ELECTION_TICKS,
         heartbeat_tick: HEARTBEAT_TICKS,
-        applied: kept.applied(),
+        applied: storage.applied(),
         max_size_per_msg: 1 << 20,
         max_inflight_msgs: 64,
         check_quorum: true,
         pre_vote: true,
         ..Config::default()
     };
-    let is_alone = kept.is_alone();
-    let mut node = RawNode::new(&config, kept, &slog::Logger::root(slog::Discard, slog::o!()))?;
+    let is_alone = storage.is_alone();
+    let mut node = RawNode::new(&config, storage, &slog::Logger::root(slog::Discard, slog::o!()))?;
     if is_alone {
         node.campaign()?;
     }
     Ok(node)
 }
 
-impl Member {
+impl RaftDriver {
     fn run(mut self, inbox: &Receiver<Event>) {
-        self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
+        self.has_leader.store(self.new_raw_node.raft.leader_id != 0, Ordering::Release);
         let mut tick = Instant::now() + TICK;
         loop {
             // The leader of a single-server pool sends no heartbeats, so it needs no ticks.
-            let is_idle = self.node.store().is_alone() && self.node.raft.state == StateRole::Leader;
-            let event = if is_idle && self.waiting.is_empty() {
+            let is_idle =
+                self.new_raw_node.store().is_alone() && self.new_raw_node.raft.state == StateRole::Leader;
+            let event = if is_idle && self.pending.is_empty() {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
                 inbox.recv_timeout(tick.saturating_duration_since(Instant::now()))
             };
             match event {
                 Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
-                Ok(event) => self.take(event, Instant::now()),
+                Ok(event) => self.handle_event(event, Instant::now()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
             let now = Instant::now();
             if now >= tick {
-                self.node.tick();
-                self.look_after_waiting(now);
+                self.new_raw_node.tick();
+                self.check_pending(now);
                 tick = now + TICK;
             }
-            self.settle();
-            self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
+            self.process_ready();
+            self.has_leader.store(self.new_raw_node.raft.leader_id != 0, Ordering::Release);
         }
     }
 
-    fn take(&mut self, event: Event, now: Instant) {
+    fn handle_event(&mut self, event: Event, now: Instant) {
         match event {
-            Event::Propose(_, reply) if !self.node.store().is_member() => {
+            Event::Propose(_, reply) if !self.new_raw_node.store().is_member() => {
                 let _ = reply.send(Refusal::new(
                     "These volumes belong to GlusterFS's glusterd, and are only served here. When all servers of the pool run \
                      this glusterd, 'gluster adopt' on one of them takes the pool over",
@@ -273,73 +277,74 @@ impl Member {
             }
             Event::Propose(change, reply) => {
                 let id = Uuid::new_v4();
-                self.waiting.insert(id, Waiting { change, since: now, asked: now, reply });
-                self.ask(id, now);
+                self.pending
+                    .insert(id, PendingProposal { change, proposed_at: now, submitted_at: now, reply });
+                self.submit(id, now);
             }
             // The leader assumes entries that this server has lost with its log. The library would panic.
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgHeartbeat
-                    && message.commit > self.node.raft.raft_log.last_index() => {}
+                    && message.commit > self.new_raw_node.raft.raft_log.last_index() => {}
             Event::Message(message) => {
                 let from = message.from;
-                if let Err(error) = self.node.step(*message) {
+                if let Err(error) = self.new_raw_node.step(*message) {
                     tracing::debug!("Raft rejected a message from {from:x}: {error}");
                 }
             }
             Event::Sent(to, has_arrived, was_snapshot) => {
                 if !has_arrived {
-                    self.node.report_unreachable(to);
+                    self.new_raw_node.report_unreachable(to);
                 }
                 if was_snapshot {
                     let status = if has_arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-                    self.node.report_snapshot(to, status);
+                    self.new_raw_node.report_snapshot(to, status);
                 }
             }
-            Event::Become(kept, reply) => {
-                match node(*kept) {
+            Event::ReplaceLog(storage, reply) => {
+                match new_raw_node(*storage) {
                     Ok(node) => {
-                        self.node = node;
-                        self.keep();
+                        self.new_raw_node = node;
+                        self.persist();
                     }
                     Err(error) => tracing::error!("cannot switch to the new Raft log: {error}"),
                 }
-                self.tell(Vec::new());
+                self.publish(Vec::new());
                 let _ = reply.send(());
             }
-            Event::Copy(reply) if self.node.store().is_member() => {
+            Event::Copy(reply) if self.new_raw_node.store().is_member() => {
                 let _ = reply.send(self.copy());
             }
             Event::Copy(_) | Event::End => {}
         }
     }
 
-    fn tell(&self, because: Vec<Change>) {
-        let kept = self.node.store();
-        self.is_member.store(kept.is_member(), Ordering::Release);
-        let (pool, is_agreed) = (Arc::clone(&kept.pool), kept.is_member());
-        self.audience.changed(News { pool, because, is_agreed });
+    fn publish(&self, changes: Vec<Change>) {
+        let storage = self.new_raw_node.store();
+        self.is_member.store(storage.is_member(), Ordering::Release);
+        let (pool, is_replicated) = (Arc::clone(&storage.pool), storage.is_member());
+        self.host.changed(Committed { pool, changes, is_replicated });
     }
 
     /// Submits a pending proposal to Raft, which forwards it to the leader. Without a leader it is dropped,
     /// and retried later.
-    fn ask(&mut self, id: Uuid, now: Instant) {
-        let Some(waiting) = self.waiting.get_mut(&id) else { return };
-        waiting.asked = now;
+    fn submit(&mut self, id: Uuid, now: Instant) {
+        let Some(waiting) = self.pending.get_mut(&id) else { return };
+        waiting.submitted_at = now;
         let proposal = Proposal { id, change: waiting.change.clone() };
         let bytes = serde_json::to_vec(&proposal).expect("a proposal always serializes");
         let members = |kind, peer| {
-            let mut single = ConfChangeSingle { node_id: number(peer), ..ConfChangeSingle::default() };
+            let mut single = ConfChangeSingle { node_id: raft_id(peer), ..ConfChangeSingle::default() };
             single.set_change_type(kind);
             ConfChangeV2 { changes: vec![single].into(), ..ConfChangeV2::default() }
         };
         let outcome = match &waiting.change {
             Change::AddPeer(peer) => {
-                self.node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
+                self.new_raw_node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
             }
             Change::RemovePeer { peer } => {
-                self.node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
+                self.new_raw_node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
             }
-            _ => self.node.propose(Vec::new(), bytes),
+            _ => self.new_raw_node.propose(Vec::new(), bytes),
         };
         if outcome.is_err() {
             tracing::debug!("the proposal was dropped: no leader accepts it");
@@ -347,35 +352,35 @@ impl Member {
     }
 
     /// Resubmits proposals that may have been lost, and fails those that have timed out.
-    fn look_after_waiting(&mut self, now: Instant) {
-        let has_leader = self.node.raft.leader_id != 0;
+    fn check_pending(&mut self, now: Instant) {
+        let has_leader = self.new_raw_node.raft.leader_id != 0;
         let late: Vec<Uuid> = self
-            .waiting
+            .pending
             .iter()
-            .filter(|(_, waiting)| now - waiting.since > PATIENCE)
+            .filter(|(_, waiting)| now - waiting.proposed_at > COMMIT_TIMEOUT)
             .map(|(id, _)| *id)
             .collect();
         for id in late {
-            if let Some(waiting) = self.waiting.remove(&id) {
+            if let Some(waiting) = self.pending.remove(&id) {
                 let _ = waiting.reply.send(Err(self.no_majority()));
             }
         }
         let again: Vec<Uuid> = self
-            .waiting
+            .pending
             .iter()
-            .filter(|(_, waiting)| has_leader && now - waiting.asked > ASK_AGAIN)
+            .filter(|(_, waiting)| has_leader && now - waiting.submitted_at > RESUBMIT_INTERVAL)
             .map(|(id, _)| *id)
             .collect();
         for id in again {
-            self.ask(id, now);
+            self.submit(id, now);
         }
     }
 
     fn no_majority(&self) -> Refusal {
-        let servers = self.node.store().voters().len();
-        let state = match self.node.raft.state {
+        let servers = self.new_raw_node.store().voters().len();
+        let state = match self.new_raw_node.raft.state {
             StateRole::Leader => "too few of them have answered",
-            _ if self.node.raft.leader_id != 0 => "the leader has not answered",
+            _ if self.new_raw_node.raft.leader_id != 0 => "the leader has not answered",
             _ => "no majority of them can be reached from here",
         };
         Refusal(format!(

@@ -67,7 +67,7 @@ pub fn status(path: &Path) -> Option<DiskStatus> {
 }
 
 /// Returns a brick's canonical path, its path below the mount point, and the file system id.
-pub fn place(path: &Path) -> (String, String, u64) {
+pub fn locate(path: &Path) -> (String, String, u64) {
     let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let below = mount(&real).and_then(|mount| {
         let below = real.strip_prefix(&mount.point).ok()?;

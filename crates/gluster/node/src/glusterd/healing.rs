@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{Place, ProcessStatus, Role};
-use gluster_engine::pool::{Pool, State, Volume};
-use gluster_format::crawl::{Crawl, HealOp};
+use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus};
+use gluster_engine::pool::{Pool, Volume, VolumeState};
+use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
 use uuid::Uuid;
 
 use super::brick_ops;
-use super::peers::{Question, Reply};
+use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 
 const NO_DAEMON: &str = "Self-heal daemon is not running. Check self-heal daemon log file.";
@@ -21,7 +21,7 @@ fn with_daemons<'a>(pool: &'a Pool, name: &str) -> Result<&'a Volume, Refusal> {
     if !volume.is_replicated() {
         return Refusal::new(format!("Volume {name} is not of type replicate or disperse"));
     }
-    if volume.state != State::Started {
+    if volume.state != VolumeState::Started {
         return Refusal::new(format!("Volume {name} is not started."));
     }
     if !volume.wants_self_heal() {
@@ -36,8 +36,8 @@ impl Glusterd {
     pub(super) fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
         let volume = with_daemons(pool, name)?;
         let begins = |server: Uuid, sets: Vec<u32>| {
-            let question = Question::Heal { volume: name.to_owned(), sets, is_full };
-            matches!(self.ask(server, question), Ok(Reply::Done))
+            let request = PeerRequest::Heal { volume: name.to_owned(), sets, is_full };
+            matches!(self.request(server, request), Ok(PeerReply::Done))
         };
         let sets = (0..).zip(volume.bricks.chunks(volume.replicas as usize));
         let has_begun = if is_full {
@@ -50,62 +50,70 @@ impl Glusterd {
             // No short-circuit: a set that cannot be healed must not prevent the others.
             all.fold(true, |all, begun| all & begun)
         } else {
-            let mut of_servers: BTreeMap<Uuid, Vec<u32>> = BTreeMap::new();
+            let mut sets_by_server: BTreeMap<Uuid, Vec<u32>> = BTreeMap::new();
             for (number, set) in sets {
                 for brick in set {
-                    of_servers.entry(brick.server).or_default().push(number);
+                    sets_by_server.entry(brick.server).or_default().push(number);
                 }
             }
-            of_servers.into_iter().filter(|(server, sets)| begins(*server, sets.clone())).count() > 0
+            sets_by_server.into_iter().filter(|(server, sets)| begins(*server, sets.clone())).count() > 0
         };
         if has_begun {
             return Ok(());
         }
         let is_down =
-            |process: &&ProcessStatus| process.pid.is_none() && matches!(process.role, Role::Brick(_));
-        if let Some(ProcessStatus { role: Role::Brick(brick), .. }) =
+            |process: &&ProcessStatus| process.pid.is_none() && matches!(process.role, ProcessRole::Brick(_));
+        if let Some(ProcessStatus { role: ProcessRole::Brick(brick), .. }) =
             self.processes_of(volume, false).iter().find(is_down)
         {
-            return Refusal::new(format!("Brick {brick} is not running: it is healed once it has been started."));
+            return Refusal::new(format!(
+                "Brick {brick} is not running: it is healed once it has been started."
+            ));
         }
         Refusal::new(NO_DAEMON)
     }
 
     /// The recent crawls of every brick. The list is empty for a brick whose daemon does not reply.
-    pub(super) fn crawls(&self, pool: &Pool, name: &str) -> Result<Vec<(Place, Vec<Crawl>)>, Refusal> {
+    pub(super) fn crawls(
+        &self,
+        pool: &Pool,
+        name: &str,
+    ) -> Result<Vec<(BrickSpec, Vec<CrawlEvent>)>, Refusal> {
         let volume = with_daemons(pool, name)?;
         let servers: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
-        let mut bricks: Vec<_> = volume.bricks.iter().map(|brick| (Place::from(brick), Vec::new())).collect();
+        let mut bricks: Vec<_> =
+            volume.bricks.iter().map(|brick| (BrickSpec::from(brick), Vec::new())).collect();
         let mut has_answer = false;
-        for (_, reply) in self.ask_all(servers.into_iter(), |_| Question::Crawls { volume: name.to_owned() })
+        for (_, reply) in
+            self.request_all(servers.into_iter(), |_| PeerRequest::Crawls { volume: name.to_owned() })
         {
-            if let Ok(Reply::Crawls(told)) = reply {
-                bricks.iter_mut().zip(told).for_each(|((_, crawls), more)| crawls.extend(more));
+            if let Ok(PeerReply::Crawls(reported)) = reply {
+                bricks.iter_mut().zip(reported).for_each(|((_, crawls), more)| crawls.extend(more));
                 has_answer = true;
             }
         }
         if has_answer { Ok(bricks) } else { Refusal::new(NO_DAEMON) }
     }
 
-    pub(super) fn heal_own(&self, name: &str, sets: &[u32], is_full: bool) -> Result<(), Refusal> {
+    pub(super) fn heal_local(&self, name: &str, sets: &[u32], is_full: bool) -> Result<(), Refusal> {
         let op = if is_full { HealOp::Full } else { HealOp::Index };
-        self.order_daemon(self.pool().volume(name)?, sets, op).map(drop)
+        self.call_self_heal_daemon(self.pool().volume(name)?, sets, op).map(drop)
     }
 
-    pub(super) fn own_crawls(&self, name: &str) -> Result<Vec<Vec<Crawl>>, Refusal> {
+    pub(super) fn local_crawls(&self, name: &str) -> Result<Vec<Vec<CrawlEvent>>, Refusal> {
         let pool = self.pool();
         let volume = with_daemons(&pool, name)?;
         let replicas = volume.replicas as usize;
         let sets: Vec<u32> = (0..).take(volume.bricks.len() / replicas).collect();
-        let output = self.order_daemon(volume, &sets, HealOp::Statistics)?;
+        let output = self.call_self_heal_daemon(volume, &sets, HealOp::Statistics)?;
         let output = Dict::deserialize(&output).unwrap_or_default();
         Ok((0..volume.bricks.len())
-            .map(|at| Crawl::read_all(&output, (at / replicas, at % replicas)))
+            .map(|at| CrawlEvent::read_all(&output, (at / replicas, at % replicas)))
             .collect())
     }
 
-    fn order_daemon(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
-        let socket = self.settings.self_heal(volume).1;
+    fn call_self_heal_daemon(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
+        let socket = self.settings.self_heal_paths(volume).1;
         brick_ops::heal(&socket, volume, sets, op)
             .map_err(|error| Refusal(format!("{}: {error}", socket.display())))
     }

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{Maker, Request};
-use gluster_engine::findings::{self, Finding, Part};
+use gluster_engine::admin::{Implementation, Request};
+use gluster_engine::findings::{self, Component, Finding};
 use gluster_engine::pool::{Pool, Volume};
 use gluster_engine::rebalance::RemovalStep;
 use gluster_engine::store::Companion;
@@ -59,8 +59,8 @@ impl Glusterd {
 /// Refuses a request that would change a held volume or make Lockstep serve it. Stopping and deleting stay
 /// possible, as does handing a brick to GlusterFS. `option_changes` checks option changes.
 pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
-    let (name, part): (&str, Part) = match request {
-        Request::Start { volume, .. } => (volume, Part::Bricks),
+    let (name, component): (&str, Component) = match request {
+        Request::Start { volume, .. } => (volume, Component::Bricks),
         Request::AddBricks { volume, .. }
         | Request::ReplaceBrick { volume, .. }
         | Request::ResetBrick { volume, .. }
@@ -72,25 +72,25 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
         }
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
-        | Request::Profile { volume, .. } => (volume, Part::Clients),
-        Request::Exchange { brick, maker: Maker::Lockstep, .. } => {
+        | Request::Profile { volume, .. } => (volume, Component::Clients),
+        Request::SwitchBrick { brick, maker: Implementation::Lockstep, .. } => {
             let has_it =
                 |volume: &&Volume| volume.bricks.iter().any(|own| own.to_string() == brick.to_string());
             // GlusterFS's brick implements even the settings that are safe to ignore, and switching would
             // lose them.
             let mut found: Vec<Finding> =
                 pool.volumes.iter().filter(has_it).flat_map(Volume::findings).collect();
-            found.retain(|finding| finding.part == Part::Bricks);
+            found.retain(|finding| finding.component == Component::Bricks);
             return if found.is_empty() { Ok(()) } else { Refusal::new(findings::lines(&found)) };
         }
         _ => return Ok(()),
     };
-    pool.volume(name).map_or(Ok(()), |volume| check_volume(volume, part))
+    pool.volume(name).map_or(Ok(()), |volume| check_volume(volume, component))
 }
 
 /// Refuses if an unsafe setting prevents this component from serving the volume.
-pub fn check_volume(volume: &Volume, part: Part) -> Result<(), Refusal> {
-    match &volume.holds(part)[..] {
+pub fn check_volume(volume: &Volume, component: Component) -> Result<(), Refusal> {
+    match &volume.blocking_findings(component)[..] {
         [] => Ok(()),
         holds => Refusal::new(format!(
             "Volume {} is held because of unsupported settings. Remove these settings with 'gluster volume reset', or hand the pool back:\n{}",

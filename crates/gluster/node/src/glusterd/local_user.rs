@@ -14,7 +14,7 @@ const ATTEMPTS: usize = 3;
 
 /// The uid that owns the socket at `peer` that is connected to `socket`. `None` if it is not in this network
 /// namespace.
-pub fn of(socket: impl AsFd, peer: SocketAddr) -> Option<u32> {
+pub fn peer_uid(socket: impl AsFd, peer: SocketAddr) -> Option<u32> {
     let own = SocketAddr::try_from(rustix::net::getsockname(socket).ok()?).ok()?;
     let ends = [peer, own].map(|end| (end.ip().to_canonical(), end.port()));
     let owner = |line: String| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -52,9 +52,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let caller = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (socket, peer) = listener.accept().unwrap();
-        assert_eq!(super::of(&socket, peer), Some(rustix::process::geteuid().as_raw()));
+        assert_eq!(super::peer_uid(&socket, peer), Some(rustix::process::geteuid().as_raw()));
         drop(caller);
-        assert_eq!(super::of(&socket, peer), None);
+        assert_eq!(super::peer_uid(&socket, peer), None);
     }
 
     #[test]

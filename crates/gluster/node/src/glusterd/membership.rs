@@ -9,11 +9,11 @@ use gluster_engine::admin::PeerStatus;
 use gluster_engine::pool::{Change, Peer};
 use uuid::Uuid;
 
-use super::adoption::likeness;
-use super::consensus::{Kept, number};
-use super::peers::{self, Invitation, Question, Reply, Secret, Welcome};
+use super::adoption::volumes_digest;
+use super::consensus::{RaftStorage, raft_id};
+use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest, Secret};
 use super::server::Glusterd;
-use super::{names, state_path};
+use super::{raft_log_path, resolve};
 
 impl Glusterd {
     /// `peer probe`: adds a server to the pool. Returns a remark for the CLI if there is one.
@@ -28,9 +28,9 @@ impl Glusterd {
             if peer.id == self.id {
                 return Ok(local());
             }
-            return Ok(if self.apply_at(host)? || self.bring_back(peer)? { None } else { known() });
+            return Ok(if self.request_rejoin(host)? || self.readmit(peer)? { None } else { known() });
         }
-        let addresses = names::addresses(host);
+        let addresses = resolve::addresses(host);
         if addresses.iter().any(|address| self.settings.is_own(*address)) {
             return Ok(local());
         }
@@ -39,7 +39,7 @@ impl Glusterd {
         };
         let invitation =
             Invitation { roster: Some(self.roster(None)), ..Invitation::new(self.id, self.secret()) };
-        let welcome = peers::join(self.route(*address), &invitation).map_err(|error| {
+        let reply = peers::send_invitation(self.route(*address), &invitation).map_err(|error| {
             tracing::info!("{host} does not answer a probe: {error}");
             Refusal(match error.kind() {
                 std::io::ErrorKind::InvalidData => format!(
@@ -48,32 +48,32 @@ impl Glusterd {
                 _ => "Probe returned with Transport endpoint is not connected".into(),
             })
         })?;
-        match welcome {
-            Welcome::Yourself => Ok(local()),
-            Welcome::Refused(refusal) => Err(refusal),
-            Welcome::Taken if self.apply_at(host)? => Ok(None),
-            Welcome::Taken => Refusal::new(format!(
+        match reply {
+            InvitationReply::Yourself => Ok(local()),
+            InvitationReply::Refused(refusal) => Err(refusal),
+            InvitationReply::Taken if self.request_rejoin(host)? => Ok(None),
+            InvitationReply::Taken => Refusal::new(format!(
                 "{host} is either already part of another cluster or having volumes configured"
             )),
-            Welcome::Member { id } => {
+            InvitationReply::Member { id } => {
                 let names = pool.peer(id).map(|peer| peer.names.clone()).unwrap_or_default();
-                let is_new = !names.iter().any(|name| names::addresses(name).contains(address));
+                let is_new = !names.iter().any(|name| resolve::addresses(name).contains(address));
                 self.consensus().propose(Change::NamePeer { peer: id, name: host.to_owned() })?;
                 // Upstream prints this remark only for an address that none of the peer's names resolves to.
                 Ok(if is_new { known() } else { None })
             }
-            Welcome::Joined { id, caller } => {
-                self.has_seen(number(id), *address);
-                let outcome = self.take_in(id, host, caller);
+            InvitationReply::Joined { id, caller } => {
+                self.record_address(raft_id(id), *address);
+                let outcome = self.add_peer(id, host, caller);
                 if outcome.is_err() {
-                    let _ = self.ask(id, Question::Leave);
+                    let _ = self.request(id, PeerRequest::Leave);
                 }
                 outcome.map(|()| None)
             }
         }
     }
 
-    fn take_in(&self, id: Uuid, host: &str, caller: String) -> Result<(), Refusal> {
+    fn add_peer(&self, id: Uuid, host: &str, caller: String) -> Result<(), Refusal> {
         // The first server of a pool learns its own name from the first server that joins.
         if self.pool().peer(self.id).is_some_and(|peer| peer.names.is_empty()) {
             self.consensus().propose(Change::NamePeer { peer: self.id, name: caller })?;
@@ -83,60 +83,64 @@ impl Glusterd {
 
     /// Handles an invitation. This server accepts if it has no pool, is being adopted with the inviter, or
     /// has lost its place in the inviter's pool.
-    pub fn join(&self, invitation: &Invitation, from: Option<IpAddr>) -> Welcome {
+    pub fn handle_invitation(&self, invitation: &Invitation, from: Option<IpAddr>) -> InvitationReply {
         if invitation.from == self.id {
-            return Welcome::Yourself;
+            return InvitationReply::Yourself;
         }
-        let _alone = self.joining.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.join_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = self.pool();
         let is_same = self.secret() == invitation.secret;
         let roster = invitation.roster.as_ref().filter(|roster| roster.members.contains(&self.id));
         let is_voter: bool = roster.is_some_and(|roster| roster.voters.contains(&self.id));
         if is_same && (self.consensus().has_leader() || is_voter && self.consensus().is_member()) {
-            return Welcome::Member { id: self.id };
+            return InvitationReply::Member { id: self.id };
         }
         let is_free = pool.peers.len() == 1 && pool.volumes.is_empty();
         // Adoption: both servers have the same GlusterFS store, and this one's names the inviter.
         let inviter = pool.peer(invitation.from).filter(|_| !self.consensus().is_member());
-        let is_adopted = inviter.is_some() && invitation.likeness == Some(likeness(&pool));
+        let is_adopted = inviter.is_some() && invitation.volumes_digest == Some(volumes_digest(&pool));
         let is_returning: bool = roster.is_some_and(|roster| match &roster.token {
             Some(token) => *token == self.secret().token() && self.may_rejoin(),
             None => pool.volumes.is_empty() && !self.consensus().is_member(),
         });
         if !is_same && !is_free && !is_adopted && !is_returning {
-            return Welcome::Taken;
+            return InvitationReply::Taken;
         }
         if is_adopted && let found @ [_, ..] = &self.server_findings()[..] {
-            return Welcome::Refused(Refusal(gluster_engine::findings::lines(found)));
+            return InvitationReply::Refused(Refusal(gluster_engine::findings::lines(found)));
         }
         if let Some(address) = from {
-            self.has_seen(number(invitation.from), address.to_canonical());
+            self.record_address(raft_id(invitation.from), address.to_canonical());
         }
-        if let Some(address) = from.filter(|_| is_voter && !invitation.is_question) {
+        if let Some(address) = from.filter(|_| is_voter && !invitation.is_dry_run) {
             let recovered = self.recover(&invitation.secret, address.to_canonical());
-            return recovered.map_or_else(Welcome::Refused, |()| Welcome::Member { id: self.id });
+            return recovered
+                .map_or_else(InvitationReply::Refused, |()| InvitationReply::Member { id: self.id });
         }
-        if !invitation.is_question {
+        if !invitation.is_dry_run {
             tracing::info!("joining the pool of {}", invitation.from);
-            let kept = Kept::waiting(&state_path(&self.settings), self.id, (*pool).clone());
-            self.change_pool(invitation.secret.clone(), kept);
+            let storage = RaftStorage::non_voter(&raft_log_path(&self.settings), self.id, (*pool).clone());
+            self.change_pool(invitation.secret.clone(), storage);
         }
         let name = inviter.map(|inviter| inviter.name().to_owned());
-        Welcome::Joined { id: self.id, caller: name.or(from.map(names::of)).unwrap_or_default() }
+        InvitationReply::Joined {
+            id: self.id,
+            caller: name.or(from.map(resolve::host_name)).unwrap_or_default(),
+        }
     }
 
-    pub(super) fn change_pool(&self, secret: Secret, kept: Kept) {
+    pub(super) fn change_pool(&self, secret: Secret, storage: RaftStorage) {
         if let Err(error) = secret.write(&super::secret_path(&self.settings)) {
             tracing::error!("cannot save the pool's secret: {error}");
         }
         *self.secret.write().unwrap_or_else(PoisonError::into_inner) = secret;
-        self.consensus().become_member(kept);
+        self.consensus().replace_log(storage);
     }
 
     /// Resets this server to an empty pool of its own after it was detached.
     pub(super) fn leave(&self) {
         tracing::info!("this server was removed from the pool");
-        self.change_pool(Secret::new(), Kept::alone(&state_path(&self.settings), self.id));
+        self.change_pool(Secret::new(), RaftStorage::alone(&raft_log_path(&self.settings), self.id));
     }
 
     /// `peer detach`: removes a server from the pool and tells it so.
@@ -145,7 +149,7 @@ impl Glusterd {
     /// If the server is unknown or hosts bricks, or another peer is down without `force`.
     pub fn detach(&self, host: &str, force: bool) -> Result<(), Refusal> {
         let pool = self.pool();
-        let Ok(id) = names::server(&pool, self.id, host) else {
+        let Ok(id) = resolve::peer_id(&pool, self.id, host) else {
             return Refusal::new(format!("{host} is not part of cluster"));
         };
         if id == self.id {
@@ -161,8 +165,8 @@ impl Glusterd {
             return Refusal::new("One of the peers is probably down. Check with 'peer status'");
         }
         self.consensus().propose(change)?;
-        for address in peer.iter().flat_map(|peer| &peer.names).flat_map(|name| names::addresses(name)) {
-            match peers::ask(self.route(address), self.id, &self.secret(), &Question::Leave) {
+        for address in peer.iter().flat_map(|peer| &peer.names).flat_map(|name| resolve::addresses(name)) {
+            match peers::send_request(self.route(address), self.id, &self.secret(), &PeerRequest::Leave) {
                 Ok(_) => return Ok(()),
                 Err(error) => tracing::warn!("cannot notify {host} that it was detached: {error}"),
             }
@@ -174,10 +178,10 @@ impl Glusterd {
     pub fn peers(&self) -> Vec<PeerStatus> {
         let pool = self.pool();
         let others = pool.peers.iter().filter(|peer| peer.id != self.id).map(|peer| peer.id);
-        let there: HashSet<Uuid> = self
-            .ask_all(others, |_| Question::Ping)
+        let connected: HashSet<Uuid> = self
+            .request_all(others, |_| PeerRequest::Ping)
             .into_iter()
-            .filter_map(|(id, reply)| reply.is_ok_and(|reply| matches!(reply, Reply::Done)).then_some(id))
+            .filter_map(|(id, reply)| reply.is_ok_and(|reply| matches!(reply, PeerReply::Done)).then_some(id))
             .collect();
         let mut peers: Vec<PeerStatus> = pool
             .peers
@@ -185,7 +189,7 @@ impl Glusterd {
             .map(|peer| PeerStatus {
                 id: peer.id,
                 names: peer.names.clone(),
-                is_connected: peer.id == self.id || there.contains(&peer.id),
+                is_connected: peer.id == self.id || connected.contains(&peer.id),
             })
             .collect();
         peers.sort_by_key(|peer| peer.id == self.id);
@@ -193,22 +197,24 @@ impl Glusterd {
     }
 
     /// Sends a request to several servers in parallel and collects the results.
-    pub(super) fn ask_all(
+    pub(super) fn request_all(
         &self,
         servers: impl Iterator<Item = Uuid>,
-        question: impl Fn(Uuid) -> Question,
-    ) -> Vec<(Uuid, std::io::Result<Reply>)> {
+        request: impl Fn(Uuid) -> PeerRequest,
+    ) -> Vec<(Uuid, std::io::Result<PeerReply>)> {
         std::thread::scope(|scope| {
-            let asked: Vec<_> = servers
+            let threads: Vec<_> = servers
                 .map(|id| {
-                    let question = question(id);
-                    (id, scope.spawn(move || self.ask(id, question)))
+                    let request = request(id);
+                    (id, scope.spawn(move || self.request(id, request)))
                 })
                 .collect();
-            asked
+            threads
                 .into_iter()
                 .map(|(id, thread)| {
-                    let reply = thread.join().unwrap_or_else(|_| Err(std::io::Error::other("the request thread panicked")));
+                    let reply = thread
+                        .join()
+                        .unwrap_or_else(|_| Err(std::io::Error::other("the request thread panicked")));
                     (id, reply)
                 })
                 .collect()

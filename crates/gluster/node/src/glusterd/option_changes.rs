@@ -2,18 +2,18 @@
 //! removed.
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::Answer;
-use gluster_engine::findings::{self, Finding, Part};
+use gluster_engine::admin::Response;
+use gluster_engine::findings::{self, Component, Finding};
 use gluster_engine::options::{self, SINCE_11};
 use gluster_engine::pool::{Change, Pool};
 use gluster_engine::store;
 use support::Support;
 
-use super::consensus::Kept;
-use super::orders::PATIENCE;
-use super::peers::{Question, Reply};
+use super::commands::SETTLE_TIMEOUT;
+use super::consensus::RaftStorage;
+use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
-use super::{holding, state_path, store_files};
+use super::{holding, raft_log_path, store_files};
 
 /// GlusterFS changes these with commands that Lockstep lacks, and rejects them in `volume set`.
 const SWITCHED_ELSEWHERE: [&str; 3] = ["features.quota", "features.inode-quota", "features.bitrot"];
@@ -38,7 +38,7 @@ impl Glusterd {
         pool: &Pool,
         name: String,
         typed: Vec<(String, String)>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Response, Refusal> {
         let volume = if name == "all" { None } else { Some(pool.volume(&name)?) };
         findings::check_set(&typed)?;
         if let (Some(volume), [(key, value)]) = (volume, &typed[..])
@@ -51,7 +51,7 @@ impl Glusterd {
         }
         // A held brick does not reload its volfile, so any other option would be accepted without effect.
         if let Some(volume) = volume.filter(|_| !typed.iter().all(|(key, _)| is_unsupported(key))) {
-            holding::check_volume(volume, Part::Clients)?;
+            holding::check_volume(volume, Component::Clients)?;
         }
         let keys: Vec<String> = typed.iter().map(|(key, _)| key.clone()).collect();
         self.change_options(pool, &name, &keys, Change::Set { volume: name.clone(), options: typed })
@@ -63,7 +63,7 @@ impl Glusterd {
         pool: &Pool,
         name: String,
         key: Option<String>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Response, Refusal> {
         self.change_options(
             pool,
             &name,
@@ -78,7 +78,7 @@ impl Glusterd {
         name: &str,
         keys: &[String],
         change: Change,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Response, Refusal> {
         let mut changed: Pool = pool.clone();
         changed.apply(&change)?;
         if !self.consensus().is_member() {
@@ -89,16 +89,16 @@ impl Glusterd {
             .iter()
             .find(|key| options::key(key).map_or(true, |key| SINCE_11.iter().any(|new| new.key == key)))
         {
-            self.check_all_know(pool, key)?;
+            self.check_all_know_key(pool, key)?;
         }
-        self.propose(pool, change).map(|()| Answer::Done { remark: None })
+        self.propose(pool, change).map(|()| Response::Done { remark: None })
     }
 
     /// Requires every server to be up and to know all option keys. An earlier release would refuse the change
     /// when applying it, and diverge.
-    fn check_all_know(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
-        let replies = self.ask_all(pool.peers.iter().map(|peer| peer.id), |_| Question::KnowsAllKeys);
-        let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(Reply::Done)));
+    fn check_all_know_key(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
+        let replies = self.request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::KnowsAllKeys);
+        let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
         match silent.and_then(|(id, _)| pool.peer(*id)) {
             None => Ok(()),
             Some(peer) => Refusal::new(format!(
@@ -110,7 +110,7 @@ impl Glusterd {
 
     /// Removes an unsupported setting from this server's store. No Raft log exists yet to replicate the
     /// change, so `adopt` checks that every server has made it.
-    fn repair_before_adoption(&self, changed: Pool, name: &str) -> Result<Answer, Refusal> {
+    fn repair_before_adoption(&self, changed: Pool, name: &str) -> Result<Response, Refusal> {
         let written = match changed.volume(name) {
             Ok(volume) if volume.has_foreign_layout() => {
                 return Refusal::new(format!(
@@ -126,8 +126,12 @@ impl Glusterd {
         written.map_err(|error| Refusal(format!("{}: {error}", self.settings.directory.display())))?;
         let remark: Option<String> = (changed.peers.len() > 1)
             .then(|| "The pool is not adopted yet, so only this server changed. Run the same command on each of the others.".into());
-        self.consensus().become_member(Kept::waiting(&state_path(&self.settings), self.id, changed));
-        self.progress.wait(PATIENCE);
-        Ok(Answer::Done { remark })
+        self.consensus().replace_log(RaftStorage::non_voter(
+            &raft_log_path(&self.settings),
+            self.id,
+            changed,
+        ));
+        self.progress.wait(SETTLE_TIMEOUT);
+        Ok(Response::Done { remark })
     }
 }

@@ -4,14 +4,14 @@
 //! secret. Nothing is encrypted. The secret itself is sent once, in the clear, to a server that joins, so
 //! probing needs a trusted network, as it does upstream.
 
-mod call;
-mod links;
-mod seal;
+mod auth;
+mod client;
+mod raft_transport;
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickStatistics, Maker, ProcessStatus, Wanted};
+use gluster_engine::admin::{BrickStatistics, Implementation, ProcessStatus, StatisticsQuery};
 use gluster_engine::pool::Brick;
-use gluster_format::crawl::Crawl;
+use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -19,9 +19,12 @@ use super::consensus::LogCopy;
 use super::replicas::Inspection;
 use super::signals::BrickSignal;
 
-pub use call::{Link, PRIVILEGED_PORTS, Route, apply, ask, join, read_parts, write_parts};
-pub use links::{Links, Ways};
-pub use seal::{Seal, Secret, random};
+pub use auth::{Secret, SessionMac, random};
+pub use client::{
+    PRIVILEGED_PORTS, PeerConnection, Route, read_parts, send_invitation, send_rejoin_request, send_request,
+    write_parts,
+};
+pub use raft_transport::{PeerConnector, RaftTransport};
 
 /// The RPC program number ("LKST") and version.
 pub const PROGRAM: (u32, u32) = (0x4c4b_5354, 1);
@@ -33,9 +36,9 @@ pub const JOIN: u32 = 2;
 /// Carries a Raft message. Authenticated.
 pub const RAFT: u32 = 3;
 /// Carries a [`PeerRequest`]. Authenticated.
-pub const ASK: u32 = 4;
+pub const REQUEST: u32 = 4;
 /// Carries a [`RejoinRequest`]. Not authenticated.
-pub const APPLY: u32 = 5;
+pub const REJOIN: u32 = 5;
 
 /// Asks a server to join the sender's pool.
 #[derive(Debug, Deserialize, Serialize)]
@@ -46,10 +49,12 @@ pub struct Invitation {
     pub secret: Secret,
     /// For an adoption: the digest of the volumes in the inviter's GlusterFS store.
     #[serde(default)]
-    pub likeness: Option<[u8; 32]>,
+    #[serde(rename = "likeness")]
+    pub volumes_digest: Option<[u8; 32]>,
     /// Only ask whether the server would join.
     #[serde(default)]
-    pub is_question: bool,
+    #[serde(rename = "is_question")]
+    pub is_dry_run: bool,
     /// Lets a server recognize that it is a member that has lost its state.
     #[serde(default)]
     pub roster: Option<Roster>,
@@ -58,7 +63,7 @@ pub struct Invitation {
 impl Invitation {
     /// An ordinary invitation to the pool of the server `from`.
     pub const fn new(from: Uuid, secret: Secret) -> Self {
-        Self { from, secret, likeness: None, is_question: false, roster: None }
+        Self { from, secret, volumes_digest: None, is_dry_run: false, roster: None }
     }
 }
 
@@ -75,7 +80,7 @@ pub struct Roster {
 
 /// Sent by a server that has lost the pool's secret, to be invited again.
 #[derive(Debug, Deserialize, Serialize)]
-pub struct Application {
+pub struct RejoinRequest {
     /// The UUID that the sender claims.
     pub id: Uuid,
     /// Returned in the invitation, so that the sender can recognize it.
@@ -86,7 +91,7 @@ pub struct Application {
 
 /// The reply to a [`RejoinRequest`].
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Admission {
+pub enum RejoinReply {
     /// The sender was invited and is a member again.
     Granted,
     /// The pool has no such server, or can still reach it.
@@ -97,7 +102,7 @@ pub enum Admission {
 
 /// The reply to an [`Invitation`].
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Welcome {
+pub enum InvitationReply {
     /// The server has accepted, and waits for the pool's leader.
     Joined {
         /// The invited server's UUID.
@@ -121,7 +126,7 @@ pub enum Welcome {
 /// A request from one server of the pool to another. It concerns only the receiver's own bricks and
 /// processes.
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Question {
+pub enum PeerRequest {
     /// Checks that the server is reachable.
     Ping,
     /// Asks whether the server can set the options of GlusterFS 11 and reset unknown keys. An earlier release
@@ -139,14 +144,9 @@ pub enum Question {
         force: bool,
     },
     /// Undoes `PrepareBrick` after the command has failed.
-    ForgetBrick {
-        path: String,
-        volume_id: Uuid,
-    },
+    ForgetBrick { path: String, volume_id: Uuid },
     /// Checks that the volume's brick directories exist and have its id.
-    CheckBricks {
-        volume: String,
-    },
+    CheckBricks { volume: String },
     /// Lists the volume's processes.
     Status {
         volume: String,
@@ -154,10 +154,7 @@ pub enum Question {
         in_depth: bool,
     },
     /// Collects statistics from the volume's running bricks.
-    Statistics {
-        volume: String,
-        wanted: Wanted,
-    },
+    Statistics { volume: String, wanted: StatisticsQuery },
     /// Signals the volume's running bricks.
     Signal {
         volume: String,
@@ -174,33 +171,17 @@ pub enum Question {
         is_full: bool,
     },
     /// Lists the recent crawls of the self-heal daemon.
-    Crawls {
-        volume: String,
-    },
+    Crawls { volume: String },
     /// Reports progress in the volume's rebalance or `remove-brick`.
-    NodeState {
-        volume: String,
-    },
+    NodeState { volume: String },
     /// Checks that a decommissioned brick holds no more files.
-    CheckDrained {
-        volume: String,
-        path: String,
-    },
+    CheckDrained { volume: String, path: String },
     /// Stops a brick's process, if it is running.
-    StopBrick {
-        volume: String,
-        path: String,
-    },
+    StopBrick { volume: String, path: String },
     /// Stops a brick's process while its removal is being checked. Refused if the process is not running.
-    FenceBrick {
-        volume: String,
-        path: String,
-    },
+    FenceBrick { volume: String, path: String },
     /// Restarts a brick after `FenceBrick`, when the removal is cancelled.
-    ResumeBrick {
-        volume: String,
-        path: String,
-    },
+    ResumeBrick { volume: String, path: String },
     /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
         volume: String,
@@ -212,10 +193,11 @@ pub enum Question {
     /// Requests a copy of the Raft log, for a server that has lost its own.
     Log,
     /// Restarts a brick with the given implementation.
-    Exchange {
+    #[serde(rename = "Exchange")]
+    SwitchBrick {
         volume: String,
         path: String,
-        maker: Maker,
+        maker: Implementation,
         /// Proceed even if other replicas still need healing from this brick.
         force: bool,
     },
@@ -227,7 +209,7 @@ pub enum Question {
 
 /// The reply to a [`PeerRequest`].
 #[derive(Debug, Deserialize, Serialize)]
-pub enum Reply {
+pub enum PeerReply {
     /// The request succeeded and has no result.
     Done,
     /// The request failed, for this reason.
@@ -245,5 +227,5 @@ pub enum Reply {
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.
-    Crawls(Vec<Vec<Crawl>>),
+    Crawls(Vec<Vec<CrawlEvent>>),
 }

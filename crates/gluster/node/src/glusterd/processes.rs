@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use gluster_engine::admin::Maker;
+use gluster_engine::admin::Implementation;
 use gluster_engine::pool::{Brick, Volume};
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
@@ -22,20 +22,20 @@ use super::settings::{Settings, brick_volfile_id};
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a process may take to exit after each signal.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a starting brick's port is probed.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The path of GlusterFS's `glusterfsd` on Debian and Red Hat.
-const UPSTREAMS_BRICK: &str = "/usr/sbin/glusterfsd";
+const UPSTREAM_GLUSTERFSD: &str = "/usr/sbin/glusterfsd";
 
 /// How many random ports are tried before a brick's start fails.
 const PORTS_TRIED: usize = 16;
 
 /// A running brick process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Running {
+pub struct BrickProcess {
     pub pid: u32,
     /// The TCP port on which the brick listens.
     pub port: u16,
@@ -51,7 +51,7 @@ pub struct Processes {
 
 /// Returns the pid and arguments of a pid file's process, if it is running. An argument must contain `word`,
 /// because pids are reused.
-pub(super) fn process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
+pub(super) fn find_process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
     let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let arguments: Vec<String> = String::from_utf8_lossy(&arguments).split('\0').map(str::to_owned).collect();
@@ -65,17 +65,17 @@ fn port(arguments: &[String]) -> Option<u16> {
 }
 
 /// Terminates a process, with SIGKILL if necessary, and waits until it has exited and released its ports.
-pub(super) fn end(pid: u32) {
+pub(super) fn terminate(pid: u32) {
     let Some(process) = Pid::from_raw(pid as i32) else { return };
     // Wait on a pidfd: an exiting process loses its command line before it closes its files.
-    let Ok(known) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
+    let Ok(pidfd) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
     for signal in [Signal::TERM, Signal::KILL] {
-        if rustix::process::pidfd_send_signal(&known, signal).is_err() {
+        if rustix::process::pidfd_send_signal(&pidfd, signal).is_err() {
             return;
         }
-        let mut ended = [PollFd::new(&known, PollFlags::IN)];
-        let patience = END_TIMEOUT.try_into().expect("the timeout fits a timespec");
-        if rustix::event::poll(&mut ended, Some(&patience)).is_ok_and(|count| count > 0) {
+        let mut ended = [PollFd::new(&pidfd, PollFlags::IN)];
+        let timeout = EXIT_TIMEOUT.try_into().expect("the timeout fits a timespec");
+        if rustix::event::poll(&mut ended, Some(&timeout)).is_ok_and(|count| count > 0) {
             return;
         }
         tracing::warn!("process {pid} did not exit after {signal:?}");
@@ -83,7 +83,7 @@ pub(super) fn end(pid: u32) {
 }
 
 /// Starts a process in a new session, so that it outlives this one.
-pub(super) fn spawn_apart(command: &mut Command) -> io::Result<Child> {
+pub(super) fn spawn_detached(command: &mut Command) -> io::Result<Child> {
     // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
     unsafe {
         command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from));
@@ -92,7 +92,7 @@ pub(super) fn spawn_apart(command: &mut Command) -> io::Result<Child> {
 }
 
 /// Reaps a child on a new thread and logs its exit status.
-pub(super) fn watch(mut child: Child, what: String) {
+pub(super) fn reap(mut child: Child, what: String) {
     std::thread::spawn(move || {
         if let Ok(status) = child.wait() {
             tracing::info!("{what}: process {} exited: {status}", child.id());
@@ -111,10 +111,10 @@ impl Processes {
     }
 
     /// Finds a brick's running process, whether Lockstep's or GlusterFS's.
-    pub fn brick(&self, volume: &str, brick: &Brick) -> Option<Running> {
+    pub fn brick(&self, volume: &str, brick: &Brick) -> Option<BrickProcess> {
         let pid_file = self.settings.brick_pid(volume, brick);
-        let (pid, arguments) = process(&pid_file, &brick_volfile_id(volume, brick))?;
-        Some(Running { pid, port: port(&arguments)? })
+        let (pid, arguments) = find_process(&pid_file, &brick_volfile_id(volume, brick))?;
+        Some(BrickProcess { pid, port: port(&arguments)? })
     }
 
     /// Starts a brick whose volfile exists, and waits until it listens on `port` or on a free port.
@@ -125,9 +125,9 @@ impl Processes {
         &self,
         volume: &str,
         brick: &Brick,
-        maker: Maker,
+        implementation: Implementation,
         port: Option<u16>,
-    ) -> io::Result<Running> {
+    ) -> io::Result<BrickProcess> {
         let log_path = self.settings.brick_log(brick);
         let pid_file = self.settings.brick_pid(volume, brick);
         for path in [&log_path, &pid_file] {
@@ -136,32 +136,35 @@ impl Processes {
         let port = port.map_or_else(|| self.free_port(), Ok)?;
         let address = self.settings.listen_at(port);
         let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
-        let mut command = match maker {
-            Maker::Lockstep => self.own_brick(volume, brick, address),
-            Maker::GlusterFs => self.upstreams_brick(volume, brick, port)?,
+        let mut command = match implementation {
+            Implementation::Lockstep => self.lockstep_brick_command(volume, brick, address),
+            Implementation::GlusterFs => self.glusterfs_brick_command(volume, brick, port)?,
         };
         command.arg("-l").arg(&log_path).arg("-S").arg(self.settings.brick_socket(volume, brick));
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let mut child = spawn_apart(&mut command)?;
+        let mut child = spawn_detached(&mut command)?;
         let pid = child.id();
         let until = Instant::now() + START_TIMEOUT;
-        while !listens(address) {
+        while !is_listening(address) {
             if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!("glusterfsd exited with {status}: see {}", log_path.display())));
+                return Err(io::Error::other(format!(
+                    "glusterfsd exited with {status}: see {}",
+                    log_path.display()
+                )));
             }
             if Instant::now() > until {
-                end(pid);
+                terminate(pid);
                 let _ = child.wait();
                 return Err(io::Error::other(format!("glusterfsd did not start listening at {address}")));
             }
             std::thread::sleep(POLL);
         }
         fs::write(&pid_file, format!("{pid}\n"))?;
-        watch(child, format!("brick {brick}"));
-        Ok(Running { pid, port })
+        reap(child, format!("brick {brick}"));
+        Ok(BrickProcess { pid, port })
     }
 
-    fn own_brick(&self, volume: &str, brick: &Brick, address: SocketAddr) -> Command {
+    fn lockstep_brick_command(&self, volume: &str, brick: &Brick, address: SocketAddr) -> Command {
         let mut command = Command::new(&self.program);
         // The brick keeps the system's host name, by which self-heal daemons recognize their local bricks.
         command.arg0("glusterfsd").args(["--listen", &address.to_string()]).arg("--volfile");
@@ -172,8 +175,8 @@ impl Processes {
 
     /// Builds the command line of GlusterFS's brick as `glusterd_volume_start_glusterfs` does, but in the
     /// foreground. The brick fetches its volfile from this glusterd.
-    fn upstreams_brick(&self, volume: &str, brick: &Brick, port: u16) -> io::Result<Command> {
-        let program = fs::canonicalize(UPSTREAMS_BRICK)
+    fn glusterfs_brick_command(&self, volume: &str, brick: &Brick, port: u16) -> io::Result<Command> {
+        let program = fs::canonicalize(UPSTREAM_GLUSTERFSD)
             .ok()
             .filter(|program| *program != self.program)
             .ok_or_else(|| io::Error::other("GlusterFS's own glusterfsd is not installed here"))?;
@@ -191,8 +194,8 @@ impl Processes {
         let (from, to) = self.settings.brick_ports;
         let mut last = io::Error::other("no port is free");
         for _ in 0..PORTS_TRIED {
-            let chance = Uuid::new_v4().as_u64_pair().1;
-            let port = from + (chance % u64::from(to - from + 1)) as u16;
+            let random = Uuid::new_v4().as_u64_pair().1;
+            let port = from + (random % u64::from(to - from + 1)) as u16;
             match TcpListener::bind(self.settings.listen_at(port)) {
                 Ok(_) => return Ok(port),
                 Err(error) => last = error,
@@ -202,7 +205,7 @@ impl Processes {
     }
 
     /// Sends SIGHUP, which makes a brick of either implementation reload its volfile.
-    pub fn reload(running: Running) {
+    pub fn reload(running: BrickProcess) {
         if let Some(process) = Pid::from_raw(running.pid as i32) {
             let _ = rustix::process::kill_process(process, Signal::HUP);
         }
@@ -211,7 +214,7 @@ impl Processes {
     /// Stops a brick's process if it is running, and removes its pid file and socket.
     pub fn stop_brick(&self, volume: &str, brick: &Brick) {
         if let Some(running) = self.brick(volume, brick) {
-            end(running.pid);
+            terminate(running.pid);
         }
         let _ = fs::remove_file(self.settings.brick_pid(volume, brick));
         let _ = fs::remove_file(self.settings.brick_socket(volume, brick));
@@ -219,25 +222,26 @@ impl Processes {
 
     /// A command that runs this executable as `lockstep NAME`, for programs that have no symbolic link of
     /// their own.
-    pub fn personality(&self, name: &str) -> Command {
+    pub fn subcommand(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.arg0("lockstep").arg(name);
         command
     }
 
     /// The pid of the volume's self-heal daemon, if it is running.
-    pub fn self_heal(&self, volume: &Volume) -> Option<u32> {
-        process(&self.settings.self_heal(volume).0, &format!("shd/{}", volume.name)).map(|(pid, _)| pid)
+    pub fn self_heal_pid(&self, volume: &Volume) -> Option<u32> {
+        find_process(&self.settings.self_heal_paths(volume).0, &format!("shd/{}", volume.name))
+            .map(|(pid, _)| pid)
     }
 
     /// Starts the volume's self-heal daemon unless it is running. Failures are logged.
     pub fn start_self_heal(&self, volume: &Volume, own: Uuid) {
-        if self.self_heal(volume).is_some() {
+        if self.self_heal_pid(volume).is_some() {
             return;
         }
-        let (pid_file, socket) = self.settings.self_heal(volume);
+        let (pid_file, socket) = self.settings.self_heal_paths(volume);
         let _ = fs::create_dir_all(pid_file.parent().unwrap_or(Path::new("/")));
-        let mut command = self.personality("glustershd");
+        let mut command = self.subcommand("glustershd");
         command
             .args(["--server-id", &own.to_string()])
             .args(["-s", &self.settings.own_host(), "--volfile-server-port", &self.settings.port.to_string()])
@@ -249,27 +253,29 @@ impl Processes {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        match spawn_apart(&mut command) {
+        match spawn_detached(&mut command) {
             Ok(child) => {
                 // Write the pid file at once, so that a second daemon is never started.
                 if let Err(error) = fs::write(&pid_file, format!("{}\n", child.id())) {
                     tracing::warn!("cannot write the pid file {}: {error}", pid_file.display());
                 }
-                watch(child, format!("self-heal daemon of {}", volume.name));
+                reap(child, format!("self-heal daemon of {}", volume.name));
             }
-            Err(error) => tracing::warn!("volume {}: cannot start the self-heal daemon: {error}", volume.name),
+            Err(error) => {
+                tracing::warn!("volume {}: cannot start the self-heal daemon: {error}", volume.name)
+            }
         }
     }
 
     /// Stops the volume's self-heal daemon if it is running.
     pub fn stop_self_heal(&self, volume: &Volume) {
-        if let Some(pid) = self.self_heal(volume) {
-            end(pid);
+        if let Some(pid) = self.self_heal_pid(volume) {
+            terminate(pid);
         }
     }
 }
 
-fn listens(address: SocketAddr) -> bool {
+fn is_listening(address: SocketAddr) -> bool {
     let mut to = address;
     if address.ip().is_unspecified() {
         to.set_ip(std::net::Ipv4Addr::LOCALHOST.into());

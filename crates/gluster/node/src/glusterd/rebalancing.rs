@@ -5,15 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{Answer, Place, Request, Role};
+use gluster_engine::admin::{BrickSpec, ProcessRole, Request, Response};
 use gluster_engine::pool::{Brick, Change, Pool, Volume};
-use gluster_engine::rebalance::{Mode, NodeReport, NodeState, RemovalStep, Status, aggregate};
-use gluster_format::brick::{LINK_TO, PRIVATE, RESCUED};
+use gluster_engine::rebalance::{NodeReport, NodeState, RebalanceMode, RemovalStep, TaskStatus, aggregate};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR, LINK_TO};
 use uuid::Uuid;
 
-use super::orders::Step;
-use super::peers::{Question, Reply};
-use super::replicas::Loss;
+use super::commands::Phase;
+use super::peers::{PeerReply, PeerRequest};
+use super::replicas::DataLoss;
 use super::server::Glusterd;
 
 impl Glusterd {
@@ -23,22 +23,27 @@ impl Glusterd {
         let volume = pool.volume(name)?;
         let mut servers = volume.task.as_ref().map(|task| task.servers.clone()).unwrap_or_default();
         servers.sort_by_key(|server| *server == self.id);
-        let replies = self.ask_all(servers.into_iter(), |_| Question::NodeState { volume: name.to_owned() });
+        let replies =
+            self.request_all(servers.into_iter(), |_| PeerRequest::NodeState { volume: name.to_owned() });
         let nodes = replies.into_iter().filter_map(|(server, reply)| {
-            let Ok(Reply::NodeState(state)) = reply else { return None };
+            let Ok(PeerReply::NodeState(state)) = reply else { return None };
             let host = if server == self.id { "localhost" } else { pool.peer(server)?.name() };
             // The server may not have applied the latest change yet.
-            Some(NodeReport { server, host: host.to_owned(), state: NodeState::of(volume, server, state) })
+            Some(NodeReport {
+                server,
+                host: host.to_owned(),
+                state: NodeState::current(volume, server, state),
+            })
         });
         Ok(nodes.collect())
     }
 
     fn is_rebalancing(&self, name: &str) -> bool {
-        self.task_report(name).is_ok_and(|nodes| aggregate(&nodes).status == Status::InProgress)
+        self.task_report(name).is_ok_and(|nodes| aggregate(&nodes).status == TaskStatus::InProgress)
     }
 
     /// Refuses requests that would disrupt a running rebalance.
-    pub(super) fn check_no_mover(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
+    pub(super) fn check_no_rebalance(&self, pool: &Pool, request: &Request) -> Result<(), Refusal> {
         let names: Vec<&String> = match request {
             Request::Stop { volume, force: false }
             | Request::AddBricks { volume, .. }
@@ -59,7 +64,7 @@ impl Glusterd {
     fn check_online(&self, volume: &Volume, advice: &str) -> Result<(), Refusal> {
         let processes = self.processes_of(volume, false);
         for brick in &volume.bricks {
-            match processes.iter().find(|process| process.role == Role::Brick(brick.into())) {
+            match processes.iter().find(|process| process.role == ProcessRole::Brick(brick.into())) {
                 None => return Refusal::new(format!("Host node of the brick {brick} is down")),
                 Some(process) if process.pid.is_none() => {
                     return Refusal::new(format!("Found stopped brick {brick}. {advice}"));
@@ -70,7 +75,12 @@ impl Glusterd {
         Ok(())
     }
 
-    pub(super) fn start_rebalance(&self, pool: &Pool, name: &str, mode: Mode) -> Result<Answer, Refusal> {
+    pub(super) fn start_rebalance(
+        &self,
+        pool: &Pool,
+        name: &str,
+        mode: RebalanceMode,
+    ) -> Result<Response, Refusal> {
         let id = Uuid::new_v4();
         let change = Change::StartRebalance { volume: name.to_owned(), id, mode };
         pool.clone().apply(&change)?;
@@ -79,35 +89,35 @@ impl Glusterd {
         }
         self.check_online(pool.volume(name)?, &format!("Start it with 'gluster volume start {name} force'"))?;
         self.propose(pool, change)?;
-        Ok(Answer::Done { remark: Some(id.to_string()) })
+        Ok(Response::Done { remark: Some(id.to_string()) })
     }
 
-    pub(super) fn rebalance_status(&self, pool: &Pool, name: &str, stops: bool) -> Result<Answer, Refusal> {
+    pub(super) fn rebalance_status(&self, pool: &Pool, name: &str, stops: bool) -> Result<Response, Refusal> {
         pool.volume(name)?.rebalance()?;
         let mut nodes = self.task_report(name)?;
         if stops {
             nodes.iter_mut().for_each(|node| node.state.stop());
             self.propose(pool, Change::StopRebalance { volume: name.to_owned() })?;
         }
-        Ok(Answer::Task(nodes))
+        Ok(Response::Task(nodes))
     }
 
     pub(super) fn remove_bricks(
         &self,
         pool: &Pool,
         name: &str,
-        bricks: &[Place],
+        bricks: &[BrickSpec],
         replicas: Option<u32>,
         step: RemovalStep,
-        loss: Loss,
-    ) -> Result<Answer, Refusal> {
+        loss: DataLoss,
+    ) -> Result<Response, Refusal> {
         let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
         // A server can have several names, and the volume lists its brick under one of them.
-        let canonical = |place: &Place| {
-            let server = super::names::server(pool, self.id, &place.host).ok();
+        let canonical = |spec: &BrickSpec| {
+            let server = super::resolve::peer_id(pool, self.id, &spec.host).ok();
             let brick =
-                volume.bricks.iter().find(|brick| Some(brick.server) == server && brick.path == place.path);
-            brick.map_or_else(|| place.to_string(), ToString::to_string)
+                volume.bricks.iter().find(|brick| Some(brick.server) == server && brick.path == spec.path);
+            brick.map_or_else(|| spec.to_string(), ToString::to_string)
         };
         let bricks: Vec<String> = bricks.iter().map(canonical).collect();
         let leaving: Vec<&Brick> =
@@ -115,20 +125,20 @@ impl Glusterd {
         let change = Change::RemoveBricks { volume: name.to_owned(), bricks, replicas, step, id };
         pool.clone().apply(&change)?;
         let mut nodes = self.task_report(name)?;
-        let is_running = aggregate(&nodes).status == Status::InProgress;
-        let ended = Answer::Done { remark: volume.task.as_ref().map(|task| task.id.to_string()) };
+        let is_running = aggregate(&nodes).status == TaskStatus::InProgress;
+        let ended = Response::Done { remark: volume.task.as_ref().map(|task| task.id.to_string()) };
         let answer = match step {
-            RemovalStep::Status => return Ok(Answer::Task(nodes)),
+            RemovalStep::Status => return Ok(Response::Task(nodes)),
             RemovalStep::Stop => {
                 nodes.iter_mut().for_each(|node| node.state.stop());
-                Answer::Task(nodes)
+                Response::Task(nodes)
             }
             RemovalStep::Start if is_running => {
                 return Refusal::new("Rebalance is in progress. Please retry after completion");
             }
             RemovalStep::Start => {
                 self.check_online(volume, "Use force option to remove the offline brick")?;
-                Answer::Done { remark: Some(id.to_string()) }
+                Response::Done { remark: Some(id.to_string()) }
             }
             RemovalStep::Commit if is_running => {
                 return Refusal::new("use 'force' option as migration is in progress");
@@ -136,13 +146,17 @@ impl Glusterd {
             RemovalStep::Commit => {
                 let check = || self.check_all_drained(volume);
                 check().and_then(|()| self.check_majority(pool))?;
-                return self.fenced(volume, &leaving, check, || self.commit(change)).map(|()| ended);
+                return self
+                    .with_stopped_bricks(volume, &leaving, check, || self.commit(change))
+                    .map(|()| ended);
             }
             // `force` is the only way to lower the replica count, so here it does not accept data loss.
             RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.replicas) => {
                 self.check_copies(volume, &leaving, loss).and_then(|()| self.check_majority(pool))?;
                 let recheck = || self.recheck_copies(volume, &leaving, loss);
-                return self.fenced(volume, &leaving, recheck, || self.commit(change)).map(|()| ended);
+                return self
+                    .with_stopped_bricks(volume, &leaving, recheck, || self.commit(change))
+                    .map(|()| ended);
             }
             // For whole subvolumes, `force` replaces `start` and means that their files are abandoned.
             RemovalStep::Force => ended,
@@ -153,15 +167,15 @@ impl Glusterd {
     /// Checks on disk that the decommissioned bricks are empty, without trusting the rebalance counters.
     fn check_all_drained(&self, volume: &Volume) -> Result<(), Refusal> {
         volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)).try_for_each(|brick| {
-            let question = Question::CheckDrained { volume: volume.name.clone(), path: brick.path.clone() };
-            self.demand(brick.server, &brick.host, question, Step::Staging)
+            let request = PeerRequest::CheckDrained { volume: volume.name.clone(), path: brick.path.clone() };
+            self.require(brick.server, &brick.host, request, Phase::Staging)
         })
     }
 
     /// Refuses if a brick of this server holds anything but directories and link files.
     pub(super) fn check_drained(&self, name: &str, path: &str) -> Result<(), Refusal> {
         // The mount point of a missing disk would look empty too.
-        super::folders::check_marks(self.pool().volume(name)?, self.id)?;
+        super::brick_path::check_marks(self.pool().volume(name)?, self.id)?;
         match first_file(Path::new(path)) {
             Ok(None) => Ok(()),
             Ok(Some(file)) => Refusal::new(format!(
@@ -177,7 +191,7 @@ impl Glusterd {
 fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
     let is_private = |entry: &walkdir::DirEntry| {
         let name = entry.file_name().to_string_lossy();
-        entry.depth() == 1 && (name == PRIVATE || name.starts_with(RESCUED))
+        entry.depth() == 1 && (name == INTERNAL_DIR || name.starts_with(ANONYMOUS_INODE_DIR_PREFIX))
     };
     for entry in
         walkdir::WalkDir::new(brick).min_depth(1).into_iter().filter_entry(|entry| !is_private(entry))

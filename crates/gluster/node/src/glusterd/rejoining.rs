@@ -12,10 +12,12 @@ use gluster_engine::pool::{Change, Peer, Pool};
 use gluster_engine::{Refusal, store};
 use gluster_format::store::StoreFile;
 
-use super::consensus::{Kept, LogCopy};
-use super::peers::{self, Admission, Application, Invitation, Question, Reply, Roster, Secret, Welcome};
+use super::consensus::{LogCopy, RaftStorage};
+use super::peers::{
+    self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Roster, Secret,
+};
 use super::server::Glusterd;
-use super::{names, secret_path, state_path};
+use super::{raft_log_path, resolve, secret_path};
 
 /// The interval between attempts to rejoin.
 const RETRY: Duration = Duration::from_secs(3);
@@ -33,7 +35,7 @@ pub fn run(glusterd: &Glusterd) {
         }
         let mut refusal: Option<Refusal> = None;
         for host in &hosts {
-            match glusterd.apply_at(host) {
+            match glusterd.request_rejoin(host) {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(new) => refusal = refusal.or(Some(new)),
@@ -63,17 +65,17 @@ impl Glusterd {
 
     /// Asks the server `host` to take this one back. Returns false if that server is unreachable or its pool
     /// is not missing this one.
-    pub(super) fn apply_at(&self, host: &str) -> Result<bool, Refusal> {
+    pub(super) fn request_rejoin(&self, host: &str) -> Result<bool, Refusal> {
         if !self.may_rejoin() {
             return Ok(false);
         }
         let volumes = self.pool().volumes.iter().map(|volume| (volume.name.clone(), volume.id)).collect();
-        let application = Application { id: self.id, token: self.secret().token(), volumes };
-        for address in names::addresses(host) {
-            match peers::apply(self.route(address), &application) {
-                Ok(Admission::Granted) => return Ok(true),
-                Ok(Admission::Refused(refusal)) => return Err(refusal),
-                Ok(Admission::NotMissed) => break,
+        let request = RejoinRequest { id: self.id, token: self.secret().token(), volumes };
+        for address in resolve::addresses(host) {
+            match peers::send_rejoin_request(self.route(address), &request) {
+                Ok(RejoinReply::Granted) => return Ok(true),
+                Ok(RejoinReply::Refused(refusal)) => return Err(refusal),
+                Ok(RejoinReply::NotMissed) => break,
                 Err(error) => tracing::debug!("{host} did not answer the request to rejoin: {error}"),
             }
         }
@@ -81,40 +83,41 @@ impl Glusterd {
     }
 
     /// Handles a request to rejoin. Only the caller's address and port can be trusted.
-    pub fn consider(&self, application: Application, caller: SocketAddr) -> Admission {
+    pub fn handle_rejoin_request(&self, request: RejoinRequest, caller: SocketAddr) -> RejoinReply {
         let (pool, address) = (self.pool(), caller.ip().to_canonical());
         let is_open: bool = self.consensus().is_member() && !pool.is_handed_back;
-        let Some(peer) = pool.peer(application.id).filter(|peer| is_open && peer.id != self.id) else {
-            return Admission::NotMissed;
+        let Some(peer) = pool.peer(request.id).filter(|peer| is_open && peer.id != self.id) else {
+            return RejoinReply::NotMissed;
         };
         let name: &str = peer.name();
-        let is_named: bool = peer.names.iter().any(|name| names::addresses(name).contains(&address));
+        let is_named: bool = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
         let is_known = |id| pool.volumes.iter().any(|volume| volume.id == id);
         let outcome = if !is_named || !peers::PRIVILEGED_PORTS.contains(&caller.port()) {
             Refusal::new(format!(
                 "this server has the UUID of {name}, but does not call from a privileged port at an address of {name}. If it is \
                  {name}, correct the name, or run 'gluster peer probe {name}' on a server of the pool"
             ))
-        } else if self.answers(peer) {
-            return Admission::NotMissed;
-        } else if let Some((volume, _)) = application.volumes.iter().find(|(_, id)| !is_known(*id)) {
+        } else if self.is_reachable(peer) {
+            return RejoinReply::NotMissed;
+        } else if let Some((volume, _)) = request.volumes.iter().find(|(_, id)| !is_known(*id)) {
             Refusal::new(format!(
                 "this server has the volume {volume}, which the pool does not have. Stop glusterd, move vols/{volume} out of its \
                  working directory, and try again"
             ))
         } else {
-            self.invite_back(peer, address, Some(application.token))
+            self.invite_back(peer, address, Some(request.token))
         };
-        outcome.map_or_else(Admission::Refused, |()| Admission::Granted)
+        outcome.map_or_else(RejoinReply::Refused, |()| RejoinReply::Granted)
     }
 
-    fn answers(&self, peer: &Peer) -> bool {
-        matches!(self.ask(peer.id, Question::Ping), Ok(Reply::Done))
+    fn is_reachable(&self, peer: &Peer) -> bool {
+        matches!(self.request(peer.id, PeerRequest::Ping), Ok(PeerReply::Done))
     }
 
     /// Lists this pool's members and voters for an invitation.
     pub(super) fn roster(&self, token: Option<Vec<u8>>) -> Roster {
-        let voters = self.consensus().copy().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
+        let voters =
+            self.consensus().copy_log().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
         Roster {
             members: self.pool().peers.iter().map(|peer| peer.id).collect(),
             voters: voters.unwrap_or_default(),
@@ -127,12 +130,12 @@ impl Glusterd {
         tracing::info!("readmitting {name} at {address}");
         let invitation =
             Invitation { roster: Some(self.roster(token)), ..Invitation::new(self.id, self.secret()) };
-        match peers::join(self.route(address), &invitation) {
-            Ok(Welcome::Member { id }) if id == peer.id => Ok(()),
-            Ok(Welcome::Joined { id, .. }) if id == peer.id => {
+        match peers::send_invitation(self.route(address), &invitation) {
+            Ok(InvitationReply::Member { id }) if id == peer.id => Ok(()),
+            Ok(InvitationReply::Joined { id, .. }) if id == peer.id => {
                 self.consensus().propose(Change::AddPeer(peer.clone()))
             }
-            Ok(Welcome::Refused(refusal)) => Err(refusal),
+            Ok(InvitationReply::Refused(refusal)) => Err(refusal),
             Ok(_) => Refusal::new(format!(
                 "{name} is either already part of another cluster or having volumes configured"
             )),
@@ -141,27 +144,28 @@ impl Glusterd {
     }
 
     /// `peer probe` of a known peer. Returns true if the peer had lost its state and has now rejoined.
-    pub(super) fn bring_back(&self, peer: &Peer) -> Result<bool, Refusal> {
+    pub(super) fn readmit(&self, peer: &Peer) -> Result<bool, Refusal> {
         if !self.consensus().is_member() || self.pool().is_handed_back {
             return Ok(false);
         }
-        let (has_secret, roster) = (self.answers(peer), self.roster(None));
+        let (has_secret, roster) = (self.is_reachable(peer), self.roster(None));
         if has_secret && roster.voters.contains(&peer.id) {
             return Ok(false);
         }
         // Use a throwaway secret until the other server's identity is known.
-        let question =
-            Invitation { is_question: true, roster: Some(roster), ..Invitation::new(self.id, Secret::new()) };
-        let mut addresses = peer.names.iter().flat_map(|name| names::addresses(name));
-        match addresses.find_map(|address| Some((address, peers::join(self.route(address), &question).ok()?)))
+        let dry_run =
+            Invitation { is_dry_run: true, roster: Some(roster), ..Invitation::new(self.id, Secret::new()) };
+        let mut addresses = peer.names.iter().flat_map(|name| resolve::addresses(name));
+        match addresses
+            .find_map(|address| Some((address, peers::send_invitation(self.route(address), &dry_run).ok()?)))
         {
-            Some((_, Welcome::Joined { id, .. })) if id != peer.id => Refusal::new(format!(
+            Some((_, InvitationReply::Joined { id, .. })) if id != peer.id => Refusal::new(format!(
                 "{name} has the UUID {id}, and the pool knows it as {known}. If it was reinstalled, stop glusterd there, write \
                  UUID={known} into its glusterd.info, start glusterd, and probe again",
                 name = peer.name(),
                 known = peer.id,
             )),
-            Some((address, welcome)) if has_secret || matches!(welcome, Welcome::Joined { .. }) => {
+            Some((address, reply)) if has_secret || matches!(reply, InvitationReply::Joined { .. }) => {
                 self.invite_back(peer, address, None).map(|()| true)
             }
             _ => Ok(false),
@@ -171,34 +175,40 @@ impl Glusterd {
     /// Resumes as a voter, with a log recovered from the other servers. `inviter` is the address of one of
     /// them.
     pub(super) fn recover(&self, secret: &Secret, inviter: IpAddr) -> Result<(), Refusal> {
-        let fetch = |address: IpAddr| match peers::ask(self.route(address), self.id, secret, &Question::Log) {
-            Ok(Reply::Log(copy)) => Some(copy),
+        let fetch = |address: IpAddr| match peers::send_request(
+            self.route(address),
+            self.id,
+            secret,
+            &PeerRequest::Log,
+        ) {
+            Ok(PeerReply::Log(copy)) => Some(copy),
             _ => None,
         };
         let first: LogCopy =
             fetch(inviter).ok_or_else(|| Refusal(format!("cannot fetch the pool's log from {inviter}")))?;
         let mut copies: Vec<LogCopy> = std::thread::scope(|scope| {
             let others = first.voters().iter().filter(|peer| peer.id != self.id);
-            let asked: Vec<_> = others
+            let threads: Vec<_> = others
                 .map(|peer| {
-                    scope.spawn(|| peer.names.iter().flat_map(|name| names::addresses(name)).find_map(fetch))
+                    scope
+                        .spawn(|| peer.names.iter().flat_map(|name| resolve::addresses(name)).find_map(fetch))
                 })
                 .collect();
-            asked.into_iter().filter_map(|thread| thread.join().ok()?).collect()
+            threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
         });
         copies.insert(0, first);
-        let path = state_path(&self.settings);
-        let kept: Kept = Kept::recovered(&path, self.id, &copies)?;
+        let path = raft_log_path(&self.settings);
+        let storage: RaftStorage = RaftStorage::recovered(&path, self.id, &copies)?;
         // The pool's messages must reach only the recovered log, and a crash must not leave the pool's secret
         // beside a single-server log.
         let mut current = self.secret.write().unwrap_or_else(PoisonError::into_inner);
         if self.consensus().is_member() {
-            self.consensus().become_member(Kept::waiting(&path, self.id, Pool::clone(&self.pool())));
+            self.consensus().replace_log(RaftStorage::non_voter(&path, self.id, Pool::clone(&self.pool())));
         }
         secret
             .write(&secret_path(&self.settings))
             .map_err(|error| Refusal(format!("cannot save the pool's secret: {error}")))?;
-        self.consensus().become_member(kept);
+        self.consensus().replace_log(storage);
         *current = secret.clone();
         tracing::info!("this server has rejoined its pool");
         Ok(())
@@ -206,19 +216,19 @@ impl Glusterd {
 
     /// `volume sync`. Members are always up to date, so for them it only rewrites the store.
     pub(super) fn sync(&self, host: &str, volume: Option<&str>) -> Result<(), Refusal> {
-        if names::server(&self.pool(), self.id, host) == Ok(self.id) {
+        if resolve::peer_id(&self.pool(), self.id, host) == Ok(self.id) {
             return Refusal::new("sync from localhost not allowed");
         }
-        self.apply_at(host)?;
+        self.request_rejoin(host)?;
         let pool = self.pool();
-        let peer = names::server(&pool, self.id, host).ok().and_then(|id| pool.peer(id));
+        let peer = resolve::peer_id(&pool, self.id, host).ok().and_then(|id| pool.peer(id));
         let peer: &Peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;
-        if !self.consensus().is_member() || !self.answers(peer) {
+        if !self.consensus().is_member() || !self.is_reachable(peer) {
             return Refusal::new(format!("{host}, is not connected at the moment"));
         }
         // Committing any change brings this server up to date and makes it write all its files.
         self.check_majority(&pool)?;
-        self.progress.wait(super::orders::PATIENCE);
+        self.progress.wait(super::commands::SETTLE_TIMEOUT);
         volume.map_or(Ok(()), |name| self.pool().volume(name).map(drop))
     }
 }

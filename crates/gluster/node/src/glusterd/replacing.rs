@@ -1,32 +1,32 @@
 //! `volume replace-brick` and `volume reset-brick`.
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{Place, Role};
-use gluster_engine::pool::{Brick, Change, NewBrick, Pool, State, Volume};
+use gluster_engine::admin::{BrickSpec, ProcessRole};
+use gluster_engine::pool::{Brick, Change, NewBrick, Pool, Volume, VolumeState};
 
-use super::orders::Step;
-use super::peers::Question;
-use super::replicas::Loss;
+use super::commands::Phase;
+use super::peers::PeerRequest;
+use super::replicas::DataLoss;
 use super::server::Glusterd;
 
 /// Finds a brick in a volume, which must be started.
-fn brick<'a>(pool: &'a Pool, name: &str, place: &Place) -> Result<&'a Brick, Refusal> {
+fn brick<'a>(pool: &'a Pool, name: &str, spec: &BrickSpec) -> Result<&'a Brick, Refusal> {
     let volume = pool.volume(name)?;
-    if volume.state != State::Started {
+    if volume.state != VolumeState::Started {
         return Refusal::new(format!("volume: {name} is not started"));
     }
-    let found = volume.bricks.iter().find(|brick| Place::from(*brick) == *place);
-    found.ok_or_else(|| Refusal(format!("brick: {place} does not exist in volume: {name}")))
+    let found = volume.bricks.iter().find(|brick| BrickSpec::from(*brick) == *spec);
+    found.ok_or_else(|| Refusal(format!("brick: {spec} does not exist in volume: {name}")))
 }
 
 impl Glusterd {
-    pub(super) fn replace(
+    pub(super) fn replace_brick(
         &self,
         pool: &Pool,
         name: String,
-        old: &Place,
-        new: Place,
-        loss: Loss,
+        old: &BrickSpec,
+        new: BrickSpec,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
         brick(pool, &name, old)?;
         if *old == new {
@@ -34,17 +34,17 @@ impl Glusterd {
                 "Brick: {new} not available. Brick may be containing or be contained by an existing brick."
             ));
         }
-        self.put_in_place(pool, name, old, new, true, loss)
+        self.swap_brick(pool, name, old, new, true, loss)
     }
 
-    fn put_in_place(
+    fn swap_brick(
         &self,
         pool: &Pool,
         name: String,
-        old: &Place,
-        new: Place,
+        old: &BrickSpec,
+        new: BrickSpec,
         force: bool,
-        loss: Loss,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
         let (volume, leaving): (&Volume, _) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
         let is_reset: bool = *old == new;
@@ -58,8 +58,8 @@ impl Glusterd {
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
         self.check_copies(volume, &leaving, loss)?;
         self.check_majority(pool)?;
-        self.with_folders(&bricks, volume.id, force, Step::PreValidation, || {
-            self.fenced(
+        self.with_brick_paths(&bricks, volume.id, force, Phase::PreValidation, || {
+            self.with_stopped_bricks(
                 volume,
                 &leaving,
                 || self.recheck_copies(volume, &leaving, loss),
@@ -72,8 +72,8 @@ impl Glusterd {
 
     /// If the volume is started, waits until these new bricks are listening.
     pub(super) fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
-        if self.pool().volume(name).is_ok_and(|volume| volume.state == State::Started) {
-            let is_new = |role: &Role| matches!(role, Role::Brick(place) if bricks.iter().any(|new| new.to_string() == place.to_string()));
+        if self.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
+            let is_new = |role: &ProcessRole| matches!(role, ProcessRole::Brick(place) if bricks.iter().any(|new| new.to_string() == place.to_string()));
             self.wait_for(name, |process| process.pid.is_some() || !is_new(&process.role));
         }
     }
@@ -83,14 +83,14 @@ impl Glusterd {
         &self,
         pool: &Pool,
         name: &str,
-        place: &Place,
-        loss: Loss,
+        spec: &BrickSpec,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
-        let (volume, leaving): (&Volume, _) = (pool.volume(name)?, [brick(pool, name, place)?]);
+        let (volume, leaving): (&Volume, _) = (pool.volume(name)?, [brick(pool, name, spec)?]);
         self.check_copies(volume, &leaving, loss)?;
-        let question = Question::StopBrick { volume: name.to_owned(), path: place.path.clone() };
-        let stop = || self.demand(leaving[0].server, &place.host, question, Step::PreValidation);
-        self.fenced(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
+        let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
+        let stop = || self.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
+        self.with_stopped_bricks(volume, &leaving, || self.recheck_copies(volume, &leaving, loss), stop)
     }
 
     /// `reset-brick … commit`: puts the directory back into service. Without `force`, refuses one that still
@@ -99,10 +99,10 @@ impl Glusterd {
         &self,
         pool: &Pool,
         name: String,
-        old: &Place,
-        new: Place,
+        old: &BrickSpec,
+        new: BrickSpec,
         force: bool,
-        loss: Loss,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
         brick(pool, &name, old)?;
         if *old != new {
@@ -114,14 +114,14 @@ impl Glusterd {
         let is_running = self
             .status(pool, &name, false)?
             .iter()
-            .any(|status| status.pid.is_some() && status.role == Role::Brick(old.clone()));
+            .any(|status| status.pid.is_some() && status.role == ProcessRole::Brick(old.clone()));
         if is_running {
             return Refusal::new(
                 "Source brick must be stopped. Please use gluster volume reset-brick <volname> <dst-brick> start.",
             );
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
-        self.put_in_place(pool, name, old, new, force, loss).map_err(|refusal| {
+        self.swap_brick(pool, name, old, new, force, loss).map_err(|refusal| {
             if !is_marked(&refusal) {
                 return refusal;
             }

@@ -1,32 +1,32 @@
 //! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
 mod inspection;
-mod verdict;
+mod safety;
 
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::Role;
-use gluster_engine::pool::{Brick, Change, NewBrick, Pool, State, Volume};
+use gluster_engine::admin::ProcessRole;
+use gluster_engine::pool::{Brick, Change, NewBrick, Pool, Volume, VolumeState};
 use uuid::Uuid;
 
-use super::folders;
-use super::peers::{Question, Reply};
+use super::brick_path;
+use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
-use inspection::Pending;
+use inspection::PendingHeals;
 pub use inspection::{Inspection, blames, changelog_key, is_blank};
-pub use verdict::Replica;
-use verdict::{Danger, Presence, check_growth, check_removal};
+pub use safety::Replica;
+use safety::{Hazard, Presence, check_growth, check_removal};
 
 /// How long a command waits for a heal in progress, and how often it rechecks.
-const HEAL_PATIENCE: Duration = Duration::from_secs(10);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_POLL: Duration = Duration::from_millis(500);
 
 /// Whether the administrator accepts that a command may lose data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Loss {
+pub enum DataLoss {
     /// A command that could lose data is refused.
     Refused,
     /// `--accept-data-loss` was given.
@@ -38,7 +38,7 @@ pub fn sets(volume: &Volume) -> impl Iterator<Item = &[Brick]> {
     volume.bricks.chunks(volume.replicas.max(1) as usize)
 }
 
-fn refusal(volume: &Volume, what: &str, danger: &Danger) -> Refusal {
+fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
     Refusal(format!(
         "{what}: {}. Nothing was changed. Bring all bricks up ('gluster volume start {name} force'), wait until 'gluster \
          volume heal {name} info' lists nothing, and try again. If the data is lost for good, repeat the command with \
@@ -50,39 +50,47 @@ fn refusal(volume: &Volume, what: &str, danger: &Danger) -> Refusal {
 
 impl Glusterd {
     /// Inspects a brick of this server, or a directory that is to become one.
-    pub(super) fn inspect_own(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> Reply {
+    pub(super) fn inspect_local(
+        &self,
+        volume: &str,
+        volume_id: Uuid,
+        brick: &Brick,
+        set: &[String],
+    ) -> PeerReply {
         match Inspection::read(Path::new(&brick.path), &brick.id, set) {
-            Ok(found) => Reply::Inspection(Inspection {
+            Ok(found) => PeerReply::Inspection(Inspection {
                 is_running: self.processes.brick(volume, brick).is_some(),
-                is_marked: folders::is_marked(&brick.path, volume_id),
+                is_marked: brick_path::is_marked(&brick.path, volume_id),
                 ..found
             }),
-            Err(error) => Reply::Refused(Refusal(format!("{brick}: {error}"))),
+            Err(error) => PeerReply::Refused(Refusal(format!("{brick}: {error}"))),
         }
     }
 
-    fn ask_to_inspect(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<Reply> {
-        let question = Question::InspectBrick {
+    fn request_inspection(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<PeerReply> {
+        let request = PeerRequest::InspectBrick {
             volume: volume.name.clone(),
             volume_id: volume.id,
             brick: brick.clone(),
             set: set.iter().map(|brick| brick.id.clone()).collect(),
         };
-        self.ask(brick.server, question)
+        self.request(brick.server, request)
     }
 
     /// The fallback for a server of an earlier release, which reports only the size of the heal index. That
     /// count is charged to all other bricks.
     fn estimate(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Option<Inspection> {
-        let question = Question::Status { volume: volume.name.clone(), in_depth: true };
-        let Ok(Reply::Status(processes)) = self.ask(brick.server, question) else { return None };
-        let process = processes.into_iter().find(|process| process.role == Role::Brick(brick.into()))?;
-        let pending = Pending { count: process.noted.unwrap_or_default() as u64, examples: Vec::new() };
+        let request = PeerRequest::Status { volume: volume.name.clone(), in_depth: true };
+        let Ok(PeerReply::Status(processes)) = self.request(brick.server, request) else { return None };
+        let process =
+            processes.into_iter().find(|process| process.role == ProcessRole::Brick(brick.into()))?;
+        let pending =
+            PendingHeals { count: process.pending_heals.unwrap_or_default() as u64, examples: Vec::new() };
         let blamed = set.iter().filter(|other| *other != brick && pending.count > 0);
         Some(Inspection {
             is_running: process.pid.is_some(),
-            is_marked: process.noted.is_some(),
-            has_entries: process.noted.is_some(),
+            is_marked: process.pending_heals.is_some(),
+            has_entries: process.pending_heals.is_some(),
             is_unfilled: false,
             pending: blamed.map(|other| (other.id.clone(), pending.clone())).collect(),
         })
@@ -90,8 +98,8 @@ impl Glusterd {
 
     fn presence(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Presence {
         use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, UnexpectedEof, WouldBlock};
-        match self.ask_to_inspect(volume, brick, set).map_err(|error| error.kind()) {
-            Ok(Reply::Inspection(found)) => Presence::Inspected(found),
+        match self.request_inspection(volume, brick, set).map_err(|error| error.kind()) {
+            Ok(PeerReply::Inspection(found)) => Presence::Inspected(found),
             // An earlier release closes the connection on an unknown request.
             Err(UnexpectedEof | ConnectionReset) => {
                 self.estimate(volume, brick, set).map_or(Presence::Unmanaged, Presence::Inspected)
@@ -104,9 +112,9 @@ impl Glusterd {
     /// Inspects all bricks of a replica set in parallel.
     pub(super) fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
         std::thread::scope(|scope| {
-            let asked: Vec<_> =
+            let threads: Vec<_> =
                 set.iter().map(|brick| scope.spawn(move || self.presence(volume, brick, set))).collect();
-            let replicas = set.iter().zip(asked).enumerate().map(|(index, (brick, thread))| Replica {
+            let replicas = set.iter().zip(threads).enumerate().map(|(index, (brick, thread))| Replica {
                 brick,
                 is_arbiter: volume.is_arbiter(index),
                 presence: thread.join().unwrap_or(Presence::Unmanaged),
@@ -119,10 +127,10 @@ impl Glusterd {
     fn await_heal(
         &self,
         volume: &Volume,
-        patience: Duration,
-        check: impl Fn() -> Result<(), Danger>,
-    ) -> Result<(), Danger> {
-        let until: Instant = Instant::now() + patience;
+        timeout: Duration,
+        check: impl Fn() -> Result<(), Hazard>,
+    ) -> Result<(), Hazard> {
+        let until: Instant = Instant::now() + timeout;
         loop {
             match check() {
                 Err(danger) if danger.may_heal && volume.wants_self_heal() && Instant::now() < until => {
@@ -137,17 +145,17 @@ impl Glusterd {
 
     fn check_copies_within(
         &self,
-        patience: Duration,
+        timeout: Duration,
         volume: &Volume,
         leaving: &[&Brick],
     ) -> Result<(), Refusal> {
-        let is_started: bool = volume.state == State::Started;
+        let is_started: bool = volume.state == VolumeState::Started;
         for set in sets(volume) {
             let names: Vec<String> =
                 set.iter().filter(|brick| leaving.contains(brick)).map(Brick::to_string).collect();
             if !names.is_empty() {
                 let what = format!("{} may hold the only current copy of some files", names.join(" and "));
-                self.await_heal(volume, patience, || {
+                self.await_heal(volume, timeout, || {
                     check_removal(&self.inspect(volume, set), leaving, is_started)
                 })
                 .map_err(|danger| refusal(volume, &what, &danger))?;
@@ -161,9 +169,13 @@ impl Glusterd {
         &self,
         volume: &Volume,
         leaving: &[&Brick],
-        loss: Loss,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
-        if loss == Loss::Accepted { Ok(()) } else { self.check_copies_within(HEAL_PATIENCE, volume, leaving) }
+        if loss == DataLoss::Accepted {
+            Ok(())
+        } else {
+            self.check_copies_within(HEAL_TIMEOUT, volume, leaving)
+        }
     }
 
     /// Repeats [`Self::check_copies`] after [`Self::with_stopped_bricks`] has stopped the bricks. Does not
@@ -172,9 +184,9 @@ impl Glusterd {
         &self,
         volume: &Volume,
         leaving: &[&Brick],
-        loss: Loss,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
-        if loss == Loss::Accepted {
+        if loss == DataLoss::Accepted {
             Ok(())
         } else {
             self.check_copies_within(Duration::ZERO, volume, leaving)
@@ -182,13 +194,13 @@ impl Glusterd {
     }
 
     /// Refuses to raise the replica count while the new bricks could be filled from a stale one.
-    pub(super) fn check_sources(&self, volume: &Volume, loss: Loss) -> Result<(), Refusal> {
-        let is_started: bool = volume.state == State::Started;
-        for set in sets(volume).filter(|_| loss == Loss::Refused) {
-            self.await_heal(volume, HEAL_PATIENCE, || check_growth(&self.inspect(volume, set), is_started))
+    pub(super) fn check_sources(&self, volume: &Volume, loss: DataLoss) -> Result<(), Refusal> {
+        let is_started: bool = volume.state == VolumeState::Started;
+        for set in sets(volume).filter(|_| loss == DataLoss::Refused) {
+            self.await_heal(volume, HEAL_TIMEOUT, || check_growth(&self.inspect(volume, set), is_started))
                 .map_err(|danger| {
-                refusal(volume, "New replicas need current bricks to be filled from", &danger)
-            })?;
+                    refusal(volume, "New replicas need current bricks to be filled from", &danger)
+                })?;
         }
         Ok(())
     }
@@ -198,16 +210,16 @@ impl Glusterd {
         &self,
         volume: &Volume,
         bricks: &[NewBrick],
-        loss: Loss,
+        loss: DataLoss,
     ) -> Result<(), Refusal> {
-        for new in bricks.iter().filter(|_| loss == Loss::Refused) {
+        for new in bricks.iter().filter(|_| loss == DataLoss::Refused) {
             let brick = Brick {
                 server: new.server,
                 host: new.host.clone(),
                 path: new.path.clone(),
                 id: String::new(),
             };
-            if matches!(self.ask_to_inspect(volume, &brick, &[]), Ok(Reply::Inspection(found)) if found.has_entries)
+            if matches!(self.request_inspection(volume, &brick, &[]), Ok(PeerReply::Inspection(found)) if found.has_entries)
             {
                 return Refusal::new(format!(
                     "{new} is not empty: as a new replica it would lose its files, or pass old ones off as current. Nothing was \
@@ -231,7 +243,7 @@ impl Glusterd {
 
     /// Stops the `leaving` bricks, runs `recheck` and then `commit`, so that no write falls between the check
     /// and the change. Restarts the bricks if either fails.
-    pub(super) fn fenced(
+    pub(super) fn with_stopped_bricks(
         &self,
         volume: &Volume,
         leaving: &[&Brick],
@@ -240,17 +252,17 @@ impl Glusterd {
     ) -> Result<(), Refusal> {
         let mut stopped: Vec<&Brick> = Vec::new();
         for brick in leaving {
-            let question = Question::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
-            if matches!(self.ask(brick.server, question), Ok(Reply::Done)) {
+            let request = PeerRequest::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
+            if matches!(self.request(brick.server, request), Ok(PeerReply::Done)) {
                 stopped.push(brick);
             }
         }
         let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
         checked.and_then(|()| commit()).map_err(|Refusal(mut reason)| {
             for brick in stopped {
-                let question =
-                    Question::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
-                if !matches!(self.ask(brick.server, question), Ok(Reply::Done)) {
+                let request =
+                    PeerRequest::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
+                if !matches!(self.request(brick.server, request), Ok(PeerReply::Done)) {
                     reason += &format!(". {brick} was stopped for the check, and has not started again");
                 }
             }
@@ -262,8 +274,9 @@ impl Glusterd {
     pub(super) fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
         let pool = self.pool();
         let volume: &Volume = pool.volume(name)?;
-        let brick =
-            self.own_bricks(volume).find(|brick| brick.path == path && volume.state == State::Started);
+        let brick = self
+            .local_bricks(volume)
+            .find(|brick| brick.path == path && volume.state == VolumeState::Started);
         let brick: &Brick =
             brick.ok_or_else(|| Refusal(format!("{path} is not a brick of the started volume {name}")))?;
         match (is_fenced, self.processes.brick(name, brick)) {
@@ -274,7 +287,7 @@ impl Glusterd {
             (true, None) => Refusal::new(format!("{brick} is not running")),
             (false, Some(_)) => Ok(()),
             (false, None) => self
-                .start_brick(volume, brick, gluster_engine::admin::Maker::Lockstep, None)
+                .start_brick(volume, brick, gluster_engine::admin::Implementation::Lockstep, None)
                 .map_err(|error| Refusal(format!("{brick}: {error}"))),
         }
     }

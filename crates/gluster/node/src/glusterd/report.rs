@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use gluster_client::Quorum;
-use gluster_engine::findings::{Finding, Part};
-use gluster_engine::pool::{Pool, State, Volume};
-use gluster_engine::rebalance::Status;
+use gluster_engine::findings::{Component, Finding};
+use gluster_engine::pool::{Pool, Volume, VolumeState};
+use gluster_engine::rebalance::TaskStatus;
 use observe::text::{bytes, count};
 use observe::{Kind, Subject, condition, metric};
 use support::{Risk, Unsupported};
@@ -20,8 +20,11 @@ impl Glusterd {
     /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
     pub fn report(&self) -> Vec<Subject> {
         let pool = self.pool();
-        let mut servers: Servers =
-            pool.peers.iter().filter_map(|peer| Some((peer.id, self.survey.down_bricks(peer.id)?))).collect();
+        let mut servers: Servers = pool
+            .peers
+            .iter()
+            .filter_map(|peer| Some((peer.id, self.peer_monitor.down_bricks(peer.id)?)))
+            .collect();
         servers.insert(self.id, self.down_bricks(&pool));
         let volumes = pool.volumes.iter().map(|volume| self.describe_volume(volume, &servers));
         volumes.chain([self.describe_pool(&pool, &servers)]).collect()
@@ -30,7 +33,7 @@ impl Glusterd {
     fn describe_pool(&self, pool: &Pool, servers: &Servers) -> Subject {
         let mut subject = Subject::new(Kind::Pool, "gluster", "not adopted");
         let findings = pool.findings().into_iter().chain(self.server_findings());
-        name_settings(&mut subject, findings, pool.unknown_keys());
+        raise_unsupported_settings(&mut subject, findings, pool.unknown_keys());
         if !self.consensus().is_member() {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
@@ -59,22 +62,22 @@ impl Glusterd {
 
     fn describe_volume(&self, volume: &Volume, servers: &Servers) -> Subject {
         let mut subject =
-            Subject::new(Kind::Volume, &volume.name, format!("{}, {}", volume.state, volume.kind()));
+            Subject::new(Kind::Volume, &volume.name, format!("{}, {}", volume.state, volume.type_name()));
         subject.set("status", volume.state);
-        subject.set("type", volume.kind());
-        subject.measure(&metric::VOLUME_STARTED, volume.state == State::Started);
-        name_settings(&mut subject, volume.findings(), volume.unknown_keys());
-        if volume.state != State::Started {
+        subject.set("type", volume.type_name());
+        subject.measure(&metric::VOLUME_STARTED, volume.state == VolumeState::Started);
+        raise_unsupported_settings(&mut subject, volume.findings(), volume.unknown_keys());
+        if volume.state != VolumeState::Started {
             subject.raise(&condition::VOLUME_STOPPED, "it is not started");
             return subject;
         }
         check_bricks(&mut subject, volume, servers);
         let needs_healer = |volume: &Volume| {
             volume.wants_self_heal()
-                && !volume.is_held(Part::Clients)
-                && self.own_bricks(volume).next().is_some()
+                && !volume.is_held(Component::Clients)
+                && self.local_bricks(volume).next().is_some()
         };
-        if self.survey.is_due(volume, needs_healer) && self.processes.self_heal(volume).is_none() {
+        if self.peer_monitor.is_due(volume, needs_healer) && self.processes.self_heal_pid(volume).is_none() {
             subject.raise(&condition::VOLUME_SELF_HEAL_DOWN, "glustershd is not running on this server");
         }
         if volume.task.is_some() {
@@ -86,9 +89,9 @@ impl Glusterd {
     fn check_rebalance(&self, subject: &mut Subject, volume: &Volume) {
         let state = self.node_state(volume);
         let moved = format!("{} ({}) moved", count(state.files, "file"), bytes(state.bytes));
-        if state.status == Status::InProgress {
+        if state.status == TaskStatus::InProgress {
             subject.raise(&condition::VOLUME_REBALANCING, format!("{moved} so far"));
-        } else if state.status == Status::Failed || state.failures > 0 {
+        } else if state.status == TaskStatus::Failed || state.failures > 0 {
             let reason = format!("{}: {moved}, {}", state.describe().1, count(state.failures, "failure"));
             subject.raise(&condition::VOLUME_REBALANCE_FAILED, reason);
         }
@@ -99,19 +102,19 @@ impl Glusterd {
 }
 
 /// Raises a condition for each unsupported setting and unknown key.
-fn name_settings(
+fn raise_unsupported_settings(
     subject: &mut Subject,
     findings: impl IntoIterator<Item = Finding>,
     unknown: Vec<Unsupported>,
 ) {
-    for Finding { setting, part } in findings {
-        let held: &str = match part {
-            Part::Management => "volfiles are not sent to other hosts",
-            Part::Mounts => {
+    for Finding { setting, component } in findings {
+        let held: &str = match component {
+            Component::Management => "volfiles are not sent to other hosts",
+            Component::Mounts => {
                 "GlusterFS's client can mount the volume. Keep the setting if files already depend on it"
             }
-            Part::Clients => "Lockstep does not mount, heal or rebalance the volume",
-            Part::Bricks => "Lockstep starts no process for the volume",
+            Component::Clients => "Lockstep does not mount, heal or rebalance the volume",
+            Component::Bricks => "Lockstep starts no process for the volume",
         };
         let (condition, reason) = match setting.risk {
             Risk::Unsafe => (&condition::SETTING_HELD, format!("{setting}; {held}")),

@@ -1,7 +1,7 @@
 //! Maps each CLI request to the role that it requires.
 
 use control::Role;
-use gluster_engine::admin::{Request, Wanted};
+use gluster_engine::admin::{Request, StatisticsQuery};
 use gluster_engine::rebalance::RemovalStep;
 
 /// The lowest role that may make `request`.
@@ -23,11 +23,11 @@ pub fn required(request: &Request) -> Role {
         | StartRebalance { .. }
         | RebalanceStatus { stops: true, .. }
         | Profile { .. }
-        | Statistics { wanted: Wanted::Periods { .. }, .. }
+        | Statistics { wanted: StatisticsQuery::Periods { .. }, .. }
         | RotateLogs { .. } => Role::Operate,
         // These reveal the volume's password or users' file names, or write files as root.
         Volfile { .. }
-        | Statistics { wanted: Wanted::Busiest { .. }, .. }
+        | Statistics { wanted: StatisticsQuery::Busiest { .. }, .. }
         | Statedump { .. }
         | GetState { .. } => Role::Admin,
         Start { force: true, .. }
@@ -36,7 +36,7 @@ pub fn required(request: &Request) -> Role {
         | Detach { .. }
         | Adopt { .. }
         | HandBack
-        | Exchange { .. }
+        | SwitchBrick { .. }
         | Create { .. }
         | Delete { .. }
         | Set { .. }

@@ -10,39 +10,41 @@ use std::time::Duration;
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
-use super::consensus::{Audience, Consensus, News, number};
-use super::names;
-use super::peers::{self, Link, Links, Question, Reply, Route, Secret, Ways};
+use super::consensus::{Committed, Consensus, RaftHost, raft_id};
+use super::peer_monitor::PeerMonitor;
+use super::peers::{
+    self, PeerConnection, PeerConnector, PeerReply, PeerRequest, RaftTransport, Route, Secret,
+};
 use super::processes::Processes;
+use super::resolve;
 use super::server_quorum::Withheld;
 use super::settings::Settings;
-use super::survey::Survey;
 use super::watchers::Watchers;
 
 /// Counts published and reconciled configurations, so that a command can wait for the reconciler.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ReconcileProgress {
     /// The numbers of configurations published and reconciled.
     counts: Mutex<(u64, u64)>,
     moved: Condvar,
 }
 
-impl Progress {
-    fn heard(&self) {
+impl ReconcileProgress {
+    fn record_published(&self) {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
     }
 
     /// Records that the reconciler has finished another configuration.
-    pub fn followed(&self) {
+    pub fn record_reconciled(&self) {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).1 += 1;
         self.moved.notify_all();
     }
 
     /// Waits until every configuration published so far has been reconciled, or until `timeout`.
-    pub fn wait(&self, patience: Duration) {
+    pub fn wait(&self, timeout: Duration) {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let heard = counts.0;
-        drop(self.moved.wait_timeout_while(counts, patience, |counts| counts.1 < heard));
+        let published = counts.0;
+        drop(self.moved.wait_timeout_while(counts, timeout, |counts| counts.1 < published));
     }
 }
 
@@ -55,25 +57,25 @@ pub struct Glusterd {
     /// The brick processes and self-heal daemons.
     pub processes: Processes,
     /// How far the reconciler has got.
-    pub progress: Progress,
+    pub progress: ReconcileProgress,
     /// The clients to notify when their volfile changes.
     pub watchers: Watchers,
     /// The outgoing Raft messages.
-    pub links: Links,
+    pub raft_transport: RaftTransport,
     /// The cached reachability of peers and their bricks.
-    pub survey: Survey,
+    pub peer_monitor: PeerMonitor,
     pub(super) secret: RwLock<Secret>,
     /// Held while a rebalance process is started or stopped.
-    pub(super) tending: Mutex<()>,
+    pub(super) rebalance_lock: Mutex<()>,
     /// Held while an invitation is handled.
-    pub(super) joining: Mutex<()>,
+    pub(super) join_lock: Mutex<()>,
     /// The bricks that wait for server quorum. Locked while a brick is started.
     pub(super) withheld: Mutex<Withheld>,
     pool: RwLock<Arc<Pool>>,
     consensus: OnceLock<Consensus>,
-    news: Mutex<Sender<News>>,
+    committed: Mutex<Sender<Committed>>,
     /// The address from which each peer last connected. A joining server does not know its peers' names yet.
-    seen: Mutex<HashMap<u64, IpAddr>>,
+    last_addresses: Mutex<HashMap<u64, IpAddr>>,
 }
 
 impl Glusterd {
@@ -83,24 +85,24 @@ impl Glusterd {
         id: Uuid,
         secret: Secret,
         processes: Processes,
-        news: Sender<News>,
+        committed: Sender<Committed>,
     ) -> Self {
         Self {
             settings,
             id,
             processes,
-            progress: Progress::default(),
+            progress: ReconcileProgress::default(),
             watchers: Watchers::default(),
-            links: Links::default(),
-            survey: Survey::default(),
+            raft_transport: RaftTransport::default(),
+            peer_monitor: PeerMonitor::default(),
             secret: RwLock::new(secret),
-            tending: Mutex::default(),
-            joining: Mutex::default(),
+            rebalance_lock: Mutex::default(),
+            join_lock: Mutex::default(),
             withheld: Mutex::default(),
             pool: RwLock::default(),
             consensus: OnceLock::new(),
-            news: Mutex::new(news),
-            seen: Mutex::default(),
+            committed: Mutex::new(committed),
+            last_addresses: Mutex::default(),
         }
     }
 
@@ -125,8 +127,8 @@ impl Glusterd {
     }
 
     /// Records the address at which a peer was reached, or from which it connected.
-    pub fn has_seen(&self, number: u64, address: IpAddr) {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert(number, address);
+    pub fn record_address(&self, number: u64, address: IpAddr) {
+        self.last_addresses.lock().unwrap_or_else(PoisonError::into_inner).insert(number, address);
     }
 
     /// The route to the management port at this address.
@@ -135,11 +137,12 @@ impl Glusterd {
     }
 
     /// The routes to the peer with this Raft id: its names' addresses, then the address last seen.
-    fn routes(&self, wanted: u64) -> Vec<Route> {
+    fn routes(&self, peer_raft_id: u64) -> Vec<Route> {
         let pool = self.pool();
-        let peer = pool.peers.iter().find(|peer| number(peer.id) == wanted);
-        let named = peer.into_iter().flat_map(|peer| &peer.names).flat_map(|name| names::addresses(name));
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).get(&wanted).copied();
+        let peer = pool.peers.iter().find(|peer| raft_id(peer.id) == peer_raft_id);
+        let named = peer.into_iter().flat_map(|peer| &peer.names).flat_map(|name| resolve::addresses(name));
+        let seen =
+            self.last_addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&peer_raft_id).copied();
         let mut routes: Vec<Route> = Vec::new();
         for address in named.chain(seen) {
             let route = self.route(address);
@@ -154,11 +157,11 @@ impl Glusterd {
     ///
     /// # Errors
     /// If the server does not reply at any of its addresses.
-    pub fn ask(&self, server: Uuid, question: Question) -> io::Result<Reply> {
+    pub fn request(&self, server: Uuid, request: PeerRequest) -> io::Result<PeerReply> {
         if server == self.id {
-            return Ok(self.answer(question));
+            return Ok(self.handle_peer_request(request));
         }
-        self.try_all(number(server), |route| peers::ask(route, self.id, &self.secret(), &question))
+        self.try_all(raft_id(server), |route| peers::send_request(route, self.id, &self.secret(), &request))
     }
 
     fn try_all<T>(&self, server: u64, reach: impl Fn(Route) -> io::Result<T>) -> io::Result<T> {
@@ -173,9 +176,9 @@ impl Glusterd {
     }
 }
 
-impl Ways for Glusterd {
-    fn open(&self, number: u64) -> io::Result<Link> {
-        self.try_all(number, |route| Link::open(route, self.id, &self.secret()))
+impl PeerConnector for Glusterd {
+    fn open(&self, number: u64) -> io::Result<PeerConnection> {
+        self.try_all(number, |route| PeerConnection::open(route, self.id, &self.secret()))
     }
 
     fn sent(&self, number: u64, has_arrived: bool, was_snapshot: bool) {
@@ -184,17 +187,17 @@ impl Ways for Glusterd {
 }
 
 /// Connects the Raft thread's outputs to the transport and the reconciler.
-pub struct Ear(pub Arc<Glusterd>);
+pub struct DaemonHost(pub Arc<Glusterd>);
 
-impl Audience for Ear {
+impl RaftHost for DaemonHost {
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
-        self.0.links.send(&self.0, to, is_snapshot, message);
+        self.0.raft_transport.send(&self.0, to, is_snapshot, message);
     }
 
-    fn changed(&self, news: News) {
-        self.0.survey.pool_changed();
-        *self.0.pool.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&news.pool);
-        self.0.progress.heard();
-        let _ = self.0.news.lock().unwrap_or_else(PoisonError::into_inner).send(news);
+    fn changed(&self, committed: Committed) {
+        self.0.peer_monitor.pool_changed();
+        *self.0.pool.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&committed.pool);
+        self.0.progress.record_published();
+        let _ = self.0.committed.lock().unwrap_or_else(PoisonError::into_inner).send(committed);
     }
 }

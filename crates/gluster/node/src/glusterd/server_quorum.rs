@@ -9,12 +9,12 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_engine::admin::Maker;
-use gluster_engine::findings::Part;
-use gluster_engine::pool::{Brick, Peer, Pool, State, Volume};
+use gluster_engine::admin::Implementation;
+use gluster_engine::findings::Component;
+use gluster_engine::pool::{Brick, Peer, Pool, Volume, VolumeState};
 use uuid::Uuid;
 
-use super::names;
+use super::resolve;
 use super::server::Glusterd;
 
 /// The interval between quorum checks.
@@ -30,7 +30,7 @@ const MISSES_MAX: u32 = 3;
 pub type Withheld = HashSet<(Uuid, String)>;
 
 fn is_subject(volume: &Volume) -> bool {
-    volume.state == State::Started && volume.wants_server_quorum() && !volume.is_held(Part::Bricks)
+    volume.state == VolumeState::Started && volume.wants_server_quorum() && !volume.is_held(Component::Bricks)
 }
 
 /// Stops and restarts bricks as server quorum is lost and regained. Never returns.
@@ -62,11 +62,11 @@ impl Glusterd {
             TcpStream::connect_timeout(&SocketAddr::new(address, self.settings.port), CONNECT_TIMEOUT).is_ok()
         };
         let is_up = |peer: &Peer| {
-            peer.id == self.id || peer.names.iter().flat_map(|name| names::addresses(name)).any(accepts)
+            peer.id == self.id || peer.names.iter().flat_map(|name| resolve::addresses(name)).any(accepts)
         };
         let up: usize = std::thread::scope(|scope| {
-            let asked: Vec<_> = pool.peers.iter().map(|peer| scope.spawn(move || is_up(peer))).collect();
-            asked.into_iter().filter_map(|thread| thread.join().ok()).filter(|is_up| *is_up).count()
+            let threads: Vec<_> = pool.peers.iter().map(|peer| scope.spawn(move || is_up(peer))).collect();
+            threads.into_iter().filter_map(|thread| thread.join().ok()).filter(|is_up| *is_up).count()
         });
         up >= pool.server_quorum()
     }
@@ -91,7 +91,7 @@ impl Glusterd {
     fn withhold(&self, volume: &Volume) {
         let mut withheld = self.withheld();
         for brick in
-            self.own_bricks(volume).filter(|brick| self.processes.brick(&volume.name, brick).is_some())
+            self.local_bricks(volume).filter(|brick| self.processes.brick(&volume.name, brick).is_some())
         {
             tracing::warn!("server quorum is lost: stopping brick {brick}");
             withheld.insert((volume.id, brick.path.clone()));
@@ -100,11 +100,11 @@ impl Glusterd {
     }
 
     fn release(&self, volume: &Volume) {
-        for brick in self.own_bricks(volume) {
+        for brick in self.local_bricks(volume) {
             let was_withheld: bool = self.withheld().remove(&(volume.id, brick.path.clone()));
             if was_withheld
-                && volume.state == State::Started
-                && let Err(error) = self.start_brick(volume, brick, Maker::Lockstep, None)
+                && volume.state == VolumeState::Started
+                && let Err(error) = self.start_brick(volume, brick, Implementation::Lockstep, None)
             {
                 tracing::error!("brick {brick} cannot be started: {error}");
             }

@@ -7,40 +7,40 @@ use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
 use gluster_format::program;
-use gluster_format::rpc::{Call, Unserved};
+use gluster_format::rpc::{AcceptError, Call};
 use gluster_format::xdr::{Reader, Xdr};
 use uuid::Uuid;
 
-use super::consensus::number;
-use super::peers::{self, Seal, random, read_parts, write_parts};
+use super::consensus::raft_id;
+use super::peers::{self, SessionMac, random, read_parts, write_parts};
 use super::server::Glusterd;
-use super::{local_user, names};
-use gluster_rpc::{Connection, Offer, Outcome, Service};
+use super::{local_user, resolve};
+use gluster_rpc::{Connection, Outcome, ProgramTable, Service};
 
 /// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
 /// protocol.
-const OFFER: Offer = Offer(&[
+const OFFER: ProgramTable = ProgramTable(&[
     ("GF-DUMP", program::DUMP),
     ("Gluster Handshake", program::HANDSHAKE),
     ("Gluster Portmap", program::PORTMAP),
     ("Lockstep Pool", peers::PROGRAM),
 ]);
 
-const NOT_THERE: i32 = 2;
+const ENOENT: i32 = 2;
 
-const FORBIDDEN: i32 = 13;
+const EACCES: i32 = 13;
 
 /// The authentication state of one connection.
 #[derive(Default)]
 pub struct Session {
     /// Set by HELLO. Authenticates the connection's later calls.
-    seal: Mutex<Option<Seal>>,
+    mac: Mutex<Option<SessionMac>>,
 }
 
 /// Serves the RPC programs of `glusterd`.
-pub struct Programs(pub Arc<Glusterd>);
+pub struct ManagementService(pub Arc<Glusterd>);
 
-fn written<'a>(value: &impl Xdr<'a>) -> Outcome {
+fn reply_with<'a>(value: &impl Xdr<'a>) -> Outcome {
     let mut bytes = Vec::new();
     value.write(&mut bytes);
     Outcome::Reply(bytes, Vec::new())
@@ -48,17 +48,17 @@ fn written<'a>(value: &impl Xdr<'a>) -> Outcome {
 
 /// Whether the caller is on this server: it uses the Unix socket or a local address.
 fn is_local(connection: &Connection<Session>) -> bool {
-    connection.peer.is_none_or(|peer| names::is_own(peer.ip()))
+    connection.peer.is_none_or(|peer| resolve::is_local_address(peer.ip()))
 }
 
 /// Whether the caller is root on this server. Only root can open the Unix socket, but any user can connect to
 /// the port.
 fn is_local_root(connection: &Connection<Session>) -> bool {
-    let is_root = |peer| local_user::of(connection, peer).is_some_and(control::is_own_user);
+    let is_root = |peer| local_user::peer_uid(connection, peer).is_some_and(control::is_own_user);
     is_local(connection) && connection.peer.is_none_or(is_root)
 }
 
-impl Programs {
+impl ManagementService {
     fn get_spec(
         &self,
         connection: &Arc<Connection<Session>>,
@@ -67,7 +67,7 @@ impl Programs {
         let request = GetSpec::read(&mut from)?;
         let key = String::from_utf8_lossy(&request.key).into_owned();
         if !is_local(connection) && self.0.withholds_volfiles() {
-            return Ok(written(&GetSpecReply { result: -1, errno: FORBIDDEN, ..GetSpecReply::default() }));
+            return Ok(reply_with(&GetSpecReply { result: -1, errno: EACCES, ..GetSpecReply::default() }));
         }
         let (pool, is_local) = (self.0.pool(), is_local_root(connection));
         let brick = self.0.brick_of_volfile(&pool, &key).filter(|_| is_local);
@@ -81,7 +81,7 @@ impl Programs {
         };
         let Some(text) = text else {
             tracing::info!("{:?} requested the unknown volfile {key:?}", connection.peer);
-            return Ok(written(&GetSpecReply { result: -1, errno: NOT_THERE, ..GetSpecReply::default() }));
+            return Ok(reply_with(&GetSpecReply { result: -1, errno: ENOENT, ..GetSpecReply::default() }));
         };
         let others = pool.peers.iter().filter(|peer| peer.id != self.0.id && !peer.names.is_empty());
         let servers: String =
@@ -92,10 +92,10 @@ impl Programs {
         }
         // GlusterFS's self-heal daemon writes a pid file for each volume, and crashes without this key.
         if let Some(volume) = key.strip_prefix("shd/").and_then(|name| pool.volume(name).ok()) {
-            let (pid_file, _) = self.0.settings.self_heal(volume);
+            let (pid_file, _) = self.0.settings.self_heal_paths(volume);
             xdata.push(b"pidfile", Value::text(pid_file.to_string_lossy().as_bytes()));
         }
-        Ok(written(&GetSpecReply {
+        Ok(reply_with(&GetSpecReply {
             result: text.len() as i32,
             errno: 0,
             spec: text.into_bytes().into(),
@@ -111,14 +111,14 @@ impl Programs {
             pool.volumes.iter().flat_map(|volume| volume.bricks.iter().map(move |brick| (volume, brick)));
         let mut own = all.filter(|(_, brick)| brick.server == self.0.id && brick.path == path);
         let running = own.find_map(|(volume, brick)| self.0.processes.brick(&volume.name, brick));
-        Ok(written(&match running {
+        Ok(reply_with(&match running {
             Some(running) => PortByBrickReply { port: running.port.into(), ..PortByBrickReply::default() },
-            None => PortByBrickReply { result: -1, errno: NOT_THERE, ..PortByBrickReply::default() },
+            None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
         }))
     }
 
     /// Handles a call of the peer protocol. An error closes the connection.
-    fn peer(
+    fn serve_peer(
         &self,
         connection: &Connection<Session>,
         procedure: u32,
@@ -130,15 +130,15 @@ impl Programs {
             write_parts(parts, &mut bytes);
             Ok(Outcome::Reply(bytes, Vec::new()))
         };
-        let mut seal = connection.session().seal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut session_mac = connection.session().mac.lock().unwrap_or_else(PoisonError::into_inner);
         match (procedure, &parts[..]) {
             (peers::HELLO, [caller, nonce]) => {
                 let own = random();
-                let new = Seal::new(&self.0.secret(), nonce, &own);
+                let new = SessionMac::new(&self.0.secret(), nonce, &own);
                 let proof = new.proof();
-                *seal = Some(new);
+                *session_mac = Some(new);
                 if let (Ok(id), Some(peer)) = (Uuid::from_slice(caller), connection.peer) {
-                    self.0.has_seen(number(id), peer.ip().to_canonical());
+                    self.0.record_address(raft_id(id), peer.ip().to_canonical());
                 }
                 reply(&[&own, &proof])
             }
@@ -147,34 +147,40 @@ impl Programs {
             }
             (peers::JOIN, [invitation]) => {
                 let invitation = serde_json::from_slice(invitation).map_err(|error| error.to_string())?;
-                let welcome = self.0.join(&invitation, connection.peer.map(|peer| peer.ip()));
-                reply(&[&serde_json::to_vec(&welcome).map_err(|error| error.to_string())?])
+                let invitation_reply =
+                    self.0.handle_invitation(&invitation, connection.peer.map(|peer| peer.ip()));
+                reply(&[&serde_json::to_vec(&invitation_reply).map_err(|error| error.to_string())?])
             }
-            (peers::APPLY, [application]) => {
-                let application = serde_json::from_slice(application).map_err(|error| error.to_string())?;
-                let admission = self.0.consider(application, connection.peer.ok_or("sent a request to rejoin over the Unix socket")?);
-                reply(&[&serde_json::to_vec(&admission).map_err(|error| error.to_string())?])
+            (peers::REJOIN, [rejoin_request]) => {
+                let rejoin_request =
+                    serde_json::from_slice(rejoin_request).map_err(|error| error.to_string())?;
+                let rejoin_reply = self.0.handle_rejoin_request(
+                    rejoin_request,
+                    connection.peer.ok_or("sent a request to rejoin over the Unix socket")?,
+                );
+                reply(&[&serde_json::to_vec(&rejoin_reply).map_err(|error| error.to_string())?])
             }
-            (peers::RAFT | peers::ASK, [mac, body]) => {
-                let seal = seal.as_mut().ok_or("sent a peer request before HELLO")?;
-                if !seal.takes_call(procedure, body, mac) {
+            (peers::RAFT | peers::REQUEST, [mac, body]) => {
+                let session_mac = session_mac.as_mut().ok_or("sent a peer request before HELLO")?;
+                if !session_mac.verify_call(procedure, body, mac) {
                     return Err("does not know the pool's secret".into());
                 }
                 let answer = if procedure == peers::RAFT {
                     self.0.consensus().receive(body).map_err(|error| error.to_string())?;
                     Vec::new()
                 } else {
-                    let question = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-                    serde_json::to_vec(&self.0.answer(question)).map_err(|error| error.to_string())?
+                    let request = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+                    serde_json::to_vec(&self.0.handle_peer_request(request))
+                        .map_err(|error| error.to_string())?
                 };
-                reply(&[&seal.seal_answer(&answer), &answer])
+                reply(&[&session_mac.sign_reply(&answer), &answer])
             }
-            _ => Ok(Outcome::Unserved(Unserved::Procedure)),
+            _ => Ok(Outcome::Rejected(AcceptError::Procedure)),
         }
     }
 }
 
-impl Service for Programs {
+impl Service for ManagementService {
     type Session = Session;
 
     fn connected(&self, _connection: &Connection<Session>) -> Session {
@@ -185,16 +191,16 @@ impl Service for Programs {
         let (program, version, procedure) = call.procedure;
         let served = match ((program, version), procedure) {
             (program::DUMP, 1) => Ok(Outcome::Reply(OFFER.dump(), Vec::new())),
-            (program::DUMP, 2) | (program::HANDSHAKE, 3 | 5) => Ok(written(&Done::default())),
+            (program::DUMP, 2) | (program::HANDSHAKE, 3 | 5) => Ok(reply_with(&Done::default())),
             (program::HANDSHAKE, 2) => self.get_spec(connection, from).map_err(|error| error.to_string()),
             // GlusterFS's bricks sign in with their port (`pmap_signin_rsp`). Their command lines already
             // show it.
             (program::PORTMAP, 4 | 5) if is_local(connection) => Ok(Outcome::Reply(vec![0; 8], Vec::new())),
             (program::PORTMAP, 1) => self.port_by_brick(from).map_err(|error| error.to_string()),
-            (peers::PROGRAM, _) => self.peer(connection, procedure, from),
-            _ => return Outcome::Unserved(OFFER.unserved(program, version)),
+            (peers::PROGRAM, _) => self.serve_peer(connection, procedure, from),
+            _ => return Outcome::Rejected(OFFER.rejection(program, version)),
         };
-        served.unwrap_or_else(Outcome::Hostile)
+        served.unwrap_or_else(Outcome::ProtocolViolation)
     }
 
     fn disconnected(&self, connection: &Connection<Session>) {

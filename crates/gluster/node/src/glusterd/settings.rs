@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use gluster_engine::findings::Finding;
 use gluster_engine::pool::{Brick, Volume};
-use gluster_engine::store::File;
+use gluster_engine::store::FileKind;
 use gluster_format::volfile;
 use xxhash_rust::xxh64::xxh64;
 
-use super::names;
+use super::resolve;
 
 /// The directories, addresses and ports that `glusterd` uses.
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ impl Settings {
                 let mut found = (value, 0).to_socket_addrs().with_context(|| format!("{key}: {value}"))?;
                 self.bind = found.next().map(|address| address.ip());
             }
-            _ => self.findings.extend(Finding::of(File::Daemon, key, value)),
+            _ => self.findings.extend(Finding::of(FileKind::Daemon, key, value)),
         }
         if self.brick_ports.0 > self.brick_ports.1 {
             bail!("base-port {} is beyond max-port {}", self.brick_ports.0, self.brick_ports.1);
@@ -114,45 +114,48 @@ impl Settings {
     /// Whether an address is this server's. With a bind address only that one counts, because other servers
     /// can share the machine.
     pub fn is_own(&self, address: IpAddr) -> bool {
-        self.bind.map_or_else(|| names::is_own(address), |own| own == address.to_canonical())
+        self.bind.map_or_else(|| resolve::is_local_address(address), |own| own == address.to_canonical())
     }
 
     /// The directory that holds a volume's store files and volfiles.
-    pub fn volume(&self, name: &str) -> PathBuf {
+    pub fn volume_directory(&self, name: &str) -> PathBuf {
         self.directory.join("vols").join(name)
     }
 
     /// The path of a brick's volfile.
     pub fn brick_volfile(&self, volume: &str, brick: &Brick) -> PathBuf {
-        self.volume(volume).join(format!("{}.vol", brick_volfile_id(volume, brick)))
+        self.volume_directory(volume).join(format!("{}.vol", brick_volfile_id(volume, brick)))
     }
 
     /// The path of a brick's store file.
     pub fn brick_store(&self, volume: &str, brick: &Brick) -> PathBuf {
         let name = format!("{}:{}", brick.host, gluster_engine::store::path_in_name(&brick.path));
-        self.volume(volume).join("bricks").join(name)
+        self.volume_directory(volume).join("bricks").join(name)
     }
 
     /// The path of a brick's pid file.
     pub fn brick_pid(&self, volume: &str, brick: &Brick) -> PathBuf {
-        self.run.join("vols").join(volume).join(format!("{}-{}.pid", brick.host, flat(&brick.path)))
+        self.run.join("vols").join(volume).join(format!("{}-{}.pid", brick.host, flatten_path(&brick.path)))
     }
 
     /// The path of a brick's management socket. It is a hash, to stay short however long the brick's path is
     /// (`glusterd_set_brick_socket_filepath`).
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let place =
-            self.run.join("vols").join(volume).join(format!("run/{}-{}", brick.host, flat(&brick.path)));
+        let place = self.run.join("vols").join(volume).join(format!(
+            "run/{}-{}",
+            brick.host,
+            flatten_path(&brick.path)
+        ));
         self.run.join(format!("{:016x}.socket", xxh64(place.as_os_str().as_encoded_bytes(), 0)))
     }
 
     /// The path of a brick's log file.
     pub fn brick_log(&self, brick: &Brick) -> PathBuf {
-        self.logs.join("bricks").join(format!("{}.log", flat(&brick.path)))
+        self.logs.join("bricks").join(format!("{}.log", flatten_path(&brick.path)))
     }
 
     /// The paths of the pid file and the socket of a volume's self-heal daemon.
-    pub fn self_heal(&self, volume: &Volume) -> (PathBuf, PathBuf) {
+    pub fn self_heal_paths(&self, volume: &Volume) -> (PathBuf, PathBuf) {
         let directory = self.run.join("shd").join(&volume.name);
         let name = format!("{}-shd", volume.name);
         (directory.join(format!("{name}.pid")), directory.join(format!("{name}.socket")))
@@ -161,11 +164,11 @@ impl Settings {
 
 /// The id under which a brick process requests its volfile.
 pub fn brick_volfile_id(volume: &str, brick: &Brick) -> String {
-    format!("{volume}.{}.{}", brick.host, flat(&brick.path))
+    format!("{volume}.{}.{}", brick.host, flatten_path(&brick.path))
 }
 
 /// Turns a path into a file name: drops the leading slash and replaces the others with `-`.
-fn flat(path: &str) -> String {
+fn flatten_path(path: &str) -> String {
     path.trim_start_matches('/').replace('/', "-")
 }
 

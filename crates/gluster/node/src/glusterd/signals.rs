@@ -1,13 +1,13 @@
 //! `volume log … rotate` and `volume statedump`, which work by signalling brick processes.
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::Place;
-use gluster_engine::pool::{Pool, State};
+use gluster_engine::admin::BrickSpec;
+use gluster_engine::pool::{Pool, VolumeState};
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::orders::Step;
-use super::peers::Question;
+use super::commands::Phase;
+use super::peers::PeerRequest;
 use super::server::Glusterd;
 
 /// An action that a brick performs on a signal.
@@ -25,11 +25,11 @@ impl Glusterd {
         &self,
         pool: &Pool,
         name: &str,
-        only: Option<&Place>,
+        only: Option<&BrickSpec>,
         signal: BrickSignal,
     ) -> Result<(), Refusal> {
         let volume = pool.volume(name)?;
-        if volume.state != State::Started {
+        if volume.state != VolumeState::Started {
             return Refusal::new(match signal {
                 BrickSignal::NewLog(_) => format!("Volume {name} needs to be started before log rotate."),
                 BrickSignal::Statedump => format!("Volume {name} is not in the started state"),
@@ -37,7 +37,7 @@ impl Glusterd {
         }
         let mut bricks: Vec<_> = volume.bricks.iter().collect();
         if let Some(only) = only {
-            bricks.retain(|brick| Place::from(*brick) == *only);
+            bricks.retain(|brick| BrickSpec::from(*brick) == *only);
             if bricks.is_empty() {
                 return Refusal::new(format!("Incorrect brick {only} for volume {name}"));
             }
@@ -46,13 +46,13 @@ impl Glusterd {
         bricks.dedup_by_key(|brick| brick.server);
         bricks.into_iter().try_for_each(|brick| {
             let path = only.map(|only| only.path.clone());
-            let question = Question::Signal { volume: name.into(), path, signal };
-            self.demand(brick.server, &brick.host, question, Step::Staging)
+            let request = PeerRequest::Signal { volume: name.into(), path, signal };
+            self.require(brick.server, &brick.host, request, Phase::Staging)
         })
     }
 
     /// Signals this server's running bricks of a volume, or only the one with the given path.
-    pub(super) fn signal_own(
+    pub(super) fn signal_local(
         &self,
         name: &str,
         only: Option<&str>,

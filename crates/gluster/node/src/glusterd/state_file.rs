@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use gluster_engine::Refusal;
-use gluster_engine::pool::{Pool, State, Volume};
+use gluster_engine::pool::{Pool, Volume, VolumeState};
 use gluster_engine::store::OP_VERSION;
 use jiff::Zoned;
 
@@ -70,7 +70,7 @@ impl Glusterd {
         let mut add = |key: &str, value: &dyn ToString| rows.push((key.to_owned(), value.to_string()));
         add("name", &volume.name);
         add("id", &volume.id);
-        add("type", &volume.kind());
+        add("type", &volume.type_name());
         add("transport_type", &"tcp");
         add("status", &volume.state);
         add("profile_enabled", &u8::from(volume.is_profiled()));
@@ -97,7 +97,7 @@ impl Glusterd {
         add("snap_count", &0);
         add("stripe_count", &1);
         add("replica_count", &volume.replicas);
-        add("subvol_count", &volume.sets());
+        add("subvol_count", &volume.subvolume_count());
         add("arbiter_count", &u8::from(volume.has_arbiter));
         add("disperse_count", &0);
         add("redundancy_count", &0);
@@ -117,7 +117,8 @@ impl Glusterd {
         add("rebalance.data", &format!("{}Bytes", task.bytes));
         add("time_left", &task.time_left_s.unwrap_or(0));
         if volume.is_replicated() {
-            let is_online = volume.state == State::Started && self.processes.self_heal(volume).is_some();
+            let is_online =
+                volume.state == VolumeState::Started && self.processes.self_heal_pid(volume).is_some();
             add("shd_svc.online_status", &if is_online { "Online" } else { "Offline" });
             add("shd_svc.inited", &"True");
         }

@@ -1,11 +1,11 @@
 //! Collects brick statistics for `volume profile` and `volume top`.
 
 use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickStatistics, Place, Wanted};
-use gluster_engine::pool::{Pool, State};
+use gluster_engine::admin::{BrickSpec, BrickStatistics, StatisticsQuery};
+use gluster_engine::pool::{Pool, VolumeState};
 
 use super::brick_ops;
-use super::peers::{Question, Reply};
+use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 
 impl Glusterd {
@@ -14,50 +14,51 @@ impl Glusterd {
         &self,
         pool: &Pool,
         name: &str,
-        brick: Option<&Place>,
-        wanted: Wanted,
+        brick: Option<&BrickSpec>,
+        query: StatisticsQuery,
     ) -> Result<Vec<BrickStatistics>, Refusal> {
         let volume = pool.volume(name)?;
-        if matches!(wanted, Wanted::Periods { .. }) && !volume.is_profiled() {
+        if matches!(query, StatisticsQuery::Periods { .. }) && !volume.is_profiled() {
             return Refusal::new(format!("Profile on Volume {name} is not started"));
         }
-        if volume.state != State::Started {
+        if volume.state != VolumeState::Started {
             return Refusal::new(format!("Volume {name} is not started."));
         }
-        let is_wanted = |place: &Place| brick.is_none_or(|brick| brick == place);
-        let places: Vec<Place> = volume.bricks.iter().map(Place::from).collect();
-        if !places.iter().any(is_wanted) {
+        let is_wanted = |spec: &BrickSpec| brick.is_none_or(|brick| brick == spec);
+        let specs: Vec<BrickSpec> = volume.bricks.iter().map(BrickSpec::from).collect();
+        if !specs.iter().any(is_wanted) {
             let brick = brick.map(ToString::to_string).unwrap_or_default();
             return Refusal::new(format!("Incorrect brick {brick} for volume {name}"));
         }
         let mut servers: Vec<_> = volume.bricks.iter().map(|brick| brick.server).collect();
         servers.sort_unstable();
         servers.dedup();
-        let question = |_| Question::Statistics { volume: name.to_owned(), wanted: wanted.clone() };
-        let replies = self.ask_all(servers.into_iter(), question);
-        let told = replies.into_iter().filter_map(|(_, reply)| match reply {
-            Ok(Reply::Statistics(bricks)) => Some(bricks),
+        let request = |_| PeerRequest::Statistics { volume: name.to_owned(), wanted: query.clone() };
+        let replies = self.request_all(servers.into_iter(), request);
+        let collected = replies.into_iter().filter_map(|(_, reply)| match reply {
+            Ok(PeerReply::Statistics(bricks)) => Some(bricks),
             _ => None,
         });
-        let mut told: Vec<BrickStatistics> = told.flatten().filter(|told| is_wanted(&told.brick)).collect();
-        told.sort_by_key(|told| places.iter().position(|place| *place == told.brick));
-        Ok(told)
+        let mut collected: Vec<BrickStatistics> =
+            collected.flatten().filter(|collected| is_wanted(&collected.brick)).collect();
+        collected.sort_by_key(|collected| specs.iter().position(|spec| *spec == collected.brick));
+        Ok(collected)
     }
 
     /// Queries this server's running bricks of a volume.
-    pub(super) fn own_statistics(
+    pub(super) fn local_statistics(
         &self,
         name: &str,
-        wanted: &Wanted,
+        query: &StatisticsQuery,
     ) -> Result<Vec<BrickStatistics>, Refusal> {
         let pool = self.pool();
         let own = pool.volume(name)?.bricks.iter().filter(|brick| brick.server == self.id);
-        let told = own.filter(|brick| self.processes.brick(name, brick).is_some()).filter_map(|brick| {
+        let collected = own.filter(|brick| self.processes.brick(name, brick).is_some()).filter_map(|brick| {
             let socket = self.settings.brick_socket(name, brick);
-            brick_ops::statistics(&socket, brick.into(), wanted)
+            brick_ops::statistics(&socket, brick.into(), query)
                 .inspect_err(|error| tracing::warn!("brick {brick}: {}: {error}", socket.display()))
                 .ok()
         });
-        Ok(told.collect())
+        Ok(collected.collect())
     }
 }

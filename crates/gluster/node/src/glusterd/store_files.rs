@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context;
-use gluster_engine::store::{self, File};
+use gluster_engine::store::{self, FileKind};
 use gluster_format::store::StoreFile;
 
-use super::consensus::write_whole;
+use super::consensus::write_atomically;
 
 /// Reads a text file, tolerating other encodings and line endings.
 pub fn text(path: &Path) -> io::Result<String> {
@@ -22,7 +22,7 @@ pub fn read(path: &Path) -> anyhow::Result<StoreFile> {
 }
 
 /// Updates the keys that Lockstep writes in a file, and preserves all others.
-pub fn merge(path: &Path, kind: File, new: &StoreFile) -> io::Result<()> {
+pub fn merge(path: &Path, kind: FileKind, new: &StoreFile) -> io::Result<()> {
     replace(path, &store::merged(kind, &read(path).unwrap_or_default(), new))
 }
 
@@ -45,12 +45,12 @@ pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
         bytes.extend(foreign.get(line).copied().unwrap_or(line.as_bytes()));
         bytes.push(b'\n');
     }
-    write_whole(path, &bytes, 0o600)
+    write_atomically(path, &bytes, 0o600)
 }
 
 #[cfg(test)]
 mod tests {
-    use gluster_engine::store::File;
+    use gluster_engine::store::FileKind;
     use gluster_format::store::StoreFile;
 
     use super::{merge, read};
@@ -63,9 +63,9 @@ mod tests {
         std::fs::write(&path, saved).expect("written");
         assert_eq!(read(&path).expect("the file parses").get("fs-type"), Some("xfs"));
         let port = |port: u16| StoreFile::parse(&format!("listen-port={port}\nfs-type=\n")).expect("pairs");
-        merge(&path, File::Brick, &port(1)).expect("merged");
+        merge(&path, FileKind::Brick, &port(1)).expect("merged");
         assert_eq!(std::fs::read(&path).expect("read"), saved);
-        merge(&path, File::Brick, &port(2)).expect("merged");
+        merge(&path, FileKind::Brick, &port(2)).expect("merged");
         assert_eq!(std::fs::read(&path).expect("read"), b"listen-port=2\nfs-type=xfs\nlabel=caf\xe9\n");
     }
 }

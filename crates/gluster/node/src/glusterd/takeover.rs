@@ -10,7 +10,7 @@ use gluster_engine::store;
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
-use super::consensus::write_whole;
+use super::consensus::write_atomically;
 use super::settings::Settings;
 use super::store_files::read;
 
@@ -30,7 +30,7 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
         ensure!(is_alone, "{}: `UUID=` is missing or is not a UUID", path.display());
     }
     let id = Uuid::new_v4();
-    write_whole(&path, store::identity(id).to_string().as_bytes(), 0o600)
+    write_atomically(&path, store::identity(id).to_string().as_bytes(), 0o600)
         .with_context(|| path.display().to_string())?;
     Ok(id)
 }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_lost_its_identity_gets_another_while_nobody_knows_it() {
+    fn a_lost_uuid_is_replaced_only_without_volumes_and_peers() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let settings = Settings { directory: folder.path().to_owned(), ..Settings::default() };
         let first = identity(&settings).expect("a new one");

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use gluster_engine::findings::Part;
-use gluster_engine::graph::{self, Reader};
+use gluster_engine::findings::Component;
 use gluster_engine::pool::{Brick, Pool, Volume};
+use gluster_engine::volgen::{self, Trust};
 
 use super::server::Glusterd;
 use super::store_files;
@@ -20,14 +20,14 @@ impl Glusterd {
         if let Some(name) = key.strip_prefix("shd/") {
             let is_healed = |volume: &&Volume| volume.is_replicated() || volume.has_foreign_layout();
             let volume = pool.volume(name).ok().filter(|volume| is_local && is_healed(volume))?;
-            let path = self.settings.volume(name).join(format!("{name}-shd.vol"));
-            return self.stored_or(volume, &path, || graph::self_heal(volume));
+            let path = self.settings.volume_directory(name).join(format!("{name}-shd.vol"));
+            return self.stored_or(volume, &path, || volgen::self_heal(volume));
         }
         let name = key.strip_suffix(".tcp-fuse").unwrap_or(key);
         let volume = pool.volume(name).ok()?;
-        let (reader, prefix) = if is_local { (Reader::Trusted, "trusted-") } else { (Reader::Anybody, "") };
-        let path = self.settings.volume(name).join(format!("{prefix}{name}.tcp-fuse.vol"));
-        self.stored_or(volume, &path, || graph::client(volume, reader))
+        let (trust, prefix) = if is_local { (Trust::Trusted, "trusted-") } else { (Trust::Untrusted, "") };
+        let path = self.settings.volume_directory(name).join(format!("{prefix}{name}.tcp-fuse.vol"));
+        self.stored_or(volume, &path, || volgen::client(volume, trust))
     }
 
     /// The volfile that a brick of GlusterFS fetches.
@@ -37,7 +37,7 @@ impl Glusterd {
     }
 
     fn stored_or(&self, volume: &Volume, path: &Path, generate: impl FnOnce() -> String) -> Option<String> {
-        let is_held: bool = volume.is_held(Part::Mounts);
+        let is_held: bool = volume.is_held(Component::Mounts);
         if !is_held && self.consensus().is_member() {
             return Some(generate());
         }

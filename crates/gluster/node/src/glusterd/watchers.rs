@@ -43,7 +43,7 @@ impl Watchers {
     }
 
     /// Sends FETCHSPEC to each client whose volfile has changed, which makes it fetch the file again.
-    pub fn tell(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
+    pub fn notify_changed(&self, volfile: impl Fn(&str, bool) -> Option<String>) {
         for watcher in self.all().values_mut() {
             let text = volfile(&watcher.key, watcher.is_local);
             if text == watcher.text {

@@ -3,39 +3,39 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use gluster_engine::admin::{Answer, Place, ProcessStatus, Request, Role};
-use gluster_engine::pool::Healing;
-use gluster_format::crawl::Crawl;
+use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus, Request, Response};
+use gluster_engine::pool::HealFeature;
+use gluster_format::crawl::CrawlEvent;
 
 use super::status;
 use crate::bricks;
-use crate::conversation::{Failure, Gluster, misused, out_of_turn};
+use crate::session::{Cli, Failure, unexpected_response, usage_error};
 
 /// Runs `volume heal VOLUME …` and returns its output.
 ///
 /// # Errors
 /// If the arguments are invalid or the command fails.
-pub fn heal(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
+pub fn heal(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     let volume = name.to_owned();
     let switched = |what, is_on, title: &str| {
         let request = Request::SetHealing { volume: volume.clone(), what, is_on };
-        tell(gluster, &request, name, title, "")
+        execute_and_format(gluster, &request, name, title, "")
     };
     match words {
         [] | ["full"] => {
             let (is_full, what) = if words.is_empty() { (false, "index") } else { (true, "full") };
             let title = format!("Launching heal operation to perform {what} self heal");
             let hint = "\nUse heal info commands to check status.";
-            tell(gluster, &Request::Heal { volume, is_full }, name, &title, hint)
+            execute_and_format(gluster, &Request::Heal { volume, is_full }, name, &title, hint)
         }
-        ["enable"] => switched(Healing::ByItself, true, "Enable heal"),
-        ["disable"] => switched(Healing::ByItself, false, "Disable heal"),
+        ["enable"] => switched(HealFeature::Daemon, true, "Enable heal"),
+        ["disable"] => switched(HealFeature::Daemon, false, "Disable heal"),
         ["granular-entry-heal", "enable"] => {
             glfsheal(gluster, name, &["granular-entry-heal-op"], false)?;
-            switched(Healing::Granular, true, "Enable granular entry heal")
+            switched(HealFeature::Granular, true, "Enable granular entry heal")
         }
         ["granular-entry-heal", "disable"] => {
-            switched(Healing::Granular, false, "Disable granular entry heal")
+            switched(HealFeature::Granular, false, "Disable granular entry heal")
         }
         ["info"] => glfsheal(gluster, name, &[], true),
         ["info", "summary"] => glfsheal(gluster, name, &["info-summary"], true),
@@ -44,24 +44,26 @@ pub fn heal(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Fai
             glfsheal(gluster, name, &[how, file], false)
         }
         ["split-brain", "source-brick", brick, file @ ..] if file.len() < 2 => {
-            let brick = bricks::one(brick)?.to_string();
+            let brick = bricks::require_brick(brick)?.to_string();
             glfsheal(gluster, name, &[&["source-brick", &brick], file].concat(), false)
         }
         ["statistics"] => statistics(gluster, name),
-        ["statistics", "heal-count"] => count(gluster, name, None),
-        ["statistics", "heal-count", "replica", brick] => count(gluster, name, Some(&bricks::one(brick)?)),
-        _ => Err(misused()),
+        ["statistics", "heal-count"] => heal_count(gluster, name, None),
+        ["statistics", "heal-count", "replica", brick] => {
+            heal_count(gluster, name, Some(&bricks::require_brick(brick)?))
+        }
+        _ => Err(usage_error()),
     }
 }
 
-fn tell(
-    gluster: &Gluster,
+fn execute_and_format(
+    gluster: &Cli,
     request: &Request,
     name: &str,
     title: &str,
     hint: &str,
 ) -> Result<String, Failure> {
-    match gluster.order(request)? {
+    match gluster.execute(request)? {
         Ok(_) => Ok(format!("{title} on volume {name} has been successful {hint}\n")),
         Err(refusal) => {
             Err(Failure::Refused(format!("{title} on volume {name} has been unsuccessful:\n{refusal}")))
@@ -70,10 +72,10 @@ fn tell(
 }
 
 /// Runs this executable as `glfsheal`, which connects to the bricks and prints its own output.
-fn glfsheal(gluster: &Gluster, name: &str, about: &[&str], is_question: bool) -> Result<String, Failure> {
+fn glfsheal(gluster: &Cli, name: &str, about: &[&str], is_query: bool) -> Result<String, Failure> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("lockstep").args(["glfsheal", name]).args(about);
-    if gluster.options.is_xml && is_question {
+    if gluster.options.is_xml && is_query {
         command.arg("--xml");
     }
     command.arg("glusterd-sock").arg(&gluster.options.socket);
@@ -81,24 +83,24 @@ fn glfsheal(gluster: &Gluster, name: &str, about: &[&str], is_question: bool) ->
     if status.success() {
         return Ok(String::new());
     }
-    let said = if gluster.options.is_xml { "" } else { "Volume heal failed.\n" };
-    Err(Failure::Ended(said.to_owned(), status.code().unwrap_or(1) as u8))
+    let message = if gluster.options.is_xml { "" } else { "Volume heal failed.\n" };
+    Err(Failure::Exit(message.to_owned(), status.code().unwrap_or(1) as u8))
 }
 
 /// `volume heal … statistics`: the recent crawls of each brick's self-heal daemon.
-fn statistics(gluster: &Gluster, name: &str) -> Result<String, Failure> {
+fn statistics(gluster: &Cli, name: &str) -> Result<String, Failure> {
     let title = format!("Gathering crawl statistics on volume {name} has been");
-    let bricks = match gluster.ask(&Request::Crawls { volume: name.to_owned() })? {
-        Answer::Crawls(bricks) => bricks,
-        Answer::Refused(refusal) => {
+    let bricks = match gluster.request(&Request::Crawls { volume: name.to_owned() })? {
+        Response::Crawls(bricks) => bricks,
+        Response::Refused(refusal) => {
             return Err(Failure::Refused(format!("{title} unsuccessful:\n{refusal}")));
         }
-        _ => return Err(out_of_turn()),
+        _ => return Err(unexpected_response()),
     };
     let mut text = format!("{title} successful \n");
-    for (number, (Place { host, .. }, crawls)) in bricks.into_iter().enumerate() {
+    for (number, (BrickSpec { host, .. }, crawls)) in bricks.into_iter().enumerate() {
         text += &format!("{:-<48}\n\nCrawl statistics for brick no {number}\nHostname of brick {host}\n", "");
-        for Crawl { kind, start, end, healed, split, failed } in crawls {
+        for CrawlEvent { kind, start, end, healed, split, failed } in crawls {
             let end = end
                 .map_or_else(|| "Crawl is in progress".into(), |end| format!("Ending time of crawl: {end}"));
             text += &format!(
@@ -112,14 +114,15 @@ fn statistics(gluster: &Gluster, name: &str) -> Result<String, Failure> {
 
 /// `volume heal … statistics heal-count`: the heal index size of every brick, or of the replica set that
 /// contains `of`.
-fn count(gluster: &Gluster, name: &str, of: Option<&Place>) -> Result<String, Failure> {
+fn heal_count(gluster: &Cli, name: &str, of: Option<&BrickSpec>) -> Result<String, Failure> {
     let title = if of.is_none() {
         "Gathering count of entries to be healed"
     } else {
         "Gathering count of entries to be healed per replica"
     };
-    let refused =
-        |why: String| Failure::Refused(format!("{title} on volume {name} has been unsuccessful:\n{why}"));
+    let refused = |reason: String| {
+        Failure::Refused(format!("{title} on volume {name} has been unsuccessful:\n{reason}"))
+    };
     let volumes = gluster.volumes()?;
     let volume = volumes.into_iter().find(|volume| volume.name == name);
     let volume = volume.ok_or_else(|| refused(format!("Volume {name} does not exist")))?;
@@ -127,19 +130,20 @@ fn count(gluster: &Gluster, name: &str, of: Option<&Place>) -> Result<String, Fa
         return Err(refused(format!("Volume {name} is not of type replicate or disperse")));
     }
     let processes = status::processes(gluster, name, true).map_err(|failure| match failure {
-        Failure::Refused(why) => refused(format!("{why}.")),
+        Failure::Refused(reason) => refused(format!("{reason}.")),
         other => other,
     })?;
     let mut text = format!("{title} on volume {name} has been successful \n");
     for set in volume.bricks.chunks(volume.replicas as usize) {
-        if of.is_some_and(|of| !set.iter().any(|brick| Place::from(brick) == *of)) {
+        if of.is_some_and(|of| !set.iter().any(|brick| BrickSpec::from(brick) == *of)) {
             continue;
         }
         for brick in set {
-            let place = Place::from(brick);
-            let is_it = |status: &&ProcessStatus| matches!(&status.role, Role::Brick(own) if *own == place);
-            let noted = processes.iter().find(is_it).filter(|status| status.pid.is_some());
-            text += &match noted.and_then(|status| status.noted) {
+            let place = BrickSpec::from(brick);
+            let is_it =
+                |status: &&ProcessStatus| matches!(&status.role, ProcessRole::Brick(own) if *own == place);
+            let running = processes.iter().find(is_it).filter(|status| status.pid.is_some());
+            text += &match running.and_then(|status| status.pending_heals) {
                 Some(count) => format!("\nBrick {place}\nNumber of entries: {count}\n"),
                 None => format!(
                     "\nBrick {place}\nStatus: Brick is not connected\nNo gathered input for this brick\n"

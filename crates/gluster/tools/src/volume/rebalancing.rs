@@ -1,10 +1,10 @@
 //! The `volume rebalance` and `volume remove-brick` commands.
 
-use gluster_engine::admin::{Answer, Place, Request};
-use gluster_engine::rebalance::{Mode, RemovalStep};
+use gluster_engine::admin::{BrickSpec, Request, Response};
+use gluster_engine::rebalance::{RebalanceMode, RemovalStep};
 
-use crate::conversation::{Failure, Gluster, misused, out_of_turn};
-use crate::patterns::meant;
+use crate::session::{Cli, Failure, unexpected_response, usage_error};
+use crate::syntax::expand_abbreviation;
 use crate::xml::{self, group, text};
 use crate::{bricks, tasks};
 
@@ -20,67 +20,68 @@ fn stop_note(subject: &str, command: &str) -> String {
     )
 }
 
-pub fn rebalance(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
+pub fn rebalance(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     let volume = name.to_owned();
     let start = |mode| (Request::StartRebalance { volume: name.to_owned(), mode }, mode as u32);
     let (request, op) = match words {
-        ["start"] => start(Mode::Migrate),
-        ["start", "force"] => start(Mode::Force),
-        ["fix-layout", "start"] => start(Mode::FixLayout),
+        ["start"] => start(RebalanceMode::Migrate),
+        ["start", "force"] => start(RebalanceMode::Force),
+        ["fix-layout", "start"] => start(RebalanceMode::FixLayout),
         ["stop"] => (Request::RebalanceStatus { volume, stops: true }, OP_STOP),
         ["status"] => (Request::RebalanceStatus { volume, stops: false }, OP_STATUS),
-        _ => return Err(misused()),
+        _ => return Err(usage_error()),
     };
     let success = format!("volume rebalance: {name}: success");
-    match (gluster.ask(&request)?, gluster.options.is_xml) {
-        (Answer::Refused(why), false) => {
-            Err(Failure::Refused(format!("volume rebalance: {name}: failed: {why}")))
+    match (gluster.request(&request)?, gluster.options.is_xml) {
+        (Response::Refused(refusal), false) => {
+            Err(Failure::Refused(format!("volume rebalance: {name}: failed: {refusal}")))
         }
-        (Answer::Refused(why), true) if [OP_STOP, OP_STATUS].contains(&op) => {
-            Err(Failure::Said(xml::answered("volRebalance", &why.0, Some(&why.0))))
+        (Response::Refused(refusal), true) if [OP_STOP, OP_STATUS].contains(&op) => {
+            Err(Failure::Stdout(xml::operation_result("volRebalance", &refusal.0, Some(&refusal.0))))
         }
-        (Answer::Refused(why), true) => {
-            Ok(xml::outcome(false, &why.0, vec![group("volRebalance", [text("op", op)])]))
+        (Response::Refused(refusal), true) => {
+            Ok(xml::outcome(false, &refusal.0, vec![group("volRebalance", [text("op", op)])]))
         }
-        (Answer::Done { remark: Some(id) }, false) => Ok(format!(
+        (Response::Done { remark: Some(id) }, false) => Ok(format!(
             "{success}: Rebalance on {name} has been started successfully. Use rebalance status command to check status of the \
              rebalance process.\nID: {id}\n"
         )),
-        (Answer::Done { remark: Some(id) }, true) => {
+        (Response::Done { remark: Some(id) }, true) => {
             Ok(xml::done(vec![group("volRebalance", [text("task-id", id), text("op", op)])]))
         }
-        (Answer::Task(nodes), false) if op == OP_STOP => {
+        (Response::Task(nodes), false) if op == OP_STOP => {
             Ok(format!("{}{success}: {}\n", tasks::table(&nodes), stop_note("rebalance", "rebalance")))
         }
-        (Answer::Task(nodes), false) => Ok(format!("{}{success}\n", tasks::table(&nodes))),
-        (Answer::Task(nodes), true) => {
+        (Response::Task(nodes), false) => Ok(format!("{}{success}\n", tasks::table(&nodes))),
+        (Response::Task(nodes), true) => {
             Ok(xml::done(vec![group("volRebalance", tasks::xml_table(&nodes, Some(op)))]))
         }
-        _ => Err(out_of_turn()),
+        _ => Err(unexpected_response()),
     }
 }
 
-pub fn remove_brick(gluster: &Gluster, name: &str, words: &[&str]) -> Result<String, Failure> {
+pub fn remove_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     let (replicas, words) = match words {
         ["replica", count, rest @ ..] if !rest.is_empty() => {
             let count = count.parse().ok().filter(|count| *count > 0);
             let refused =
-                || Failure::Misused("replica count should be greater than 0 in case of remove-brick".into());
+                || Failure::Usage("replica count should be greater than 0 in case of remove-brick".into());
             (Some(count.ok_or_else(refused)?), rest)
         }
         [_, _, ..] => (None, words),
-        _ => return Err(misused()),
+        _ => return Err(usage_error()),
     };
-    bricks::confirm_two(gluster, replicas, words)?;
-    let (last, words) = words.split_last().ok_or_else(misused)?;
-    let (step, verb) =
-        match meant(last, ["start", "stop", "status", "commit", "force"]).ok_or_else(misused)? {
-            verb @ "start" => (RemovalStep::Start, verb),
-            verb @ "stop" => (RemovalStep::Stop, verb),
-            verb @ "status" => (RemovalStep::Status, verb),
-            verb @ "commit" => (RemovalStep::Commit, verb),
-            _ => (RemovalStep::Force, "commit force"),
-        };
+    bricks::confirm_replica_2(gluster, replicas, words)?;
+    let (last, words) = words.split_last().ok_or_else(usage_error)?;
+    let (step, verb) = match expand_abbreviation(last, ["start", "stop", "status", "commit", "force"])
+        .ok_or_else(usage_error)?
+    {
+        verb @ "start" => (RemovalStep::Start, verb),
+        verb @ "stop" => (RemovalStep::Stop, verb),
+        verb @ "status" => (RemovalStep::Status, verb),
+        verb @ "commit" => (RemovalStep::Commit, verb),
+        _ => (RemovalStep::Force, "commit force"),
+    };
     let bricks = distinct(words)?;
     if step == RemovalStep::Force {
         gluster.confirm(
@@ -88,52 +89,57 @@ pub fn remove_brick(gluster: &Gluster, name: &str, words: &[&str]) -> Result<Str
              volume.\nDo you want to continue?",
         )?;
     }
-    let answer = gluster.ask(&Request::RemoveBricks { volume: name.to_owned(), bricks, replicas, step })?;
+    let answer =
+        gluster.request(&Request::RemoveBricks { volume: name.to_owned(), bricks, replicas, step })?;
     if gluster.options.is_xml { removal_xml(answer, verb) } else { removal_text(answer, step, verb) }
 }
 
-fn distinct(words: &[&str]) -> Result<Vec<Place>, Failure> {
-    let mut places = Vec::new();
+fn distinct(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
+    let mut distinct_bricks = Vec::new();
     for word in words {
-        let place = bricks::one(word)?;
-        if places.contains(&place) {
-            return Err(Failure::Misused(format!("Duplicate bricks found {place}")));
+        let place = bricks::require_brick(word)?;
+        if distinct_bricks.contains(&place) {
+            return Err(Failure::Usage(format!("Duplicate bricks found {place}")));
         }
-        places.push(place);
+        distinct_bricks.push(place);
     }
-    if places.is_empty() { Err(Failure::Misused("No bricks specified".into())) } else { Ok(places) }
+    if distinct_bricks.is_empty() {
+        Err(Failure::Usage("No bricks specified".into()))
+    } else {
+        Ok(distinct_bricks)
+    }
 }
 
-fn removal_text(answer: Answer, step: RemovalStep, verb: &str) -> Result<String, Failure> {
+fn removal_text(answer: Response, step: RemovalStep, verb: &str) -> Result<String, Failure> {
     let success = format!("volume remove-brick {verb}: success\n");
     match (answer, step) {
-        (Answer::Refused(why), _) => {
-            Err(Failure::Refused(format!("volume remove-brick {verb}: failed: {why}")))
+        (Response::Refused(refusal), _) => {
+            Err(Failure::Refused(format!("volume remove-brick {verb}: failed: {refusal}")))
         }
-        (Answer::Task(nodes), RemovalStep::Stop) => {
+        (Response::Task(nodes), RemovalStep::Stop) => {
             Ok(tasks::table(&nodes) + &stop_note("'remove-brick'", "remove-brick"))
         }
-        (Answer::Task(nodes), _) => Ok(tasks::table(&nodes)),
-        (Answer::Done { remark: Some(id) }, RemovalStep::Start) => Ok(format!("{success}ID: {id}\n")),
-        (Answer::Done { .. }, RemovalStep::Commit) => Ok(format!(
+        (Response::Task(nodes), _) => Ok(tasks::table(&nodes)),
+        (Response::Done { remark: Some(id) }, RemovalStep::Start) => Ok(format!("{success}ID: {id}\n")),
+        (Response::Done { .. }, RemovalStep::Commit) => Ok(format!(
             "{success}Check the removed bricks to ensure all files are migrated.\nIf files with data are found on the brick path, \
              copy them via a gluster mount point before re-purposing the removed brick. \n"
         )),
-        (Answer::Done { .. }, _) => Ok(success),
-        _ => Err(out_of_turn()),
+        (Response::Done { .. }, _) => Ok(success),
+        _ => Err(unexpected_response()),
     }
 }
 
-fn removal_xml(answer: Answer, verb: &str) -> Result<String, Failure> {
+fn removal_xml(answer: Response, verb: &str) -> Result<String, Failure> {
     let (is_done, message, inside) = match answer {
-        Answer::Refused(why) => (false, why.0, Vec::new()),
-        Answer::Task(nodes) => (true, String::new(), tasks::xml_table(&nodes, None)),
-        Answer::Done { remark } => (
+        Response::Refused(refusal) => (false, refusal.0, Vec::new()),
+        Response::Task(nodes) => (true, String::new(), tasks::xml_table(&nodes, None)),
+        Response::Done { remark } => (
             true,
             format!("Remove Brick {verb} successful"),
             Vec::from_iter(remark.map(|id| text("task-id", id))),
         ),
-        _ => return Err(out_of_turn()),
+        _ => return Err(unexpected_response()),
     };
     Ok(xml::outcome(is_done, &message, vec![group("volRemoveBrick", inside)]))
 }

@@ -4,9 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use gluster_engine::admin::{Answer, Maker, Place, ProcessStatus, Request, Role, control_socket};
+use gluster_engine::admin::{
+    BrickSpec, Implementation, ProcessRole, ProcessStatus, Request, Response, control_socket,
+};
 use gluster_engine::options;
-use gluster_engine::pool::{State, Volume};
+use gluster_engine::pool::{Volume, VolumeState};
 use gluster_format::management::GLUSTERD_SOCKET;
 
 use crate::system::{self, retry};
@@ -15,16 +17,16 @@ use crate::system::{self, retry};
 /// unmounted.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn ask(request: &Request) -> anyhow::Result<Answer> {
-    match system::ask(&control_socket(Path::new(GLUSTERD_SOCKET)), request)? {
-        Answer::Refused(refusal) => bail!("{refusal}"),
+fn call_glusterd(request: &Request) -> anyhow::Result<Response> {
+    match system::call(&control_socket(Path::new(GLUSTERD_SOCKET)), request)? {
+        Response::Refused(refusal) => bail!("{refusal}"),
         answer => Ok(answer),
     }
 }
 
 fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
-    match ask(&Request::Status { volume: volume.name.clone(), in_depth: true })? {
-        Answer::Status(processes) => Ok(processes),
+    match call_glusterd(&Request::Status { volume: volume.name.clone(), in_depth: true })? {
+        Response::Status(processes) => Ok(processes),
         _ => bail!("glusterd does not report the state of {}", volume.name),
     }
 }
@@ -32,15 +34,17 @@ fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
 /// Finds the brick that the local process `pid` serves. Returns its volume, its index in the volume, and its
 /// number of clients.
 fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
-    let Answer::Volumes(volumes) = ask(&Request::Volumes)? else { bail!("glusterd does not list volumes") };
+    let Response::Volumes(volumes) = call_glusterd(&Request::Volumes)? else {
+        bail!("glusterd does not list volumes")
+    };
     // Another server may use the same process id; `--server-id` tells them apart.
     let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     let is_it =
         |other: &ProcessStatus| other.pid == Some(pid) && arguments.contains(&other.server.to_string());
-    for volume in volumes.into_iter().filter(|volume| volume.state == State::Started) {
+    for volume in volumes.into_iter().filter(|volume| volume.state == VolumeState::Started) {
         if let Some(process) = processes(&volume)?.into_iter().find(is_it)
             && let Some(index) =
-                volume.bricks.iter().position(|brick| process.role == Role::Brick(brick.into()))
+                volume.bricks.iter().position(|brick| process.role == ProcessRole::Brick(brick.into()))
         {
             return Ok((volume, index, process.clients.len()));
         }
@@ -65,17 +69,23 @@ fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool
 /// so that a replica may be restarted next.
 pub fn restart(pid: u32) -> anyhow::Result<()> {
     let (volume, index, clients) = find(pid)?;
-    let brick = Place::from(&volume.bricks[index]);
+    let brick = BrickSpec::from(&volume.bricks[index]);
     ensure!(is_dispensable(&volume.options, volume.replicas, index), "clients cannot write without {brick}");
     // glusterd refuses while a replica is down or waits to be healed from this brick.
-    retry(|| ask(&Request::Exchange { brick: brick.clone(), maker: Maker::Lockstep, force: false }))?;
-    let (role, restarted) = (Role::Brick(brick), Instant::now());
+    retry(|| {
+        call_glusterd(&Request::SwitchBrick {
+            brick: brick.clone(),
+            maker: Implementation::Lockstep,
+            force: false,
+        })
+    })?;
+    let (role, restarted) = (ProcessRole::Brick(brick), Instant::now());
     retry(|| {
         let processes = processes(&volume)?;
         let is_back =
             processes.iter().any(|process| process.role == role && process.clients.len() >= clients);
         ensure!(is_back || restarted.elapsed() > RECONNECT_TIMEOUT, "clients have not reconnected");
-        let pending: usize = processes.iter().filter_map(|process| process.noted).sum();
+        let pending: usize = processes.iter().filter_map(|process| process.pending_heals).sum();
         ensure!(pending == 0, "`gluster volume heal {} info` has {pending} entries", volume.name);
         Ok(())
     })

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: u64 = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A parsed HTTP request.
 pub struct Request {
@@ -21,7 +21,7 @@ pub struct Request {
 }
 
 /// An HTTP response with a JSON body.
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     /// The value of the `X-Subject-Token` header, if one is sent.
     pub token: Option<&'static str>,
@@ -32,7 +32,7 @@ pub struct Answer {
 impl Request {
     /// Reads one request, with limits on its size and on the time per read.
     pub fn read(caller: &TcpStream) -> io::Result<Self> {
-        caller.set_read_timeout(Some(PATIENCE))?;
+        caller.set_read_timeout(Some(READ_TIMEOUT))?;
         let mut from = BufReader::new(caller);
         let mut lines = Vec::new();
         let mut head = (&mut from).take(HEAD_BYTES_MAX);
@@ -71,7 +71,7 @@ impl Request {
     }
 }
 
-impl Answer {
+impl Response {
     /// Sends the response with `Connection: close`.
     pub fn write(&self, caller: &mut TcpStream) -> io::Result<()> {
         let body = if self.body.is_null() { String::new() } else { self.body.to_string() };

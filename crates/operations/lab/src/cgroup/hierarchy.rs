@@ -14,7 +14,7 @@ pub struct Hierarchies {
 
 /// The root of the hierarchy that has a given controller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Seat<'a> {
+pub enum ControllerRoot<'a> {
     V1(&'a Path),
     V2(&'a Path),
 }
@@ -60,14 +60,14 @@ impl Hierarchies {
     }
 
     /// Finds the hierarchy that has the controller `name`. The error says why there is none.
-    pub fn controller(&self, name: &str) -> Result<Seat<'_>, String> {
+    pub fn controller(&self, name: &str) -> Result<ControllerRoot<'_>, String> {
         if let Some(root) = self.v1(name) {
-            return Ok(Seat::V1(root));
+            return Ok(ControllerRoot::V1(root));
         }
         let root = self.unified().ok_or("no cgroup file system is mounted")?;
         let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
         if controllers.split_ascii_whitespace().any(|controller| controller == name) {
-            return Ok(Seat::V2(root));
+            return Ok(ControllerRoot::V2(root));
         }
         Err(format!("no {name} controller in {}", root.display()))
     }
@@ -90,7 +90,7 @@ impl Hierarchies {
 
 #[cfg(test)]
 mod tests {
-    use super::{Hierarchies, Seat};
+    use super::{ControllerRoot, Hierarchies};
     use std::path::Path;
 
     /// `/proc/self/mounts` of Debian 10, which mounts both cgroup versions.
@@ -104,8 +104,8 @@ cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,nodev,noexec,relatime,memory 0 0
     #[test]
     fn a_system_with_both_versions() {
         let found = Hierarchies::parse(HYBRID);
-        assert_eq!(found.controller("memory"), Ok(Seat::V1(Path::new("/sys/fs/cgroup/memory"))));
-        assert_eq!(found.controller("cpu"), Ok(Seat::V1(Path::new("/sys/fs/cgroup/cpu,cpuacct"))));
+        assert_eq!(found.controller("memory"), Ok(ControllerRoot::V1(Path::new("/sys/fs/cgroup/memory"))));
+        assert_eq!(found.controller("cpu"), Ok(ControllerRoot::V1(Path::new("/sys/fs/cgroup/cpu,cpuacct"))));
         assert_eq!(found.unified(), Some(Path::new("/sys/fs/cgroup/unified")));
         assert_eq!(found.v1("name=systemd"), Some(Path::new("/sys/fs/cgroup/systemd")));
         assert_eq!(found.v1("freezer"), None);
@@ -113,14 +113,14 @@ cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,nodev,noexec,relatime,memory 0 0
     }
 
     #[test]
-    fn a_controller_that_is_nowhere() {
+    fn a_missing_controller_is_reported() {
         let none = Hierarchies::parse("proc /proc proc rw 0 0\n");
         assert_eq!(none.controller("memory"), Err("no cgroup file system is mounted".to_owned()));
         let here = tempfile::tempdir().expect("a directory");
         std::fs::write(here.path().join("cgroup.controllers"), "cpuset cpu io\n").expect("written");
         let line = format!("cgroup2 {} cgroup2 rw 0 0\n", here.path().display());
         let unified = Hierarchies::parse(&line);
-        assert_eq!(unified.controller("cpu"), Ok(Seat::V2(here.path())));
+        assert_eq!(unified.controller("cpu"), Ok(ControllerRoot::V2(here.path())));
         assert_eq!(
             unified.controller("memory"),
             Err(format!("no memory controller in {}", here.path().display()))

@@ -2,15 +2,15 @@
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::events::{self, Kind};
-use crate::place::Lab;
+use crate::events::{self, EventKind};
+use crate::layout::Lab;
 use crate::state::Records;
 
 /// The suffix and the length in milliseconds of each time unit, largest first.
 const UNITS: [(&str, i64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 /// The largest clock offset: a thousand years.
-const AHEAD_MS_MAX: i64 = 365_250 * 86_400_000;
+const OFFSET_MS_MAX: i64 = 365_250 * 86_400_000;
 
 /// A change to a server's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -22,7 +22,7 @@ pub enum Jump {
 }
 
 /// Parses `+1h`, `-30s`, `+250ms` or `true`.
-pub fn jump(text: &str) -> std::result::Result<Jump, String> {
+pub fn parse_jump(text: &str) -> std::result::Result<Jump, String> {
     if text == "true" {
         return Ok(Jump::True);
     }
@@ -32,13 +32,13 @@ pub fn jump(text: &str) -> std::result::Result<Jump, String> {
     let (number, unit) = digits.split_at(unit_at);
     let (_, unit_ms) = UNITS.into_iter().find(|(word, _)| *word == unit).ok_or_else(wrong)?;
     let number: i64 = number.parse().map_err(|_| wrong())?;
-    let ms = number.checked_mul(unit_ms).filter(|&ms| ms <= AHEAD_MS_MAX);
+    let ms = number.checked_mul(unit_ms).filter(|&ms| ms <= OFFSET_MS_MAX);
     let ms = ms.ok_or_else(|| "a clock jumps by 365250 days at most".to_owned())?;
     Ok(Jump::By(if text.starts_with('-') { -ms } else { ms }))
 }
 
 /// Formats an offset for [`parse_jump`], in the largest unit that represents it exactly.
-fn text(ms: i64) -> String {
+fn format_offset(ms: i64) -> String {
     let sign = if ms < 0 { '-' } else { '+' };
     let exact = UNITS.into_iter().find(|(_, unit_ms)| ms % unit_ms == 0);
     exact.map_or_else(String::new, |(word, unit_ms)| format!("{sign}{}{word}", (ms / unit_ms).unsigned_abs()))
@@ -54,12 +54,12 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
         Jump::True => 0,
         Jump::By(ms) => before_ms.saturating_add(ms),
     };
-    if ahead_ms.abs() > AHEAD_MS_MAX {
+    if ahead_ms.abs() > OFFSET_MS_MAX {
         return Err(Error::refused(format!(
             "fault clock: the clock of {} would be off by {}; the limit is {}",
             server.name,
-            text(ahead_ms),
-            text(AHEAD_MS_MAX)
+            format_offset(ahead_ms),
+            format_offset(OFFSET_MS_MAX)
         )));
     }
     records.faults.clocks.retain(|&(other, _)| other != server.id);
@@ -72,14 +72,14 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
         return Err(error);
     }
     match jump {
-        Jump::True => events::append(lab, Kind::Heal, &["clock", &server.name, "true"]),
-        Jump::By(ms) => events::append(lab, Kind::Fault, &["clock", &server.name, &text(ms)]),
+        Jump::True => events::append(lab, EventKind::Heal, &["clock", &server.name, "true"]),
+        Jump::By(ms) => events::append(lab, EventKind::Fault, &["clock", &server.name, &format_offset(ms)]),
     }
 }
 
 /// Returns the command arguments and the description of a clock offset.
-pub fn in_force(server: &str, ahead_ms: i64) -> ([String; 3], String) {
-    let text = text(ahead_ms);
+pub fn describe(server: &str, ahead_ms: i64) -> ([String; 3], String) {
+    let text = format_offset(ahead_ms);
     let (amount, way) = (&text[1..], if ahead_ms < 0 { "behind" } else { "ahead" });
     let meaning = format!("the clock of server {server} is {amount} {way}");
     (["clock".to_owned(), server.to_owned(), text], meaning)
@@ -87,10 +87,10 @@ pub fn in_force(server: &str, ahead_ms: i64) -> ([String; 3], String) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Jump, jump, text};
+    use super::{Jump, format_offset, parse_jump};
 
     #[test]
-    fn jumps_are_read_and_told() {
+    fn jumps_are_parsed_and_formatted() {
         for (typed, ms) in [
             ("+1h", 3_600_000),
             ("-30s", -30_000),
@@ -98,15 +98,15 @@ mod tests {
             ("+2d", 172_800_000),
             ("-90m", -5_400_000),
         ] {
-            assert_eq!(jump(typed), Ok(Jump::By(ms)));
-            assert_eq!(text(ms), typed);
+            assert_eq!(parse_jump(typed), Ok(Jump::By(ms)));
+            assert_eq!(format_offset(ms), typed);
         }
-        assert_eq!(text(5_400_000), "+90m");
-        assert_eq!(jump("true"), Ok(Jump::True));
+        assert_eq!(format_offset(5_400_000), "+90m");
+        assert_eq!(parse_jump("true"), Ok(Jump::True));
         for wrong in
             ["1h", "+", "+h", "+1", "+1y", "+1h30m", "-", "false", "+99999999999999999999s", "+400000d"]
         {
-            assert!(jump(wrong).is_err(), "{wrong} was taken");
+            assert!(parse_jump(wrong).is_err(), "{wrong} was taken");
         }
     }
 }

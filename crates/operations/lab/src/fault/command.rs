@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 
-use super::cable::{self, Ailment, Way};
 use super::clock::{self, Jump};
-use super::server::Fall;
-use super::{Cables, heal, link, list, network, server};
+use super::impairment::{self, Direction, Impairment};
+use super::server::Crash;
+use super::{NicSelection, heal, link, list, network, server};
 use crate::error::{Error, Result};
-use crate::place::Lab;
+use crate::layout::Lab;
+use crate::link_emulation;
 use crate::servers;
 use crate::state::Records;
 use crate::volume_fault::{self, VolumeFaultCommand};
-use crate::wire;
 
 /// The longest delay. A longer one would break the connections that it is meant to slow down.
 const DELAY_MS_MAX: f64 = 60_000.0;
@@ -63,7 +63,7 @@ pub enum Fault {
         /// Name or id of the server
         server: String,
         /// Offset from the server's current time, or `true` to return to the host's time
-        #[arg(value_name = "+1h|-30s|true", value_parser = clock::jump, allow_hyphen_values = true)]
+        #[arg(value_name = "+1h|-30s|true", value_parser = clock::parse_jump, allow_hyphen_values = true)]
         jump: Jump,
     },
     /// Unplug a server's interfaces, all or those on one network; they lose their carrier
@@ -94,7 +94,7 @@ pub enum Fault {
         percent: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: WayArgs,
+        way: DirectionArgs,
     },
     /// Delay a server's frames; 0 removes the fault
     Delay {
@@ -109,7 +109,7 @@ pub enum Fault {
         jitter: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: WayArgs,
+        way: DirectionArgs,
     },
     /// Limit a server's bandwidth; 0 removes the fault
     Rate {
@@ -121,7 +121,7 @@ pub enum Fault {
         mbit: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: WayArgs,
+        way: DirectionArgs,
     },
     /// Drop all traffic between two servers, on every network
     Partition {
@@ -162,7 +162,7 @@ pub enum Fault {
 
 /// The direction of the affected frames. The default is both.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct WayArgs {
+pub struct DirectionArgs {
     /// Only frames that the server receives
     #[arg(long = "in", conflicts_with = "outbound")]
     inbound: bool,
@@ -171,12 +171,12 @@ pub struct WayArgs {
     outbound: bool,
 }
 
-impl WayArgs {
-    fn way(self) -> Way {
+impl DirectionArgs {
+    fn direction(self) -> Direction {
         match (self.inbound, self.outbound) {
-            (true, _) => Way::In,
-            (_, true) => Way::Out,
-            _ => Way::Both,
+            (true, _) => Direction::In,
+            (_, true) => Direction::Out,
+            _ => Direction::Both,
         }
     }
 }
@@ -204,29 +204,31 @@ impl Fault {
     /// Executes the command and returns the text to print.
     pub fn run(&self, lab: &Lab) -> Result<String> {
         match self {
-            Self::PowerCut { server } => server::fell(lab, Fall::PowerCut, "fault power-cut", server)?,
+            Self::PowerCut { server } => server::crash(lab, Crash::PowerCut, "fault power-cut", server)?,
             Self::PowerOn { server } => servers::start(lab, "fault power-on", server)?,
-            Self::Kill { server } => server::fell(lab, Fall::Kill, "fault kill", server)?,
+            Self::Kill { server } => server::crash(lab, Crash::Kill, "fault kill", server)?,
             Self::Pause { server } => server::set_paused(lab, server, true)?,
             Self::Resume { server } => server::set_paused(lab, server, false)?,
             Self::Clock { server, jump } => clock::set(lab, server, *jump)?,
             Self::LinkDown { cables, network } => link::set(lab, &joined(cables, network.as_deref()), false)?,
             Self::LinkUp { cables, network } => link::set(lab, &joined(cables, network.as_deref()), true)?,
             Self::Loss { cables, percent, way } => {
-                cable::set(lab, cables, Ailment::Loss(*percent), way.way())?;
+                impairment::set(lab, cables, Impairment::Loss(*percent), way.direction())?;
             }
             Self::Delay { cables, ms, jitter, way } => {
-                fits(*ms, *jitter)?;
-                cable::set(lab, cables, Ailment::Delay(*ms, *jitter), way.way())?;
+                check_jitter(*ms, *jitter)?;
+                impairment::set(lab, cables, Impairment::Delay(*ms, *jitter), way.direction())?;
             }
-            Self::Rate { cables, mbit, way } => cable::set(lab, cables, Ailment::Rate(*mbit), way.way())?,
+            Self::Rate { cables, mbit, way } => {
+                impairment::set(lab, cables, Impairment::Rate(*mbit), way.direction())?
+            }
             Self::Partition { server, other, one_way } => network::partition(lab, server, other, *one_way)?,
             Self::Cut { network } => network::set_cut(lab, network, true)?,
             Self::Mend { network } => network::set_cut(lab, network, false)?,
             Self::Volume(command) => volume_fault::run(lab, command)?,
             Self::List => {
-                revive_wires(lab)?;
-                return Ok(list::text(&list::in_force(lab)?));
+                revive_relay(lab)?;
+                return Ok(list::text(&list::active_faults(lab)?));
             }
             Self::Heal { all: true, .. } => {
                 return Ok(heal::all(lab)?.iter().map(|name| format!("booted server {name}\n")).collect());
@@ -249,14 +251,14 @@ impl Fault {
             | Self::Resume { server }
             | Self::Clock { server, .. } => records.server("fault", server).map(drop),
             Self::Delay { cables, ms, jitter, .. } => {
-                fits(*ms, *jitter)?;
-                Cables::named(records, "fault", cables).map(drop)
+                check_jitter(*ms, *jitter)?;
+                NicSelection::resolve(records, "fault", cables).map(drop)
             }
             Self::Loss { cables, .. } | Self::Rate { cables, .. } => {
-                Cables::named(records, "fault", cables).map(drop)
+                NicSelection::resolve(records, "fault", cables).map(drop)
             }
             Self::LinkDown { cables, network } | Self::LinkUp { cables, network } => {
-                Cables::named(records, "fault", &joined(cables, network.as_deref())).map(drop)
+                NicSelection::resolve(records, "fault", &joined(cables, network.as_deref())).map(drop)
             }
             Self::Partition { server, other, .. } => {
                 records.server("fault", server).and_then(|_| records.server("fault", other)).map(drop)
@@ -272,7 +274,7 @@ impl Fault {
 }
 
 /// Rejects a jitter larger than the delay, which would deliver frames before they were sent.
-fn fits(ms: f64, jitter_ms: f64) -> Result<()> {
+fn check_jitter(ms: f64, jitter_ms: f64) -> Result<()> {
     if jitter_ms <= ms {
         return Ok(());
     }
@@ -282,12 +284,10 @@ fn fits(ms: f64, jitter_ms: f64) -> Result<()> {
 }
 
 /// Restarts the link relay if it has died, and reports that on stderr.
-fn revive_wires(lab: &Lab) -> Result<()> {
+fn revive_relay(lab: &Lab) -> Result<()> {
     let _lock = lab.lock()?;
-    if wire::revive(lab, &Records::load(lab)?)? {
-        eprintln!(
-            "the relay for impaired links had died, so they passed no frames; it has been restarted"
-        );
+    if link_emulation::revive(lab, &Records::load(lab)?)? {
+        eprintln!("the relay for impaired links had died, so they passed no frames; it has been restarted");
     }
     Ok(())
 }
@@ -299,9 +299,9 @@ fn joined(server: &str, network: Option<&str>) -> String {
 
 /// Runs `lockstep lab fault` and returns the text to print.
 pub fn run(lab: &Lab, command: &FaultCommand) -> Result<String> {
-    let said = command.fault.run(lab)?;
+    let message = command.fault.run(lab)?;
     if !command.json {
-        return Ok(said);
+        return Ok(message);
     }
-    Ok(list::json(&list::in_force(lab)?))
+    Ok(list::json(&list::active_faults(lab)?))
 }

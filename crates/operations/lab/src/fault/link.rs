@@ -1,20 +1,20 @@
 //! `lockstep lab fault link-down` and `link-up`.
 
-use super::Cables;
+use super::NicSelection;
 use crate::error::Result;
-use crate::events::{self, Kind};
+use crate::events::{self, EventKind};
 use crate::fabric;
-use crate::life::Life;
-use crate::place::Lab;
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::state::Records;
 
 /// Sets the carrier of the interfaces `SERVER[:NETWORK]`. The state persists across reboots.
 pub fn set(lab: &Lab, wanted: &str, up: bool) -> Result<()> {
-    let (kind, word) = if up { (Kind::Heal, "link-up") } else { (Kind::Fault, "link-down") };
+    let (kind, word) = if up { (EventKind::Heal, "link-up") } else { (EventKind::Fault, "link-down") };
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
-    let cables = Cables::named(&records, &format!("fault {word}"), wanted)?;
-    let running = Life::running(lab, cables.server.id)?.is_some();
+    let cables = NicSelection::resolve(&records, &format!("fault {word}"), wanted)?;
+    let running = Incarnation::running(lab, cables.server.id)?.is_some();
     for &index in &cables.indices {
         if running {
             fabric::set_carrier(lab, cables.server.id, index, up)?;
@@ -24,5 +24,5 @@ pub fn set(lab: &Lab, wanted: &str, up: bool) -> Result<()> {
         }
     }
     records.save(lab, &lock)?;
-    events::append(lab, kind, &[word, &cables.word()])
+    events::append(lab, kind, &[word, &cables.argument()])
 }

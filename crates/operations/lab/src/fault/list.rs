@@ -4,14 +4,14 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::error::Result;
-use crate::life::Life;
-use crate::place::Lab;
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::state::{Records, Server};
 use crate::table;
 
 /// A component of the lab that a fault can affect.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Part {
+pub enum Component {
     Network(Uuid),
     Server(Uuid),
     /// A server's id and the index of one of its interfaces.
@@ -21,115 +21,123 @@ pub enum Part {
 
 /// An active fault, described for display.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
-pub struct InForce {
+pub struct ActiveFault {
     /// The arguments of `lockstep lab fault` that inject this fault.
     pub words: Vec<String>,
     /// A one-sentence description of the effect.
     pub meaning: String,
     /// The affected components, which `lockstep lab show` marks.
     #[serde(skip)]
-    pub parts: Vec<Part>,
+    pub components: Vec<Component>,
 }
 
-impl InForce {
+impl ActiveFault {
     pub fn new<W: Into<String>>(words: impl IntoIterator<Item = W>, meaning: String) -> Self {
-        Self { words: words.into_iter().map(Into::into).collect(), meaning, parts: Vec::new() }
+        Self { words: words.into_iter().map(Into::into).collect(), meaning, components: Vec::new() }
     }
 
     /// Sets the affected components.
-    pub fn of(self, parts: impl IntoIterator<Item = Part>) -> Self {
-        Self { parts: parts.into_iter().collect(), ..self }
+    pub fn affecting(self, parts: impl IntoIterator<Item = Component>) -> Self {
+        Self { components: parts.into_iter().collect(), ..self }
     }
 }
 
 /// Lists all active faults of the lab.
-pub fn in_force(lab: &Lab) -> Result<Vec<InForce>> {
+pub fn active_faults(lab: &Lab) -> Result<Vec<ActiveFault>> {
     let records = Records::load(lab)?;
     let mut all = Vec::new();
     for network in records.networks.iter().filter(|network| records.faults.cuts.contains(&network.id)) {
         let label = &network.label;
         all.push(
-            InForce::new(["cut", label], format!("no frame passes network {label}"))
-                .of([Part::Network(network.id)]),
+            ActiveFault::new(["cut", label], format!("no frame passes network {label}"))
+                .affecting([Component::Network(network.id)]),
         );
     }
     all.extend(partitions(&records));
     for server in &records.servers {
-        let paused = Life::running(lab, server.id)?.is_some_and(|life| life.paused);
-        all.extend(of_server(&records, server, paused));
+        let paused = Incarnation::running(lab, server.id)?.is_some_and(|incarnation| incarnation.paused);
+        all.extend(server_faults(&records, server, paused));
     }
     for volume in &records.volumes {
-        let name = volume.called();
+        let name = volume.display_name();
         all.extend(volume.faults.iter().map(|fault| {
             let typed = fault.to_string();
             let words = ["volume", &name].into_iter().chain(typed.split(' '));
-            InForce::new(words, fault.meaning(&name)).of([Part::Volume(volume.id)])
+            ActiveFault::new(words, fault.describe(&name)).affecting([Component::Volume(volume.id)])
         }));
     }
     Ok(all)
 }
 
-fn partitions(records: &Records) -> Vec<InForce> {
+fn partitions(records: &Records) -> Vec<ActiveFault> {
     let name = |id| records.server_by_id(id).map_or("?", |server| &server.name);
     let mut all = Vec::new();
-    for (place, silence) in records.faults.silences.iter().enumerate() {
+    for (place, rule) in records.faults.partitions.iter().enumerate() {
         // List a two-way partition once, by its first rule, which has the order that the user typed.
-        if records.faults.silences[..place].contains(&silence.back()) {
+        if records.faults.partitions[..place].contains(&rule.reversed()) {
             continue;
         }
-        let (a, b) = (name(silence.from), name(silence.to));
-        let parts = [Part::Server(silence.from), Part::Server(silence.to)];
-        if !records.faults.silences.contains(&silence.back()) {
+        let (a, b) = (name(rule.from), name(rule.to));
+        let parts = [Component::Server(rule.from), Component::Server(rule.to)];
+        if !records.faults.partitions.contains(&rule.reversed()) {
             all.push(
-                InForce::new(["partition", a, b, "--one-way"], format!("{b} does not hear {a}")).of(parts),
+                ActiveFault::new(["partition", a, b, "--one-way"], format!("{b} does not hear {a}"))
+                    .affecting(parts),
             );
         } else {
             all.push(
-                InForce::new(["partition", a, b], format!("{a} and {b} do not hear each other")).of(parts),
+                ActiveFault::new(["partition", a, b], format!("{a} and {b} do not hear each other"))
+                    .affecting(parts),
             );
         }
     }
     all
 }
 
-fn of_server(records: &Records, server: &Server, paused: bool) -> Vec<InForce> {
+fn server_faults(records: &Records, server: &Server, paused: bool) -> Vec<ActiveFault> {
     let name = &server.name;
     let mut all = Vec::new();
-    for (_, fall) in records.faults.fallen.iter().filter(|(fallen, _)| *fallen == server.id) {
+    for (_, fall) in records.faults.stopped.iter().filter(|(fallen, _)| *fallen == server.id) {
         all.push(
-            InForce::new([fall.word(), name], format!("server {name} is off")).of([Part::Server(server.id)]),
+            ActiveFault::new([fall.as_str(), name], format!("server {name} is off"))
+                .affecting([Component::Server(server.id)]),
         );
     }
     if paused {
         all.push(
-            InForce::new(["pause", name], format!("no process of server {name} runs"))
-                .of([Part::Server(server.id)]),
+            ActiveFault::new(["pause", name], format!("no process of server {name} runs"))
+                .affecting([Component::Server(server.id)]),
         );
     }
     let ahead_ms = records.faults.clock_ahead_ms(server.id);
     if ahead_ms != 0 {
-        let (words, meaning) = super::clock::in_force(name, ahead_ms);
-        all.push(InForce::new(words, meaning).of([Part::Server(server.id)]));
+        let (words, meaning) = super::clock::describe(name, ahead_ms);
+        all.push(ActiveFault::new(words, meaning).affecting([Component::Server(server.id)]));
     }
     for (index, nic) in server.nics.iter().enumerate() {
         let label = records.networks.iter().find(|n| n.id == nic.network).map_or("?", |n| &n.label);
         let cable = format!("{name}:{label}");
         if nic.unplugged {
             let meaning = format!("the cable of eth{index} of {name} is pulled");
-            all.push(InForce::new(["link-down", &cable], meaning).of([Part::Interface(server.id, index)]));
+            all.push(
+                ActiveFault::new(["link-down", &cable], meaning)
+                    .affecting([Component::Interface(server.id, index)]),
+            );
         }
-        let wires = records.faults.wires.iter();
+        let wires = records.faults.impaired_links.iter();
         for wire in wires.filter(|wire| (wire.server, wire.index) == (server.id, index)) {
-            let ailments = super::cable::in_force(&cable, wire).into_iter();
-            let part = Part::Interface(server.id, index);
-            all.extend(ailments.map(|(words, meaning)| InForce::new(words, meaning).of([part])));
+            let impairments = super::impairment::active(&cable, wire).into_iter();
+            let part = Component::Interface(server.id, index);
+            all.extend(
+                impairments.map(|(words, meaning)| ActiveFault::new(words, meaning).affecting([part])),
+            );
         }
     }
     all
 }
 
 /// Formats faults as a table, or as a one-line note if there are none.
-pub fn text(all: &[InForce]) -> String {
+pub fn text(all: &[ActiveFault]) -> String {
     if all.is_empty() {
         return "no fault is in force\n".to_owned();
     }
@@ -139,6 +147,6 @@ pub fn text(all: &[InForce]) -> String {
 }
 
 /// Formats faults as a JSON array.
-pub fn json(all: &[InForce]) -> String {
+pub fn json(all: &[ActiveFault]) -> String {
     serde_json::to_string_pretty(all).unwrap_or_default() + "\n"
 }

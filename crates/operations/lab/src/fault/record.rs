@@ -3,32 +3,35 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::server::Fall;
-use crate::wire::quality::{Quality, Wire};
+use super::server::Crash;
+use crate::link_emulation::quality::{ImpairedLink, LinkQuality};
 
 /// The faults that persist across reboots. Pulled cables and volume faults are recorded with their interface
 /// or volume instead.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Faults {
     /// One rule for each blocked direction between two servers.
-    pub silences: Vec<Silence>,
+    #[serde(rename = "silences")]
+    pub partitions: Vec<PartitionRule>,
     /// The ids of the networks that are cut.
     pub cuts: Vec<Uuid>,
     /// The servers that a fault stopped. A server is removed from the list when it boots.
-    pub fallen: Vec<(Uuid, Fall)>,
+    #[serde(rename = "fallen")]
+    pub stopped: Vec<(Uuid, Crash)>,
     /// The links with loss, delay or a rate limit.
-    pub wires: Vec<Wire>,
+    #[serde(rename = "wires")]
+    pub impaired_links: Vec<ImpairedLink>,
     /// The id and the clock offset, in milliseconds, of each server with a wrong clock.
     pub clocks: Vec<(Uuid, i64)>,
 }
 
 impl Faults {
     /// Removes all faults that refer to a deleted server or network.
-    pub fn forget(&mut self, gone: Uuid) {
-        self.silences.retain(|silence| silence.from != gone && silence.to != gone);
+    pub fn remove_for(&mut self, gone: Uuid) {
+        self.partitions.retain(|rule| rule.from != gone && rule.to != gone);
         self.cuts.retain(|&network| network != gone);
-        self.fallen.retain(|&(server, _)| server != gone);
-        self.wires.retain(|wire| wire.server != gone);
+        self.stopped.retain(|&(server, _)| server != gone);
+        self.impaired_links.retain(|wire| wire.server != gone);
         self.clocks.retain(|&(server, _)| server != gone);
     }
 
@@ -38,34 +41,35 @@ impl Faults {
     }
 
     /// Returns the impairments of an interface, adding an empty entry if there is none.
-    pub fn wire_mut(&mut self, server: Uuid, index: usize) -> &mut Wire {
-        let there = self.wires.iter().position(|wire| (wire.server, wire.index) == (server, index));
-        let place = there.unwrap_or_else(|| {
-            let perfect = Quality::default();
-            self.wires.push(Wire { server, index, inbound: perfect, outbound: perfect });
-            self.wires.len() - 1
+    pub fn impaired_link_mut(&mut self, server: Uuid, index: usize) -> &mut ImpairedLink {
+        let existing =
+            self.impaired_links.iter().position(|wire| (wire.server, wire.index) == (server, index));
+        let place = existing.unwrap_or_else(|| {
+            let perfect = LinkQuality::default();
+            self.impaired_links.push(ImpairedLink { server, index, inbound: perfect, outbound: perfect });
+            self.impaired_links.len() - 1
         });
-        &mut self.wires[place]
+        &mut self.impaired_links[place]
     }
 
     /// Whether traffic from `from` to `to` is dropped.
-    pub fn silent(&self, from: Uuid, to: Uuid) -> bool {
-        self.silences.contains(&Silence { from, to })
+    pub fn is_partitioned(&self, from: Uuid, to: Uuid) -> bool {
+        self.partitions.contains(&PartitionRule { from, to })
     }
 }
 
 /// A rule that drops all traffic from one server to another, on every network.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Silence {
+pub struct PartitionRule {
     /// The sending server.
     pub from: Uuid,
     /// The receiving server.
     pub to: Uuid,
 }
 
-impl Silence {
+impl PartitionRule {
     /// Returns the rule for the opposite direction.
-    pub fn back(self) -> Self {
+    pub fn reversed(self) -> Self {
         Self { from: self.to, to: self.from }
     }
 

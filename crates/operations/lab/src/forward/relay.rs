@@ -8,17 +8,17 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::error::{Doing, Error, Result};
-use crate::life::Life;
+use crate::error::{Context, Error, Result};
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::netns;
-use crate::place::Lab;
 use crate::state::Records;
 
 /// The maximum number of concurrent connections. Further ones wait.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The connect timeout for each of the server's addresses.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause after a failed accept, for example when descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -27,30 +27,29 @@ struct Relay {
     lab: Lab,
     server: String,
     server_port: u16,
-    carried: Mutex<usize>,
-    place_is_free: Condvar,
+    active: Mutex<usize>,
+    slot_freed: Condvar,
     /// The last connection error. Repeats are not printed, because a browser opens many connections.
-    said: Mutex<String>,
+    last_error: Mutex<String>,
 }
 
 /// One of the [`CONNECTIONS_MAX`] connection slots, released on drop.
-struct Place(Arc<Relay>);
+struct Slot(Arc<Relay>);
 
-impl Place {
-    fn wait(relay: &Arc<Relay>) -> Self {
-        let carried = relay.carried.lock().unwrap_or_else(PoisonError::into_inner);
-        let full = |carried: &mut usize| *carried >= CONNECTIONS_MAX;
-        let mut carried =
-            relay.place_is_free.wait_while(carried, full).unwrap_or_else(PoisonError::into_inner);
-        *carried += 1;
+impl Slot {
+    fn acquire(relay: &Arc<Relay>) -> Self {
+        let active = relay.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let full = |active: &mut usize| *active >= CONNECTIONS_MAX;
+        let mut active = relay.slot_freed.wait_while(active, full).unwrap_or_else(PoisonError::into_inner);
+        *active += 1;
         Self(relay.clone())
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        *self.0.carried.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        self.0.place_is_free.notify_one();
+        *self.0.active.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        self.0.slot_freed.notify_one();
     }
 }
 
@@ -60,15 +59,15 @@ pub fn start(lab: &Lab, listeners: Vec<TcpListener>, server: String, server_port
         lab: lab.clone(),
         server,
         server_port,
-        carried: Mutex::new(0),
-        place_is_free: Condvar::new(),
-        said: Mutex::default(),
+        active: Mutex::new(0),
+        slot_freed: Condvar::new(),
+        last_error: Mutex::default(),
     });
     for listener in listeners {
         let relay = relay.clone();
         thread::Builder::new()
             .spawn(move || accept(&relay, &listener))
-            .doing(|| "start a thread of the forward".into())?;
+            .context(|| "start a thread of the forward".into())?;
     }
     Ok(())
 }
@@ -79,27 +78,27 @@ fn accept(relay: &Arc<Relay>, listener: &TcpListener) {
             thread::sleep(ACCEPT_PAUSE);
             continue;
         };
-        let place = Place::wait(relay);
+        let slot = Slot::acquire(relay);
         // If no thread can be started, the connection closes and its slot is released.
         let _ = thread::Builder::new().spawn(move || {
-            let relay = &place.0;
-            let why = match relay.reach() {
+            let relay = &slot.0;
+            let why = match relay.connect() {
                 Ok(server) => {
-                    carry(&client, &server);
+                    relay_both_ways(&client, &server);
                     String::new()
                 }
                 Err(error) => {
-                    refuse(&client);
+                    reset(&client);
                     error.to_string()
                 }
             };
-            relay.say(why);
+            relay.report(why);
         });
     }
 }
 
 /// Makes the connection end with a reset, so that the client sees a failure rather than an empty response.
-fn refuse(client: &TcpStream) {
+fn reset(client: &TcpStream) {
     // With a zero linger time, close sends RST.
     let _ = rustix::net::sockopt::set_socket_linger(client, Some(Duration::ZERO));
 }
@@ -107,20 +106,20 @@ fn refuse(client: &TcpStream) {
 impl Relay {
     /// Connects to the first of the server's addresses that accepts. Loopback is not tried, because services
     /// there are private to the server.
-    fn reach(&self) -> Result<TcpStream> {
+    fn connect(&self) -> Result<TcpStream> {
         let Self { lab, server: name, server_port, .. } = self;
         let records = Records::load(lab)?;
         let server = records.server("forward", name)?;
         let off = || Error::refused(format!("forward: server {name} is off; `nova start {name}` boots it"));
-        let life = Life::running(lab, server.id)?.ok_or_else(off)?;
-        let namespaces = life.init.pidfd().ok_or_else(off)?;
+        let incarnation = Incarnation::running(lab, server.id)?.ok_or_else(off)?;
+        let namespaces = incarnation.init.pidfd().ok_or_else(off)?;
         let v4 = server.nics.iter().map(|nic| IpAddr::V4(nic.address));
         let v6 = server.nics.iter().filter_map(|nic| nic.address_v6.map(IpAddr::V6));
         let addresses: Vec<IpAddr> = v4.chain(v6).collect();
         let connect = || {
             let mut last = io::Error::other("the server has no interface");
             for &address in &addresses {
-                match TcpStream::connect_timeout(&(address, *server_port).into(), CONNECT_PATIENCE) {
+                match TcpStream::connect_timeout(&(address, *server_port).into(), CONNECT_TIMEOUT) {
                     Ok(stream) => return Ok(stream),
                     Err(error) => last = error,
                 }
@@ -128,30 +127,30 @@ impl Relay {
             Err(last)
         };
         netns::inside(namespaces.as_fd(), connect)
-            .doing(|| format!("forward: server {name} port {server_port}"))
+            .context(|| format!("forward: server {name} port {server_port}"))
     }
 
-    fn say(&self, why: String) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if !why.is_empty() && *said != why {
+    fn report(&self, why: String) {
+        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+        if !why.is_empty() && *last_error != why {
             // The terminal may be closed.
             let _ = writeln!(io::stderr(), "{why}");
         }
-        *said = why;
+        *last_error = why;
     }
 }
 
 /// Copies data in both directions until both have ended. A half-close is passed on.
-fn carry(client: &TcpStream, server: &TcpStream) {
+fn relay_both_ways(client: &TcpStream, server: &TcpStream) {
     thread::scope(|scope| {
-        let back = thread::Builder::new().spawn_scoped(scope, || one_way(server, client));
+        let back = thread::Builder::new().spawn_scoped(scope, || relay_one_way(server, client));
         if back.is_ok() {
-            one_way(client, server);
+            relay_one_way(client, server);
         }
     });
 }
 
-fn one_way(mut from: &TcpStream, mut to: &TcpStream) {
+fn relay_one_way(mut from: &TcpStream, mut to: &TcpStream) {
     if io::copy(&mut from, &mut to).is_ok() {
         let _ = to.shutdown(Shutdown::Write);
         return;

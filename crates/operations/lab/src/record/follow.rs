@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 
 /// Copies data that is appended to a file, up to a size limit.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Follower {
     pub fn from_now_on(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         let mut follower = Self::from_the_start(source, target, limit_bytes)?;
         if let Some(open) = &mut follower.open {
-            open.seek(SeekFrom::End(0)).doing(|| format!("read {}", source.display()))?;
+            open.seek(SeekFrom::End(0)).context(|| format!("read {}", source.display()))?;
         }
         Ok(follower)
     }
@@ -35,9 +35,9 @@ impl Follower {
     pub fn from_the_start(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         Ok(Self {
             source: source.to_owned(),
-            open: open(source).doing(|| format!("open {}", source.display()))?,
+            open: open(source).context(|| format!("open {}", source.display()))?,
             target: target.to_owned(),
-            copy: File::create(target).doing(|| format!("create {}", target.display()))?,
+            copy: File::create(target).context(|| format!("create {}", target.display()))?,
             limit_bytes,
             kept_bytes: 0,
             left_out_bytes: 0,
@@ -54,7 +54,7 @@ impl Follower {
     pub fn catch_up(&mut self) -> Result<()> {
         self.drain()?;
         if self.was_replaced() {
-            self.open = open(&self.source).doing(|| format!("open {}", self.source.display()))?;
+            self.open = open(&self.source).context(|| format!("open {}", self.source.display()))?;
             self.drain()?;
         }
         Ok(())
@@ -71,11 +71,11 @@ impl Follower {
         let Some(open) = &mut self.open else { return Ok(()) };
         let room = self.limit_bytes - self.kept_bytes;
         self.kept_bytes += io::copy(&mut open.take(room), &mut self.copy)
-            .doing(|| format!("copy {} to {}", self.source.display(), self.target.display()))?;
+            .context(|| format!("copy {} to {}", self.source.display(), self.target.display()))?;
         if self.kept_bytes == self.limit_bytes {
-            self.left_out_bytes += io::copy(open, &mut io::sink()).doing(|| "read a log".into())?;
+            self.left_out_bytes += io::copy(open, &mut io::sink()).context(|| "read a log".into())?;
         }
-        self.copy.flush().doing(|| format!("write {}", self.target.display()))
+        self.copy.flush().context(|| format!("write {}", self.target.display()))
     }
 }
 

@@ -13,7 +13,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 
 /// Exports a server's journal entries since the start of the recording.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Journal {
 
 /// The statistics of an exported journal, as written to run.json.
 #[derive(Debug, Serialize)]
-pub struct Kept {
+pub struct JournalStats {
     /// The size of the exported text.
     bytes: u64,
     /// Whether the text was truncated at the size limit.
@@ -54,12 +54,12 @@ impl Journal {
             format!("--since=@{}.{:06}", begin_unix_ns / 1_000_000_000, begin_unix_ns % 1_000_000_000 / 1000);
         let mut journal =
             Self { source: source.to_owned(), target: target.to_owned(), since, limit_bytes, follower: None };
-        let file = File::create(target).doing(|| format!("create {}", target.display()))?;
+        let file = File::create(target).context(|| format!("create {}", target.display()))?;
         let mut journalctl = journal.journalctl();
         journalctl.arg("--follow").stdout(file);
         // SAFETY: runs in the forked child; one system call that allocates nothing.
         unsafe { journalctl.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
-        journal.follower = Some(journalctl.spawn().doing(|| "run journalctl".into())?);
+        journal.follower = Some(journalctl.spawn().context(|| "run journalctl".into())?);
         Ok(journal)
     }
 
@@ -71,8 +71,8 @@ impl Journal {
     }
 
     /// Stops the export if the file has reached its size limit.
-    pub fn mind_limit(&mut self) {
-        if fs::metadata(&self.target).is_ok_and(|about| about.len() >= self.limit_bytes) {
+    pub fn enforce_limit(&mut self) {
+        if fs::metadata(&self.target).is_ok_and(|metadata| metadata.len() >= self.limit_bytes) {
             self.stop();
         }
     }
@@ -87,26 +87,26 @@ impl Journal {
 
     /// Rewrites the export from the complete journal. If the server was deleted, keeps what was exported so
     /// far.
-    pub fn close(&mut self) -> Result<Kept> {
+    pub fn close(&mut self) -> Result<JournalStats> {
         self.stop();
-        let doing = || format!("write {}", self.target.display());
+        let context = || format!("write {}", self.target.display());
         if self.source.is_dir() {
             let mut journalctl = self.journalctl();
-            let mut child = journalctl.stdout(Stdio::piped()).spawn().doing(|| "run journalctl".into())?;
-            let mut file = File::create(&self.target).doing(doing)?;
+            let mut child = journalctl.stdout(Stdio::piped()).spawn().context(|| "run journalctl".into())?;
+            let mut file = File::create(&self.target).context(context)?;
             if let Some(text) = child.stdout.take() {
                 // Read one extra byte to detect truncation.
-                io::copy(&mut text.take(self.limit_bytes + 1), &mut file).doing(doing)?;
+                io::copy(&mut text.take(self.limit_bytes + 1), &mut file).context(context)?;
             }
-            child.wait().doing(|| "wait for journalctl".into())?;
+            child.wait().context(|| "wait for journalctl".into())?;
         }
-        let file = File::options().write(true).open(&self.target).doing(doing)?;
-        let bytes = file.metadata().doing(doing)?.len();
+        let file = File::options().write(true).open(&self.target).context(context)?;
+        let bytes = file.metadata().context(context)?.len();
         let cut_off = bytes > self.limit_bytes;
         if cut_off {
-            file.set_len(self.limit_bytes).doing(doing)?;
+            file.set_len(self.limit_bytes).context(context)?;
         }
-        Ok(Kept { bytes: bytes.min(self.limit_bytes), cut_off })
+        Ok(JournalStats { bytes: bytes.min(self.limit_bytes), cut_off })
     }
 }
 

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::pcapng::Direction;
-use crate::error::{Doing, Result};
-use crate::place::{Lab, NETNS_ROOT};
+use crate::error::{Context, Result};
+use crate::layout::{Lab, NETNS_ROOT};
 
 /// The size of the socket's receive buffer. The kernel drops and counts frames that do not fit.
 const QUEUE_BYTES: libc::c_int = 32 << 20;
@@ -21,7 +21,7 @@ pub const FRAME_BYTES_MAX: u32 = 128 << 10;
 
 /// The metadata of a received frame, whose contents are in the caller's buffer.
 #[derive(Clone, Copy, Debug)]
-pub struct Arrival {
+pub struct ReceivedFrame {
     /// The ifindex of the fabric's interface.
     pub interface: u32,
     /// The kernel's timestamp, in nanoseconds since the Unix epoch.
@@ -56,14 +56,15 @@ impl Socket {
         // While `ip netns add` runs, the path is briefly a plain file, which cannot be entered.
         let Ok(fabric) = File::open(namespace_path(lab)) else { return Ok(None) };
         let Some(namespace) = namespace(lab) else { return Ok(None) };
-        let home = File::open("/proc/thread-self/ns/net").doing(|| "open this thread's network namespace".into())?;
+        let home = File::open("/proc/thread-self/ns/net")
+            .context(|| "open this thread's network namespace".into())?;
         if move_into_link_name_space(fabric.as_fd(), Some(LinkNameSpaceType::Network)).is_err() {
             return Ok(None);
         }
         let opened = packet_socket();
         move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Network))
-            .doing(|| "leave the fabric".into())?;
-        let descriptor = opened.doing(|| "open a packet socket in the fabric".into())?;
+            .context(|| "leave the fabric".into())?;
+        let descriptor = opened.context(|| "open a packet socket in the fabric".into())?;
         Ok(Some(Self { descriptor, namespace }))
     }
 
@@ -78,7 +79,7 @@ impl Socket {
     }
 
     /// Receives a frame without blocking. Returns `None` if none is queued or an interface went down.
-    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<Arrival>> {
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<ReceivedFrame>> {
         // SAFETY: all-zero bytes are valid values of these C structures.
         let (mut from, mut message) = unsafe { (zeroed::<libc::sockaddr_ll>(), zeroed::<libc::msghdr>()) };
         let mut vector = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
@@ -100,7 +101,7 @@ impl Socket {
             };
         }
         let outgoing = from.sll_pkttype == libc::PACKET_OUTGOING;
-        Ok(Some(Arrival {
+        Ok(Some(ReceivedFrame {
             interface: from.sll_ifindex as u32,
             at_unix_ns: timestamp(&message),
             // A frame that leaves the bridge port is inbound for the server.

@@ -14,11 +14,11 @@ const ROUNDS_MAX: u32 = 10_000;
 
 /// A syntax error in a scenario.
 #[derive(Debug, Eq, PartialEq)]
-pub struct Mistake {
+pub struct SyntaxError {
     /// The line number, starting at 1.
     pub line: usize,
     /// What is wrong and how to write it correctly.
-    pub what: String,
+    pub message: String,
 }
 
 /// The result of parsing part of a line. The caller adds the line number to an error.
@@ -81,16 +81,16 @@ impl Script {
 /// A clap parser for the arguments of `lockstep lab fault` alone.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
-struct Words {
+struct FaultArgs {
     #[command(subcommand)]
     fault: Fault,
 }
 
 /// Parses a fault's arguments as `lockstep lab fault` would, but rejects `list`.
 pub fn fault(words: &[String]) -> Parsed<Fault> {
-    match Words::try_parse_from(words) {
-        Ok(Words { fault: Fault::List }) => Err("`list` is not a fault; remove this line".to_owned()),
-        Ok(Words { fault }) => Ok(fault),
+    match FaultArgs::try_parse_from(words) {
+        Ok(FaultArgs { fault: Fault::List }) => Err("`list` is not a fault; remove this line".to_owned()),
+        Ok(FaultArgs { fault }) => Ok(fault),
         Err(error) => {
             let text = error.to_string();
             let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
@@ -101,41 +101,41 @@ pub fn fault(words: &[String]) -> Parsed<Fault> {
 }
 
 /// Parses a scenario, stopping at the first error.
-pub fn parse(text: &str) -> std::result::Result<Script, Mistake> {
+pub fn parse(text: &str) -> std::result::Result<Script, SyntaxError> {
     let mut script = Script::default();
     let mut open: Option<usize> = None;
     for (index, line) in text.lines().enumerate() {
         let line_number = index + 1;
-        let mistake = |what: String| Mistake { line: line_number, what };
-        let words = split(line).map_err(mistake)?;
+        let syntax_error = |message: String| SyntaxError { line: line_number, message };
+        let words = split(line).map_err(syntax_error)?;
         let Some((first, rest)) = words.split_first() else { continue };
         match first.as_str() {
-            "seed" => set_seed(&mut script, rest).map_err(mistake)?,
+            "seed" => set_seed(&mut script, rest).map_err(syntax_error)?,
             "at" | "within" => {
-                let entry = entry(line_number, first, rest).map_err(mistake)?;
+                let entry = entry(line_number, first, rest).map_err(syntax_error)?;
                 match script.items.last_mut() {
                     Some(Item::Repeat { entries, .. }) if open.is_some() => entries.push(entry),
                     _ => script.items.push(Item::Once(entry)),
                 }
             }
             "repeat" if open.is_some() => {
-                return Err(mistake("repeats cannot be nested; close the first with `end`".into()));
+                return Err(syntax_error("repeats cannot be nested; close the first with `end`".into()));
             }
             "repeat" => {
-                script.items.push(repeat(rest).map_err(mistake)?);
+                script.items.push(repeat(rest).map_err(syntax_error)?);
                 open = Some(line_number);
             }
             "end" if open.take().is_some() && rest.is_empty() => {}
-            "end" => return Err(mistake("`end` stands alone, and ends a repeat".into())),
+            "end" => return Err(syntax_error("`end` stands alone, and ends a repeat".into())),
             other => {
-                return Err(mistake(format!(
+                return Err(syntax_error(format!(
                     "{other:?}: a line begins with seed, at, within, repeat or end"
                 )));
             }
         }
     }
     match open {
-        Some(line) => Err(Mistake { line, what: "this repeat has no `end`".to_owned() }),
+        Some(line) => Err(SyntaxError { line, message: "this repeat has no `end`".to_owned() }),
         None => Ok(script),
     }
 }
@@ -208,7 +208,7 @@ fn entry(line: usize, first: &str, rest: &[String]) -> Parsed<Entry> {
 
 impl Entry {
     /// Returns the arguments with `choice` substituted for `$1`.
-    pub fn with(&self, choice: &str) -> Vec<String> {
+    pub fn substitute(&self, choice: &str) -> Vec<String> {
         self.words.iter().map(|word| word.replace("$1", choice)).collect()
     }
 
@@ -217,7 +217,7 @@ impl Entry {
         if self.choices.is_empty() {
             return vec![self.words.clone()];
         }
-        self.choices.iter().map(|choice| self.with(choice)).collect()
+        self.choices.iter().map(|choice| self.substitute(choice)).collect()
     }
 }
 
@@ -280,11 +280,11 @@ fn time(text: &str) -> Parsed<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Mistake, parse};
+    use super::{SyntaxError, parse};
 
     #[test]
-    fn mistakes_say_where_and_what_would_be_right() {
-        for (line, says) in [
+    fn errors_name_the_line_and_the_remedy() {
+        for (line, expected) in [
             ("on 2s heal", "a line begins with seed, at, within, repeat or end"),
             ("at 2 heal --all", "write it as 250ms, 2s, 1.5s or 3m"),
             ("at 2h heal --all", "not a time"),
@@ -307,10 +307,10 @@ mod tests {
             ("end", "ends a repeat"),
             ("repeat 2 from 1s every 2s", "no `end`"),
         ] {
-            let Mistake { line: number, what } =
+            let SyntaxError { line: number, message } =
                 parse(&format!("# a file\nseed 7\n{line}\n")).expect_err(line);
             assert_eq!(number, 3, "{line}");
-            assert!(what.contains(says), "{line}: {what}");
+            assert!(message.contains(expected), "{line}: {message}");
         }
     }
 

@@ -40,32 +40,32 @@ pub struct Plan {
 /// # Errors
 /// The plan has too many faults. The error carries the line number.
 pub fn plan(script: &Script, seed: u64) -> std::result::Result<Plan, (usize, String)> {
-    let mut draws = Draws { random: SplitMix64(seed), steps: Vec::new() };
+    let mut planner = Planner { random: SplitMix64(seed), steps: Vec::new() };
     for item in &script.items {
         match item {
-            Item::Once(entry) => draws.step(Duration::ZERO, entry)?,
+            Item::Once(entry) => planner.step(Duration::ZERO, entry)?,
             Item::Repeat { rounds, from, every, entries } => {
-                let mut begins = draws.time(*from);
+                let mut begins = planner.time(*from);
                 for _ in 0..*rounds {
-                    entries.iter().try_for_each(|entry| draws.step(begins, entry))?;
-                    begins += draws.time(*every);
+                    entries.iter().try_for_each(|entry| planner.step(begins, entry))?;
+                    begins += planner.time(*every);
                 }
             }
         }
     }
-    let mut steps = draws.steps;
+    let mut steps = planner.steps;
     // The sort is stable, so simultaneous steps keep their file order.
     steps.sort_by_key(|step| step.at_ms);
     Ok(Plan { seed, steps })
 }
 
 /// Draws random values in file order, so that a line's times depend only on the lines before it.
-struct Draws {
+struct Planner {
     random: SplitMix64,
     steps: Vec<Step>,
 }
 
-impl Draws {
+impl Planner {
     fn time(&mut self, span: Span) -> Duration {
         let range_ms = (span.latest - span.earliest).as_millis() as u64;
         span.earliest + Duration::from_millis(self.random.below(range_ms + 1))
@@ -78,7 +78,7 @@ impl Draws {
         let at_ms = (begins + self.time(entry.when)).as_millis() as u64;
         let choice = self.random.below(entry.choices.len() as u64) as usize;
         let words =
-            entry.choices.get(choice).map_or_else(|| entry.words.clone(), |choice| entry.with(choice));
+            entry.choices.get(choice).map_or_else(|| entry.words.clone(), |choice| entry.substitute(choice));
         let fault = parser::fault(&words).map_err(|what| (entry.line, what))?;
         self.steps.push(Step { at_ms, line: entry.line, words, fault });
         Ok(())

@@ -12,19 +12,19 @@ use serde::Serialize;
 
 use super::parser::{self, Script};
 use super::plan::{Plan, Step, plan};
-use super::{at, load};
-use crate::error::{Doing, Result};
-use crate::events::{self, Kind};
-use crate::fault::list::{self, InForce};
+use super::{error_at, load};
+use crate::error::{Context, Result};
+use crate::events::{self, EventKind};
+use crate::fault::list::{self, ActiveFault};
 use crate::fault::{command::Fault, heal};
-use crate::place::Lab;
+use crate::layout::Lab;
 use crate::state::Records;
 
 /// The longest sleep between checks for a signal.
-const NAP: Duration = Duration::from_millis(20);
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The signals that interrupt a scenario.
-const ENDS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
+const STOP_SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
 
 /// The arguments of `lockstep lab play`.
 #[derive(Args, Debug)]
@@ -62,15 +62,15 @@ struct Report<'a> {
     seed: u64,
     steps: Vec<Outcome<'a>>,
     interrupted: bool,
-    in_force: Vec<InForce>,
+    in_force: Vec<ActiveFault>,
 }
 
 /// Plays a scenario, or with `--dry-run` prints its plan. The exit status is 1 if a step failed.
 pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
     let file = &command.file;
     let script = load(file)?;
-    let seed = command.seed.or(script.seed).unwrap_or_else(any_seed);
-    let plan = plan(&script, seed).map_err(|(line, what)| at(file, line, &what))?;
+    let seed = command.seed.or(script.seed).unwrap_or_else(random_seed);
+    let plan = plan(&script, seed).map_err(|(line, what)| error_at(file, line, &what))?;
     if command.dry_run {
         let json = || serde_json::to_string_pretty(&plan).unwrap_or_default() + "\n";
         print(&if command.json { json() } else { plan.text() });
@@ -78,31 +78,31 @@ pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
     }
     check_names(lab, file, &script)?;
     let ended = Arc::new(AtomicUsize::new(0));
-    for signal in ENDS {
+    for signal in STOP_SIGNALS {
         signal_hook::flag::register_usize(signal, ended.clone(), signal as usize)
-            .doing(|| "wait for signals".into())?;
+            .context(|| "wait for signals".into())?;
     }
-    events::append(lab, Kind::Play, &[file.display().to_string(), seed.to_string()])?;
+    events::append(lab, EventKind::Play, &[file.display().to_string(), seed.to_string()])?;
     if !command.json {
         print(&format!("seed {seed}\n"));
     }
-    let steps = follow(lab, file, &plan, command.json, &ended);
+    let steps = execute(lab, file, &plan, command.json, &ended);
     let signal = ended.load(Ordering::Relaxed);
     if command.heal_after {
         heal::all(lab)?;
     }
-    let in_force = list::in_force(lab)?;
+    let active = list::active_faults(lab)?;
     let any_refused = steps.iter().any(|step| step.refused.is_some());
     if signal != 0 {
         eprintln!(
             "interrupted; {} of {} faults were done; in force:\n{}",
             steps.len(),
             plan.steps.len(),
-            list::text(&in_force)
+            list::text(&active)
         );
     }
     if command.json {
-        let report = Report { seed, steps, interrupted: signal != 0, in_force };
+        let report = Report { seed, steps, interrupted: signal != 0, in_force: active };
         print(&(serde_json::to_string_pretty(&report).unwrap_or_default() + "\n"));
     }
     Ok(match signal {
@@ -113,7 +113,7 @@ pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
 }
 
 /// Returns a random seed that is short enough to type.
-fn any_seed() -> u64 {
+fn random_seed() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().0 >> 44
 }
 
@@ -122,15 +122,15 @@ fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     let records = Records::load(lab)?;
     for entry in script.entries() {
         for words in entry.alternatives() {
-            let fault = parser::fault(&words).map_err(|what| at(file, entry.line, &what))?;
-            fault.check(&records).map_err(|error| at(file, entry.line, &error.to_string()))?;
+            let fault = parser::fault(&words).map_err(|what| error_at(file, entry.line, &what))?;
+            fault.check(&records).map_err(|error| error_at(file, entry.line, &error.to_string()))?;
         }
     }
     Ok(())
 }
 
 /// Executes each step at its scheduled time, until a signal arrives.
-fn follow<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &AtomicUsize) -> Vec<Outcome<'a>> {
+fn execute<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &AtomicUsize) -> Vec<Outcome<'a>> {
     let begun = Instant::now();
     let mut outcomes = Vec::new();
     for step in &plan.steps {
@@ -138,7 +138,7 @@ fn follow<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &Atomi
             break;
         }
         let began_ms = begun.elapsed().as_millis() as u64;
-        let refused = act(lab, &step.fault).map_err(|error| error.to_string()).err();
+        let refused = run_step(lab, &step.fault).map_err(|error| error.to_string()).err();
         match &refused {
             Some(why) => eprintln!("{}:{}: {why}", file.display(), step.line),
             None if !quiet => print(&format!("{}\n", step.text())),
@@ -149,7 +149,7 @@ fn follow<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &Atomi
     outcomes
 }
 
-fn act(lab: &Lab, fault: &Fault) -> Result<()> {
+fn run_step(lab: &Lab, fault: &Fault) -> Result<()> {
     fault.run(lab).map(drop)
 }
 
@@ -170,7 +170,7 @@ fn wait_until(begun: Instant, step: &Step, ended: &AtomicUsize) -> bool {
             shown_s = left.as_secs();
             eprint!("\r\x1b[Kin {} s: {}", shown_s + 1, step.words.join(" "));
         }
-        std::thread::sleep(left.min(NAP));
+        std::thread::sleep(left.min(SIGNAL_POLL_INTERVAL));
     };
     if shown_s != u64::MAX {
         eprint!("\r\x1b[K");

@@ -8,103 +8,108 @@ use control::{Peer, Server};
 use fuse::Session;
 
 use super::files::Volumes;
-use super::keeper::{Farewell, Kept};
 use super::parked::Parked;
-use super::watch::Watch;
-use super::{Request, served};
-use crate::error::{Doing, Error, Result};
-use crate::place::Lab;
+use super::supervisor::{Descriptors, ExitPipe};
+use super::watch::DiskWatcher;
+use super::{Request, fuse_server};
+use crate::error::{Context, Error, Result};
+use crate::layout::Lab;
 use crate::process::Process;
 
 /// `linux/prctl.h`.
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
 /// The state that the worker's threads share.
-struct Serving {
+struct Worker {
     volumes: Volumes,
     parked: Parked,
-    watch: Arc<Watch>,
+    watch: Arc<DiskWatcher>,
     /// The FUSE session through which size changes are sent to the kernel.
-    notices: Session,
-    farewell: Arc<Farewell>,
+    notifications: Session,
+    farewell: Arc<ExitPipe>,
 }
 
 /// Runs the worker until it is killed or the file system is unmounted. With `successor`, first asks the
 /// kernel to resend unanswered requests.
-pub fn run(lab: &Lab, kept: Kept, farewell: Arc<Farewell>, successor: bool) -> Result<Infallible> {
-    stay_in_memory();
-    end_on_panic();
-    let Kept { server, sessions } = kept;
-    let notices = served::answers_of(&sessions[0]).doing(|| "duplicate the FUSE device".into())?;
-    let watch = Arc::new(Watch::new(lab.clone())?);
+pub fn run(lab: &Lab, kept: Descriptors, farewell: Arc<ExitPipe>, successor: bool) -> Result<Infallible> {
+    lock_memory();
+    abort_on_panic();
+    let Descriptors { server, sessions } = kept;
+    let notifications =
+        fuse_server::reply_session(&sessions[0]).context(|| "duplicate the FUSE device".into())?;
+    let watch = Arc::new(DiskWatcher::new(lab.clone())?);
     let volumes = Volumes::new(lab.clone());
-    let serving = Arc::new(Serving { volumes, parked: Parked::default(), watch, notices, farewell });
+    let worker = Arc::new(Worker { volumes, parked: Parked::default(), watch, notifications, farewell });
     for session in sessions {
-        serving.spawn("fuse", move |serving| {
-            served::serve(session, &serving.volumes, &serving.parked).doing(|| "serve volumes".into())
+        worker.spawn("fuse", move |worker| {
+            fuse_server::serve(session, &worker.volumes, &worker.parked).context(|| "serve volumes".into())
         })?;
     }
-    serving.spawn("parked", |serving| serving.parked.run().doing(|| "serve volumes".into()))?;
+    worker.spawn("parked", |worker| worker.parked.run().context(|| "serve volumes".into()))?;
     if successor {
-        serving.notices.notifier().resend().doing(|| "ask the kernel to resend unanswered requests".into())?;
+        worker
+            .notifications
+            .notifier()
+            .resend()
+            .context(|| "ask the kernel to resend unanswered requests".into())?;
     }
-    if let Err(error) = serving.watch.refresh() {
+    if let Err(error) = worker.watch.refresh() {
         // A problem with one server must not keep the others from their volumes.
         eprintln!("{error}");
     }
-    serving.spawn("partitions", |serving| serving.watch.run())?;
-    serving.listen(&server)
+    worker.spawn("partitions", |worker| worker.watch.run())?;
+    worker.listen(&server)
 }
 
-impl Serving {
+impl Worker {
     /// Starts a thread whose end terminates the store, so that volumes fail instead of hanging.
     fn spawn(
         self: &Arc<Self>,
         name: &str,
         work: impl FnOnce(&Self) -> Result<()> + Send + 'static,
     ) -> Result<()> {
-        let serving = self.clone();
+        let worker = self.clone();
         let until_end = move || {
-            if let Err(error) = work(&serving) {
+            if let Err(error) = work(&worker) {
                 eprintln!("lockstep lab store: {error}");
             }
-            serving.farewell.exit()
+            worker.farewell.exit()
         };
         let spawned = thread::Builder::new().name(name.into()).spawn(until_end);
-        spawned.map(drop).doing(|| "start a thread".into())
+        spawned.map(drop).context(|| "start a thread".into())
     }
 
     fn listen(self: &Arc<Self>, server: &Server) -> Result<Infallible> {
-        let handler = |_: Peer, request: Request| self.answer(request).map_err(|error| error.to_string());
-        server.serve(handler).doing(|| "serve the store's socket".into())?;
+        let handler = |_: Peer, request: Request| self.handle(request).map_err(|error| error.to_string());
+        server.serve(handler).context(|| "serve the store's socket".into())?;
         Err(Error::refused("the store's socket is closed"))
     }
 
-    fn answer(self: &Arc<Self>, request: Request) -> Result<bool> {
+    fn handle(self: &Arc<Self>, request: Request) -> Result<bool> {
         let of = |volume| move || format!("volume {volume}");
         match request {
             Request::Refresh => self.watch.refresh()?,
             Request::Cut(volume) => {
-                self.volumes.cut(volume).doing(of(volume))?;
+                self.volumes.cut(volume).context(of(volume))?;
                 // Hung requests now fail, so that processes blocked on them can be killed.
                 self.parked.release(volume);
             }
-            Request::Restore { volume, plug } => self.volumes.restore(volume, plug),
+            Request::Restore { volume, generation } => self.volumes.restore(volume, generation),
             Request::Close(volume) => self.volumes.close(volume),
             Request::ReadFaults(volume) => {
-                self.volumes.read_faults(volume).doing(of(volume))?;
+                self.volumes.read_faults(volume).context(of(volume))?;
                 self.parked.release(volume);
             }
-            Request::Freeze { volume, tool } => self.freeze(volume, tool)?,
+            Request::Freeze { volume, requester } => self.freeze(volume, requester)?,
             Request::Thaw(volume) => self.thaw(volume),
             Request::Resize(volume) => {
-                for node in self.volumes.resize(volume).doing(of(volume))? {
+                for node in self.volumes.resize(volume).context(of(volume))? {
                     // Invalidate only the attributes; cached data is still valid.
-                    self.notices.notifier().invalidate_inode(node, -1, 0).doing(of(volume))?;
+                    self.notifications.notifier().invalidate_inode(node, -1, 0).context(of(volume))?;
                 }
             }
             Request::ExchangeByte { volume, at, expected, new } => {
-                return self.volumes.exchange_byte(volume, at, expected, new).doing(of(volume));
+                return self.volumes.exchange_byte(volume, at, expected, new).context(of(volume));
             }
         }
         Ok(true)
@@ -112,17 +117,19 @@ impl Serving {
 
     /// Suspends writes to a volume, and resumes them when the requesting process exits.
     fn freeze(self: &Arc<Self>, volume: uuid::Uuid, tool: Process) -> Result<()> {
-        let Some(alive) = tool.pidfd() else { return Err(Error::refused("the process that requested the freeze has exited")) };
+        let Some(alive) = tool.pidfd() else {
+            return Err(Error::refused("the process that requested the freeze has exited"));
+        };
         self.volumes.freeze(volume, true);
-        let serving = self.clone();
+        let worker = self.clone();
         let watch = move || {
             let mut fds = [rustix::event::PollFd::new(&alive, rustix::event::PollFlags::IN)];
             let _ = rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, None));
-            serving.thaw(volume);
+            worker.thaw(volume);
         };
         // The requester holds the lab's lock, so no other process can have frozen the volume since.
         let spawned = thread::Builder::new().name("freeze".into()).spawn(watch);
-        spawned.map(drop).doing(|| "start a thread".into()).inspect_err(|_| self.thaw(volume))
+        spawned.map(drop).context(|| "start a thread".into()).inspect_err(|_| self.thaw(volume))
     }
 
     fn thaw(&self, volume: uuid::Uuid) {
@@ -136,7 +143,7 @@ impl Serving {
 /// If the worker is killed while the kernel copies a request into a page that is not resident, the request
 /// fails instead of being resent. And writeback waits for the worker, so the worker must not wait for
 /// writeback.
-fn stay_in_memory() {
+fn lock_memory() {
     // SAFETY: neither call takes a pointer. Both are best effort.
     unsafe {
         libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT);
@@ -146,7 +153,7 @@ fn stay_in_memory() {
 
 /// Aborts the process on a panic. A dead thread would leave its requests hanging, whereas a new worker
 /// receives them again.
-fn end_on_panic() {
+fn abort_on_panic() {
     let previous = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         previous(panic);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use crate::volume_fault::{Kind, VolumeFault};
+use crate::volume_fault::{FaultKind, VolumeFault};
 
 /// The kind of access that a request makes to the medium.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -82,24 +82,26 @@ impl Faults {
             return Verdict::Pass;
         }
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        let met: Vec<Kind> =
-            state.list.iter().filter(|fault| meets(fault, access)).map(|fault| fault.kind).collect();
-        let slow_us: u64 = met.iter().map(|kind| if let Kind::Slow { us } = kind { *us } else { 0 }).sum();
+        let matching: Vec<FaultKind> =
+            state.list.iter().filter(|fault| applies_to(fault, access)).map(|fault| fault.kind).collect();
+        let slow_us: u64 =
+            matching.iter().map(|kind| if let FaultKind::Slow { us } = kind { *us } else { 0 }).sum();
         if slow_us > 0 && !waited {
             return Verdict::Wait(Duration::from_micros(slow_us));
         }
-        if met.contains(&Kind::Hang) || state.frozen && matches!(access, Access::Write { .. } | Access::Flush)
+        if matching.contains(&FaultKind::Hang)
+            || state.frozen && matches!(access, Access::Write { .. } | Access::Flush)
         {
             return Verdict::Hang;
         }
-        if met.contains(&Kind::Error) {
+        if matching.contains(&FaultKind::Error) {
             return Verdict::Fail(Errno::IO);
         }
         if let Access::Write { bytes, fills } = access {
-            if met.contains(&Kind::ReadOnly) {
+            if matching.contains(&FaultKind::ReadOnly) {
                 return Verdict::Fail(Errno::ROFS);
             }
-            if *fills && met.contains(&Kind::Full) && has_hole(bytes) {
+            if *fills && matching.contains(&FaultKind::Full) && has_hole(bytes) {
                 return Verdict::Fail(Errno::NOSPC);
             }
         }
@@ -109,7 +111,7 @@ impl Faults {
 
 /// Whether a fault applies to an access. A flush concerns the whole medium, so faults with a range do not
 /// apply to it.
-fn meets(fault: &VolumeFault, access: &Access) -> bool {
+fn applies_to(fault: &VolumeFault, access: &Access) -> bool {
     let touches =
         |bytes: &Range<u64>| fault.range.is_none_or(|range| range.from < bytes.end && bytes.start < range.to);
     match access {
@@ -127,43 +129,43 @@ mod tests {
     use rustix::io::Errno;
 
     use super::{Access, Faults, Verdict};
-    use crate::volume_fault::{ByteRange, Kind, VolumeFault};
+    use crate::volume_fault::{ByteRange, FaultKind, VolumeFault};
 
-    fn fault(kind: Kind, reads: bool, range: Option<(u64, u64)>) -> VolumeFault {
+    fn fault(kind: FaultKind, reads: bool, range: Option<(u64, u64)>) -> VolumeFault {
         let range = range.map(|(from, to)| ByteRange { from, to });
         VolumeFault { kind, reads, writes: !reads, range }
     }
 
     #[test]
-    fn each_request_meets_what_concerns_it() {
+    fn faults_apply_only_to_matching_requests() {
         let read = Access::Read(4096..8192);
         let write = Access::Write { bytes: 4096..8192, fills: true };
         let discard = Access::Write { bytes: 4096..8192, fills: false };
         let cases = [
-            (fault(Kind::Error, true, None), &read, Verdict::Fail(Errno::IO)),
-            (fault(Kind::Error, true, None), &write, Verdict::Pass),
-            (fault(Kind::Error, true, Some((0, 4096))), &read, Verdict::Pass),
-            (fault(Kind::Error, true, Some((8191, 8192))), &read, Verdict::Fail(Errno::IO)),
-            (fault(Kind::Hang, false, None), &Access::Flush, Verdict::Hang),
-            (fault(Kind::Hang, false, Some((0, 1 << 40))), &Access::Flush, Verdict::Pass),
-            (fault(Kind::Slow { us: 7000 }, true, None), &read, Verdict::Wait(Duration::from_millis(7))),
-            (fault(Kind::ReadOnly, false, None), &discard, Verdict::Fail(Errno::ROFS)),
-            (fault(Kind::ReadOnly, false, None), &Access::Flush, Verdict::Pass),
-            (fault(Kind::Full, false, None), &write, Verdict::Fail(Errno::NOSPC)),
-            (fault(Kind::Full, false, None), &discard, Verdict::Pass),
+            (fault(FaultKind::Error, true, None), &read, Verdict::Fail(Errno::IO)),
+            (fault(FaultKind::Error, true, None), &write, Verdict::Pass),
+            (fault(FaultKind::Error, true, Some((0, 4096))), &read, Verdict::Pass),
+            (fault(FaultKind::Error, true, Some((8191, 8192))), &read, Verdict::Fail(Errno::IO)),
+            (fault(FaultKind::Hang, false, None), &Access::Flush, Verdict::Hang),
+            (fault(FaultKind::Hang, false, Some((0, 1 << 40))), &Access::Flush, Verdict::Pass),
+            (fault(FaultKind::Slow { us: 7000 }, true, None), &read, Verdict::Wait(Duration::from_millis(7))),
+            (fault(FaultKind::ReadOnly, false, None), &discard, Verdict::Fail(Errno::ROFS)),
+            (fault(FaultKind::ReadOnly, false, None), &Access::Flush, Verdict::Pass),
+            (fault(FaultKind::Full, false, None), &write, Verdict::Fail(Errno::NOSPC)),
+            (fault(FaultKind::Full, false, None), &discard, Verdict::Pass),
         ];
         for (fault, access, expected) in cases {
             let faults = Faults::new(vec![fault]);
             assert_eq!(faults.verdict(access, false, |_| true), expected, "{fault} {access:?}");
         }
-        let full = Faults::new(vec![fault(Kind::Full, false, None)]);
+        let full = Faults::new(vec![fault(FaultKind::Full, false, None)]);
         assert_eq!(full.verdict(&write, false, |_| false), Verdict::Pass, "the range is already allocated");
     }
 
     #[test]
-    fn slow_ones_add_up_and_what_else_is_wrong_comes_after() {
-        let slow = |ms: u64| fault(Kind::Slow { us: 1000 * ms }, true, None);
-        let faults = Faults::new(vec![slow(5), slow(6), fault(Kind::Error, true, None)]);
+    fn delays_add_up_and_precede_other_faults() {
+        let slow = |ms: u64| fault(FaultKind::Slow { us: 1000 * ms }, true, None);
+        let faults = Faults::new(vec![slow(5), slow(6), fault(FaultKind::Error, true, None)]);
         let read = Access::Read(0..1);
         assert_eq!(faults.verdict(&read, false, |_| true), Verdict::Wait(Duration::from_millis(11)));
         assert_eq!(faults.verdict(&read, true, |_| true), Verdict::Fail(Errno::IO));

@@ -14,8 +14,8 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::faults::{Access, Faults, Verdict};
-use super::unflushed::Unflushed;
-use crate::place::Lab;
+use super::write_cache::WriteCache;
+use crate::layout::Lab;
 use crate::state::{Records, Volume, VolumeKind};
 
 /// The largest single write to a backing file.
@@ -23,34 +23,34 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// Why a request did not complete.
 #[derive(Debug)]
-pub enum Unserved {
+pub enum IoFailure {
     /// The request failed with this error.
     Failed(io::Error),
     /// The request must be retried after this delay or, without one, when the volume's faults change.
-    Later(Option<Duration>),
+    Deferred(Option<Duration>),
 }
 
-impl<E: Into<io::Error>> From<E> for Unserved {
+impl<E: Into<io::Error>> From<E> for IoFailure {
     fn from(error: E) -> Self {
         Self::Failed(error.into())
     }
 }
 
-pub type Served<T> = Result<T, Unserved>;
+pub type IoResult<T> = Result<T, IoFailure>;
 
 /// One generation of a volume, with its backing file open. After a forced detach the old generation stays
 /// cut, while the new one works.
 #[derive(Debug)]
 pub struct OpenVolume {
     pub id: Uuid,
-    plug: u32,
+    generation: u32,
     file: File,
     size_bytes: AtomicU64,
     /// Whether the power is cut. Requests hold the read lock during I/O, so none is in flight once a cut
     /// returns.
     cut: RwLock<bool>,
     /// The simulated write cache, which only `volatile` volumes have.
-    unflushed: Option<Mutex<Unflushed>>,
+    unflushed: Option<Mutex<WriteCache>>,
     /// Whether anything was written since the last flush. An empty flush bypasses faults: binding a loop
     /// device flushes while it holds a lock on all loop devices, and must not block on a hung volume.
     written: AtomicBool,
@@ -62,11 +62,11 @@ impl OpenVolume {
         let file = OpenOptions::new().read(true).write(true).open(lab.volume_file(record.id))?;
         let size_bytes = file.metadata()?.len().into();
         let unflushed =
-            (record.kind == VolumeKind::Volatile).then(|| Mutex::new(Unflushed::new(record.seed)));
-        let cut = RwLock::new(marker(lab, record.id, record.plug).exists());
+            (record.kind == VolumeKind::Volatile).then(|| Mutex::new(WriteCache::new(record.seed)));
+        let cut = RwLock::new(cut_marker(lab, record.id, record.generation).exists());
         let faults = Faults::new(record.faults.clone());
-        let (id, plug, written) = (record.id, record.plug, AtomicBool::new(false));
-        Ok(Self { id, plug, file, size_bytes, cut, unflushed, written, faults })
+        let (id, generation, written) = (record.id, record.generation, AtomicBool::new(false));
+        Ok(Self { id, generation, file, size_bytes, cut, unflushed, written, faults })
     }
 
     pub fn size_bytes(&self) -> u64 {
@@ -75,34 +75,34 @@ impl OpenVolume {
 
     /// Returns the FUSE inode number, which is stable across worker restarts.
     pub fn node(&self) -> u64 {
-        node(self.id, self.plug)
+        node(self.id, self.generation)
     }
 
-    fn powered(&self) -> RwLockReadGuard<'_, bool> {
+    fn lock_shared(&self) -> RwLockReadGuard<'_, bool> {
         self.cut.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn exclusive(&self) -> RwLockWriteGuard<'_, bool> {
+    fn lock_exclusive(&self) -> RwLockWriteGuard<'_, bool> {
         self.cut.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `access` unless a power cut or a fault intervenes. Faults are evaluated under the read lock, so
     /// after changing them, taking the write lock waits for all requests that saw the old ones.
-    fn while_sound<T>(
+    fn with_faults<T>(
         &self,
         wanted: &Access,
         waited: bool,
         access: impl FnOnce() -> io::Result<T>,
-    ) -> Served<T> {
-        let cut = self.powered();
+    ) -> IoResult<T> {
+        let cut = self.lock_shared();
         if *cut {
             return Err(Errno::IO.into());
         }
         match self.faults.verdict(wanted, waited, |bytes| self.has_hole(bytes)) {
             Verdict::Pass => Ok(access()?),
             Verdict::Fail(error) => Err(error.into()),
-            Verdict::Wait(time) => Err(Unserved::Later(Some(time))),
-            Verdict::Hang => Err(Unserved::Later(None)),
+            Verdict::Wait(time) => Err(IoFailure::Deferred(Some(time))),
+            Verdict::Hang => Err(IoFailure::Deferred(None)),
         }
     }
 
@@ -112,9 +112,9 @@ impl OpenVolume {
     }
 
     /// Reads into `bytes` and returns the count, which is short only at the end of the volume.
-    pub fn read(&self, offset: u64, bytes: &mut [u8], waited: bool) -> Served<usize> {
+    pub fn read(&self, offset: u64, bytes: &mut [u8], waited: bool) -> IoResult<usize> {
         let wanted = Access::Read(offset..offset.saturating_add(bytes.len() as u64));
-        self.while_sound(&wanted, waited, || {
+        self.with_faults(&wanted, waited, || {
             let mut done = 0;
             while done < bytes.len() {
                 match self.file.read_at(&mut bytes[done..], offset + done as u64)? {
@@ -127,10 +127,10 @@ impl OpenVolume {
     }
 
     /// Writes all of `bytes`. Fails with `EFBIG` beyond the end of the volume.
-    pub fn write(&self, offset: u64, bytes: &[u8], waited: bool) -> Served<()> {
+    pub fn write(&self, offset: u64, bytes: &[u8], waited: bool) -> IoResult<()> {
         let end = offset.checked_add(bytes.len() as u64).filter(|&end| end <= self.size_bytes());
         let wanted = Access::Write { bytes: offset..end.ok_or(Errno::FBIG)?, fills: true };
-        self.while_sound(&wanted, waited, || {
+        self.with_faults(&wanted, waited, || {
             self.written.store(true, Ordering::Relaxed);
             match &self.unflushed {
                 Some(unflushed) => {
@@ -141,7 +141,7 @@ impl OpenVolume {
         })
     }
 
-    fn forget_unflushed(&self) {
+    fn flush_cache(&self) {
         if let Some(unflushed) = &self.unflushed {
             unflushed.lock().unwrap_or_else(PoisonError::into_inner).flush();
         }
@@ -149,31 +149,31 @@ impl OpenVolume {
 
     /// Makes all previous writes survive a simulated power cut. No fsync is needed, because the host's page
     /// cache is unaffected by one.
-    pub fn flush(&self, waited: bool) -> Served<()> {
+    pub fn flush(&self, waited: bool) -> IoResult<()> {
         let written = self.written.load(Ordering::Relaxed);
         let wanted = if written { Access::Flush } else { Access::Nothing };
-        self.while_sound(&wanted, waited, || {
+        self.with_faults(&wanted, waited, || {
             self.written.store(false, Ordering::Relaxed);
-            self.forget_unflushed();
+            self.flush_cache();
             Ok(())
         })
     }
 
     /// Zeroes or discards a range according to the fallocate(2) `mode`. Implies a flush.
-    pub fn allocate(&self, mode: u32, offset: u64, length: u64, waited: bool) -> Served<()> {
+    pub fn allocate(&self, mode: u32, offset: u64, length: u64, waited: bool) -> IoResult<()> {
         let mode = FallocateFlags::from_bits_retain(mode);
         let bytes = offset..offset.saturating_add(length);
         let wanted = Access::Write { bytes, fills: !mode.contains(FallocateFlags::PUNCH_HOLE) };
-        self.while_sound(&wanted, waited, || {
-            self.forget_unflushed();
+        self.with_faults(&wanted, waited, || {
+            self.flush_cache();
             Ok(fallocate(&self.file, mode, offset, length)?)
         })
     }
 
     fn cut(&self, lab: &Lab) -> io::Result<()> {
-        let mut cut = self.exclusive();
+        let mut cut = self.lock_exclusive();
         // Persist the cut, so that a restarted worker also rejects I/O.
-        let marker = marker(lab, self.id, self.plug);
+        let marker = cut_marker(lab, self.id, self.generation);
         marker.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         File::create(marker)?;
         *cut = true;
@@ -186,12 +186,12 @@ impl OpenVolume {
     }
 
     fn restore(&self) {
-        *self.exclusive() = false;
+        *self.lock_exclusive() = false;
     }
 
     /// Compares and swaps one byte, without flushing earlier writes.
     fn exchange_byte(&self, at: u64, expected: u8, new: u8) -> io::Result<bool> {
-        let _alone = self.exclusive();
+        let _alone = self.lock_exclusive();
         exchange_byte(&self.file, at, expected, new)
     }
 }
@@ -220,31 +220,33 @@ pub fn exchange_byte(file: &File, at: u64, expected: u8, new: u8) -> io::Result<
 }
 
 /// Returns the file name of a volume's generation in the store's mount.
-pub fn name(volume: Uuid, plug: u32) -> String {
-    if plug == 0 { format!("{volume}.img") } else { format!("{volume}.{plug}.img") }
+pub fn name(volume: Uuid, generation: u32) -> String {
+    if generation == 0 { format!("{volume}.img") } else { format!("{volume}.{generation}.img") }
 }
 
-fn of_name(name: &str) -> Option<(Uuid, u32)> {
+fn parse_name(name: &str) -> Option<(Uuid, u32)> {
     let name = name.strip_suffix(".img")?;
     match name.split_once('.') {
         None => Some((name.parse().ok()?, 0)),
-        Some((id, plug)) => Some((id.parse().ok()?, plug.parse().ok().filter(|&plug| plug > 0)?)),
+        Some((id, generation)) => {
+            Some((id.parse().ok()?, generation.parse().ok().filter(|&generation| generation > 0)?))
+        }
     }
 }
 
 /// Derives the inode number of a volume's generation. Generations need distinct numbers, because the kernel
 /// may still cache an old one.
-fn node(volume: Uuid, plug: u32) -> u64 {
+fn node(volume: Uuid, generation: u32) -> u64 {
     let (high, low) = volume.as_u64_pair();
     let mixed =
-        (high ^ low.rotate_left(32)).wrapping_add(u64::from(plug).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        (high ^ low.rotate_left(32)).wrapping_add(u64::from(generation).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     // 0 is invalid and 1 is the root directory.
     mixed.max(fuse::abi::ROOT_ID + 1)
 }
 
 /// Returns the path of the file whose existence marks a volume as cut.
-fn marker(lab: &Lab, volume: Uuid, plug: u32) -> std::path::PathBuf {
-    lab.run_dir().join("cut").join(name(volume, plug))
+fn cut_marker(lab: &Lab, volume: Uuid, generation: u32) -> std::path::PathBuf {
+    lab.run_dir().join("cut").join(name(volume, generation))
 }
 
 /// The open volumes, by inode number. A volume is opened on first use.
@@ -271,50 +273,53 @@ impl Volumes {
 
     /// Resolves a file name to a volume, opening it if necessary. Fails with `NotFound` for an unknown name.
     pub fn look_up(&self, name: &str) -> io::Result<Arc<OpenVolume>> {
-        let (volume, plug) = of_name(name).ok_or(io::ErrorKind::NotFound)?;
+        let (volume, generation) = parse_name(name).ok_or(io::ErrorKind::NotFound)?;
         let mut open = self.lock();
-        if let Some(there) = open.get(&node(volume, plug)) {
-            return Ok(there.clone());
+        if let Some(existing) = open.get(&node(volume, generation)) {
+            return Ok(existing.clone());
         }
-        let opened = self.open(|record| record.id == volume && record.plug == plug)?;
+        let opened = self.open(|record| record.id == volume && record.generation == generation)?;
         open.insert(opened.node(), opened.clone());
         Ok(opened)
     }
 
     /// Resolves an inode number to a volume, opening it if necessary: the kernel may have the number from a
     /// previous worker.
-    pub fn at(&self, number: u64) -> Option<Arc<OpenVolume>> {
+    pub fn by_inode(&self, number: u64) -> Option<Arc<OpenVolume>> {
         let mut open = self.lock();
-        if let Some(there) = open.get(&number) {
-            return Some(there.clone());
+        if let Some(existing) = open.get(&number) {
+            return Some(existing.clone());
         }
-        let opened = self.open(|record| node(record.id, record.plug) == number).ok()?;
+        let opened = self.open(|record| node(record.id, record.generation) == number).ok()?;
         open.insert(number, opened.clone());
         Some(opened)
     }
 
     /// Returns all open generations of a volume.
-    fn of(&self, volume: Uuid) -> Vec<Arc<OpenVolume>> {
+    fn generations(&self, volume: Uuid) -> Vec<Arc<OpenVolume>> {
         self.lock().values().filter(|open| open.id == volume).cloned().collect()
     }
 
     /// Makes all open generations of a volume fail their I/O. A volume that is not open has no I/O in flight.
     pub fn cut(&self, volume: Uuid) -> io::Result<()> {
-        self.of(volume).iter().try_for_each(|volume| volume.cut(&self.lab))
+        self.generations(volume).iter().try_for_each(|volume| volume.cut(&self.lab))
     }
 
     /// Lets one generation of a volume accept I/O again.
-    pub fn restore(&self, volume: Uuid, plug: u32) {
+    pub fn restore(&self, volume: Uuid, generation: u32) {
         // The marker exists only if the volume was cut.
-        let _ = std::fs::remove_file(marker(&self.lab, volume, plug));
-        self.of(volume).iter().filter(|volume| volume.plug == plug).for_each(|volume| volume.restore());
+        let _ = std::fs::remove_file(cut_marker(&self.lab, volume, generation));
+        self.generations(volume)
+            .iter()
+            .filter(|volume| volume.generation == generation)
+            .for_each(|volume| volume.restore());
     }
 
     /// Reloads a volume's faults from the records.
     pub fn read_faults(&self, volume: Uuid) -> io::Result<()> {
         let records = Records::load(&self.lab).map_err(io::Error::other)?;
         let record = records.volumes.iter().find(|record| record.id == volume);
-        for open in self.of(volume) {
+        for open in self.generations(volume) {
             open.faults.set(record.map(|record| record.faults.clone()).unwrap_or_default());
         }
         Ok(())
@@ -322,9 +327,9 @@ impl Volumes {
 
     /// Suspends or resumes writes to a volume, and waits for requests in flight.
     pub fn freeze(&self, volume: Uuid, frozen: bool) {
-        for open in self.of(volume) {
+        for open in self.generations(volume) {
             open.faults.freeze(frozen);
-            drop(open.exclusive());
+            drop(open.lock_exclusive());
         }
     }
 
@@ -334,12 +339,12 @@ impl Volumes {
             open.size_bytes.store(open.file.metadata()?.len(), Ordering::Relaxed);
             Ok(open.node())
         };
-        self.of(volume).iter().map(resize).collect()
+        self.generations(volume).iter().map(resize).collect()
     }
 
     /// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did.
     pub fn exchange_byte(&self, volume: Uuid, at: u64, expected: u8, new: u8) -> io::Result<bool> {
-        match self.of(volume).iter().max_by_key(|open| open.plug) {
+        match self.generations(volume).iter().max_by_key(|open| open.generation) {
             Some(open) => open.exchange_byte(at, expected, new),
             None => {
                 let file = OpenOptions::new().read(true).write(true).open(self.lab.volume_file(volume))?;
@@ -358,18 +363,18 @@ impl Volumes {
 mod tests {
     use uuid::Uuid;
 
-    use super::{name, node, of_name};
+    use super::{name, node, parse_name};
 
     #[test]
-    fn names_and_numbers_tell_plugs_apart() {
+    fn generations_have_distinct_names_and_inodes() {
         let volume = Uuid::new_v4();
-        for plug in [0, 1, 17] {
-            assert_eq!(of_name(&name(volume, plug)), Some((volume, plug)));
+        for generation in [0, 1, 17] {
+            assert_eq!(parse_name(&name(volume, generation)), Some((volume, generation)));
         }
         for wrong in
             ["x.img".to_owned(), format!("{volume}"), format!("{volume}.0.img"), format!("{volume}.a.img")]
         {
-            assert_eq!(of_name(&wrong), None, "{wrong}");
+            assert_eq!(parse_name(&wrong), None, "{wrong}");
         }
         assert_ne!(node(volume, 0), node(volume, 1));
     }

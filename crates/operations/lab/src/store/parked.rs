@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::served::Job;
+use super::fuse_server::Job;
 
 /// The requests that wait for a deadline or for their volume's faults to change.
 #[derive(Debug, Default)]
@@ -36,11 +36,11 @@ impl Parked {
     }
 
     /// Queues a request for a retry after the delay `after` or, without one, when its volume is released.
-    pub fn park(&self, job: Job, after: Option<Duration>, judged_at: u64) {
+    pub fn park(&self, job: Job, after: Option<Duration>, releases_seen: u64) {
         let mut waiting = self.lock();
         waiting.arrivals += 1;
         let arrival = waiting.arrivals;
-        let released_meanwhile = waiting.releases != judged_at;
+        let released_meanwhile = waiting.releases != releases_seen;
         match after {
             Some(after) => drop(waiting.timed.insert((Instant::now() + after, arrival), job)),
             None if released_meanwhile => drop(waiting.timed.insert((Instant::now(), arrival), job)),

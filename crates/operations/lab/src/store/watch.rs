@@ -16,11 +16,11 @@ use rustix::fs::FileType;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use uuid::Uuid;
 
-use crate::error::{Doing, Result};
-use crate::life::Life;
+use crate::error::{Context, Result};
+use crate::incarnation::Incarnation;
+use crate::layout::Lab;
 use crate::loopdev::LoopDevice;
-use crate::partition::{self, Slice};
-use crate::place::Lab;
+use crate::partition::{self, TableEntry};
 use crate::root::make_node;
 use crate::state::Records;
 
@@ -28,45 +28,45 @@ use crate::state::Records;
 const NODE_MODE: u32 = 0o660;
 
 /// How long a refresh waits for the partition tables of new disks.
-const TABLE_PATIENCE: Duration = Duration::from_secs(5);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A disk in a running server.
 #[derive(Debug)]
-struct Watched {
-    life: Life,
+struct WatchedDisk {
+    incarnation: Incarnation,
     device: String,
     loop_device: LoopDevice,
     watch: i32,
     /// The numbers of the partitions that have a device node.
     partitions: Vec<u32>,
-    reading: Reading,
+    reading: ReaderState,
 }
 
 /// The state of a disk's table reader thread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Reading {
+enum ReaderState {
     /// No thread is running.
-    No,
+    Idle,
     /// A thread is reading the table.
-    Yes,
+    Running,
     /// A thread is reading, and must read again because the disk was written since it started.
-    Again,
+    Rerun,
 }
 
-impl Watched {
+impl WatchedDisk {
     fn node(&self, suffix: &str) -> std::path::PathBuf {
-        self.life.path_in(&format!("dev/{}{suffix}", self.device))
+        self.incarnation.host_path(&format!("dev/{}{suffix}", self.device))
     }
 
     /// Updates the kernel's partitions and their device nodes to match `table`.
-    fn follow(&mut self, table: &[Slice]) -> Result<()> {
-        let there = partition::reconcile(self.loop_device, table);
-        for gone in self.partitions.iter().filter(|number| there.iter().all(|p| p.number != **number)) {
+    fn apply_table(&mut self, table: &[TableEntry]) -> Result<()> {
+        let existing = partition::reconcile(self.loop_device, table);
+        for gone in self.partitions.iter().filter(|number| existing.iter().all(|p| p.number != **number)) {
             // The server may have removed the node itself.
             let _ = fs::remove_file(self.node(&gone.to_string()));
         }
-        self.partitions = there.iter().map(|partition| partition.number).collect();
-        for partition in &there {
+        self.partitions = existing.iter().map(|partition| partition.number).collect();
+        for partition in &existing {
             let node = self.node(&partition.number.to_string());
             make_node(&node, FileType::BlockDevice, partition.device, NODE_MODE)?;
         }
@@ -74,7 +74,7 @@ impl Watched {
     }
 
     fn remove_nodes(&self) {
-        if !self.life.init.is_alive() {
+        if !self.incarnation.init.is_alive() {
             return;
         }
         let suffixes = self.partitions.iter().map(u32::to_string).chain([String::new()]);
@@ -87,20 +87,20 @@ impl Watched {
 
 /// Watches the disks of all running servers of a lab with inotify.
 #[derive(Debug)]
-pub struct Watch {
+pub struct DiskWatcher {
     lab: Lab,
     inotify: Arc<OwnedFd>,
-    disks: Mutex<BTreeMap<Uuid, Watched>>,
+    disks: Mutex<BTreeMap<Uuid, WatchedDisk>>,
     read: Condvar,
 }
 
-impl Watch {
+impl DiskWatcher {
     pub fn new(lab: Lab) -> Result<Self> {
-        let inotify = inotify::init(CreateFlags::CLOEXEC).doing(|| "watch devices".into())?;
+        let inotify = inotify::init(CreateFlags::CLOEXEC).context(|| "watch devices".into())?;
         Ok(Self { lab, inotify: Arc::new(inotify), disks: Mutex::default(), read: Condvar::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Watched>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, WatchedDisk>> {
         self.disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,14 +114,16 @@ impl Watch {
         let mut disks = self.lock();
         let mut wanted = Vec::new();
         for server in &records.servers {
-            if let Some(life) = Life::load(&self.lab, server.id)?.filter(|life| life.init.is_alive()) {
-                wanted.extend(life.disks.clone().into_iter().map(|disk| (disk, life.clone())));
+            if let Some(incarnation) =
+                Incarnation::load(&self.lab, server.id)?.filter(|incarnation| incarnation.init.is_alive())
+            {
+                wanted.extend(incarnation.disks.clone().into_iter().map(|disk| (disk, incarnation.clone())));
             }
         }
         disks.retain(|volume, watched| {
-            let stays = wanted.iter().any(|(disk, life)| {
+            let stays = wanted.iter().any(|(disk, incarnation)| {
                 disk.volume == *volume
-                    && life.init == watched.life.init
+                    && incarnation.init == watched.incarnation.init
                     && disk.loop_index == watched.loop_device.0
                     && disk.device == watched.device
             });
@@ -134,11 +136,11 @@ impl Watch {
         });
         let mut done = Ok(());
         let mut fresh = Vec::new();
-        for (disk, life) in wanted {
+        for (disk, incarnation) in wanted {
             if disks.contains_key(&disk.volume) {
                 continue;
             }
-            match self.begin(life, disk.device, LoopDevice(disk.loop_index)) {
+            match self.begin(incarnation, disk.device, LoopDevice(disk.loop_index)) {
                 Ok(watched) => {
                     self.start_reading(disk.volume, disks.entry(disk.volume).or_insert(watched));
                     fresh.push(disk.volume);
@@ -146,63 +148,68 @@ impl Watch {
                 Err(error) => done = Err(error),
             }
         }
-        let is_reading = |disks: &mut BTreeMap<Uuid, Watched>| {
-            fresh.iter().any(|volume| disks.get(volume).is_some_and(|disk| disk.reading != Reading::No))
+        let is_reading = |disks: &mut BTreeMap<Uuid, WatchedDisk>| {
+            fresh.iter().any(|volume| disks.get(volume).is_some_and(|disk| disk.reading != ReaderState::Idle))
         };
-        drop(self.read.wait_timeout_while(disks, TABLE_PATIENCE, is_reading));
+        drop(self.read.wait_timeout_while(disks, TABLE_TIMEOUT, is_reading));
         done
     }
 
-    fn begin(&self, life: Life, device: String, loop_device: LoopDevice) -> Result<Watched> {
-        let (watch, partitions, reading) = (0, Vec::new(), Reading::No);
-        let mut watched = Watched { life, device, loop_device, watch, partitions, reading };
-        let numbers = loop_device.device().doing(|| format!("find {}", loop_device.node().display()))?;
+    fn begin(
+        &self,
+        incarnation: Incarnation,
+        device: String,
+        loop_device: LoopDevice,
+    ) -> Result<WatchedDisk> {
+        let (watch, partitions, reading) = (0, Vec::new(), ReaderState::Idle);
+        let mut watched = WatchedDisk { incarnation, device, loop_device, watch, partitions, reading };
+        let numbers = loop_device.device().context(|| format!("find {}", loop_device.node().display()))?;
         let node = watched.node("");
         make_node(&node, FileType::BlockDevice, numbers, NODE_MODE)?;
         watched.watch = inotify::add_watch(&*self.inotify, &node, WatchFlags::CLOSE_WRITE)
-            .doing(|| format!("watch {}", node.display()))?;
+            .context(|| format!("watch {}", node.display()))?;
         Ok(watched)
     }
 
     /// Starts a thread that reads a disk's partition table, or tells a running one to read again.
-    fn start_reading(self: &Arc<Self>, volume: Uuid, watched: &mut Watched) {
-        if watched.reading != Reading::No {
-            watched.reading = Reading::Again;
+    fn start_reading(self: &Arc<Self>, volume: Uuid, watched: &mut WatchedDisk) {
+        if watched.reading != ReaderState::Idle {
+            watched.reading = ReaderState::Rerun;
             return;
         }
-        watched.reading = Reading::Yes;
+        watched.reading = ReaderState::Running;
         let (watch, loop_device, device) = (self.clone(), watched.loop_device, watched.device.clone());
         let read = move || {
             loop {
                 // Enable the kernel's scan only after a successful read, so that it cannot block on a hung
                 // disk.
                 let table = partition::table_of(loop_device)
-                    .and_then(|table| loop_device.let_kernel_read_tables(volume).map(|()| table))
-                    .doing(|| format!("read /dev/{device}"));
-                if watch.has_read(volume, loop_device, table) {
+                    .and_then(|table| loop_device.enable_partscan(volume).map(|()| table))
+                    .context(|| format!("read /dev/{device}"));
+                if watch.finish_read(volume, loop_device, table) {
                     break;
                 }
             }
         };
         if let Err(error) = thread::Builder::new().name("table".into()).spawn(read) {
             eprintln!("start a thread: {error}");
-            watched.reading = Reading::No;
+            watched.reading = ReaderState::Idle;
         }
     }
 
     /// Applies the table that a reader thread returned. Returns false if the thread must read again.
-    fn has_read(&self, volume: Uuid, loop_device: LoopDevice, table: Result<Vec<Slice>>) -> bool {
+    fn finish_read(&self, volume: Uuid, loop_device: LoopDevice, table: Result<Vec<TableEntry>>) -> bool {
         let mut disks = self.lock();
         // The disk may have been detached, or reattached with a new reader thread.
         let Some(watched) = disks.get_mut(&volume).filter(|disk| disk.loop_device == loop_device) else {
             return true;
         };
-        if watched.reading == Reading::Again {
-            watched.reading = Reading::Yes;
+        if watched.reading == ReaderState::Rerun {
+            watched.reading = ReaderState::Running;
             return false;
         }
-        watched.reading = Reading::No;
-        if let Err(error) = table.and_then(|table| watched.follow(&table)) {
+        watched.reading = ReaderState::Idle;
+        if let Err(error) = table.and_then(|table| watched.apply_table(&table)) {
             // The server sees the disk's I/O errors itself, so only log this one.
             eprintln!("{error}");
         }
@@ -217,7 +224,7 @@ impl Watch {
         loop {
             let watch = match events.next() {
                 Err(rustix::io::Errno::INTR) => continue,
-                event => event.doing(|| "wait for devices to be closed".into())?.wd(),
+                event => event.context(|| "wait for devices to be closed".into())?.wd(),
             };
             let mut disks = self.lock();
             if let Some((&volume, watched)) = disks.iter_mut().find(|(_, disk)| disk.watch == watch) {

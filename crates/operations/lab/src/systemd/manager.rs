@@ -8,13 +8,13 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use crate::life::Life;
+use crate::incarnation::Incarnation;
 
 /// systemd's private D-Bus socket, inside the server.
 const SOCKET: &str = "/run/systemd/private";
 
 /// The reply timeout. systemd does not answer while it reloads its units.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size limit for the header fields and for the body of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -35,10 +35,10 @@ const SIGNATURE: u8 = 8;
 ///
 /// # Errors
 /// systemd does not answer: it is still starting, has almost stopped, or is frozen.
-pub fn is_stopping(life: &Life) -> io::Result<bool> {
-    let mut stream = UnixStream::connect(life.path_in(SOCKET))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+pub fn is_stopping(incarnation: &Incarnation) -> io::Result<bool> {
+    let mut stream = UnixStream::connect(incarnation.host_path(SOCKET))?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     // `30` is uid 0 as hex-encoded ASCII. systemd checks it against the socket's peer credentials.
     stream.write_all(b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n")?;
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -50,9 +50,9 @@ pub fn is_stopping(life: &Life) -> io::Result<bool> {
     // Send the call only now: systemd leaves a message that arrives with the handshake unprocessed until more
     // data follows.
     stream.write_all(&call())?;
-    let patience_ends = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + REPLY_TIMEOUT;
     // Skip broadcast signals, which may precede the reply.
-    while Instant::now() < patience_ends {
+    while Instant::now() < deadline {
         let (kind, body) = receive(&mut reader)?;
         match kind {
             METHOD_RETURN => return Ok(text_of(&body).ok_or_else(malformed)? == b"stopping"),
@@ -136,7 +136,7 @@ mod tests {
     use super::{call, receive, text_of};
 
     #[test]
-    fn what_is_sent_has_the_lengths_that_it_says() {
+    fn the_call_has_consistent_lengths() {
         let message = call();
         let (kind, body) = receive(&mut message.as_slice()).expect("a whole message");
         assert_eq!((kind, body.len()), (super::METHOD_CALL, 4 + 33 + 3 + 4 + 12));

@@ -7,7 +7,7 @@ use std::path::Path;
 use uuid::Uuid;
 
 use super::{Topology, svg, text};
-use crate::fault::list::{InForce, Part};
+use crate::fault::list::{ActiveFault, Component};
 use crate::forward::Forward;
 use crate::networks::built_in;
 use crate::process::Process;
@@ -59,7 +59,7 @@ fn volume(number: u128, name: &str, server: Option<(&Server, &str)>) -> Volume {
         size_gib: 100,
         kind: VolumeKind::Sata,
         seed: 1,
-        plug: 1,
+        generation: 1,
         faults: Vec::new(),
         attachment,
     }
@@ -94,21 +94,23 @@ fn the_tutorials_two_servers_with_faults() {
     ];
     records.faults.cuts.push(drbd0.id);
     let faults = [
-        InForce::new(["cut", "drbd0"], "no frame passes network drbd0".into()).of([Part::Network(drbd0.id)]),
-        InForce::new(["partition", "drbd0", "drbd1"], "drbd0 and drbd1 do not hear each other".into())
-            .of([Part::Server(servers[0].id), Part::Server(servers[1].id)]),
-        InForce::new(["pause", "drbd0"], "no process of server drbd0 runs".into())
-            .of([Part::Server(servers[0].id)]),
-        InForce::new(["link-down", "drbd1:public"], "the cable of eth0 of drbd1 is pulled".into())
-            .of([Part::Interface(servers[1].id, 0)]),
-        InForce::new(["volume", "drbd1", "errors"], "volume drbd1 answers with errors".into())
-            .of([Part::Volume(id(201))]),
+        ActiveFault::new(["cut", "drbd0"], "no frame passes network drbd0".into())
+            .affecting([Component::Network(drbd0.id)]),
+        ActiveFault::new(["partition", "drbd0", "drbd1"], "drbd0 and drbd1 do not hear each other".into())
+            .affecting([Component::Server(servers[0].id), Component::Server(servers[1].id)]),
+        ActiveFault::new(["pause", "drbd0"], "no process of server drbd0 runs".into())
+            .affecting([Component::Server(servers[0].id)]),
+        ActiveFault::new(["link-down", "drbd1:public"], "the cable of eth0 of drbd1 is pulled".into())
+            .affecting([Component::Interface(servers[1].id, 0)]),
+        ActiveFault::new(["volume", "drbd1", "errors"], "volume drbd1 answers with errors".into())
+            .affecting([Component::Volume(id(201))]),
     ];
     records.networks = vec![drbd0, service, public];
     records.servers = servers;
     let process = Process { pid: 1, start_ticks: 1 };
     let forwards = vec![Forward { port: 8080, server: "drbd1".into(), server_port: 80, process }];
-    let drawn = Topology::gathered("tutorial", &records, &["PAUSED", "ACTIVE", "SHUTOFF"], forwards, &faults);
+    let drawn =
+        Topology::from_records("tutorial", &records, &["PAUSED", "ACTIVE", "SHUTOFF"], forwards, &faults);
     compare("faults.txt", &text::draw(&drawn));
     compare("faults.svg", &svg::draw(&drawn));
     compare("faults.json", &serde_json::to_string_pretty(&drawn).expect("it has no maps"));
@@ -140,14 +142,14 @@ fn more_servers_than_fit_side_by_side() {
     assert_eq!((public.id, service.id), (PUBLIC, SERVICE));
     records.networks = vec![public, service, management, clients];
     let statuses = vec!["ACTIVE"; records.servers.len()];
-    let drawn = Topology::gathered("gluster", &records, &statuses, Vec::new(), &[]);
+    let drawn = Topology::from_records("gluster", &records, &statuses, Vec::new(), &[]);
     compare("rows.txt", &text::draw(&drawn));
     compare("rows.svg", &svg::draw(&drawn));
 }
 
 #[test]
 fn an_empty_lab() {
-    let drawn = Topology::gathered("empty", &Records::default(), &[], Vec::new(), &[]);
+    let drawn = Topology::from_records("empty", &Records::default(), &[], Vec::new(), &[]);
     assert_eq!(text::draw(&drawn), "lab empty: no networks, no servers, no volumes\n");
     assert!(svg::draw(&drawn).ends_with("</svg>\n"));
 }

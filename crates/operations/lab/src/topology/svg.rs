@@ -6,7 +6,7 @@
 
 mod pen;
 
-use super::{Disk, Interface, Machine, Topology};
+use super::{Interface, ServerView, Topology, VolumeView};
 use pen::{Anchor, Pen, bold_fitted, fitted};
 
 /// The margin around the drawing. All lengths are in pixels.
@@ -94,7 +94,7 @@ pub fn draw(topology: &Topology) -> String {
     pen.text("muted", Anchor::Start, MARGIN, MARGIN + 32, &topology.summary());
     let mut top = TITLE + MARGIN / 2;
     let mut bars: Vec<i32> = Vec::new();
-    let rows: Vec<&[Machine]> = if topology.servers.is_empty() {
+    let rows: Vec<&[ServerView]> = if topology.servers.is_empty() {
         vec![&[]]
     } else {
         topology.servers.chunks(layout.per_row).collect()
@@ -115,7 +115,7 @@ fn bar_top(top: i32, segment: usize) -> i32 {
 }
 
 /// Draws one row of network bars, servers and volumes. Returns the y coordinate of the next row.
-fn draw_row(pen: &mut Pen, layout: &Layout, topology: &Topology, row: &[Machine], top: i32) -> i32 {
+fn draw_row(pen: &mut Pen, layout: &Layout, topology: &Topology, row: &[ServerView], top: i32) -> i32 {
     let count = topology.networks.len();
     let tabs = if count == 0 { top } else { bar_top(top, count) - BAR_GAP + DROP };
     // Draw the cables first, so that bars cover the ones that pass behind them.
@@ -217,12 +217,12 @@ fn spines(pen: &mut Pen, topology: &Topology, bars: &[i32]) {
     }
 }
 
-fn server_height(server: &Machine) -> i32 {
+fn server_height(server: &ServerView) -> i32 {
     let lines: usize = server.interfaces.iter().map(|i| 1 + usize::from(i.address_v6.is_some())).sum();
     HEAD + lines as i32 * LINE + if lines == 0 { 0 } else { 12 }
 }
 
-fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &Machine, top: i32, height: i32) {
+fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &ServerView, top: i32, height: i32) {
     let (left, width) = (layout.server_left(column), layout.server_width);
     let state = match server.status {
         "ACTIVE" => "on",
@@ -279,7 +279,7 @@ fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &Machine, 
 }
 
 /// Draws a volume: a cylinder icon, its device path if attached, its size and its name.
-fn draw_disk(pen: &mut Pen, disk: &Disk, left: i32, top: i32, width: i32) {
+fn draw_disk(pen: &mut Pen, disk: &VolumeView, left: i32, top: i32, width: i32) {
     pen.rect("disk", left, top, width, DISK, 8);
     pen.cylinder("drum", left + 12, top + 10, 20, 24);
     let size = format!("{} GB {}", disk.size_gib, disk.kind);
@@ -296,7 +296,7 @@ fn draw_disk(pen: &mut Pen, disk: &Disk, left: i32, top: i32, width: i32) {
     badges(pen, &disk.faults, left + width - 6, top + 33);
 }
 
-fn spare_volumes(pen: &mut Pen, layout: &Layout, volumes: &[Disk], top: i32) -> i32 {
+fn spare_volumes(pen: &mut Pen, layout: &Layout, volumes: &[VolumeView], top: i32) -> i32 {
     if volumes.is_empty() {
         return top;
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Disk, Interface, Machine, Topology};
+use super::{Interface, ServerView, Topology, VolumeView};
 
 /// The number of columns between the lines of adjacent networks.
 const PITCH: usize = 3;
@@ -14,7 +14,7 @@ pub fn draw(topology: &Topology) -> String {
     for server in &topology.servers {
         draw_server(&mut text, topology, server);
     }
-    section(&mut text, "volumes without a server", topology.volumes.iter().map(about));
+    section(&mut text, "volumes without a server", topology.volumes.iter().map(describe_volume));
     let forwards = topology.forwards.iter();
     section(
         &mut text,
@@ -75,7 +75,7 @@ fn rails(topology: &Topology, count: usize) -> String {
         .collect()
 }
 
-fn draw_server(text: &mut String, topology: &Topology, server: &Machine) {
+fn draw_server(text: &mut String, topology: &Topology, server: &ServerView) {
     let lines = rails(topology, topology.networks.len());
     push(text, &lines);
     let mut line = format!("{lines}{}  {}  {}", server.name, server.status, server.flavor);
@@ -87,7 +87,7 @@ fn draw_server(text: &mut String, topology: &Topology, server: &Machine) {
         push(text, &line);
     }
     for disk in &server.volumes {
-        push(text, &format!("{lines}  {}", about(disk)));
+        push(text, &format!("{lines}  {}", describe_volume(disk)));
     }
 }
 
@@ -121,7 +121,7 @@ fn addresses(interface: &Interface) -> String {
     text
 }
 
-fn about(disk: &Disk) -> String {
+fn describe_volume(disk: &VolumeView) -> String {
     let mut text = disk.device.as_ref().map_or(String::new(), |device| format!("{device}  "));
     let _ = write!(text, "{}  {} GB {}", disk.name, disk.size_gib, disk.kind);
     mark(&mut text, &disk.faults);

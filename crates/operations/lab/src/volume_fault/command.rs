@@ -2,10 +2,12 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ByteRange, FAULTS_MAX, Kind, SLOW_US_MAX, VolumeFault, add, choose, flip, heal, refuse_raw};
+use super::{
+    ByteRange, FAULTS_MAX, FaultKind, SLOW_US_MAX, VolumeFault, add, choose_bit, flip, heal, refuse_raw,
+};
 use crate::error::{Error, Result};
 use crate::events;
-use crate::place::Lab;
+use crate::layout::Lab;
 use crate::state::{Records, Volume};
 
 /// The arguments of `lockstep lab fault volume`.
@@ -14,7 +16,7 @@ pub struct VolumeFaultCommand {
     /// Name or id of the volume, attached or not
     volume: String,
     #[command(subcommand)]
-    what: What,
+    what: Action,
 }
 
 impl VolumeFaultCommand {
@@ -25,23 +27,23 @@ impl VolumeFaultCommand {
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum What {
+enum Action {
     /// Requests fail (EIO)
-    Error(Requests),
+    Error(RequestFilter),
     /// Requests block until the fault is healed or the server's power is cut
-    Hang(Requests),
+    Hang(RequestFilter),
     /// Delay each request, independently of the others
     Slow {
         /// Delay in milliseconds; 0.2 is 200 microseconds
         #[arg(value_name = "MS", value_parser = milliseconds)]
         us: u64,
         #[command(flatten)]
-        requests: Requests,
+        requests: RequestFilter,
     },
     /// Writes to unallocated ranges fail (ENOSPC), as on a thin volume whose pool is exhausted
-    Full(Place),
+    Full(RangeArg),
     /// Writes fail (EROFS, which the server sees as EIO), as on a write-protected disk
-    ReadOnly(Place),
+    ReadOnly(RangeArg),
     /// Silently flip one stored bit; overwriting the byte repairs it
     Flip {
         /// Offset of the byte; by default the seed picks one that holds data
@@ -54,14 +56,14 @@ enum What {
         #[arg(long)]
         seed: Option<u64>,
         #[command(flatten)]
-        place: Place,
+        place: RangeArg,
     },
     /// Undo all faults of this volume
     Heal,
 }
 
 #[derive(Clone, Debug, Args)]
-struct Requests {
+struct RequestFilter {
     /// Reads only
     #[arg(long)]
     read: bool,
@@ -69,11 +71,11 @@ struct Requests {
     #[arg(long, conflicts_with = "read")]
     write: bool,
     #[command(flatten)]
-    place: Place,
+    place: RangeArg,
 }
 
 #[derive(Clone, Debug, Args)]
-struct Place {
+struct RangeArg {
     /// Only requests that overlap this byte range (TO is exclusive), such as 0-4K or 1M-1G
     #[arg(long, value_name = "FROM-TO", value_parser = range)]
     range: Option<ByteRange>,
@@ -98,7 +100,8 @@ fn bytes(text: &str) -> std::result::Result<u64, String> {
 fn milliseconds(text: &str) -> std::result::Result<u64, String> {
     let parsed: Option<f64> = text.parse().ok();
     let us = parsed.map(|ms| (ms * 1000.0).round()).filter(|us| (1.0..=SLOW_US_MAX as f64).contains(us));
-    us.map(|us| us as u64).ok_or_else(|| format!("use a number of milliseconds from 0.001 to {}", SLOW_US_MAX / 1000))
+    us.map(|us| us as u64)
+        .ok_or_else(|| format!("use a number of milliseconds from 0.001 to {}", SLOW_US_MAX / 1000))
 }
 
 fn range(text: &str) -> std::result::Result<ByteRange, String> {
@@ -112,10 +115,10 @@ pub fn run(lab: &Lab, command: &VolumeFaultCommand) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
     let volume = records.volume("fault volume", &command.volume)?.clone();
-    let name = volume.called();
-    if matches!(command.what, What::Heal) {
+    let name = volume.display_name();
+    if matches!(command.what, Action::Heal) {
         heal(lab, &lock, &mut records, Some(volume.id))?;
-        events::append(lab, events::Kind::Heal, &["volume", &name, "heal"])?;
+        events::append(lab, events::EventKind::Heal, &["volume", &name, "heal"])?;
     } else {
         let fault = fault(lab, &volume, &command.what)?;
         if let Err(error) = add(lab, &lock, &mut records, volume.id, fault) {
@@ -125,14 +128,14 @@ pub fn run(lab: &Lab, command: &VolumeFaultCommand) -> Result<()> {
         }
         let fault = fault.to_string();
         let words: Vec<&str> = ["volume", &name].into_iter().chain(fault.split(' ')).collect();
-        events::append(lab, events::Kind::Fault, &words)?;
+        events::append(lab, events::EventKind::Fault, &words)?;
     }
     Ok(())
 }
 
 fn heal_flip(lab: &Lab, volume: &Volume, fault: VolumeFault) -> Result<()> {
     match fault.kind {
-        Kind::Flip { at, bit, was } => {
+        FaultKind::Flip { at, bit, was } => {
             crate::store::exchange_byte(lab, volume.id, at, was ^ (1 << bit), was).map(drop)
         }
         _ => Ok(()),
@@ -140,43 +143,49 @@ fn heal_flip(lab: &Lab, volume: &Volume, fault: VolumeFault) -> Result<()> {
 }
 
 /// Validates the arguments and builds the fault. For `flip`, also flips the bit.
-fn fault(lab: &Lab, volume: &Volume, what: &What) -> Result<VolumeFault> {
+fn fault(lab: &Lab, volume: &Volume, what: &Action) -> Result<VolumeFault> {
     let size = volume.size_gib << 30;
-    let refused = |mistake: String| Err(Error::refused(format!("fault volume: {mistake}")));
+    let refused = |message: String| Err(Error::refused(format!("fault volume: {message}")));
     let (kind, requests, range) = match what {
-        What::Error(requests) => (Kind::Error, Some(requests), requests.place.range),
-        What::Hang(requests) => (Kind::Hang, Some(requests), requests.place.range),
-        What::Slow { us, requests } => (Kind::Slow { us: *us }, Some(requests), requests.place.range),
-        What::Full(place) => (Kind::Full, None, place.range),
-        What::ReadOnly(place) => (Kind::ReadOnly, None, place.range),
-        What::Flip { place, .. } => (Kind::Flip { at: 0, bit: 0, was: 0 }, None, place.range),
-        What::Heal => return refused("heal is not a fault".into()),
+        Action::Error(requests) => (FaultKind::Error, Some(requests), requests.place.range),
+        Action::Hang(requests) => (FaultKind::Hang, Some(requests), requests.place.range),
+        Action::Slow { us, requests } => (FaultKind::Slow { us: *us }, Some(requests), requests.place.range),
+        Action::Full(place) => (FaultKind::Full, None, place.range),
+        Action::ReadOnly(place) => (FaultKind::ReadOnly, None, place.range),
+        Action::Flip { place, .. } => (FaultKind::Flip { at: 0, bit: 0, was: 0 }, None, place.range),
+        Action::Heal => return refused("heal is not a fault".into()),
     };
     if let Some(range) = range.filter(|range| range.to > size) {
         return refused(format!(
             "range {}-{} is beyond volume {}, which has {size} bytes",
             range.from,
             range.to,
-            volume.called()
+            volume.display_name()
         ));
     }
     let reads = requests.is_some_and(|requests| !requests.write);
     let writes = requests.is_none_or(|requests| !requests.read);
-    let What::Flip { at, bit, seed, .. } = what else {
+    let Action::Flip { at, bit, seed, .. } = what else {
         return Ok(VolumeFault { kind, reads, writes, range });
     };
     refuse_raw(volume)?;
     if volume.faults.len() >= FAULTS_MAX {
-        return refused(format!("volume {} has {FAULTS_MAX} faults, which is the limit", volume.called()));
+        return refused(format!(
+            "volume {} has {FAULTS_MAX} faults, which is the limit",
+            volume.display_name()
+        ));
     }
     let seed = seed.unwrap_or_else(|| volume.seed.wrapping_add(volume.faults.len() as u64));
-    let (chosen_at, chosen_bit) = choose(lab, volume, range, seed)?;
+    let (chosen_at, chosen_bit) = choose_bit(lab, volume, range, seed)?;
     let (at, bit) = (at.unwrap_or(chosen_at), bit.unwrap_or(chosen_bit));
     if at >= size {
-        return refused(format!("byte {at} is beyond volume {}, which has {size} bytes", volume.called()));
+        return refused(format!(
+            "byte {at} is beyond volume {}, which has {size} bytes",
+            volume.display_name()
+        ));
     }
     let was = flip(lab, volume.id, at, bit)?;
-    Ok(VolumeFault { kind: Kind::Flip { at, bit, was }, reads: true, writes: false, range: None })
+    Ok(VolumeFault { kind: FaultKind::Flip { at, bit, was }, reads: true, writes: false, range: None })
 }
 
 #[cfg(test)]

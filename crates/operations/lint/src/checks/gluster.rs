@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use gluster_engine::findings::Finding;
-use gluster_engine::options::{OF_ALL, boolean, seconds};
-use gluster_engine::store::{File, path_in_name};
+use gluster_engine::options::{GLOBAL_OPTIONS, boolean, seconds};
+use gluster_engine::store::{FileKind, path_in_name};
 
 use super::hosts::corrected;
 use super::survival::Layout;
@@ -40,9 +40,9 @@ pub fn check(system: &System, report: &mut Report) {
 fn unsupported(volume: &Volume, report: &mut Report) {
     for (key, value) in &volume.settings {
         // Options of the whole pool are noted once, where they are read.
-        let is_noted: bool = OF_ALL.iter().any(|(of_all, _)| of_all == key)
+        let is_noted: bool = GLOBAL_OPTIONS.iter().any(|(of_all, _)| of_all == key)
             || key == "type" && volume.count("disperse_count").is_some();
-        if let Some(finding) = Finding::of(File::Info, key, &value.text).filter(|_| !is_noted) {
+        if let Some(finding) = Finding::of(FileKind::Info, key, &value.text).filter(|_| !is_noted) {
             report.add(Code::Unsupported, &value.at, format!("volume {}: {}", volume.name, finding.setting));
         }
     }

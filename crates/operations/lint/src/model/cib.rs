@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_cib::{Element, Fault, Finding, Told, crm, meaning};
+use cluster_cib::{Element, Fault, Finding, UnpackedCib, crm, unpack};
 use cluster_resources::Configuration;
 
 use super::{Value, is_within_limit};
@@ -116,7 +116,7 @@ impl Cib {
     }
 
     fn interpret(&mut self, xml: &Element, document: &Document) {
-        let Told { configuration, findings, .. } = meaning(xml);
+        let UnpackedCib { configuration, findings, .. } = unpack(xml);
         self.configuration = (!self.is_partial).then_some(configuration);
         self.findings =
             findings.into_iter().map(|finding| (document.at(finding.offset()), finding)).collect();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use conf::{Diagnostic, Files, Span};
-use drbd_conf::model::{self, Place};
+use drbd_conf::model::{self, HostSelector};
 use drbd_conf::options::{self, Section};
 use drbd_conf::{Survey, consistency, effective};
 
@@ -231,7 +231,7 @@ impl Reader<'_> {
         Host {
             name: host.names_text(),
             at: self.at(host.span),
-            is_fixed: host.place == Place::Named && host.names.len() == 1,
+            is_fixed: host.selector == HostSelector::Named && host.names.len() == 1,
             address: host.address.as_ref().map(|a| (SocketAddr::new(a.ip, a.port), self.at(a.span))),
             volumes: host.volumes.iter().map(|volume| (text(&volume.device), text(&volume.disk))).collect(),
         }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use gluster_engine::findings::Finding;
-use gluster_engine::store::{Companion, File, path_in_name};
+use gluster_engine::store::{Companion, FileKind, path_in_name};
 use gluster_format::store::StoreFile;
 
 use super::{Value, is_within_limit};
@@ -90,7 +90,7 @@ pub fn read(root: &Root, report: &mut Report) -> Pool {
     };
     for (at, words) in volfile.iter().flat_map(|volfile| volfile.records()) {
         if let ["option", key, value, ..] = words[..] {
-            note(Finding::of(File::Daemon, key, value.trim_matches('"')), &at, report);
+            note(Finding::of(FileKind::Daemon, key, value.trim_matches('"')), &at, report);
         }
     }
     let port = |name, default| option(name).and_then(|port| port.parse().ok()).unwrap_or(default);
@@ -109,7 +109,7 @@ pub fn read(root: &Root, report: &mut Report) -> Pool {
     let Some(directory) = directories.find(has_state).map(Path::new) else { return pool };
     let global = root.document(directory.join("options")).and_then(|file| settings(&file, report));
     for (key, value) in global.iter().flatten() {
-        note(Finding::of(File::Options, key, &value.text), &value.at, report);
+        note(Finding::of(FileKind::Options, key, &value.text), &value.at, report);
     }
     companions(root, directory, report);
     for path in root.glob(directory.join("vols/*/info")) {

@@ -12,7 +12,7 @@ use crate::tutorial;
 pub const RIGHT: [&str; 5] = ["pair", "single-primary", "three-nodes", "gluster", "script"];
 
 #[test]
-fn right_roots_and_their_parts() {
+fn correct_roots_and_their_subsets_are_clean() {
     assert_eq!(Scratch::empty().lint().findings, []);
     for root in RIGHT.map(Scratch::of) {
         let report = root.lint();
@@ -31,7 +31,7 @@ fn right_roots_and_their_parts() {
 }
 
 #[test]
-fn other_ways_to_be_right() {
+fn valid_variants_are_clean() {
     for (name, file, old, new) in [
         ("pair", "crm.conf", "=freeze", "=ignore"),
         ("pair", "crm.conf", "primitive power", "property stonith-watchdog-timeout=10\n#"),
@@ -84,7 +84,7 @@ fn what_lockstep_lacks_is_a_note() {
 }
 
 #[test]
-fn our_own_examples() {
+fn the_documented_examples_are_clean() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     for example in [
         "docs/cluster.md",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gluster_engine::client_options::{self, Objection};
+use gluster_engine::client_options::{self, OverrideError};
 use gluster_format::volfile::boolean;
 use support::Risk::{Degraded, Unsafe};
 
@@ -215,11 +215,11 @@ fn translator_option(text: &str) -> Reading<Setting> {
         return own(Setting::ServerFamily(Family::named(value).ok_or("inet or inet6")?));
     }
     match client_options::check_override(pattern, name, value) {
-        Err(Objection::Invalid(why)) => Err(Fault::Expected(why)),
-        Err(Objection::Unknown) => {
+        Err(OverrideError::Invalid(why)) => Err(Fault::Expected(why)),
+        Err(OverrideError::Unknown) => {
             Err(Fault::Unsupported(Unsafe, format!("no translator of this client has an option `{name}`")))
         }
-        Err(Objection::Unsupported(risk, reason)) => Err(Fault::Unsupported(risk, reason.to_owned())),
+        Err(OverrideError::Unsupported(risk, reason)) => Err(Fault::Unsupported(risk, reason.to_owned())),
         Ok(()) => {
             let [pattern, name, value] = [pattern, name, value].map(str::to_owned);
             own(Setting::Translator(TranslatorOption { pattern, name, value }))

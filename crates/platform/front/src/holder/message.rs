@@ -22,7 +22,7 @@ pub(super) const FDS_MAX: usize = 16;
 /// The fixed part of a message. The record's name and data follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
-struct Head {
+struct Header {
     magic: [u8; 4],
     version: U16,
     kind: U16,
@@ -38,15 +38,15 @@ impl Kind {
     /// Request: store this record.
     pub(super) const STORE: Self = Self(1);
     /// Request: remove the named record.
-    pub(super) const FORGET: Self = Self(2);
+    pub(super) const REMOVE: Self = Self(2);
     /// Request: return the record at position `index`.
     pub(super) const FETCH: Self = Self(3);
     /// Request: the worker keeps running despite a stop signal.
-    pub(super) const STAY: Self = Self(4);
+    pub(super) const CANCEL_STOP: Self = Self(4);
     /// Reply: the request succeeded.
     pub(super) const DONE: Self = Self(128);
     /// Reply: the record at position `index`.
-    pub(super) const KEPT: Self = Self(129);
+    pub(super) const RECORD: Self = Self(129);
     /// Reply: there is no record at position `index`.
     pub(super) const END: Self = Self(130);
     /// Reply: the request failed, for the reason given in `data`.
@@ -67,7 +67,7 @@ fn bad(what: String) -> io::Error {
 
 impl<'a> Message<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let head = Head {
+        let head = Header {
             magic: MAGIC,
             version: U16::new(VERSION),
             kind: U16::new(self.kind.0),
@@ -79,7 +79,7 @@ impl<'a> Message<'a> {
     }
 
     pub(super) fn decode(bytes: &'a [u8]) -> io::Result<Self> {
-        let (head, rest) = Head::read_from_prefix(bytes).map_err(|_| bad("too short".into()))?;
+        let (head, rest) = Header::read_from_prefix(bytes).map_err(|_| bad("too short".into()))?;
         if head.magic != MAGIC {
             return Err(bad("wrong magic".into()));
         }
@@ -100,7 +100,10 @@ impl<'a> Message<'a> {
     pub(super) fn refusal(&self) -> io::Error {
         if self.kind == Kind::REFUSED {
             let why = String::from_utf8_lossy(self.data);
-            return io::Error::new(io::ErrorKind::InvalidInput, format!("the supervisor refused the request: {why}"));
+            return io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("the supervisor refused the request: {why}"),
+            );
         }
         bad(format!("unexpected reply type {}", self.kind.0))
     }
@@ -137,7 +140,7 @@ pub(super) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_
 /// were truncated; otherwise from recvmsg(2).
 pub(super) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) -> io::Result<Vec<OwnedFd>> {
     bytes.clear();
-    bytes.resize(size_of::<Head>() + NAME_BYTES_MAX + DATA_BYTES_MAX, 0);
+    bytes.resize(size_of::<Header>() + NAME_BYTES_MAX + DATA_BYTES_MAX, 0);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = rustix::io::retry_on_intr(|| {

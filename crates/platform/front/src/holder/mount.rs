@@ -9,11 +9,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::InitFlags;
-use fuse::{Agreed, Operation, Server};
+use fuse::{Negotiated, Operation, Server};
 use observe::{Kind, Subject, metric};
 use serde::{Deserialize, Serialize};
 
-use super::{Ended, Kept, Lost};
+use super::{HandoverRecord, SupervisorError, WorkerExit};
 
 /// Exit status of mount(8): incorrect invocation.
 pub const USAGE_ERROR: u8 = 1;
@@ -27,7 +27,7 @@ pub const FAILED: u8 = 32;
 pub const READY: &str = "ready";
 
 /// Prefix of a progress line that names what the worker is waiting for.
-pub const WAITS: &str = "waits: ";
+pub const WAITING_PREFIX: &str = "waits: ";
 
 /// Counters of the FUSE requests and bytes that a mount has served.
 #[derive(Debug, Default)]
@@ -67,12 +67,12 @@ impl Traffic {
 }
 
 /// Sends one line to the mount helper through standard output. Does nothing if the helper has exited.
-pub fn say(what: &str) {
+pub fn notify_helper(what: &str) {
     let _ = writeln!(io::stdout(), "{}", what.replace('\n', " "));
 }
 
 /// The exit status and message for a daemon that cannot be started.
-pub fn not_started(why: io::Error) -> (u8, String) {
+pub fn start_failure(why: io::Error) -> (u8, String) {
     (SYSTEM_ERROR, format!("cannot start the daemon: {why}"))
 }
 
@@ -106,28 +106,28 @@ pub fn daemon_command(directory: &Path) -> io::Result<Command> {
 ///
 /// # Errors
 /// An exit status for mount(8), and the reason.
-pub fn launch(mut command: Command, waits: impl Fn(&str)) -> Result<(), (u8, String)> {
+pub fn launch(mut command: Command, on_waiting: impl Fn(&str)) -> Result<(), (u8, String)> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     // In its own session, the daemon gets no signals from the terminal.
     // SAFETY: setsid(2) is safe between fork and exec.
     unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(Into::into)) };
-    let mut daemon = command.spawn().map_err(not_started)?;
+    let mut daemon = command.spawn().map_err(start_failure)?;
     for line in BufReader::new(daemon.stdout.take().expect("stdout is piped")).lines() {
-        let said = line.map_err(not_started)?;
-        match said.strip_prefix(WAITS) {
-            Some(what) => waits(what),
-            None if said == READY => return Ok(()),
-            None => return Err((FAILED, said)),
+        let message = line.map_err(start_failure)?;
+        match message.strip_prefix(WAITING_PREFIX) {
+            Some(what) => on_waiting(what),
+            None if message == READY => return Ok(()),
+            None => return Err((FAILED, message)),
         }
     }
     Err((FAILED, "the daemon exited without reporting a result; see its log".to_owned()))
 }
 
 /// The supervisor's exit status for the outcome of [`supervise`](super::supervise).
-pub fn exit_code(outcome: Result<Ended, Lost>) -> ExitCode {
+pub fn exit_code(outcome: Result<WorkerExit, SupervisorError>) -> ExitCode {
     match outcome {
-        Ok(Ended::Stopped) => ExitCode::SUCCESS,
-        Ok(Ended::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(FAILED)),
+        Ok(WorkerExit::Stopped) => ExitCode::SUCCESS,
+        Ok(WorkerExit::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(FAILED)),
         Err(lost) => {
             tracing::error!(error = %lost, "cannot keep the mount's daemon running; unmount and mount again");
             ExitCode::from(SYSTEM_ERROR)
@@ -137,7 +137,7 @@ pub fn exit_code(outcome: Result<Ended, Lost>) -> ExitCode {
 
 /// The parameters negotiated by FUSE `INIT`, as stored in the hand-over record.
 #[derive(Deserialize, Serialize)]
-struct Session {
+struct SessionRecord {
     minor: u32,
     flags: u64,
     max_write_bytes: u32,
@@ -145,15 +145,16 @@ struct Session {
 
 /// Serializes the negotiated FUSE parameters, to be stored with the server's descriptors.
 pub fn session_data(server: &Server) -> Vec<u8> {
-    let Agreed { minor, flags, max_write_bytes } = server.agreed();
-    serde_json::to_vec(&Session { minor, flags: flags.0, max_write_bytes }).expect("integers always serialize")
+    let Negotiated { minor, flags, max_write_bytes } = server.negotiated();
+    serde_json::to_vec(&SessionRecord { minor, flags: flags.0, max_write_bytes })
+        .expect("integers always serialize")
 }
 
 /// Resumes a FUSE session that was stored with [`session_data`].
 ///
 /// # Errors
 /// `InvalidData` if the record is malformed; otherwise as [`Server::resume`].
-pub fn resume_session(kept: Kept) -> io::Result<Server> {
-    let Session { minor, flags, max_write_bytes } = serde_json::from_slice(&kept.data)?;
-    Server::resume(kept.fds, Agreed { minor, flags: InitFlags(flags), max_write_bytes })
+pub fn resume_session(record: HandoverRecord) -> io::Result<Server> {
+    let SessionRecord { minor, flags, max_write_bytes } = serde_json::from_slice(&record.data)?;
+    Server::resume(record.fds, Negotiated { minor, flags: InitFlags(flags), max_write_bytes })
 }

@@ -17,23 +17,23 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 use thiserror::Error;
 
 use super::message::{self, Kind, Message};
-use super::{ENVIRONMENT, EXIT_RESTART};
+use super::{EXIT_RESTART, SOCKET_VARIABLE};
 
-const KEPT_MAX: usize = 1024;
+const RECORDS_MAX: usize = 1024;
 
 /// If a worker ran for this long, its crash resets the count of consecutive crashes.
-const STEADY: Duration = Duration::from_secs(10);
+const STABLE_UPTIME: Duration = Duration::from_secs(10);
 
 /// Number of consecutive early crashes after which the supervisor gives up.
-const QUICK_DEATHS_MAX: u32 = 10;
+const EARLY_CRASHES_MAX: u32 = 10;
 
 /// `PIDFD_THREAD` (Linux 6.9): the pidfd reports the exit of the main thread, even if other threads remain.
-const THREAD: PidfdFlags = PidfdFlags::from_bits_retain(0x80);
+const PIDFD_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(0x80);
 
 /// How long the other threads get to exit after the worker's main thread, before they count as stuck.
-const LAST_BREATH: Duration = Duration::from_secs(1);
+const THREAD_EXIT_GRACE: Duration = Duration::from_secs(1);
 
-const LOOK_INTERVAL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -42,7 +42,7 @@ const EXIT_PANIC: i32 = 101;
 
 /// How the worker terminated without crashing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Ended {
+pub enum WorkerExit {
     /// The worker exited with this status.
     Exited(i32),
     /// The worker was killed by a signal after a stop was requested.
@@ -51,18 +51,18 @@ pub enum Ended {
 
 /// What to do when a crashed worker has a thread stuck in the kernel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Stuck {
+pub enum StuckPolicy {
     /// Wait for the thread before starting a new worker, because its last write may still be in flight.
     Wait,
     /// Start the new worker now. It frees the thread by answering the request that the thread waits for.
-    GoOn,
+    Restart,
     /// Start the new worker if the thread is still stuck after this time.
-    GoOnAfter(Duration),
+    RestartAfter(Duration),
 }
 
 /// Why the supervisor could not keep a worker running. All stored descriptors have been closed.
 #[derive(Debug, Error)]
-pub enum Lost {
+pub enum SupervisorError {
     /// The worker could not be started.
     #[error("cannot start `{program}`: {source}")]
     Start {
@@ -71,8 +71,8 @@ pub enum Lost {
         source: io::Error,
     },
     /// The worker crashed repeatedly.
-    #[error("`{program}` died {deaths} times, each within {} s of its start, last by {last}", STEADY.as_secs())]
-    Dying {
+    #[error("`{program}` died {deaths} times, each within {} s of its start, last by {last}", STABLE_UPTIME.as_secs())]
+    CrashLoop {
         program: PathBuf,
         deaths: u32,
         /// The exit status of the last crash.
@@ -80,7 +80,7 @@ pub enum Lost {
     },
     /// One of the supervisor's own system calls failed.
     #[error("the supervisor failed: {0}")]
-    Holder(#[from] io::Error),
+    Io(#[from] io::Error),
 }
 
 /// The hand-over records: data and descriptors by name.
@@ -103,33 +103,33 @@ type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 pub fn supervise(
     program: &Path,
     arguments: &[OsString],
-    stuck: &dyn Fn(&[&str]) -> Stuck,
-) -> Result<Ended, Lost> {
+    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
+) -> Result<WorkerExit, SupervisorError> {
     let mut signals = Signals::new()?;
     let mut store = Store::new();
     let mut deaths = 0;
     let mut unreaped = Vec::new();
     loop {
         let started = Instant::now();
-        let start = |source| Lost::Start { program: program.to_owned(), source };
+        let start = |source| SupervisorError::Start { program: program.to_owned(), source };
         let (mut child, socket) = spawn(program, arguments).map_err(start)?;
-        let status = attend(&mut child, &socket, &mut signals, &mut store, stuck)?;
+        let status = serve_worker(&mut child, &socket, &mut signals, &mut store, stuck)?;
         unreaped.push(child);
         unreaped.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         match status.code() {
-            Some(EXIT_RESTART) if !signals.told_to_stop => continue,
-            Some(code) if code != EXIT_PANIC => return Ok(Ended::Exited(code)),
-            _ if signals.told_to_stop => return Ok(Ended::Stopped),
+            Some(EXIT_RESTART) if !signals.stop_requested => continue,
+            Some(code) if code != EXIT_PANIC => return Ok(WorkerExit::Exited(code)),
+            _ if signals.stop_requested => return Ok(WorkerExit::Stopped),
             _ => {}
         }
-        deaths = if started.elapsed() >= STEADY { 1 } else { deaths + 1 };
-        if deaths >= QUICK_DEATHS_MAX {
-            return Err(Lost::Dying { program: program.to_owned(), deaths, last: status });
+        deaths = if started.elapsed() >= STABLE_UPTIME { 1 } else { deaths + 1 };
+        if deaths >= EARLY_CRASHES_MAX {
+            return Err(SupervisorError::CrashLoop { program: program.to_owned(), deaths, last: status });
         }
         let delay = delay_after(deaths);
         tracing::error!(program = %program.display(), %status, signal = status.signal(), ?delay, "the worker died");
         if signals.wait(delay)? {
-            return Ok(Ended::Stopped);
+            return Ok(WorkerExit::Stopped);
         }
     }
 }
@@ -150,47 +150,47 @@ fn spawn(program: &Path, arguments: &[OsString]) -> io::Result<(Child, OwnedFd)>
     // Only this child inherits the descriptor, because no other thread of this process starts children.
     rustix::io::fcntl_setfd(&theirs, FdFlags::empty())?;
     let child =
-        Command::new(program).args(arguments).env(ENVIRONMENT, theirs.as_raw_fd().to_string()).spawn()?;
+        Command::new(program).args(arguments).env(SOCKET_VARIABLE, theirs.as_raw_fd().to_string()).spawn()?;
     Ok((child, ours))
 }
 
 /// Serves the worker's requests and forwards signals until it dies. Requests sent before its death are still
 /// processed.
-fn attend(
+fn serve_worker(
     child: &mut Child,
     socket: &OwnedFd,
     signals: &mut Signals,
     store: &mut Store,
-    stuck: &dyn Fn(&[&str]) -> Stuck,
+    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
     // Older kernels report only the exit of all threads, so the main thread's state is polled.
-    let (death, interval) = match rustix::process::pidfd_open(pid, THREAD) {
-        Ok(death) => (death, None),
-        Err(_) => (rustix::process::pidfd_open(pid, PidfdFlags::empty())?, Some(&LOOK_INTERVAL)),
+    let (pidfd, interval) = match rustix::process::pidfd_open(pid, PIDFD_THREAD) {
+        Ok(pidfd) => (pidfd, None),
+        Err(_) => (rustix::process::pidfd_open(pid, PidfdFlags::empty())?, Some(&POLL_INTERVAL)),
     };
     let mut connected = true;
     loop {
-        let mut fds = vec![PollFd::new(&death, PollFlags::IN)];
+        let mut fds = vec![PollFd::new(&pidfd, PollFlags::IN)];
         fds.extend(signals.poll_fds());
         if connected {
             fds.push(PollFd::new(socket, PollFlags::IN));
         }
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, interval))?;
         let died = !fds[0].revents().is_empty() || interval.is_some() && is_zombie(child);
-        for signal in signals.taken()? {
+        for signal in signals.take_pending()? {
             // If the worker is already dead, that is detected below.
-            let _ = rustix::process::pidfd_send_signal(&death, signal);
+            let _ = rustix::process::pidfd_send_signal(&pidfd, signal);
         }
         while connected {
-            connected = match answer_one(socket, store, &mut signals.told_to_stop) {
+            connected = match handle_request(socket, store, &mut signals.stop_requested) {
                 Ok(()) => true,
                 Err(e) if Errno::from_io_error(&e) == Some(Errno::AGAIN) => break,
                 Err(_) => false,
             };
         }
         if died {
-            return end_of(child, || stuck(&store.keys().map(String::as_str).collect::<Vec<_>>()));
+            return wait_for_exit(child, || stuck(&store.keys().map(String::as_str).collect::<Vec<_>>()));
         }
     }
 }
@@ -203,21 +203,21 @@ fn is_zombie(child: &Child) -> bool {
 
 /// Waits for a worker whose main thread has exited. Another of its threads may be stuck in the kernel,
 /// waiting for a reply that only the worker could send.
-fn end_of(child: &mut Child, stuck: impl FnOnce() -> Stuck) -> io::Result<ExitStatus> {
-    if let Some(status) = end_within(child, LAST_BREATH)? {
+fn wait_for_exit(child: &mut Child, stuck: impl FnOnce() -> StuckPolicy) -> io::Result<ExitStatus> {
+    if let Some(status) = wait_with_timeout(child, THREAD_EXIT_GRACE)? {
         return Ok(status);
     }
-    let patience: Duration = match stuck() {
-        Stuck::Wait => return child.wait(),
-        Stuck::GoOn => Duration::ZERO,
-        Stuck::GoOnAfter(patience) => patience,
+    let timeout: Duration = match stuck() {
+        StuckPolicy::Wait => return child.wait(),
+        StuckPolicy::Restart => Duration::ZERO,
+        StuckPolicy::RestartAfter(timeout) => timeout,
     };
-    Ok(end_within(child, patience)?.unwrap_or(ExitStatus::from_raw(Signal::KILL.as_raw())))
+    Ok(wait_with_timeout(child, timeout)?.unwrap_or(ExitStatus::from_raw(Signal::KILL.as_raw())))
 }
 
-fn end_within(child: &mut Child, patience: Duration) -> io::Result<Option<ExitStatus>> {
+fn wait_with_timeout(child: &mut Child, timeout: Duration) -> io::Result<Option<ExitStatus>> {
     let began = Instant::now();
-    while began.elapsed() < patience {
+    while began.elapsed() < timeout {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
@@ -230,36 +230,36 @@ fn end_within(child: &mut Child, patience: Duration) -> io::Result<Option<ExitSt
 ///
 /// # Errors
 /// `WouldBlock` if no request is pending. Any other error ends the connection.
-fn answer_one(socket: &OwnedFd, store: &mut Store, told_to_stop: &mut bool) -> io::Result<()> {
+fn handle_request(socket: &OwnedFd, store: &mut Store, stop_requested: &mut bool) -> io::Result<()> {
     let mut bytes = Vec::new();
     let fds = message::receive(socket, &mut bytes)?;
     let plain = |kind, data| Message { kind, index: 0, name: "", data };
-    let asked = match Message::decode(&bytes) {
-        Ok(asked) => asked,
+    let request = match Message::decode(&bytes) {
+        Ok(request) => request,
         Err(why) => return message::send(socket, &plain(Kind::REFUSED, why.to_string().as_bytes()), &[]),
     };
-    match asked.kind {
-        Kind::STORE if store.len() >= KEPT_MAX && !store.contains_key(asked.name) => {
-            let why = format!("{KEPT_MAX} records are already stored");
+    match request.kind {
+        Kind::STORE if store.len() >= RECORDS_MAX && !store.contains_key(request.name) => {
+            let why = format!("{RECORDS_MAX} records are already stored");
             message::send(socket, &plain(Kind::REFUSED, why.as_bytes()), &[])
         }
         Kind::STORE => {
-            let fds = fds.into_iter().map(numbered).collect();
-            store.insert(asked.name.to_owned(), (asked.data.to_vec(), fds));
+            let fds = fds.into_iter().map(renumber).collect();
+            store.insert(request.name.to_owned(), (request.data.to_vec(), fds));
             message::send(socket, &plain(Kind::DONE, &[]), &[])
         }
-        Kind::FORGET => {
-            store.remove(asked.name);
+        Kind::REMOVE => {
+            store.remove(request.name);
             message::send(socket, &plain(Kind::DONE, &[]), &[])
         }
-        Kind::STAY => {
-            *told_to_stop = false;
+        Kind::CANCEL_STOP => {
+            *stop_requested = false;
             message::send(socket, &plain(Kind::DONE, &[]), &[])
         }
-        Kind::FETCH => match store.iter().nth(asked.index as usize) {
+        Kind::FETCH => match store.iter().nth(request.index as usize) {
             Some((name, (data, fds))) => {
                 let fds: Vec<_> = fds.iter().map(AsFd::as_fd).collect();
-                message::send(socket, &Message { kind: Kind::KEPT, index: asked.index, name, data }, &fds)
+                message::send(socket, &Message { kind: Kind::RECORD, index: request.index, name, data }, &fds)
             }
             None => message::send(socket, &plain(Kind::END, &[]), &[]),
         },
@@ -269,17 +269,17 @@ fn answer_one(socket: &OwnedFd, store: &mut Store, told_to_stop: &mut bool) -> i
 
 /// Moves every descriptor except those of block devices to a high number. If the supervisor is killed, the
 /// FUSE session behind a block device is then released before the device itself (see `fuse::Device`).
-fn numbered(fd: OwnedFd) -> OwnedFd {
+fn renumber(fd: OwnedFd) -> OwnedFd {
     let is_block = rustix::fs::fstat(&fd).is_ok_and(|stat| {
         rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::BlockDevice
     });
-    if is_block { fd } else { fuse::raise(fd) }
+    if is_block { fd } else { fuse::raise_descriptor(fd) }
 }
 
 /// Receives SIGTERM and SIGINT through sockets that can be polled.
 struct Signals {
-    of: [(Signal, UnixStream); 2],
-    told_to_stop: bool,
+    sockets: [(Signal, UnixStream); 2],
+    stop_requested: bool,
 }
 
 impl Signals {
@@ -290,24 +290,24 @@ impl Signals {
             signal_hook::low_level::pipe::register(signal.as_raw(), other)?;
             Ok((signal, end))
         };
-        Ok(Self { of: [of(Signal::TERM)?, of(Signal::INT)?], told_to_stop: false })
+        Ok(Self { sockets: [of(Signal::TERM)?, of(Signal::INT)?], stop_requested: false })
     }
 
     fn poll_fds(&self) -> impl Iterator<Item = PollFd<'_>> {
-        self.of.iter().map(|(_, end)| PollFd::new(end, PollFlags::IN))
+        self.sockets.iter().map(|(_, end)| PollFd::new(end, PollFlags::IN))
     }
 
     /// Returns the signals received since the last call.
-    fn taken(&mut self) -> io::Result<Vec<Signal>> {
+    fn take_pending(&mut self) -> io::Result<Vec<Signal>> {
         let mut taken = Vec::new();
-        for (signal, end) in &mut self.of {
+        for (signal, end) in &mut self.sockets {
             match end.read(&mut [0; 64]) {
                 Ok(_) => taken.push(*signal),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) => return Err(e),
             }
         }
-        self.told_to_stop |= !taken.is_empty();
+        self.stop_requested |= !taken.is_empty();
         Ok(taken)
     }
 
@@ -316,7 +316,7 @@ impl Signals {
         let timeout = Timespec { tv_sec: delay.as_secs() as i64, tv_nsec: i64::from(delay.subsec_nanos()) };
         let mut fds: Vec<_> = self.poll_fds().collect();
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut fds, Some(&timeout)))?;
-        self.taken().map(|taken| !taken.is_empty())
+        self.take_pending().map(|taken| !taken.is_empty())
     }
 }
 

@@ -79,7 +79,7 @@ pub(super) fn status(device: &File) -> io::Result<LoopInfo> {
     Ok(info)
 }
 
-pub(super) fn take_capacity(device: &File) -> io::Result<()> {
+pub(super) fn update_capacity(device: &File) -> io::Result<()> {
     // SAFETY: LOOP_SET_CAPACITY takes no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_SET_CAPACITY) }).map(drop)
 }

@@ -22,7 +22,7 @@ const GROUP: &str = "disk";
 /// # Errors
 /// `NodeOccupied` if something else has the name; otherwise from mknod(2) and rename(2).
 pub fn reserve_node(node: &Path) -> Result<(), LoopError> {
-    let staged = Staged::beside(node)?;
+    let staged = StagedNode::beside(node)?;
     staged.make(NO_DEVICE)?;
     staged.rename_to(node)
 }
@@ -34,13 +34,13 @@ pub fn is_reserved_node(node: &Path) -> bool {
 }
 
 /// A device node under a hidden temporary name. It is removed on drop unless it was renamed.
-pub(super) struct Staged(PathBuf);
+pub(super) struct StagedNode(PathBuf);
 
-impl Staged {
+impl StagedNode {
     /// Chooses a temporary name next to `node`, after checking that `node` may be replaced.
     pub(super) fn beside(node: &Path) -> Result<Self, LoopError> {
         if node.symlink_metadata().is_ok_and(|found| !found.file_type().is_block_device()) {
-            return Err(LoopError::Taken { node: node.to_owned() });
+            return Err(LoopError::NodeOccupied { node: node.to_owned() });
         }
         let mut name = OsString::from(".");
         name.push(node.file_name().unwrap_or_default());
@@ -67,7 +67,7 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedNode {
     fn drop(&mut self) {
         drop(std::fs::remove_file(&self.0));
     }

@@ -23,8 +23,8 @@ use super::proto::{
 const CONNECTIONS_MAX: usize = 16;
 
 /// Limits on the number and size of the replies to `NBD_OPT_GO`, well above what a server needs.
-const ANSWERS_MAX: usize = 16;
-const ANSWER_BYTES_MAX: u32 = 16 << 10;
+const OPTION_REPLIES_MAX: usize = 16;
+const OPTION_REPLY_BYTES_MAX: u32 = 16 << 10;
 
 /// The largest TRIM request: a whole number of blocks that fits the 32-bit length field.
 const DISCARD_BYTES_MAX: u64 = 1 << 30;
@@ -46,16 +46,16 @@ pub struct NbdDisk {
     connections: Mutex<Vec<Option<UnixStream>>>,
     returned: Condvar,
     /// Serializes the read-modify-write cycles of unaligned writes.
-    parts: Mutex<()>,
+    unaligned_write_lock: Mutex<()>,
 }
 
 /// The properties of an export, as reported in the handshake.
-struct Found {
+struct ExportInfo {
     size_bytes: u64,
     block_bytes: u64,
 }
 
-fn wrong(what: &str) -> io::Error {
+fn protocol_error(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the NBD server {what}"))
 }
 
@@ -77,50 +77,52 @@ fn send(socket: &UnixStream, mut head: &[u8], mut payload: &[u8]) -> io::Result<
     Ok(())
 }
 
-fn connect(path: &Path) -> io::Result<(UnixStream, Found)> {
+fn connect(path: &Path) -> io::Result<(UnixStream, ExportInfo)> {
     let mut socket = UnixStream::connect(path)?;
     let greeting: Greeting = read(&mut socket)?;
     if greeting.init_magic.get() != INIT_MAGIC || greeting.option_magic.get() != OPTION_MAGIC {
-        return Err(wrong("sent an invalid greeting"));
+        return Err(protocol_error("sent an invalid greeting"));
     }
     let flags = u32::from(greeting.flags.get() & (FLAG_FIXED_NEWSTYLE | FLAG_NO_ZEROES));
     // Request the export with the empty name, and no optional information.
-    let asked = [0; 6];
+    let option_data = [0; 6];
     let head = OptionHead {
         magic: OPTION_MAGIC.into(),
         option: option::GO.into(),
-        length: (asked.len() as u32).into(),
+        length: (option_data.len() as u32).into(),
     };
-    send(&socket, &flags.to_be_bytes(), &[head.as_bytes(), &asked].concat())?;
-    let found = read_answers(&mut socket)?;
+    send(&socket, &flags.to_be_bytes(), &[head.as_bytes(), &option_data].concat())?;
+    let found = read_option_replies(&mut socket)?;
     Ok((socket, found))
 }
 
-fn read_answers(socket: &mut UnixStream) -> io::Result<Found> {
-    let mut found = Found { size_bytes: 0, block_bytes: SECTOR_BYTES };
-    for _ in 0..ANSWERS_MAX {
+fn read_option_replies(socket: &mut UnixStream) -> io::Result<ExportInfo> {
+    let mut found = ExportInfo { size_bytes: 0, block_bytes: SECTOR_BYTES };
+    for _ in 0..OPTION_REPLIES_MAX {
         let answer: OptionReply = read(socket)?;
         let length = answer.length.get();
-        if answer.magic.get() != OPTION_REPLY_MAGIC || length > ANSWER_BYTES_MAX {
-            return Err(wrong("sent an invalid option reply"));
+        if answer.magic.get() != OPTION_REPLY_MAGIC || length > OPTION_REPLY_BYTES_MAX {
+            return Err(protocol_error("sent an invalid option reply"));
         }
         let mut data = vec![0; length as usize];
         socket.read_exact(&mut data)?;
         match answer.kind.get() {
             reply::ACK if found.size_bytes > 0 => return Ok(found),
             reply::INFO if data.starts_with(&info::EXPORT.to_be_bytes()) => {
-                let about = InfoExport::read_from_bytes(&data).map_err(|_| wrong("sent an invalid export size"))?;
+                let about = InfoExport::read_from_bytes(&data)
+                    .map_err(|_| protocol_error("sent an invalid export size"))?;
                 found.size_bytes = about.size_bytes.get();
             }
             reply::INFO if data.starts_with(&info::BLOCK_SIZE.to_be_bytes()) => {
-                let about = InfoBlockSize::read_from_bytes(&data).map_err(|_| wrong("sent an invalid block size"))?;
+                let about = InfoBlockSize::read_from_bytes(&data)
+                    .map_err(|_| protocol_error("sent an invalid block size"))?;
                 found.block_bytes = u64::from(about.minimum.get()).max(SECTOR_BYTES);
             }
             reply::INFO => {}
-            _ => return Err(wrong("has no default export")),
+            _ => return Err(protocol_error("has no default export")),
         }
     }
-    Err(wrong("sent too many option replies"))
+    Err(protocol_error("sent too many option replies"))
 }
 
 /// Sends a request and waits for its reply. Returns the NBD error number, which is 0 on success.
@@ -128,7 +130,7 @@ fn exchange(socket: &mut UnixStream, head: &RequestHead, from: &[u8], into: &mut
     send(socket, head.as_bytes(), from)?;
     let answer: SimpleReply = read(socket)?;
     if answer.magic.get() != SIMPLE_REPLY_MAGIC || answer.cookie != head.cookie {
-        return Err(wrong("sent a reply that does not match the request"));
+        return Err(protocol_error("sent a reply that does not match the request"));
     }
     if answer.error.get() == 0 {
         socket.read_exact(into)?;
@@ -143,7 +145,7 @@ impl NbdDisk {
     /// # Errors
     /// If no NBD server listens at `path`.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let (socket, Found { size_bytes, block_bytes }) = connect(path)?;
+        let (socket, ExportInfo { size_bytes, block_bytes }) = connect(path)?;
         let mut connections: Vec<_> = (1..CONNECTIONS_MAX).map(|_| None).collect();
         connections.push(Some(socket));
         Ok(Self {
@@ -152,11 +154,18 @@ impl NbdDisk {
             block_bytes,
             connections: Mutex::new(connections),
             returned: Condvar::new(),
-            parts: Mutex::new(()),
+            unaligned_write_lock: Mutex::new(()),
         })
     }
 
-    fn ask(&self, command: u16, offset: u64, length: u32, from: &[u8], into: &mut [u8]) -> io::Result<()> {
+    fn request(
+        &self,
+        command: u16,
+        offset: u64,
+        length: u32,
+        from: &[u8],
+        into: &mut [u8],
+    ) -> io::Result<()> {
         let head = RequestHead {
             magic: REQUEST_MAGIC.into(),
             flags: 0.into(),
@@ -173,13 +182,13 @@ impl NbdDisk {
         // Take the most recently returned slot, which is the most likely to be connected.
         let mut connection = connections.pop().flatten();
         drop(connections);
-        let outcome = self.try_on(&mut connection, &head, from, into);
+        let outcome = self.exchange_with_retries(&mut connection, &head, from, into);
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
         self.returned.notify_one();
         outcome
     }
 
-    fn try_on(
+    fn exchange_with_retries(
         &self,
         connection: &mut Option<UnixStream>,
         head: &RequestHead,
@@ -189,12 +198,12 @@ impl NbdDisk {
         let mut last = io::Error::from(io::ErrorKind::TimedOut);
         for _ in 0..ATTEMPTS_MAX {
             let socket = connection.take().map_or_else(|| connect(&self.path).map(|(socket, _)| socket), Ok);
-            let answered = socket.and_then(|mut socket| {
+            let result = socket.and_then(|mut socket| {
                 let error = exchange(&mut socket, head, from, into)?;
                 *connection = Some(socket);
                 Ok(error)
             });
-            match answered {
+            match result {
                 Ok(0) => return Ok(()),
                 Ok(error) => return Err(io::Error::from_raw_os_error(error.cast_signed())),
                 // The listening socket is gone, so retrying is pointless.
@@ -219,7 +228,7 @@ impl NbdDisk {
     fn read_blocks(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         let mut at = offset;
         for part in into.chunks_mut(PAYLOAD_BYTES_MAX as usize) {
-            self.ask(command::READ, at, part.len() as u32, &[], part)?;
+            self.request(command::READ, at, part.len() as u32, &[], part)?;
             at += part.len() as u64;
         }
         Ok(())
@@ -228,7 +237,7 @@ impl NbdDisk {
     fn write_blocks(&self, from: &[u8], offset: u64) -> io::Result<()> {
         let mut at = offset;
         for part in from.chunks(PAYLOAD_BYTES_MAX as usize) {
-            self.ask(command::WRITE, at, part.len() as u32, part, &mut [])?;
+            self.request(command::WRITE, at, part.len() as u32, part, &mut [])?;
             at += part.len() as u64;
         }
         Ok(())
@@ -242,7 +251,7 @@ impl block::Device for NbdDisk {
 
     fn measure(&self) -> io::Result<u64> {
         // The server reports its size only in the handshake.
-        let (_, Found { size_bytes, .. }) = connect(&self.path)?;
+        let (_, ExportInfo { size_bytes, .. }) = connect(&self.path)?;
         self.size_bytes.store(size_bytes, Relaxed);
         Ok(size_bytes)
     }
@@ -267,7 +276,7 @@ impl block::Device for NbdDisk {
         if len == from.len() {
             return self.write_blocks(from, offset);
         }
-        let _alone = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.unaligned_write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut blocks, block) = (vec![0; len], self.block_bytes as usize);
         self.read_blocks(&mut blocks[..block], start)?;
         if len > block {
@@ -278,14 +287,14 @@ impl block::Device for NbdDisk {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.ask(command::FLUSH, 0, 0, &[], &mut [])
+        self.request(command::FLUSH, 0, 0, &[], &mut [])
     }
 
     fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
         let (mut at, end) = (offset, offset + len);
         while at < end {
             let here = (end - at).min(DISCARD_BYTES_MAX);
-            self.ask(command::TRIM, at, here as u32, &[], &mut [])?;
+            self.request(command::TRIM, at, here as u32, &[], &mut [])?;
             at += here;
         }
         Ok(())

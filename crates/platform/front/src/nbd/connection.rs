@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 16 << 20;
 const REFUSED_PAYLOAD_BYTES_MAX: u32 = 32 << 20;
 
 /// Maximum number of socket reads per poll, so that one client cannot starve the others.
-const TURN_READS_MAX: usize = 32;
+const READS_PER_POLL_MAX: usize = 32;
 
 pub(super) type Cookie = [u8; 8];
 
@@ -55,7 +55,7 @@ enum Phase {
 
 /// A WRITE whose payload is still being received.
 #[derive(Debug)]
-enum Incoming {
+enum PartialWrite {
     /// An accepted write, which is submitted once `buffer` is full.
     Payload { command: Command, buffer: Buffer, have: usize },
     /// A refused write, which is answered with `error` after `left` more bytes have been discarded.
@@ -69,7 +69,7 @@ pub(super) struct Connection {
     /// Whether READs are answered by structured replies.
     structured: bool,
     input: Input,
-    incoming: Option<Incoming>,
+    incoming: Option<PartialWrite>,
     output: Output,
     commands: usize,
     command_bytes: usize,
@@ -115,7 +115,7 @@ impl Connection {
     }
 
     /// Whether the connection is closing and all its replies have been sent.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Closing) && self.commands == 0 && self.output.is_empty()
     }
 
@@ -125,8 +125,8 @@ impl Connection {
     /// If the client has disconnected or violated the protocol. The caller must drop the connection.
     pub(super) fn advance(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<()> {
         self.send()?;
-        self.take_commands(export, commands)?;
-        for _ in 0..TURN_READS_MAX {
+        self.parse_commands(export, commands)?;
+        for _ in 0..READS_PER_POLL_MAX {
             if !self.may_read() {
                 break;
             }
@@ -162,7 +162,7 @@ impl Connection {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let mut answer = Vec::new();
-        let step = handshake.take(&bytes[..count], export, &mut answer);
+        let step = handshake.feed(&bytes[..count], export, &mut answer);
         self.output.push(&answer);
         match step {
             Step::More => {}
@@ -179,36 +179,36 @@ impl Connection {
     /// now.
     fn read_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<bool> {
         let payload: &mut [u8] = match &mut self.incoming {
-            Some(Incoming::Payload { buffer, have, .. }) => &mut buffer[*have..],
+            Some(PartialWrite::Payload { buffer, have, .. }) => &mut buffer[*have..],
             _ => &mut [],
         };
         let (payload_bytes, may_have_more) = self.input.read(&self.socket, payload)?;
         if payload_bytes > 0 {
             self.payload_read(payload_bytes, commands);
         }
-        self.take_commands(export, commands)?;
+        self.parse_commands(export, commands)?;
         // After a WRITE's header, its payload is about to arrive.
         Ok(may_have_more || self.incoming.is_some())
     }
 
     /// Parses the buffered input, as far as the client's limits allow.
-    fn take_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<()> {
+    fn parse_commands(&mut self, export: &Export, commands: &mut Vec<Command>) -> io::Result<()> {
         while self.may_read() {
-            let waiting = self.input.waiting();
+            let waiting = self.input.buffered();
             match &mut self.incoming {
                 None => {
                     let Ok((head, _)) = RequestHead::read_from_prefix(waiting) else { break };
-                    self.input.taken(size_of::<RequestHead>());
-                    self.head_read(head, export, commands)?;
+                    self.input.consume(size_of::<RequestHead>());
+                    self.handle_header(head, export, commands)?;
                 }
                 Some(_) if waiting.is_empty() => break,
-                Some(Incoming::Payload { buffer, have, .. }) => {
+                Some(PartialWrite::Payload { buffer, have, .. }) => {
                     let count = waiting.len().min(buffer.len() - *have);
                     buffer[*have..*have + count].copy_from_slice(&waiting[..count]);
-                    self.input.taken(count);
+                    self.input.consume(count);
                     self.payload_read(count, commands);
                 }
-                Some(Incoming::Refused { cookie, error, left }) => {
+                Some(PartialWrite::Refused { cookie, error, left }) => {
                     let count = waiting.len().min(*left);
                     let (cookie, error) = (*cookie, *error);
                     *left -= count;
@@ -216,7 +216,7 @@ impl Connection {
                         self.incoming = None;
                         self.refuse(cookie, error);
                     }
-                    self.input.taken(count);
+                    self.input.consume(count);
                 }
             }
         }
@@ -226,21 +226,21 @@ impl Connection {
     /// Whether buffered input can be parsed now. The socket's readiness does not show this.
     pub(super) fn has_commands(&self) -> bool {
         let needed = if self.incoming.is_some() { 1 } else { size_of::<RequestHead>() };
-        self.may_read() && self.input.waiting().len() >= needed
+        self.may_read() && self.input.buffered().len() >= needed
     }
 
     fn payload_read(&mut self, count: usize, commands: &mut Vec<Command>) {
-        let Some(Incoming::Payload { mut command, buffer, have }) = self.incoming.take() else { return };
+        let Some(PartialWrite::Payload { mut command, buffer, have }) = self.incoming.take() else { return };
         let have = have + count;
         if have < buffer.len() {
-            self.incoming = Some(Incoming::Payload { command, buffer, have });
+            self.incoming = Some(PartialWrite::Payload { command, buffer, have });
         } else {
             command.payload = Some(buffer);
             self.submit(command, commands);
         }
     }
 
-    fn head_read(
+    fn handle_header(
         &mut self,
         head: RequestHead,
         export: &Export,
@@ -255,16 +255,16 @@ impl Connection {
         }
         let is_write = head.command.get() == command::WRITE;
         let cookie = head.cookie;
-        let asked = operation(&head, export);
-        let payload_bytes = if is_write && asked.is_ok() { head.length.get() as usize } else { 0 };
+        let validated = operation(&head, export);
+        let payload_bytes = if is_write && validated.is_ok() { head.length.get() as usize } else { 0 };
         self.input.expect(payload_bytes, size_of::<RequestHead>());
-        match asked {
+        match validated {
             Err(_) if is_write && head.length.get() > REFUSED_PAYLOAD_BYTES_MAX => {
                 return Err(io::ErrorKind::InvalidData.into());
             }
             Err(error) if is_write && head.length.get() > 0 => {
                 let left = head.length.get() as usize;
-                self.incoming = Some(Incoming::Refused { cookie, error, left });
+                self.incoming = Some(PartialWrite::Refused { cookie, error, left });
             }
             Err(error) if head.command.get() == command::READ => self.refuse_read(cookie, error),
             Err(error) => self.refuse(cookie, error),
@@ -274,7 +274,7 @@ impl Connection {
                 let command = Command { cookie, op, payload: None, flush_after };
                 if is_write {
                     let buffer = Buffer::new(payload_bytes);
-                    self.incoming = Some(Incoming::Payload { command, buffer, have: 0 });
+                    self.incoming = Some(PartialWrite::Payload { command, buffer, have: 0 });
                 } else {
                     self.submit(command, commands);
                 }
@@ -296,7 +296,7 @@ impl Connection {
     }
 
     /// Queues the reply to a submitted command.
-    pub(super) fn answer(&mut self, cookie: Cookie, op: &Op, outcome: Result<Option<Buffer>, NbdError>) {
+    pub(super) fn queue_reply(&mut self, cookie: Cookie, op: &Op, outcome: Result<Option<Buffer>, NbdError>) {
         self.completed(op);
         match (op, outcome) {
             (Op::Read(range), Ok(Some(data))) if data.len() as u64 >= range.bytes() => {

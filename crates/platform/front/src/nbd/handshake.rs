@@ -48,7 +48,7 @@ fn transmission_flags(export: &Export, structured: bool) -> u16 {
     base | writing | if structured { transmission::SEND_DF } else { 0 }
 }
 
-fn answer(output: &mut Vec<u8>, option: u32, kind: u32, data: &[u8]) {
+fn push_reply(output: &mut Vec<u8>, option: u32, kind: u32, data: &[u8]) {
     let length = u32::try_from(data.len()).expect("replies are built here and small");
     let head = OptionReply {
         magic: OPTION_REPLY_MAGIC.into(),
@@ -61,7 +61,7 @@ fn answer(output: &mut Vec<u8>, option: u32, kind: u32, data: &[u8]) {
 }
 
 /// Splits `data` into a string with a 32-bit length prefix and the remaining bytes.
-fn counted(data: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_length_prefixed(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = zerocopy::big_endian::U32::read_from_prefix(data).ok()?;
     rest.split_at_checked(length.get() as usize)
 }
@@ -93,7 +93,7 @@ impl Handshake {
     }
 
     /// Consumes at most [`wanted`](Self::wanted) bytes and appends any replies to `output`.
-    pub(super) fn take(&mut self, bytes: &[u8], export: &Export, output: &mut Vec<u8>) -> Step {
+    pub(super) fn feed(&mut self, bytes: &[u8], export: &Export, output: &mut Vec<u8>) -> Step {
         self.input.extend_from_slice(bytes);
         match self.wanted() {
             None => Step::Close,
@@ -123,34 +123,34 @@ impl Handshake {
         match option {
             option::EXPORT_NAME => return self.export_name(data, export, output),
             option::ABORT => {
-                answer(output, option, reply::ACK, &[]);
+                push_reply(output, option, reply::ACK, &[]);
                 return Step::Close;
             }
             option::INFO | option::GO => return self.go(option, data, export, output),
             option::LIST if data.is_empty() => {
                 let name = export.name.as_bytes();
                 let length = u32::try_from(name.len()).expect("a name is at most 4096 bytes");
-                answer(output, option, reply::SERVER, &[&length.to_be_bytes(), name].concat());
-                answer(output, option, reply::ACK, &[]);
+                push_reply(output, option, reply::SERVER, &[&length.to_be_bytes(), name].concat());
+                push_reply(output, option, reply::ACK, &[]);
             }
             option::STRUCTURED_REPLY if data.is_empty() => {
                 self.structured = true;
-                answer(output, option, reply::ACK, &[]);
+                push_reply(output, option, reply::ACK, &[]);
             }
             // No metadata context is supported, because allocation status would have to be queried on every
             // replica. The protocol expresses that as an empty list.
             option::LIST_META_CONTEXT | option::SET_META_CONTEXT => {
                 let kind = self.meta_contexts(data, export);
-                answer(output, option, kind, &[]);
+                push_reply(output, option, kind, &[]);
             }
-            option::LIST | option::STRUCTURED_REPLY => answer(output, option, reply::ERR_INVALID, &[]),
-            _ => answer(output, option, reply::ERR_UNSUP, &[]),
+            option::LIST | option::STRUCTURED_REPLY => push_reply(output, option, reply::ERR_INVALID, &[]),
+            _ => push_reply(output, option, reply::ERR_UNSUP, &[]),
         }
         Step::More
     }
 
     fn meta_contexts(&self, data: &[u8], export: &Export) -> u32 {
-        match counted(data) {
+        match split_length_prefixed(data) {
             Some((name, _)) if self.structured && export.is_named(name) => reply::ACK,
             Some((name, _)) if !export.is_named(name) => reply::ERR_UNKNOWN,
             _ => reply::ERR_INVALID,
@@ -169,23 +169,23 @@ impl Handshake {
     }
 
     fn go(&self, option: u32, data: &[u8], export: &Export, output: &mut Vec<u8>) -> Step {
-        let asked = counted(data).and_then(|(name, rest)| {
+        let parsed = split_length_prefixed(data).and_then(|(name, rest)| {
             let (count, kinds) = zerocopy::big_endian::U16::read_from_prefix(rest).ok()?;
             (kinds.len() == usize::from(count.get()) * 2).then_some((name, kinds))
         });
-        let Some((name, kinds)) = asked else {
-            answer(output, option, reply::ERR_INVALID, &[]);
+        let Some((name, kinds)) = parsed else {
+            push_reply(output, option, reply::ERR_INVALID, &[]);
             return Step::More;
         };
         if !export.is_named(name) {
-            answer(output, option, reply::ERR_UNKNOWN, &[]);
+            push_reply(output, option, reply::ERR_UNKNOWN, &[]);
             return Step::More;
         }
         let flags = transmission_flags(export, self.structured).into();
         let about = InfoExport { kind: info::EXPORT.into(), size_bytes: export.size_bytes.into(), flags };
-        answer(output, option, reply::INFO, about.as_bytes());
+        push_reply(output, option, reply::INFO, about.as_bytes());
         if kinds.chunks(2).any(|kind| kind == info::NAME.to_be_bytes()) {
-            answer(
+            push_reply(
                 output,
                 option,
                 reply::INFO,
@@ -198,8 +198,8 @@ impl Handshake {
             preferred: PREFERRED_BLOCK_BYTES.into(),
             maximum: super::PAYLOAD_BYTES_MAX.into(),
         };
-        answer(output, option, reply::INFO, sizes.as_bytes());
-        answer(output, option, reply::ACK, &[]);
+        push_reply(output, option, reply::INFO, sizes.as_bytes());
+        push_reply(output, option, reply::ACK, &[]);
         if option == option::GO { Step::Transmission { structured: self.structured } } else { Step::More }
     }
 }

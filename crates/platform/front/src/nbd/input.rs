@@ -17,18 +17,18 @@ pub(super) struct Input {
     start: usize,
     end: usize,
     /// How many bytes one read may fetch beyond the current payload.
-    reach: usize,
+    read_ahead: usize,
 }
 
 impl Input {
     pub(super) fn new() -> Self {
-        Self { bytes: vec![0; AHEAD_BYTES_MAX].into(), start: 0, end: 0, reach: AHEAD_BYTES_MAX }
+        Self { bytes: vec![0; AHEAD_BYTES_MAX].into(), start: 0, end: 0, read_ahead: AHEAD_BYTES_MAX }
     }
 
     /// Adapts the read-ahead to the next payload. After a large payload, only a header of `head_bytes` is
     /// read ahead.
     pub(super) fn expect(&mut self, payload_bytes: usize, head_bytes: usize) {
-        self.reach = if payload_bytes < LONG_PAYLOAD_BYTES { AHEAD_BYTES_MAX } else { head_bytes };
+        self.read_ahead = if payload_bytes < LONG_PAYLOAD_BYTES { AHEAD_BYTES_MAX } else { head_bytes };
     }
 
     /// Reads into `payload` and then into the read-ahead buffer, which must hold no part of that payload.
@@ -42,7 +42,7 @@ impl Input {
         self.start = 0;
         let payload_bytes = payload.len();
         let ahead = &mut self.bytes[self.end..];
-        let reach = self.reach.min(ahead.len());
+        let reach = self.read_ahead.min(ahead.len());
         let mut places = [IoSliceMut::new(payload), IoSliceMut::new(&mut ahead[..reach])];
         let count = rustix::io::readv(socket, &mut places)?;
         if count == 0 {
@@ -53,12 +53,12 @@ impl Input {
     }
 
     /// The buffered bytes that have not been consumed.
-    pub(super) fn waiting(&self) -> &[u8] {
+    pub(super) fn buffered(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
     /// Marks the first `bytes` buffered bytes as consumed.
-    pub(super) fn taken(&mut self, bytes: usize) {
+    pub(super) fn consume(&mut self, bytes: usize) {
         self.start += bytes;
     }
 }

@@ -160,7 +160,7 @@ fn discarded_blocks_read_as_zeroes() {
 }
 
 #[test]
-fn what_is_no_block_request_is_refused() {
+fn non_block_operations_are_refused() {
     if !can_bind("what_is_no_block_request_is_refused") {
         return;
     }

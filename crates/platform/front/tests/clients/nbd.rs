@@ -286,13 +286,14 @@ fn commands_that_come_together_are_all_answered() {
 
 /// A client that does not read its replies is throttled without affecting other clients.
 #[test]
-fn a_slow_client_keeps_nobody_waiting() {
+fn a_slow_client_does_not_delay_others() {
     let server = Server::start(Access::ReadWrite);
     let mut slow = server.connect();
     slow.set_nonblocking(true).unwrap();
     let read = request(0, 0, 0, 1 << 20);
-    let asked = (0..100_000).take_while(|_| slow.write(&read).is_ok_and(|count| count == read.len())).count();
-    assert!(asked < 100_000, "the server never throttled the client");
+    let requested =
+        (0..100_000).take_while(|_| slow.write(&read).is_ok_and(|count| count == read.len())).count();
+    assert!(requested < 100_000, "the server never throttled the client");
 
     let mut other = server.connect();
     for _ in 0..100 {
@@ -301,7 +302,7 @@ fn a_slow_client_keeps_nobody_waiting() {
         other.read_exact(&mut vec![0; 1 << 20]).unwrap();
     }
     slow.set_nonblocking(false).unwrap();
-    for _ in 0..asked {
+    for _ in 0..requested {
         assert_eq!(simple_error(&mut slow), 0);
         slow.read_exact(&mut vec![0; 1 << 20]).unwrap();
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use block::Device;
 use front::Access;
-use front::Front;
+use front::Frontend;
 use front::nbd::{Export, NbdDisk, NbdServer, listen};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -61,8 +61,8 @@ fn store() -> File {
 fn every_byte_is_written_whatever_happens_to_the_server() {
     const WRITERS: usize = 4;
     const PIECE: usize = 1000;
-    let folder = tempfile::tempdir().unwrap();
-    let (path, store) = (folder.path().join("nbd"), store());
+    let directory = tempfile::tempdir().unwrap();
+    let (path, store) = (directory.path().join("nbd"), store());
     let listener = listen(&path).unwrap();
     let mut server = Server::start(&listener, &store);
     let disk = NbdDisk::open(&path).unwrap();
@@ -103,8 +103,8 @@ fn every_byte_is_written_whatever_happens_to_the_server() {
 
 #[test]
 fn a_server_that_is_gone_for_good_is_an_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("nbd");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("nbd");
     let listener = listen(&path).unwrap();
     let server = Server::start(&listener, &store());
     let disk = NbdDisk::open(&path).unwrap();
@@ -125,19 +125,19 @@ fn serve_slowly(mut server: NbdServer, mut store: File, is_slow: &AtomicBool, is
             continue;
         }
         for request in late.drain(..) {
-            let done = crate::store::carry_out(&mut store, &request).unwrap();
+            let done = crate::store::execute(&mut store, &request).unwrap();
             server.complete(request.id, Ok(done));
         }
-        server.send_answers();
+        server.send_replies();
     }
 }
 
 /// A crashed client may have a write in flight. Its successor must neither read the old data nor be overtaken
 /// by that write.
 #[test]
-fn who_comes_after_a_client_that_died_finds_done_what_that_one_had_asked_for() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("nbd");
+fn next_client_sees_the_writes_of_a_crashed_client() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("nbd");
     let server = NbdServer::new(listen(&path).unwrap(), export()).unwrap();
     let (store, is_slow, is_over) = (store(), AtomicBool::new(false), AtomicBool::new(false));
     std::thread::scope(|scope| {

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use block::Buffer;
-use front::{Fault, Front, Op, Request};
+use front::{Fault, Frontend, Op, Request};
 use rustix::event::{PollFd, PollFlags};
 
 /// The storage behind a test device.
@@ -46,7 +46,7 @@ impl Store for File {
     }
 }
 
-pub fn carry_out(store: &mut dyn Store, request: &Request) -> io::Result<Option<Buffer>> {
+pub fn execute(store: &mut dyn Store, request: &Request) -> io::Result<Option<Buffer>> {
     match request.op {
         Op::Read(range) => {
             let mut buffer = Buffer::new(range.bytes() as usize);
@@ -75,7 +75,7 @@ pub fn carry_out(store: &mut dyn Store, request: &Request) -> io::Result<Option<
 }
 
 /// Serves requests until `stop` is readable, or returns the frontend's error.
-pub fn serve<F: Front>(front: &mut F, store: &mut dyn Store, stop: Option<&OwnedFd>) -> io::Result<()> {
+pub fn serve<F: Frontend>(front: &mut F, store: &mut dyn Store, stop: Option<&OwnedFd>) -> io::Result<()> {
     let mut requests = Vec::new();
     let front_fd = front.as_fd().try_clone_to_owned()?;
     loop {
@@ -91,10 +91,10 @@ pub fn serve<F: Front>(front: &mut F, store: &mut dyn Store, stop: Option<&Owned
                 break;
             }
             for request in requests.drain(..) {
-                let outcome = carry_out(store, &request).map_err(|_| Fault::Io);
+                let outcome = execute(store, &request).map_err(|_| Fault::Io);
                 front.complete(request.id, outcome);
             }
-            front.send_answers();
+            front.send_replies();
         }
     }
 }

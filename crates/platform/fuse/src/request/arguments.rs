@@ -78,9 +78,9 @@ impl<'a> Arguments<'a> {
         Ok(Offer { major: base.major, minor: base.minor, max_readahead: base.max_readahead, flags })
     }
 
-    fn setxattr(&mut self, agreed: InitFlags) -> Result<Operation<'a>, Malformed> {
+    fn setxattr(&mut self, negotiated: InitFlags) -> Result<Operation<'a>, Malformed> {
         let &SetxattrInBase { size, flags } = self.structure()?;
-        let extended = agreed.contains(InitFlags::SETXATTR_EXT);
+        let extended = negotiated.contains(InitFlags::SETXATTR_EXT);
         let setxattr_flags = if extended { self.structure::<SetxattrInMore>()?.setxattr_flags } else { 0 };
         Ok(Operation::Setxattr { name: self.name()?, value: self.bytes(size)?, flags, setxattr_flags })
     }
@@ -99,7 +99,7 @@ impl<'a> Arguments<'a> {
         Ok(Operation::Rename { new_dir, flags, name: self.name()?, new_name: self.name()? })
     }
 
-    pub fn operation(mut self, agreed: InitFlags) -> Result<Operation<'a>, Malformed> {
+    pub fn operation(mut self, negotiated: InitFlags) -> Result<Operation<'a>, Malformed> {
         Ok(match self.opcode {
             opcode::ACCESS => Operation::Access(self.structure()?),
             opcode::BATCH_FORGET => Operation::BatchForget(self.forgets()?),
@@ -149,7 +149,7 @@ impl<'a> Arguments<'a> {
             opcode::SETATTR => Operation::Setattr(self.structure()?),
             opcode::SETLK => Operation::Setlk(self.structure()?),
             opcode::SETLKW => Operation::Setlkw(self.structure()?),
-            opcode::SETXATTR => self.setxattr(agreed)?,
+            opcode::SETXATTR => self.setxattr(negotiated)?,
             opcode::STATFS => Operation::Statfs,
             opcode::STATX => Operation::Statx(self.structure()?),
             opcode::SYMLINK => Operation::Symlink { name: self.name()?, target: self.name()? },

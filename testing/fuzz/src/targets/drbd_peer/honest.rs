@@ -33,7 +33,7 @@ pub struct Peer {
     /// Number of writes received since the last barrier.
     epoch: u32,
     /// The peer has sent its initial state on this connection.
-    introduced: bool,
+    has_sent_state: bool,
 }
 
 impl Peer {
@@ -53,13 +53,13 @@ impl Peer {
             10..=12 => DiskState::Diskless,
             _ => DiskState::Inconsistent,
         };
-        Self { relation, features, role, disk, sectors: 0, epoch: 0, introduced: false }
+        Self { relation, features, role, disk, sectors: 0, epoch: 0, has_sent_state: false }
     }
 
     /// Resets the per-connection state for a new connection.
-    pub fn forget(&mut self) {
+    pub fn reset_connection(&mut self) {
         self.epoch = 0;
-        self.introduced = false;
+        self.has_sent_state = false;
     }
 
     /// Returns the peer's replies to a packet with `payload_bytes` of payload, each with whether it goes to
@@ -72,40 +72,40 @@ impl Peer {
         match packet {
             Packet::ConnectionFeatures(_) => data(Packet::ConnectionFeatures(self.features), 0),
             Packet::Protocol(ours) => data(Packet::Protocol(Protocol { conn_flags: 0, ..ours.clone() }), 0),
-            Packet::SyncParam(ours) if !self.introduced => data(Packet::SyncParam(ours.clone()), 0),
-            Packet::Sizes(ours) if !self.introduced => {
+            Packet::SyncParam(ours) if !self.has_sent_state => data(Packet::SyncParam(ours.clone()), 0),
+            Packet::Sizes(ours) if !self.has_sent_state => {
                 self.sectors = ours.d_size;
                 let d_size = if self.disk == DiskState::Diskless { 0 } else { ours.d_size };
                 data(Packet::Sizes(Sizes { d_size, ..*ours }), 0)
             }
-            Packet::Uuids(ours) if !self.introduced => data(Packet::Uuids(self.uuids(ours)), 0),
-            Packet::State(_) if !self.introduced => {
-                self.introduced = true;
+            Packet::Uuids(ours) if !self.has_sent_state => data(Packet::Uuids(self.uuids(ours)), 0),
+            Packet::State(_) if !self.has_sent_state => {
+                self.has_sent_state = true;
                 let conn = ConnectionState::WFReportParams;
                 let word = StateWord::new(self.role, Role::Unknown, conn, self.disk, DiskState::DUnknown);
-                let mut said = data(Packet::State(word), 0);
+                let mut replies = data(Packet::State(word), 0);
                 if self.relation == Relation::Newer {
-                    said.extend(self.bitmap().into_iter().flat_map(|packet| data(packet, 0)));
+                    replies.extend(self.bitmap().into_iter().flat_map(|packet| data(packet, 0)));
                 }
-                said
+                replies
             }
             Packet::Bitmap(words) if self.relation == Relation::Newer && !words.is_empty() => Vec::new(),
             Packet::Bitmap(_) | Packet::CompressedBitmap { .. } if self.relation == Relation::Newer => {
                 data(Packet::SyncUuid(0x7000), 0)
             }
             Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => data(packet.clone(), 0),
-            Packet::Data(write) => self.takes(write, blksize),
+            Packet::Data(write) => self.acknowledge_write(write, blksize),
             Packet::Trim { data: write, size } | Packet::Zeroes { data: write, size } => {
-                self.takes(write, *size)
+                self.acknowledge_write(write, *size)
             }
             Packet::Barrier { barrier } => {
                 let set_size = std::mem::take(&mut self.epoch);
                 meta(Packet::BarrierAck { barrier: *barrier, set_size })
             }
-            Packet::DataRequest(ask) | Packet::RsDataRequest(ask) | Packet::RsThinReq(ask) => {
+            Packet::DataRequest(request) | Packet::RsDataRequest(request) | Packet::RsThinReq(request) => {
                 let reply = Data {
-                    sector: ask.sector,
-                    block_id: ask.block_id,
+                    sector: request.sector,
+                    block_id: request.block_id,
                     seq_num: 0,
                     flags: Default::default(),
                 };
@@ -113,10 +113,10 @@ impl Peer {
                     Command::DataRequest => Packet::DataReply(reply),
                     _ => Packet::RsDataReply(reply),
                 };
-                data(packet, ask.blksize as usize)
+                data(packet, request.blksize as usize)
             }
-            Packet::CsumRsRequest(ask) => {
-                meta(Packet::RsIsInSync(ack(ask.sector, ask.block_id, ask.blksize)))
+            Packet::CsumRsRequest(request) => {
+                meta(Packet::RsIsInSync(ack(request.sector, request.block_id, request.blksize)))
             }
             Packet::RsDataReply(reply) => {
                 meta(Packet::RsWriteAck(ack(reply.sector, reply.block_id, blksize)))
@@ -124,8 +124,8 @@ impl Peer {
             Packet::RsDeallocated { sector, blksize } => {
                 meta(Packet::RsWriteAck(ack(*sector, u64::MAX, *blksize)))
             }
-            Packet::OvRequest(ask) => data(Packet::OvReply(*ask), 4),
-            Packet::OvReply(ask) => meta(Packet::OvResult(ack(ask.sector, 4711, ask.blksize))),
+            Packet::OvRequest(request) => data(Packet::OvReply(*request), 4),
+            Packet::OvReply(request) => meta(Packet::OvResult(ack(request.sector, 4711, request.blksize))),
             Packet::StateChgReq { .. } => meta(Packet::StateChgReply(SUCCESS)),
             Packet::ConnStChgReq { .. } => meta(Packet::ConnStChgReply(SUCCESS)),
             Packet::Ping => meta(Packet::PingAck),
@@ -142,7 +142,7 @@ impl Peer {
         std::iter::from_fn(|| sender.next_packet(&bitmap, &agreed, true)).collect()
     }
 
-    fn takes(&mut self, write: &Data, blksize: u32) -> Vec<(bool, Outgoing)> {
+    fn acknowledge_write(&mut self, write: &Data, blksize: u32) -> Vec<(bool, Outgoing)> {
         self.epoch += 1;
         let ack = BlockAck { sector: write.sector, block_id: write.block_id, blksize, seq_num: 0 };
         vec![(true, Outgoing { volume: 0, packet: Packet::WriteAck(ack), payload_bytes: 0 })]
@@ -150,12 +150,12 @@ impl Peer {
 
     fn uuids(&self, ours: &Uuids) -> Uuids {
         let flags = UuidFlags(if self.disk == DiskState::Inconsistent { UuidFlags::INCONSISTENT } else { 0 });
-        let told = Uuids { dirty_bits: 0, flags, ..*ours };
+        let uuids = Uuids { dirty_bits: 0, flags, ..*ours };
         match self.relation {
-            Relation::Same => told,
-            Relation::Older => Uuids { current: ours.bitmap, bitmap: 0, ..told },
-            Relation::Newer => Uuids { current: 0x5000, bitmap: ours.current, ..told },
-            Relation::Unrelated => Uuids { current: 0x5000, bitmap: 0x6000, history: [0x8000, 0], ..told },
+            Relation::Same => uuids,
+            Relation::Older => Uuids { current: ours.bitmap, bitmap: 0, ..uuids },
+            Relation::Newer => Uuids { current: 0x5000, bitmap: ours.current, ..uuids },
+            Relation::Unrelated => Uuids { current: 0x5000, bitmap: 0x6000, history: [0x8000, 0], ..uuids },
         }
     }
 }

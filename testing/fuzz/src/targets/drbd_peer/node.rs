@@ -7,21 +7,22 @@ use std::time::Duration;
 use block::Buffer;
 use drbd_engine::admin::{DiskOptions, Refusal};
 use drbd_engine::event::{
-    Event, FoundDisk, FrontFault, FrontId, FrontOp, IoFault, Level, Order, SocketId, SocketOptions, Ticket,
+    AdminCommand, CommandId, Event, FoundDisk, IoFault, IoRequest, IoRequestId, Level, RequestError,
+    SocketId, SocketOptions,
 };
 use drbd_engine::handlers::{HandlerCall, HandlerRun};
-use drbd_engine::resync_order::Standing;
+use drbd_engine::resync_after::ResyncActivity;
 use drbd_engine::status::ResourceStatus;
 use drbd_engine::{Instant, Resource};
 use drbd_format::auth::Digest;
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
 use drbd_format::wire::{Agreed, Features, Header, PROTOCOL_MAX, PROTOCOL_MIN, Packet, body_bytes};
-use drbd_node::shell::{Area, Chunk, DiskOp, DiskToken, Ports, Shell};
+use drbd_node::driver::{Area, Chunk, DiskOp, DiskToken, Driver, Ports};
 use units::SectorRange;
 
 use super::honest::Peer;
-use super::promises::Promises;
+use super::invariants::Invariants;
 use super::script::Script;
 
 /// The size of the backing disk, including internal meta-data.
@@ -56,54 +57,54 @@ struct Segment {
 }
 
 /// A packet that the node sent: volume, packet and payload length.
-type Said = (u16, Packet, usize);
+type SentPacket = (u16, Packet, usize);
 
 /// The simulated environment behind the node's ports, which records what the node requests.
 struct World {
     now: Instant,
     agreed: Agreed,
     operations: VecDeque<(Area, DiskToken, DiskOp)>,
-    said: VecDeque<Said>,
+    sent: VecDeque<SentPacket>,
     closed: Vec<SocketId>,
     handlers: VecDeque<HandlerRun>,
-    promises: Promises,
+    invariants: Invariants,
 }
 
 impl Ports for World {
     fn now(&self) -> Instant {
         self.now
     }
-    fn disk(&mut self, _volume: u16, area: Area, token: DiskToken, op: DiskOp) {
+    fn submit_disk_op(&mut self, _volume: u16, area: Area, token: DiskToken, op: DiskOp) {
         self.operations.push_back((area, token, op));
     }
-    fn measure(&mut self, _volume: u16) -> Option<DiskSizes> {
+    fn disk_sizes(&mut self, _volume: u16) -> Option<DiskSizes> {
         Some(DiskSizes::of_one(DISK_BYTES))
     }
     fn drop_disk(&mut self, _volume: u16) {}
     fn listen(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {}
     fn stop_listening(&mut self) {}
-    fn dial(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {}
+    fn connect(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {}
     fn send(&mut self, _socket: SocketId, head: Vec<u8>, data: Option<Chunk>) {
         let (header, at) = Header::decode(&head).expect("a header").expect("a whole header");
         let length = body_bytes(header.command, header.length, &self.agreed).expect("a length of ours");
         let packet =
             Packet::decode(header.command, &head[at..at + length], &self.agreed).expect("a packet of ours");
-        self.promises.acknowledged(&packet);
-        self.said.push_back((header.volume, packet, data.map_or(0, |chunk| chunk.len)));
-        if self.said.len() > UNANSWERED_MAX {
-            self.said.pop_front();
+        self.invariants.acknowledged(&packet);
+        self.sent.push_back((header.volume, packet, data.map_or(0, |chunk| chunk.len)));
+        if self.sent.len() > UNANSWERED_MAX {
+            self.sent.pop_front();
         }
     }
     fn close(&mut self, socket: SocketId, _drain: bool) {
         self.closed.push(socket);
     }
-    fn complete(&mut self, _volume: u16, request: FrontId, outcome: Result<Option<Chunk>, FrontFault>) {
+    fn complete(&mut self, _volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>) {
         let bytes = outcome.map(|chunk| chunk.map(|chunk| chunk.len as u64));
-        self.promises.completed(request, bytes);
+        self.invariants.completed(request, bytes);
     }
     fn resized(&mut self, _volume: u16, _sectors: u64) {}
-    fn answer(&mut self, _ticket: Ticket, _outcome: Result<Vec<String>, Refusal>) {}
-    fn stands(&mut self, _minor: u32, _standing: Standing) {}
+    fn complete_command(&mut self, _ticket: CommandId, _outcome: Result<Vec<String>, Refusal>) {}
+    fn resync_state_changed(&mut self, _minor: u32, _standing: ResyncActivity) {}
     fn run_handler(&mut self, call: HandlerCall) {
         self.handlers.push_back(call.run);
     }
@@ -112,9 +113,9 @@ impl Ports for World {
 
 /// The node under test and its two connections from the peer.
 pub struct Node {
-    shell: Shell<World>,
+    shell: Driver<World>,
     /// The data socket and the meta socket, each with its unread bytes.
-    wires: [(SocketId, VecDeque<Segment>); 2],
+    connections: [(SocketId, VecDeque<Segment>); 2],
     sockets: u64,
     requests: u64,
     tickets: u64,
@@ -135,15 +136,15 @@ impl Node {
             now: Instant(1),
             agreed: Agreed::NOTHING,
             operations: VecDeque::new(),
-            said: VecDeque::new(),
+            sent: VecDeque::new(),
             closed: Vec::new(),
             handlers: VecDeque::new(),
-            promises: Promises::default(),
+            invariants: Invariants::default(),
         };
-        let nobody = || (SocketId(0), VecDeque::new());
+        let unconnected = || (SocketId(0), VecDeque::new());
         let mut node = Self {
-            shell: Shell::new(engine, world),
-            wires: [nobody(), nobody()],
+            shell: Driver::new(engine, world),
+            connections: [unconnected(), unconnected()],
             sockets: 0,
             requests: 0,
             tickets: 0,
@@ -180,7 +181,7 @@ impl Node {
             discard_granularity_bytes: 4096,
         });
         self.shell.set_layout(0, layout);
-        self.order(Order::Attach { volume: 0, disk, options: DiskOptions::default() });
+        self.order(AdminCommand::Attach { volume: 0, disk, options: DiskOptions::default() });
         self.end_disk_operations();
     }
 
@@ -196,24 +197,24 @@ impl Node {
     }
 
     /// Sends an administrative command to the node.
-    pub fn order(&mut self, order: Order) {
+    pub fn order(&mut self, command: AdminCommand) {
         self.tickets += 1;
-        if let Order::Connect { options, .. } = &order {
+        if let AdminCommand::Connect { options, .. } = &command {
             self.integrity = Digest::by_name(&options.data_integrity_alg);
-            self.shell.ports.promises.replication(options.protocol, options.allow_two_primaries);
+            self.shell.ports.invariants.replication(options.protocol, options.allow_two_primaries);
         }
-        self.handle(Event::Admin { ticket: Ticket(self.tickets), order });
+        self.handle(Event::Admin { ticket: CommandId(self.tickets), command });
     }
 
     /// Opens the data and meta sockets, and sends the peer's initial packet on each.
-    pub fn meet(&mut self) {
+    pub fn connect(&mut self) {
         self.shell.ports.agreed = Agreed::NOTHING;
-        self.shell.ports.said.clear();
+        self.shell.ports.sent.clear();
         for (at, first) in [Packet::InitialData, Packet::InitialMeta].into_iter().enumerate() {
             self.sockets += 1;
-            self.wires[at] = (SocketId(self.sockets), VecDeque::new());
+            self.connections[at] = (SocketId(self.sockets), VecDeque::new());
             self.shell.opened(SocketId(self.sockets), false);
-            self.say(at == 1, Outgoing { volume: 0, packet: first, payload_bytes: 0 });
+            self.deliver(at == 1, Outgoing { volume: 0, packet: first, payload_bytes: 0 });
         }
     }
 
@@ -221,15 +222,15 @@ impl Node {
     pub fn hang_up(&mut self, choice: u8) {
         for at in 0..2 {
             if choice & 1 << at == 0 {
-                self.shell.ended(self.wires[at].0);
+                self.shell.socket_closed(self.connections[at].0);
             }
         }
         self.read();
     }
 
     /// Delivers a packet from the peer on the data socket, or on the meta socket if `on_meta` is set.
-    pub fn say(&mut self, on_meta: bool, said: Outgoing) {
-        let Outgoing { volume, packet, payload_bytes } = said;
+    pub fn deliver(&mut self, on_meta: bool, outgoing: Outgoing) {
+        let Outgoing { volume, packet, payload_bytes } = outgoing;
         let agreed = self.shell.ports.agreed;
         let digest = self.integrity.filter(|_| packet.is_protected());
         if payload_bytes + digest.map_or(0, Digest::bytes) > agreed.bio_bytes_max() as usize {
@@ -242,31 +243,33 @@ impl Node {
                 self.shell.ports.agreed = agreed;
             }
         }
-        self.shell.ports.promises.told(&packet, payload_bytes);
+        self.shell.ports.invariants.received(&packet, payload_bytes);
         let mut head = Vec::new();
         packet.encode(volume, digest.len() + payload_bytes, &agreed, &mut head);
         head.extend(digest);
-        self.wires[usize::from(on_meta)].1.push_back(Segment { head: head.into(), zeroes: payload_bytes });
+        self.connections[usize::from(on_meta)]
+            .1
+            .push_back(Segment { head: head.into(), zeroes: payload_bytes });
         self.read();
     }
 
     /// Delivers arbitrary bytes from the peer.
-    pub fn say_bytes(&mut self, on_meta: bool, bytes: &[u8]) {
-        self.shell.ports.promises.anything_may_be_told();
+    pub fn deliver_bytes(&mut self, on_meta: bool, bytes: &[u8]) {
+        self.shell.ports.invariants.received_arbitrary_bytes();
         let segment = Segment { head: bytes.iter().copied().collect(), zeroes: 0 };
-        self.wires[usize::from(on_meta)].1.push_back(segment);
+        self.connections[usize::from(on_meta)].1.push_back(segment);
         self.read();
     }
 
     /// Has the peer answer all pending packets correctly, and lets all running handlers succeed.
-    pub fn be_honest(&mut self, peer: &mut Peer) {
+    pub fn answer_all(&mut self, peer: &mut Peer) {
         while !self.shell.ports.handlers.is_empty() {
             self.end_handler(0);
         }
-        for _ in 0..self.shell.ports.said.len() {
-            let Some((_, packet, bytes)) = self.shell.ports.said.pop_front() else { return };
-            for (on_meta, said) in peer.answers(&packet, bytes) {
-                self.say(on_meta, said);
+        for _ in 0..self.shell.ports.sent.len() {
+            let Some((_, packet, bytes)) = self.shell.ports.sent.pop_front() else { return };
+            for (on_meta, outgoing) in peer.answers(&packet, bytes) {
+                self.deliver(on_meta, outgoing);
             }
         }
     }
@@ -274,27 +277,29 @@ impl Node {
     /// Has the peer answer one pending packet. `lie` gives the position and new value of a byte to corrupt in
     /// the reply's body.
     pub fn answer_one(&mut self, peer: &mut Peer, lie: Option<(usize, u8)>, script: &mut Script<'_>) {
-        let said = &mut self.shell.ports.said;
+        let outgoing = &mut self.shell.ports.sent;
         let choice = usize::from(script.byte());
-        let Some((_, packet, bytes)) = said.get(choice / 2 % said.len().max(1)).cloned() else { return };
+        let Some((_, packet, bytes)) = outgoing.get(choice / 2 % outgoing.len().max(1)).cloned() else {
+            return;
+        };
         if choice % 2 == 0 {
-            said.remove(choice / 2 % said.len());
+            outgoing.remove(choice / 2 % outgoing.len());
         }
-        for (on_meta, mut said) in peer.answers(&packet, bytes) {
+        for (on_meta, mut outgoing) in peer.answers(&packet, bytes) {
             if let Some((at, value)) = lie {
                 let agreed = self.shell.ports.agreed;
                 let mut bytes = Vec::new();
-                said.packet.encode(0, 0, &agreed, &mut bytes);
+                outgoing.packet.encode(0, 0, &agreed, &mut bytes);
                 let head = Header::decode(&bytes).ok().flatten().map_or(0, |(_, head)| head);
                 let body = &mut bytes[head..];
                 let Some(byte) = body.len().checked_sub(1).map(|last| &mut body[at % (last + 1)]) else {
                     continue;
                 };
                 *byte = value;
-                let Ok(packet) = Packet::decode(said.packet.command(), body, &agreed) else { continue };
-                said.packet = packet;
+                let Ok(packet) = Packet::decode(outgoing.packet.command(), body, &agreed) else { continue };
+                outgoing.packet = packet;
             }
-            self.say(on_meta, said);
+            self.deliver(on_meta, outgoing);
         }
     }
 
@@ -304,15 +309,15 @@ impl Node {
         while reads {
             reads = false;
             for at in 0..2 {
-                let (socket, wire) = &mut self.wires[at];
+                let (socket, queue) = &mut self.connections[at];
                 if self.shell.ports.closed.contains(socket) {
-                    wire.clear();
+                    queue.clear();
                 }
-                let Some(segment) = wire.front_mut() else { continue };
+                let Some(segment) = queue.front_mut() else { continue };
                 let received = self.shell.receive(*socket, |_, space| Ok(segment.read(space)));
                 reads |= matches!(received, Ok(Some(_)));
                 if segment.head.is_empty() && segment.zeroes == 0 {
-                    wire.pop_front();
+                    queue.pop_front();
                 }
             }
         }
@@ -335,7 +340,7 @@ impl Node {
         let Some((area, token, op)) = operations.remove(which) else { return };
         let outcome = if succeeds {
             if area == Area::Data {
-                self.shell.ports.promises.done_here(&op);
+                self.shell.ports.invariants.written_locally(&op);
             }
             Ok(if let DiskOp::Read { buffer, .. } = op { Some(buffer) } else { None })
         } else {
@@ -357,17 +362,17 @@ impl Node {
 
     /// Disconnects and completes all disk operations and handlers. Asserts that buffers remain only for
     /// pending frontend requests.
-    pub fn wind_up(&mut self) {
+    pub fn shut_down(&mut self) {
         // Include sockets that the peer replaced without closing.
         for socket in 1..=self.sockets {
-            self.shell.ended(SocketId(socket));
+            self.shell.socket_closed(SocketId(socket));
         }
         for _ in 0..OPERATIONS_MAX {
             self.end_handler(0);
             self.end_disk_operation(0, true);
             if self.shell.ports.operations.is_empty() && self.shell.ports.handlers.is_empty() {
-                let kept = self.shell.kept();
-                assert!(kept == 0 || self.shell.ports.promises.front_waits(), "{kept} buffers are kept");
+                let kept = self.shell.payload_count();
+                assert!(kept == 0 || self.shell.ports.invariants.front_waits(), "{kept} buffers are kept");
                 return;
             }
         }
@@ -387,41 +392,41 @@ impl Node {
     }
 
     /// Submits a frontend I/O request to the node.
-    pub fn submit(&mut self, op: FrontOp) {
+    pub fn submit(&mut self, op: IoRequest) {
         let size = self.status().devices.first().map_or(0, |device| device.size_sectors);
         let range = match op {
-            FrontOp::Read(range) | FrontOp::Discard(range) => range,
-            FrontOp::Write { range, .. } | FrontOp::WriteZeroes { range, .. } => range,
-            FrontOp::Flush => SectorRange::new(0, 0),
+            IoRequest::Read(range) | IoRequest::Discard(range) => range,
+            IoRequest::Write { range, .. } | IoRequest::WriteZeroes { range, .. } => range,
+            IoRequest::Flush => SectorRange::new(0, 0),
         };
         // A frontend never submits requests beyond the device.
         if range.start.checked_add(range.count).is_none_or(|end| end > size) {
             return;
         }
         self.requests += 1;
-        let request = FrontId(self.requests);
-        self.shell.ports.promises.submitted(request, op);
-        let payload = matches!(op, FrontOp::Write { .. })
-            .then(|| self.shell.keep(Buffer::zeroed(range.bytes() as usize)));
+        let request = IoRequestId(self.requests);
+        self.shell.ports.invariants.submitted(request, op);
+        let payload = matches!(op, IoRequest::Write { .. })
+            .then(|| self.shell.store_payload(Buffer::zeroed(range.bytes() as usize)));
         self.handle(Event::Submit { volume: 0, request, op, payload });
     }
 
     /// Completes the oldest running handler with the exit status `status`.
     pub fn end_handler(&mut self, status: u8) {
         if let Some(run) = self.shell.ports.handlers.pop_front() {
-            self.handle(Event::HandlerEnded { run, status });
+            self.handle(Event::HandlerExited { run, status });
         }
     }
 
     /// Reports a socket as congested or as writable again, as `choice` selects.
     pub fn stall(&mut self, choice: u8) {
-        let socket = self.wires[usize::from(choice & 1)].0;
-        self.handle(Event::Sending { socket, waits: choice & 2 != 0 });
+        let socket = self.connections[usize::from(choice & 1)].0;
+        self.handle(Event::SendBlocked { socket, waits: choice & 2 != 0 });
     }
 
     /// Returns the block ID of one of the node's pending requests, or a made-up ID, as `choice` selects.
     pub fn known_id(&self, choice: u8) -> u64 {
-        let ids = self.shell.ports.said.iter().filter_map(|(_, packet, _)| match packet {
+        let ids = self.shell.ports.sent.iter().filter_map(|(_, packet, _)| match packet {
             Packet::Data(data) | Packet::Trim { data, .. } => Some(data.block_id),
             Packet::DataRequest(ask) | Packet::RsDataRequest(ask) => Some(ask.block_id),
             _ => None,

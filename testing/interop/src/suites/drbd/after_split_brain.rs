@@ -2,26 +2,26 @@
 
 use anyhow::{Context, ensure};
 
-use super::meeting::in_sync;
-use super::table::{Maker, Party, Table};
-use crate::side::{STATE, Side};
-use crate::tutorial::{Seat, Wish};
+use super::setup::in_sync;
+use super::testbed::{Implementation, PairNode, Testbed};
+use crate::drbd_node::{DrbdNode, STATE};
+use crate::tutorial::{Host, ResourceConfig};
 
 /// The expected result of reconnecting after a split brain.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum End {
+pub enum Expected {
     /// Both nodes end up with this node's data.
-    Wins(Seat),
+    Wins(Host),
     /// One node's data wins, depending on which node initiated the connection.
     EitherWins,
     /// Both nodes go StandAlone.
     BothLeave,
     /// This node goes StandAlone, and the other may keep trying to connect.
-    Leaves(Seat),
+    Leaves(Host),
 }
 
-use End::{BothLeave, EitherWins, Leaves, Wins};
-use Seat::{First, Second};
+use Expected::{BothLeave, EitherWins, Leaves, Wins};
+use Host::{First, Second};
 
 /// A split brain, the configuration for resolving it, and the expected result.
 pub struct Case {
@@ -31,46 +31,46 @@ pub struct Case {
     /// other.
     other_net: Option<&'static str>,
     /// The node that is Primary when the connection is closed.
-    parted: Option<Seat>,
+    parted: Option<Host>,
     /// The number of blocks that each node writes while disconnected.
     blocks: [u32; 2],
     /// The nodes that are Primary when they reconnect.
-    primaries: &'static [Seat],
+    primaries: &'static [Host],
     /// The node that connects with `--discard-my-data`.
-    discards: Option<Seat>,
-    end: End,
+    discards: Option<Host>,
+    end: Expected,
 }
 
-const fn case(net: &'static str, primaries: &'static [Seat], end: End) -> Case {
+const fn case(net: &'static str, primaries: &'static [Host], end: Expected) -> Case {
     Case { net, other_net: None, parted: None, blocks: [3, 5], primaries, discards: None, end }
 }
 
-const NOBODY: &[Seat] = &[];
-const ONE: &[Seat] = &[First];
-const OTHER: &[Seat] = &[Second];
-const BOTH: &[Seat] = &[First, Second];
+const NEITHER: &[Host] = &[];
+const ONE: &[Host] = &[First];
+const OTHER: &[Host] = &[Second];
+const BOTH: &[Host] = &[First, Second];
 
 /// The cases without a Primary, with the results that two kernel nodes reach.
 pub const NO_PRIMARY: &[Case] = &[
-    case("after-sb-0pri disconnect;", NOBODY, BothLeave),
-    Case { parted: Some(First), ..case("after-sb-0pri discard-younger-primary;", NOBODY, Wins(First)) },
-    Case { parted: Some(Second), ..case("after-sb-0pri discard-younger-primary;", NOBODY, Wins(Second)) },
-    Case { parted: Some(First), ..case("after-sb-0pri discard-older-primary;", NOBODY, Wins(Second)) },
-    case("after-sb-0pri discard-older-primary;", NOBODY, Wins(Second)),
-    case("after-sb-0pri discard-zero-changes;", NOBODY, BothLeave),
-    Case { blocks: [3, 0], ..case("after-sb-0pri discard-zero-changes;", NOBODY, Wins(First)) },
-    Case { blocks: [0, 5], ..case("after-sb-0pri discard-zero-changes;", NOBODY, Wins(Second)) },
-    Case { blocks: [0, 0], ..case("after-sb-0pri discard-zero-changes;", NOBODY, EitherWins) },
-    case("after-sb-0pri discard-least-changes;", NOBODY, Wins(Second)),
-    Case { blocks: [5, 3], ..case("after-sb-0pri discard-least-changes;", NOBODY, Wins(First)) },
-    Case { blocks: [4, 4], ..case("after-sb-0pri discard-least-changes;", NOBODY, EitherWins) },
+    case("after-sb-0pri disconnect;", NEITHER, BothLeave),
+    Case { parted: Some(First), ..case("after-sb-0pri discard-younger-primary;", NEITHER, Wins(First)) },
+    Case { parted: Some(Second), ..case("after-sb-0pri discard-younger-primary;", NEITHER, Wins(Second)) },
+    Case { parted: Some(First), ..case("after-sb-0pri discard-older-primary;", NEITHER, Wins(Second)) },
+    case("after-sb-0pri discard-older-primary;", NEITHER, Wins(Second)),
+    case("after-sb-0pri discard-zero-changes;", NEITHER, BothLeave),
+    Case { blocks: [3, 0], ..case("after-sb-0pri discard-zero-changes;", NEITHER, Wins(First)) },
+    Case { blocks: [0, 5], ..case("after-sb-0pri discard-zero-changes;", NEITHER, Wins(Second)) },
+    Case { blocks: [0, 0], ..case("after-sb-0pri discard-zero-changes;", NEITHER, EitherWins) },
+    case("after-sb-0pri discard-least-changes;", NEITHER, Wins(Second)),
+    Case { blocks: [5, 3], ..case("after-sb-0pri discard-least-changes;", NEITHER, Wins(First)) },
+    Case { blocks: [4, 4], ..case("after-sb-0pri discard-least-changes;", NEITHER, EitherWins) },
     Case {
         other_net: Some("after-sb-0pri discard-remote;"),
-        ..case("after-sb-0pri discard-local;", NOBODY, Wins(Second))
+        ..case("after-sb-0pri discard-local;", NEITHER, Wins(Second))
     },
     Case {
         other_net: Some("after-sb-0pri discard-local;"),
-        ..case("after-sb-0pri discard-remote;", NOBODY, Wins(First))
+        ..case("after-sb-0pri discard-remote;", NEITHER, Wins(First))
     },
 ];
 
@@ -114,26 +114,30 @@ pub const TWO_PRIMARIES: &[Case] = &[
         BOTH,
         Leaves(First),
     ),
-    Case { discards: Some(First), ..case("", NOBODY, Wins(Second)) },
+    Case { discards: Some(First), ..case("", NEITHER, Wins(Second)) },
     Case { discards: Some(Second), ..case("", ONE, Wins(First)) },
     case("allow-two-primaries;", BOTH, BothLeave),
 ];
 
 /// Runs all `cases` in sequence on the same pair of nodes.
-pub fn policies(table: &mut Table, makers: [Maker; 2], cases: &[Case]) -> anyhow::Result<()> {
-    let mut parties = in_sync(table, makers, &Wish::TUTORIAL, First)?;
-    parties[0].run("drbdadm secondary r0")?;
+pub fn policies(
+    table: &mut Testbed,
+    implementations: [Implementation; 2],
+    cases: &[Case],
+) -> anyhow::Result<()> {
+    let mut nodes = in_sync(table, implementations, &ResourceConfig::TUTORIAL, First)?;
+    nodes[0].run("drbdadm secondary r0")?;
     let mut wrong = Vec::new();
     for (index, case) in cases.iter().enumerate() {
-        let before = divide(table, &mut parties, case, index).with_context(|| case.to_string())?;
-        let ended = meet_again(table, &mut parties, case, &before).with_context(|| case.to_string());
+        let before = cause_split_brain(table, &mut nodes, case, index).with_context(|| case.to_string())?;
+        let ended = reconnect(table, &mut nodes, case, &before).with_context(|| case.to_string());
         if let Err(error) = ended {
             wrong.push(format!("{error:#}"));
         }
-        reconcile(&mut parties).with_context(|| format!("after {case}"))?;
+        reconcile(&mut nodes).with_context(|| format!("after {case}"))?;
     }
     ensure!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
-    table.part(parties)
+    table.finish(nodes)
 }
 
 impl std::fmt::Display for Case {
@@ -150,17 +154,17 @@ impl std::fmt::Display for Case {
 const BLOCK: usize = 1000;
 
 /// Returns the content of [`BLOCK`] on a node's disk.
-fn contested_block(table: &Table, seat: Seat) -> anyhow::Result<Vec<u8>> {
+fn contested_block(table: &Testbed, seat: Host) -> anyhow::Result<Vec<u8>> {
     Ok(table.content(seat)?[BLOCK * 4096..][..4096].to_vec())
 }
 
-fn contested_blocks(table: &Table) -> anyhow::Result<[Vec<u8>; 2]> {
+fn contested_blocks(table: &Testbed) -> anyhow::Result<[Vec<u8>; 2]> {
     Ok([contested_block(table, First)?, contested_block(table, Second)?])
 }
 
 /// Runs a script on both nodes concurrently.
-fn on_both(parties: &mut [Party; 2], script: impl Fn(Seat) -> String) -> anyhow::Result<[String; 2]> {
-    let [first, second] = parties;
+fn on_both(nodes: &mut [PairNode; 2], script: impl Fn(Host) -> String) -> anyhow::Result<[String; 2]> {
+    let [first, second] = nodes;
     let [one, other] = [First, Second].map(|seat| format!("{STATE}\n{IS_ALONE}\n{}", script(seat)));
     std::thread::scope(|scope| {
         let one = scope.spawn(|| first.run(&one));
@@ -177,17 +181,17 @@ const AWAIT_ALONE: &str = "for i in $(seq 300); do is_alone && break; sleep 0.1;
 const IS_ALONE: &str = "is_alone() { case \"$(state)\" in StandAlone*) true;; *) false;; esac; }";
 
 /// Disconnects the nodes and starts a new generation on each. Returns each node's content of [`BLOCK`].
-fn divide(
-    table: &Table,
-    parties: &mut [Party; 2],
+fn cause_split_brain(
+    table: &Testbed,
+    nodes: &mut [PairNode; 2],
     case: &Case,
     index: usize,
 ) -> anyhow::Result<[Vec<u8>; 2]> {
     if let Some(seat) = case.parted {
-        parties[seat as usize].run("drbdadm primary r0")?;
+        nodes[seat as usize].run("drbdadm primary r0")?;
     }
-    parties[1].run("drbdadm disconnect r0")?;
-    on_both(parties, |seat| {
+    nodes[1].run("drbdadm disconnect r0")?;
+    on_both(nodes, |seat| {
         let blocks = case.blocks[seat as usize];
         let mark = format!("case-{index}-{}-", seat.name());
         let step_down = if case.primaries.contains(&seat) { "" } else { "drbdadm secondary r0; " };
@@ -210,22 +214,22 @@ const SETTLE: &str = "same=0; before=; for i in $(seq 200); do\n\
      case \"$now\" in StandAlone*) [ $same -ge 1 ] && break;; WFConnection*) [ $same -ge 20 ] && break;;\n\
      Connected*UpToDate/UpToDate) [ $same -ge 2 ] && break;; esac; sleep 0.3; done; echo \"$now\"";
 
-fn meet_again(
-    table: &Table,
-    parties: &mut [Party; 2],
+fn reconnect(
+    table: &Testbed,
+    nodes: &mut [PairNode; 2],
     case: &Case,
     before: &[Vec<u8>; 2],
 ) -> anyhow::Result<()> {
-    for side in parties.iter_mut() {
+    for side in nodes.iter_mut() {
         let net = case.other_net.filter(|_| side.seat() == Second).unwrap_or(case.net);
-        side.configure(&Wish { net, ..Wish::TUTORIAL })?;
+        side.configure(&ResourceConfig { net, ..ResourceConfig::TUTORIAL })?;
     }
-    let states = on_both(parties, |seat| {
+    let states = on_both(nodes, |seat| {
         let discard = if case.discards == Some(seat) { "--discard-my-data" } else { "" };
         format!("set -e; drbdadm connect {discard} r0; {SETTLE}")
     })?;
     let now = contested_blocks(table)?;
-    let left = |seat: Seat| states[seat as usize].starts_with("StandAlone");
+    let left = |seat: Host| states[seat as usize].starts_with("StandAlone");
     let together = states.iter().all(|state| state.starts_with("Connected")) && now[0] == now[1];
     let as_expected = match case.end {
         Wins(seat) => together && now[0] == before[seat as usize],
@@ -233,26 +237,26 @@ fn meet_again(
         BothLeave => left(First) && left(Second) && now == *before,
         Leaves(seat) => left(seat) && !together && now == *before,
     };
-    let has = |seat: Seat| before.iter().position(|block| *block == now[seat as usize]);
+    let has = |seat: Host| before.iter().position(|block| *block == now[seat as usize]);
     ensure!(as_expected, "ends {states:?}, with the blocks of {:?} and {:?}", has(First), has(Second));
     Ok(())
 }
 
 /// Brings both nodes back in sync as Secondaries, whatever the case's result was.
-fn reconcile(parties: &mut [Party; 2]) -> anyhow::Result<()> {
-    let states = on_both(parties, |_| "drbdadm cstate r0".to_owned())?;
+fn reconcile(nodes: &mut [PairNode; 2]) -> anyhow::Result<()> {
+    let states = on_both(nodes, |_| "drbdadm cstate r0".to_owned())?;
     if states.iter().any(|state| state.trim() != "Connected") {
-        for side in parties.iter_mut() {
-            side.configure(&Wish::TUTORIAL)?;
+        for side in nodes.iter_mut() {
+            side.configure(&ResourceConfig::TUTORIAL)?;
         }
-        on_both(parties, |_| {
+        on_both(nodes, |_| {
             format!("is_alone || drbdadm disconnect r0; drbdadm secondary r0; {AWAIT_ALONE}")
         })?;
-        parties[1].run("drbdadm connect --discard-my-data r0")?;
-        parties[0].run("drbdadm connect r0")?;
+        nodes[1].run("drbdadm connect --discard-my-data r0")?;
+        nodes[0].run("drbdadm connect r0")?;
     }
-    for side in parties.iter_mut() {
+    for side in nodes.iter_mut() {
         side.await_in_sync()?;
     }
-    on_both(parties, |_| "drbdadm secondary r0".to_owned()).map(drop)
+    on_both(nodes, |_| "drbdadm secondary r0".to_owned()).map(drop)
 }

@@ -2,19 +2,19 @@
 
 use anyhow::ensure;
 
-use super::meeting::{MIXED, UP, in_sync, seat_of};
-use super::table::{Maker, Table};
-use super::verify::{counter, forget_log, log};
+use super::setup::{MIXED, UP, in_sync, seat_of};
+use super::testbed::{Implementation, Testbed};
+use super::verify::{clear_log, counter, log};
+use crate::drbd_node::DrbdNode;
 use crate::relay::{self, Relay};
-use crate::side::Side;
-use crate::tutorial::{PORT, Seat, Wish};
+use crate::tutorial::{Host, PORT, ResourceConfig};
 
 /// Checks writes, a diskless Primary's reads, a resync and discards in both directions with
 /// `data-integrity-alg` set.
-pub fn integrity(table: &mut Table, net: &'static str) -> anyhow::Result<()> {
-    let mut parties = in_sync(table, MIXED, &Wish { net, ..Wish::TUTORIAL }, Seat::First)?;
+pub fn integrity(table: &mut Testbed, net: &'static str) -> anyhow::Result<()> {
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig { net, ..ResourceConfig::TUTORIAL }, Host::First)?;
     for at in 0..2 {
-        let node = &mut parties[at];
+        let node = &mut nodes[at];
         node.run(
             "set -e; dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 oflag=direct 2>/dev/null\n\
              dd if=/dev/urandom of=/dev/drbd0 bs=512 count=5 seek=40001 oflag=direct 2>/dev/null\n\
@@ -26,26 +26,26 @@ pub fn integrity(table: &mut Table, net: &'static str) -> anyhow::Result<()> {
         ensure!(node.device_digest()? == before, "it reads other bytes through its peer");
         node.run("dd if=/dev/urandom of=/dev/drbd0 bs=64k count=16 seek=100 oflag=direct 2>/dev/null")?;
         node.run("drbdadm attach r0")?;
-        for side in &mut parties {
+        for side in &mut nodes {
             side.await_in_sync()?;
         }
-        parties[at].run("drbdadm secondary r0")?;
+        nodes[at].run("drbdadm secondary r0")?;
         if at == 0 {
-            parties[1].run("drbdadm primary r0")?;
+            nodes[1].run("drbdadm primary r0")?;
         }
     }
-    for side in &mut parties {
-        let said = log(side)?;
-        ensure!(!said.contains("Digest integrity check FAILED"), "{}:\n{said}", side.seat().name());
+    for side in &mut nodes {
+        let output = log(side)?;
+        ensure!(!output.contains("Digest integrity check FAILED"), "{}:\n{output}", side.seat().name());
     }
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Checks that a checksum-based resync skips the blocks that were rewritten with the same data.
-pub fn resync(table: &mut Table, source: Maker, net: &'static str) -> anyhow::Result<()> {
+pub fn resync(table: &mut Testbed, source: Implementation, net: &'static str) -> anyhow::Result<()> {
     let seat = seat_of(source);
-    let mut parties = in_sync(table, MIXED, &Wish { net, ..Wish::TUTORIAL }, seat)?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig { net, ..ResourceConfig::TUTORIAL }, seat)?;
+    let node = &mut nodes[seat as usize];
     node.run(
         "set -e; head -c 8388608 /dev/urandom >/run/piece\n\
          dd if=/run/piece of=/dev/drbd0 bs=64k oflag=direct 2>/dev/null",
@@ -57,28 +57,28 @@ pub fn resync(table: &mut Table, source: Maker, net: &'static str) -> anyhow::Re
         "set -e; dd if=/run/piece of=/dev/drbd0 bs=64k oflag=direct 2>/dev/null\n\
          dd if=/dev/urandom of=/dev/drbd0 bs=64k count=32 seek=96 oflag=direct 2>/dev/null",
     )?;
-    for side in &mut parties {
-        forget_log(side)?;
+    for side in &mut nodes {
+        clear_log(side)?;
     }
-    parties[seat as usize].run("drbdadm connect r0")?;
-    for side in &mut parties {
+    nodes[seat as usize].run("drbdadm connect r0")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
     let expected = "75 % had equal checksums, eliminated: 6144K; transferred 2048K total 8192K";
-    for side in &mut parties {
-        let said = log(side)?;
-        ensure!(said.contains(expected), "{} does not say {expected:?}:\n{said}", side.seat().name());
+    for side in &mut nodes {
+        let output = log(side)?;
+        ensure!(output.contains(expected), "{} does not say {expected:?}:\n{output}", side.seat().name());
     }
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Checks that a thin resync does not transfer ranges of zeroes.
-pub fn thin(table: &mut Table, source: Maker) -> anyhow::Result<()> {
+pub fn thin(table: &mut Testbed, source: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(source);
-    let wish = Wish { disk: "rs-discard-granularity 65536;", ..Wish::TUTORIAL };
-    let mut parties = in_sync(table, MIXED, &wish, seat)?;
-    let node = &mut parties[seat as usize];
+    let config = ResourceConfig { disk: "rs-discard-granularity 65536;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = in_sync(table, MIXED, &config, seat)?;
+    let node = &mut nodes[seat as usize];
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=24 oflag=direct 2>/dev/null")?;
     node.run("drbdadm disconnect r0")?;
     node.await_state("StandAlone *")?;
@@ -87,47 +87,50 @@ pub fn thin(table: &mut Table, source: Maker) -> anyhow::Result<()> {
          dd if=/dev/urandom of=/dev/drbd0 bs=4k count=3 seek=100 oflag=direct 2>/dev/null\n\
          drbdadm connect r0",
     )?;
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
     // The resync must have transferred only the few random blocks, not the 16 MiB of zeroes.
-    let received = counter(&mut parties[seat.other() as usize], "nr")?;
+    let received = counter(&mut nodes[seat.other() as usize], "nr")?;
     ensure!(received < (64 + 24 + 8) << 10, "the target received {received} KiB");
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Corrupts a byte in transit. The receiver must detect it, keep it off the disk, reconnect, and get the
 /// block by resync.
-pub fn changed_on_the_wire(table: &mut Table, receiver: Maker) -> anyhow::Result<()> {
+pub fn changed_on_the_wire(table: &mut Testbed, receiver: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(receiver);
     let relay = Relay::start(table.segment())?;
-    let wish = Wish { net: "data-integrity-alg sha1;", ..Wish::TUTORIAL };
-    let mut parties = [table.sit(Seat::First, MIXED[0], &wish)?, table.sit(Seat::Second, MIXED[1], &wish)?];
-    for party in &mut parties {
+    let config = ResourceConfig { net: "data-integrity-alg sha1;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = [
+        table.start_node(Host::First, MIXED[0], &config)?,
+        table.start_node(Host::Second, MIXED[1], &config)?,
+    ];
+    for party in &mut nodes {
         let other = party.seat().other();
         let (direct, relayed) = (format!("{}:{PORT}", other.address()), relay::address_for(other));
         party.run(&format!("sed -i 's/{direct}/{relayed}/' /etc/drbd.d/r0.res"))?;
         party.run(UP)?;
     }
-    let writer = &mut parties[seat.other() as usize];
+    let writer = &mut nodes[seat.other() as usize];
     writer.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     writer.run("drbdadm primary --force r0")?;
-    for party in &mut parties {
+    for party in &mut nodes {
         party.await_in_sync()?;
-        forget_log(party)?;
+        clear_log(party)?;
     }
-    relay.spoil_next();
+    relay.corrupt_next();
     let mark = relay::MARK.trim_end();
-    parties[seat.other() as usize].run(&format!(
+    nodes[seat.other() as usize].run(&format!(
         "yes {mark} | dd of=/dev/drbd0 bs=64k count=4 seek=3 iflag=fullblock oflag=direct 2>/dev/null"
     ))?;
-    ensure!(relay.has_spoilt(), "no mark has passed the relay");
-    for party in &mut parties {
+    ensure!(relay.has_corrupted(), "no mark has passed the relay");
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    let said = log(&mut parties[seat as usize])?;
-    ensure!(said.contains("Digest integrity check FAILED: "), "{} has not noticed:\n{said}", seat.name());
-    parties[seat.other() as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    let output = log(&mut nodes[seat as usize])?;
+    ensure!(output.contains("Digest integrity check FAILED: "), "{} has not noticed:\n{output}", seat.name());
+    nodes[seat.other() as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }

@@ -4,10 +4,10 @@ use std::thread;
 
 use anyhow::{Context, ensure};
 
-use super::meeting::in_sync;
-use super::table::{Maker, Table};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::in_sync;
+use super::testbed::{Implementation, Testbed};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// The write pattern that both Primaries run.
 #[derive(Clone, Copy)]
@@ -35,9 +35,13 @@ impl Load {
 
 /// Runs `load` on both Primaries at once. The connection must survive, and both nodes must read the same data
 /// afterwards. The order of `implementations` decides which one resolves conflicts.
-pub fn same_place(table: &mut Table, makers: [Maker; 2], load: Load) -> anyhow::Result<()> {
-    let wish = Wish { net: "allow-two-primaries; ping-timeout 30;", ..Wish::TUTORIAL };
-    let [mut first, mut second] = in_sync(table, makers, &wish, Seat::First)?;
+pub fn same_place(
+    table: &mut Testbed,
+    implementations: [Implementation; 2],
+    load: Load,
+) -> anyhow::Result<()> {
+    let config = ResourceConfig { net: "allow-two-primaries; ping-timeout 30;", ..ResourceConfig::TUTORIAL };
+    let [mut first, mut second] = in_sync(table, implementations, &config, Host::First)?;
     second.run("drbdadm primary r0")?;
     first.await_state("Connected Primary/Primary UpToDate/UpToDate")?;
     let before = first.run("drbdadm get-gi r0")?;
@@ -63,5 +67,5 @@ pub fn same_place(table: &mut Table, makers: [Maker; 2], load: Load) -> anyhow::
         )?;
         side.run("drbdadm secondary r0")?;
     }
-    table.part([first, second])
+    table.finish([first, second])
 }

@@ -4,69 +4,72 @@
 use anyhow::ensure;
 
 use super::handlers;
-use super::meeting::{MIXED, UP, seat_of};
+use super::setup::{MIXED, UP, seat_of};
 use super::suspend::{WRITE, WRITTEN};
-use super::table::{Maker, Party, Table};
-use crate::side::{PROC, Side};
-use crate::tutorial::{Seat, Wish};
+use super::testbed::{Implementation, PairNode, Testbed};
+use crate::drbd_node::{DrbdNode, PROC};
+use crate::tutorial::{Host, ResourceConfig};
 
 /// Returns a mixed pair in sync, with the fencing policy and the `fence-peer` handler on both nodes.
 fn fencing_pair(
-    table: &mut Table,
+    table: &mut Testbed,
     policy: &'static str,
     handler: &str,
-    primary: Seat,
-) -> anyhow::Result<[Party; 2]> {
-    let wish = Wish { disk: policy, ..Wish::TUTORIAL };
-    let mut parties = [table.sit(Seat::First, MIXED[0], &wish)?, table.sit(Seat::Second, MIXED[1], &wish)?];
-    for party in &mut parties {
+    primary: Host,
+) -> anyhow::Result<[PairNode; 2]> {
+    let config = ResourceConfig { disk: policy, ..ResourceConfig::TUTORIAL };
+    let mut nodes = [
+        table.start_node(Host::First, MIXED[0], &config)?,
+        table.start_node(Host::Second, MIXED[1], &config)?,
+    ];
+    for party in &mut nodes {
         handlers::add(party, &[("fence-peer", handler), ("unfence-peer", "echo >/run/unfenced")])?;
         party.run("rm -f /run/unfenced /run/fence-may-end")?;
         party.run(UP)?;
     }
-    for party in &mut parties {
+    for party in &mut nodes {
         party.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     }
-    parties[primary as usize].run("drbdadm primary --force r0")?;
-    for party in &mut parties {
+    nodes[primary as usize].run("drbdadm primary --force r0")?;
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    Ok(parties)
+    Ok(nodes)
 }
 
 /// Disconnects the peer by force. After `handler` has run, the peer's disk state must be `peer_disk` and the
 /// Primary must continue.
-pub fn handler_says(
-    table: &mut Table,
-    primary: Maker,
+pub fn handler_result(
+    table: &mut Testbed,
+    primary: Implementation,
     handler: &str,
     policy: &'static str,
     peer_disk: &str,
 ) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = fencing_pair(table, policy, handler, seat)?;
-    parties[seat.other() as usize].run("drbdadm disconnect --force r0")?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = fencing_pair(table, policy, handler, seat)?;
+    nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state(&format!("WFConnection Primary/Unknown UpToDate/{peer_disk}"))?;
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct 2>/dev/null")?;
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
     // The sync source must run `unfence-peer`.
-    parties[seat as usize]
+    nodes[seat as usize]
         .run("for i in $(seq 200); do [ -e /run/unfenced ] && exit 0; sleep 0.1; done; exit 1")?;
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Checks that `resource-and-stonith` blocks writes until the handler has exited.
-pub fn stonith_freezes(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn stonith_freezes(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let handler = "while ! [ -e /run/fence-may-end ]; do sleep 0.2; done; exit 7";
-    let mut parties = fencing_pair(table, "fencing resource-and-stonith;", handler, seat)?;
-    parties[seat.other() as usize].run("drbdadm disconnect --force r0")?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = fencing_pair(table, "fencing resource-and-stonith;", handler, seat)?;
+    nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state("WFConnection Primary/Unknown UpToDate/DUnknown")?;
     node.run(WRITE)?;
     let shown = node.run(PROC)?;
@@ -76,89 +79,89 @@ pub fn stonith_freezes(table: &mut Table, primary: Maker) -> anyhow::Result<()> 
     node.await_state("WFConnection Primary/Unknown UpToDate/Outdated")?;
     let shown = node.run(PROC)?;
     ensure!(shown.contains(" C r"), "IO does not go on:\n{shown}");
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// A failing handler leaves I/O suspended. When the peer returns, the frozen writes must be resent without a
 /// new generation.
-pub fn peer_returns_to_frozen(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn peer_returns_to_frozen(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = fencing_pair(table, "fencing resource-and-stonith;", "exit 1", seat)?;
-    let before = parties[seat as usize].run("drbdadm get-gi r0")?;
-    parties[seat.other() as usize].run("drbdadm disconnect --force r0")?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = fencing_pair(table, "fencing resource-and-stonith;", "exit 1", seat)?;
+    let before = nodes[seat as usize].run("drbdadm get-gi r0")?;
+    nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state("WFConnection Primary/Unknown UpToDate/DUnknown")?;
     node.run(WRITE)?;
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    let node = &mut parties[seat as usize];
+    let node = &mut nodes[seat as usize];
     node.run(WRITTEN)?;
     let after = node.run("drbdadm get-gi r0")?;
     let current = |text: &str| text.split(':').next().map(str::to_owned);
     ensure!(current(&before) == current(&after), "a generation has begun: {before} {after}");
     node.run("drbdadm secondary r0")?;
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Checks that a clean disconnect with a fencing policy outdates the Secondary, which then cannot be
 /// promoted.
-pub fn leaving_outdates(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn disconnect_outdates(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = fencing_pair(table, "fencing resource-only;", "exit 1", seat)?;
-    parties[seat as usize].run("drbdadm disconnect r0")?;
-    parties[seat as usize].await_state("StandAlone Primary/Unknown UpToDate/Outdated")?;
-    parties[seat.other() as usize].await_state("* Secondary/Unknown Outdated/DUnknown")?;
-    parties[seat.other() as usize].refused("drbdadm primary r0", 17)?;
-    parties[seat as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    let mut nodes = fencing_pair(table, "fencing resource-only;", "exit 1", seat)?;
+    nodes[seat as usize].run("drbdadm disconnect r0")?;
+    nodes[seat as usize].await_state("StandAlone Primary/Unknown UpToDate/Outdated")?;
+    nodes[seat.other() as usize].await_state("* Secondary/Unknown Outdated/DUnknown")?;
+    nodes[seat.other() as usize].refused("drbdadm primary r0", 17)?;
+    nodes[seat as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
         party.await_in_sync()?;
     }
     // A Secondary that disconnects must outdate itself.
-    parties[seat.other() as usize].run("drbdadm disconnect r0")?;
-    parties[seat.other() as usize].await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
-    parties[seat as usize].await_state("* Primary/Unknown UpToDate/Outdated")?;
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    nodes[seat.other() as usize].run("drbdadm disconnect r0")?;
+    nodes[seat.other() as usize].await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
+    nodes[seat as usize].await_state("* Primary/Unknown UpToDate/Outdated")?;
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
         party.await_in_sync()?;
     }
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Checks exit status 6 (the peer is Primary). A Secondary outdates itself and is not promoted, and a Primary
 /// stays Primary.
-pub fn peer_is_primary(table: &mut Table, told: Maker) -> anyhow::Result<()> {
-    let seat = seat_of(told);
-    let mut parties = fencing_pair(table, "fencing resource-only;", "exit 6", seat.other())?;
-    parties[seat.other() as usize].run("drbdadm secondary r0")?;
-    let node = &mut parties[seat as usize];
+pub fn peer_is_primary(table: &mut Testbed, implementation: Implementation) -> anyhow::Result<()> {
+    let seat = seat_of(implementation);
+    let mut nodes = fencing_pair(table, "fencing resource-only;", "exit 6", seat.other())?;
+    nodes[seat.other() as usize].run("drbdadm secondary r0")?;
+    let node = &mut nodes[seat as usize];
     node.run("drbdadm disconnect --force r0")?;
     node.await_state("StandAlone Secondary/Unknown UpToDate/DUnknown")?;
-    let said = node.refused("drbdadm primary r0", 17)?;
-    ensure!(said.contains("(-2) Need access to UpToDate data"), "it says {said}");
+    let output = node.refused("drbdadm primary r0", 17)?;
+    ensure!(output.contains("(-2) Need access to UpToDate data"), "it says {output}");
     node.await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
     node.run("drbdadm connect r0")?;
-    for party in &mut parties {
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    parties[seat as usize].run("drbdadm primary r0")?;
-    parties[seat.other() as usize].run("drbdadm disconnect --force r0")?;
-    let node = &mut parties[seat as usize];
+    nodes[seat as usize].run("drbdadm primary r0")?;
+    nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state("WFConnection Primary/Unknown UpToDate/DUnknown")?;
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct 2>/dev/null")?;
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut parties {
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }

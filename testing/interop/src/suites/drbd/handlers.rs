@@ -2,16 +2,16 @@
 
 use anyhow::{Context, ensure};
 
-use super::meeting::{MIXED, UP, in_sync, seat_of};
-use super::table::{Maker, Party, Table};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::{MIXED, UP, in_sync, seat_of};
+use super::testbed::{Implementation, PairNode, Testbed};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// A handler command that saves its `DRBD_*` environment in a file named after the handler.
 const NOTE: &str = "env | grep ^DRBD_ | sort >/run/called-$0";
 
 /// Adds handlers to a node's configuration, as pairs of name and command.
-pub fn add(party: &mut Party, handlers: &[(&str, &str)]) -> anyhow::Result<()> {
+pub fn add(party: &mut PairNode, handlers: &[(&str, &str)]) -> anyhow::Result<()> {
     let lines: Vec<String> = handlers.iter().map(|(name, run)| format!("{name} \"{run}\";")).collect();
     // drbdadm merges several `handlers` sections of a resource.
     party.run(&format!(
@@ -25,7 +25,7 @@ fn noting(names: &[&str]) -> Vec<(String, String)> {
     names.iter().map(|name| ((*name).to_owned(), format!("sh -c '{NOTE}' {name}"))).collect()
 }
 
-fn add_noting(party: &mut Party, names: &[&str]) -> anyhow::Result<()> {
+fn add_noting(party: &mut PairNode, names: &[&str]) -> anyhow::Result<()> {
     party.run("rm -f /run/called-*")?;
     let handlers = noting(names);
     let handlers: Vec<(&str, &str)> = handlers.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
@@ -33,7 +33,7 @@ fn add_noting(party: &mut Party, names: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Waits until the handler `name` has run, and returns its environment.
-fn called(party: &mut Party, name: &str) -> anyhow::Result<String> {
+fn called(party: &mut PairNode, name: &str) -> anyhow::Result<String> {
     party.run(&format!(
         "for i in $(seq 300); do [ -s /run/called-{name} ] && break; sleep 0.1; done; cat /run/called-{name}"
     ))
@@ -42,7 +42,7 @@ fn called(party: &mut Party, name: &str) -> anyhow::Result<String> {
 /// Converts a handler's environment to the other node's point of view, by swapping names, addresses and
 /// disks.
 fn mirrored(text: &str) -> String {
-    let [first, second] = Seat::ALL;
+    let [first, second] = Host::ALL;
     let pairs =
         [(first.name(), second.name()), (first.address(), second.address()), (first.disk(), second.disk())];
     let swap = |line: &str| {
@@ -57,10 +57,10 @@ fn mirrored(text: &str) -> String {
 
 /// Checks that the resync handlers get the same environment in both implementations, for a resync in each
 /// direction.
-pub fn environment(table: &mut Table) -> anyhow::Result<()> {
+pub fn environment(table: &mut Testbed) -> anyhow::Result<()> {
     const NAMES: [&str; 3] = ["before-resync-target", "before-resync-source", "after-resync-target"];
-    let mut kernel = table.sit(Seat::First, Maker::Kernel, &Wish::TUTORIAL)?;
-    let mut ours = table.sit(Seat::Second, Maker::Ours, &Wish::TUTORIAL)?;
+    let mut kernel = table.start_node(Host::First, Implementation::Kernel, &ResourceConfig::TUTORIAL)?;
+    let mut ours = table.start_node(Host::Second, Implementation::Ours, &ResourceConfig::TUTORIAL)?;
     for party in [&mut kernel, &mut ours] {
         add_noting(party, &NAMES)?;
         party.run(UP)?;
@@ -94,29 +94,29 @@ pub fn environment(table: &mut Table) -> anyhow::Result<()> {
         ensure!(*own == expected, "{which}: we gave\n{own}the kernel, mirrored\n{expected}");
     }
     ours.run("drbdadm secondary r0")?;
-    table.part([kernel, ours])
+    table.finish([kernel, ours])
 }
 
 /// Checks that a sync target goes StandAlone if its `before-resync-target` handler fails.
-pub fn target_refuses(table: &mut Table, target: Maker) -> anyhow::Result<()> {
+pub fn target_refuses(table: &mut Testbed, target: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(target);
-    let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat.other())?;
-    parties[seat as usize].run("drbdadm disconnect r0")?;
-    add(&mut parties[seat as usize], &[("before-resync-target", "exit 1")])?;
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, seat.other())?;
+    nodes[seat as usize].run("drbdadm disconnect r0")?;
+    add(&mut nodes[seat as usize], &[("before-resync-target", "exit 1")])?;
     let write = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=4 oflag=direct 2>/dev/null";
-    parties[seat.other() as usize].run(write)?;
-    parties[seat as usize].run("drbdadm connect r0")?;
-    parties[seat as usize].await_state("StandAlone Secondary/Unknown *")?;
-    let said = parties[seat as usize].run(
+    nodes[seat.other() as usize].run(write)?;
+    nodes[seat as usize].run("drbdadm connect r0")?;
+    nodes[seat as usize].await_state("StandAlone Secondary/Unknown *")?;
+    let output = nodes[seat as usize].run(
         "if [ -e /proc/drbd ]; then dmesg | tail -n 60; else tail -n 60 /var/log/lockstep/drbd.log; fi",
     )?;
     let line = "before-resync-target handler returned 1, dropping connection.";
-    said.contains(line).then_some(()).with_context(|| format!("no line `{line}` in\n{said}"))?;
-    parties[seat as usize].run("sed -i '/before-resync-target/d' /etc/drbd.d/r0.res; drbdadm connect r0")?;
-    for party in &mut parties {
+    output.contains(line).then_some(()).with_context(|| format!("no line `{line}` in\n{output}"))?;
+    nodes[seat as usize].run("sed -i '/before-resync-target/d' /etc/drbd.d/r0.res; drbdadm connect r0")?;
+    for party in &mut nodes {
         party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
         party.await_in_sync()?;
     }
-    parties[seat.other() as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat.other() as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use mirror::ledger::Ledger;
 use mirror::stamp::BLOCK_BYTES;
 
-use crate::side::Side;
+use crate::drbd_node::DrbdNode;
 
 /// The workload program, which is built next to this executable.
 const PROGRAM: &str = "mirror-load";
@@ -37,16 +37,16 @@ impl Writes {
     }
 
     /// Starts the workload on a Primary, and waits for its first acknowledged write.
-    pub fn start(&mut self, side: &mut dyn Side) -> anyhow::Result<()> {
+    pub fn start(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
         let program = std::env::current_exe()?.with_file_name(PROGRAM);
-        let copy = side.shelf().join(PROGRAM);
+        let copy = side.shared_dir().join(PROGRAM);
         if !copy.exists() {
             fs::copy(&program, copy).with_context(|| format!("cannot copy {}", program.display()))?;
         }
         self.runs += 1;
         let minor = self.minor;
-        self.log = side.shelf().join(format!("load{minor}.log"));
-        let (shelf, seed, first) = (side.shelf_inside(), self.runs, self.runs << 32);
+        self.log = side.shared_dir().join(format!("load{minor}.log"));
+        let (shelf, seed, first) = (side.shared_dir_inside(), self.runs, self.runs << 32);
         side.run(&format!(
             "cd {shelf}; rm -f load{minor}.*\n\
              setsid sh -c '{{ sleep 600 & echo $! >load{minor}.stop; wait; }} | ./{PROGRAM} stamps /dev/drbd{minor} {seed} {first} {BLOCKS} \
@@ -57,8 +57,8 @@ impl Writes {
     }
 
     /// Stops the workload and records its writes. Fails if it met an I/O error.
-    pub fn stop(&mut self, side: &mut dyn Side) -> anyhow::Result<()> {
-        let (shelf, minor) = (side.shelf_inside(), self.minor);
+    pub fn stop(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
+        let (shelf, minor) = (side.shared_dir_inside(), self.minor);
         side.run(&format!(
             "cd {shelf}; kill $(cat load{minor}.stop)\n\
              for i in $(seq 600); do [ -s load{minor}.status ] && break; sleep 0.05; done\n\
@@ -68,12 +68,12 @@ impl Writes {
     }
 
     /// Records the acknowledged writes of a workload whose node has crashed.
-    pub fn cut(&mut self) -> anyhow::Result<()> {
+    pub fn record_crash(&mut self) -> anyhow::Result<()> {
         self.take()
     }
 
     /// Returns the number of lines in the running workload's log, one for each acknowledged request.
-    pub fn told(&self) -> anyhow::Result<usize> {
+    pub fn log_lines(&self) -> anyhow::Result<usize> {
         Ok(fs::read_to_string(&self.log).context("the writer's log")?.lines().count())
     }
 
@@ -90,11 +90,11 @@ impl Writes {
     }
 
     fn take(&mut self) -> anyhow::Result<()> {
-        let told = fs::read_to_string(&self.log).context("the writer's log")?;
+        let log_text = fs::read_to_string(&self.log).context("the writer's log")?;
         let before = self.ledger.counts.0;
         // An incomplete last line does not count as acknowledged.
-        for line in told.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
-            self.ledger.take(line);
+        for line in log_text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
+            self.ledger.record(line);
         }
         ensure!(self.ledger.counts.0 > before, "the writer wrote nothing");
         Ok(())

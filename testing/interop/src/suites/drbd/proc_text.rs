@@ -2,32 +2,32 @@
 
 use anyhow::ensure;
 
-use super::meeting::{MIXED, MIXED_TURNED, in_sync};
+use super::setup::{MIXED, MIXED_REVERSED, in_sync};
 use super::suspend::{WRITE, WRITTEN};
-use super::table::Table;
-use crate::side::{PROC, Side};
-use crate::tutorial::{Seat, Wish};
+use super::testbed::Testbed;
+use crate::drbd_node::{DrbdNode, PROC};
+use crate::tutorial::{Host, ResourceConfig};
 
 /// While I/O is suspended the texts must be identical, except for the `al` and `bm` counters: Lockstep's
 /// engine writes metadata at attach time that drbdmeta writes for the kernel.
-pub fn while_suspended(table: &mut Table) -> anyhow::Result<()> {
+pub fn while_suspended(table: &mut Testbed) -> anyhow::Result<()> {
     let mut texts = Vec::new();
-    for makers in [MIXED, MIXED_TURNED] {
-        let mut parties = in_sync(table, makers, &Wish::TUTORIAL, Seat::First)?;
+    for implementations in [MIXED, MIXED_REVERSED] {
+        let mut nodes = in_sync(table, implementations, &ResourceConfig::TUTORIAL, Host::First)?;
         // Restart the resource to reset the counters.
-        for side in &mut parties {
+        for side in &mut nodes {
             side.run("drbdadm secondary r0; drbdadm down r0; drbdadm up r0")?;
         }
-        for side in &mut parties {
+        for side in &mut nodes {
             side.await_in_sync()?;
         }
-        parties[0].run("drbdadm primary r0; drbdadm suspend-io r0")?;
-        parties[0].run(WRITE)?;
-        texts.push([parties[0].run(PROC)?, parties[1].run(PROC)?]);
-        parties[0].run("drbdadm resume-io r0")?;
-        parties[0].run(WRITTEN)?;
-        parties[0].run("drbdadm secondary r0")?;
-        table.part(parties)?;
+        nodes[0].run("drbdadm primary r0; drbdadm suspend-io r0")?;
+        nodes[0].run(WRITE)?;
+        texts.push([nodes[0].run(PROC)?, nodes[1].run(PROC)?]);
+        nodes[0].run("drbdadm resume-io r0")?;
+        nodes[0].run(WRITTEN)?;
+        nodes[0].run("drbdadm secondary r0")?;
+        table.finish(nodes)?;
     }
     same(&without_meta_writes(&texts[0][0]), &without_meta_writes(&texts[1][0]))?;
     same(&without_meta_writes(&texts[1][1]), &without_meta_writes(&texts[0][1]))
@@ -39,26 +39,26 @@ fn without_meta_writes(text: &str) -> String {
 }
 
 /// During an online verify the texts must be identical apart from the numbers.
-pub fn in_a_verify(table: &mut Table) -> anyhow::Result<()> {
+pub fn in_a_verify(table: &mut Testbed) -> anyhow::Result<()> {
     let mut texts = Vec::new();
-    let wish = Wish { net: "verify-alg sha1;", ..Wish::TUTORIAL };
-    for makers in [MIXED, MIXED_TURNED] {
-        let mut parties = in_sync(table, makers, &wish, Seat::First)?;
-        for side in &mut parties {
+    let config = ResourceConfig { net: "verify-alg sha1;", ..ResourceConfig::TUTORIAL };
+    for implementations in [MIXED, MIXED_REVERSED] {
+        let mut nodes = in_sync(table, implementations, &config, Host::First)?;
+        for side in &mut nodes {
             side.run("drbdadm disk-options --resync-rate=2M r0")?;
         }
-        parties[0].run("drbdadm verify r0")?;
-        parties[1].await_state("VerifyT *")?;
+        nodes[0].run("drbdadm verify r0")?;
+        nodes[1].await_state("VerifyT *")?;
         std::thread::sleep(std::time::Duration::from_secs(4));
-        texts.push([parties[0].run(PROC)?, parties[1].run(PROC)?]);
-        for side in &mut parties {
+        texts.push([nodes[0].run(PROC)?, nodes[1].run(PROC)?]);
+        for side in &mut nodes {
             side.run("drbdadm adjust r0")?;
         }
-        for side in &mut parties {
+        for side in &mut nodes {
             side.await_in_sync()?;
         }
-        parties[0].run("drbdadm secondary r0")?;
-        table.part(parties)?;
+        nodes[0].run("drbdadm secondary r0")?;
+        table.finish(nodes)?;
     }
     same(&shape(&texts[0][0]), &shape(&texts[1][0]))?;
     same(&shape(&texts[1][1]), &shape(&texts[0][1]))

@@ -3,18 +3,18 @@
 use anyhow::{Context, ensure};
 
 use super::load::Writes;
-use super::meeting::{MIXED, UP, in_sync, seat_of};
-use super::table::{Maker, Party, Table};
-use crate::ours;
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::{MIXED, UP, in_sync, seat_of};
+use super::testbed::{Implementation, PairNode, Testbed};
+use crate::drbd_node::DrbdNode;
+use crate::lockstep_node;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// A resync of this size counts as a full sync. It is three quarters of the disk, and the workload writes
 /// only to the first quarter.
 pub const FULL_SYNC_KIB: u64 = 48 << 10;
 
 /// Returns the size of the last resync, from a kernel node's log.
-pub fn announced_kib(kernel: &mut dyn Side) -> anyhow::Result<u64> {
+pub fn announced_kib(kernel: &mut dyn DrbdNode) -> anyhow::Result<u64> {
     let log = kernel.run("dmesg")?;
     log.lines()
         .rev()
@@ -23,26 +23,30 @@ pub fn announced_kib(kernel: &mut dyn Side) -> anyhow::Result<u64> {
 }
 
 /// Writes 1 MiB while the Secondary is disconnected, and checks that exactly that much is resynced.
-pub fn sends_what_differs(table: &mut Table, primary: Maker, wish: &Wish) -> anyhow::Result<()> {
+pub fn sends_what_differs(
+    table: &mut Testbed,
+    primary: Implementation,
+    config: &ResourceConfig,
+) -> anyhow::Result<()> {
     const WRITTEN_KIB: u64 = 1024;
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, wish, seat)?;
-    parties[seat.other() as usize].run("drbdadm disconnect r0")?;
-    let writer = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, config, seat)?;
+    nodes[seat.other() as usize].run("drbdadm disconnect r0")?;
+    let writer = &mut nodes[seat as usize];
     writer.await_state("WFConnection Primary/Unknown UpToDate/*")?;
     writer.run(
         "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=15 seek=100 oflag=direct 2>/dev/null\n\
          for k in $(seq 1 2 32); do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((9000 + k)) oflag=direct 2>/dev/null; done",
     )?;
-    parties[0].run("dmesg -C")?;
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    for side in &mut parties {
+    nodes[0].run("dmesg -C")?;
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
-    let announced = announced_kib(&mut parties[0])?;
+    let announced = announced_kib(&mut nodes[0])?;
     ensure!(announced == WRITTEN_KIB, "{announced} KiB are synced where {WRITTEN_KIB} KiB were written");
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// The way in which a scenario interrupts the connection.
@@ -53,13 +57,13 @@ pub enum Loss {
     /// All frames are lost in both directions, until a timeout expires.
     Cable,
     /// The frames that this implementation's node sends are lost, while it still receives.
-    Mute(Maker),
+    Mute(Implementation),
 }
 
 /// Starts or stops dropping a node's outgoing frames, by giving its peer a wrong MAC address.
-fn set_mute(parties: &mut [Party; 2], mute: Seat, is_mute: bool) -> anyhow::Result<()> {
+fn set_mute(nodes: &mut [PairNode; 2], mute: Host, is_mute: bool) -> anyhow::Result<()> {
     let address = mute.other().address();
-    let node = &mut parties[mute as usize];
+    let node = &mut nodes[mute as usize];
     let card = node.run("ip -o -4 addr show to 172.16.16.0/24 | awk '{ print $2; exit }'")?;
     let card = card.trim();
     let change = if is_mute {
@@ -72,98 +76,98 @@ fn set_mute(parties: &mut [Party; 2], mute: Seat, is_mute: bool) -> anyhow::Resu
 
 /// Interrupts the connection three times while the Primary writes, and checks that no acknowledged write is
 /// lost.
-pub fn under_load(table: &mut Table, primary: Maker, loss: Loss) -> anyhow::Result<()> {
+pub fn under_load(table: &mut Testbed, primary: Implementation, loss: Loss) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
-    let mut parties = in_sync(table, MIXED, &wish, seat)?;
+    let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = in_sync(table, MIXED, &config, seat)?;
     let mut writes = Writes::default();
-    let cable = ours::cable(seat_of(Maker::Ours));
-    writes.start(&mut parties[seat as usize])?;
+    let cable = lockstep_node::bridge_port(seat_of(Implementation::Ours));
+    writes.start(&mut nodes[seat as usize])?;
     for _ in 0..3 {
         match loss {
-            Loss::Disconnect => parties[seat.other() as usize].run("drbdadm disconnect r0").map(drop)?,
+            Loss::Disconnect => nodes[seat.other() as usize].run("drbdadm disconnect r0").map(drop)?,
             Loss::Cable => table.segment().set_cable(&cable, false)?,
-            Loss::Mute(maker) => set_mute(&mut parties, seat_of(maker), true)?,
+            Loss::Mute(maker) => set_mute(&mut nodes, seat_of(maker), true)?,
         }
-        parties[seat as usize].await_state("WFConnection Primary/Unknown UpToDate/*")?;
+        nodes[seat as usize].await_state("WFConnection Primary/Unknown UpToDate/*")?;
         match loss {
-            Loss::Disconnect => parties[seat.other() as usize].run("drbdadm connect r0").map(drop)?,
+            Loss::Disconnect => nodes[seat.other() as usize].run("drbdadm connect r0").map(drop)?,
             Loss::Cable => table.segment().set_cable(&cable, true)?,
-            Loss::Mute(maker) => set_mute(&mut parties, seat_of(maker), false)?,
+            Loss::Mute(maker) => set_mute(&mut nodes, seat_of(maker), false)?,
         }
-        for side in &mut parties {
+        for side in &mut nodes {
             side.await_in_sync()?;
         }
     }
-    writes.stop(&mut parties[seat as usize])?;
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)?;
+    writes.stop(&mut nodes[seat as usize])?;
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)?;
     writes.check(&table.content(seat)?)
 }
 
 /// Crashes the Primary under load: a kernel node loses its power, a Lockstep node all its processes. The
 /// other node must take over with every acknowledged write, and resync the crashed one when it returns.
-pub fn primary_dies(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn primary_dies(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
-    let parties = in_sync(table, MIXED, &wish, seat)?;
+    let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
+    let nodes = in_sync(table, MIXED, &config, seat)?;
     let mut writes = Writes::default();
-    let [mut dying, mut other] = ordered(parties, seat);
+    let [mut dying, mut other] = ordered(nodes, seat);
     writes.start(&mut dying)?;
     std::thread::sleep(std::time::Duration::from_secs(1));
     drop(dying);
-    writes.cut()?;
+    writes.record_crash()?;
     other.await_state("WFConnection Secondary/Unknown UpToDate/DUnknown")?;
     other.run("drbdadm primary r0")?;
     writes.start(&mut other)?;
     let mut back = table.take_over(seat, primary)?;
-    back.configure(&wish)?;
+    back.configure(&config)?;
     back.run("drbdadm up r0")?;
     for side in [&mut back, &mut other] {
         side.await_in_sync()?;
     }
     writes.stop(&mut other)?;
     other.run("drbdadm secondary r0")?;
-    table.part([back, other])?;
+    table.finish([back, other])?;
     writes.check(&table.content(seat)?)
 }
 
 /// Crashes and restarts the Secondary under load. The Primary's workload must see no error.
-pub fn secondary_dies(table: &mut Table, dying: Maker) -> anyhow::Result<()> {
+pub fn secondary_dies(table: &mut Testbed, dying: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(dying);
-    let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
-    let parties = in_sync(table, MIXED, &wish, seat.other())?;
-    let [dead, mut primary] = ordered(parties, seat);
+    let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
+    let nodes = in_sync(table, MIXED, &config, seat.other())?;
+    let [dead, mut primary] = ordered(nodes, seat);
     let mut writes = Writes::default();
     writes.start(&mut primary)?;
     drop(dead);
     primary.await_state("WFConnection Primary/Unknown UpToDate/*")?;
     let mut back = table.take_over(seat, dying)?;
-    back.configure(&wish)?;
+    back.configure(&config)?;
     back.run("drbdadm up r0")?;
     for side in [&mut back, &mut primary] {
         side.await_in_sync()?;
     }
     writes.stop(&mut primary)?;
     primary.run("drbdadm secondary r0")?;
-    table.part([back, primary])?;
+    table.finish([back, primary])?;
     writes.check(&table.content(seat)?)
 }
 
 /// Reorders the nodes so that the one at `seat` comes first.
-fn ordered(parties: [Party; 2], seat: Seat) -> [Party; 2] {
-    let [first, second] = parties;
+fn ordered(nodes: [PairNode; 2], seat: Host) -> [PairNode; 2] {
+    let [first, second] = nodes;
     match seat {
-        Seat::First => [first, second],
-        Seat::Second => [second, first],
+        Host::First => [first, second],
+        Host::Second => [second, first],
     }
 }
 
 /// The metadata setup of a disk that moves from one implementation to the other.
 #[derive(Clone, Copy)]
-pub struct Hand {
+pub struct DiskSetup {
     /// Prepares each node that gets the disk, before the resource is brought up.
-    pub equip: fn(&mut Party) -> anyhow::Result<()>,
+    pub prepare: fn(&mut PairNode) -> anyhow::Result<()>,
     /// The shell command that creates the metadata.
     pub create: &'static str,
     /// The metadata is internal.
@@ -171,17 +175,23 @@ pub struct Hand {
 }
 
 /// A disk with default internal metadata.
-pub const PLAIN: Hand = Hand { equip: |_| Ok(()), create: "drbdadm create-md --force r0", is_internal: true };
+pub const PLAIN: DiskSetup =
+    DiskSetup { prepare: |_| Ok(()), create: "drbdadm create-md --force r0", is_internal: true };
 
 /// Moves a disk to the other implementation while its node is down, and checks that no full sync follows.
-pub fn disk_changes_hands(table: &mut Table, hand: Hand, from: Maker, crashed: bool) -> anyhow::Result<()> {
-    const SEAT: Seat = Seat::Second;
-    let wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
-    let mut kernel = table.sit(Seat::First, Maker::Kernel, &wish)?;
-    let mut leaving = table.sit(SEAT, from, &wish)?;
+pub fn migrate_disk(
+    table: &mut Testbed,
+    setup: DiskSetup,
+    from: Implementation,
+    crashed: bool,
+) -> anyhow::Result<()> {
+    const SEAT: Host = Host::Second;
+    let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
+    let mut kernel = table.start_node(Host::First, Implementation::Kernel, &config)?;
+    let mut leaving = table.start_node(SEAT, from, &config)?;
     kernel.run(UP)?;
-    (hand.equip)(&mut leaving)?;
-    leaving.run(&format!("{} && drbdadm up r0", hand.create))?;
+    (setup.prepare)(&mut leaving)?;
+    leaving.run(&format!("{} && drbdadm up r0", setup.create))?;
     leaving.await_state("Connected *")?;
     let mut writes = Writes::default();
     leaving.run("drbdadm primary --force r0")?;
@@ -190,7 +200,7 @@ pub fn disk_changes_hands(table: &mut Table, hand: Hand, from: Maker, crashed: b
     std::thread::sleep(std::time::Duration::from_millis(500));
     if crashed {
         drop(leaving);
-        writes.cut()?;
+        writes.record_crash()?;
     } else {
         writes.stop(&mut leaving)?;
         leaving.run("drbdadm secondary r0 && drbdadm down r0 && sync")?;
@@ -200,8 +210,8 @@ pub fn disk_changes_hands(table: &mut Table, hand: Hand, from: Maker, crashed: b
     kernel.run("drbdadm primary r0; dmesg -C")?;
     writes.start(&mut kernel)?;
     let mut coming = table.take_over(SEAT, from.other())?;
-    coming.configure(&wish)?;
-    (hand.equip)(&mut coming)?;
+    coming.configure(&config)?;
+    (setup.prepare)(&mut coming)?;
     coming.run("drbdadm up r0")?;
     for side in [&mut kernel, &mut coming] {
         side.await_in_sync()?;
@@ -210,10 +220,10 @@ pub fn disk_changes_hands(table: &mut Table, hand: Hand, from: Maker, crashed: b
     let announced = announced_kib(&mut kernel)?;
     ensure!(announced < FULL_SYNC_KIB, "{announced} KiB were sent: that is a full sync");
     kernel.run("drbdadm secondary r0")?;
-    if hand.is_internal {
-        table.part([kernel, coming])?;
+    if setup.is_internal {
+        table.finish([kernel, coming])?;
     } else {
-        table.leave([kernel, coming])?;
+        table.shut_down([kernel, coming])?;
         table.compare_disks()?;
     }
     writes.check(&table.content(SEAT)?)

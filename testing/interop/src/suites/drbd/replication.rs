@@ -2,10 +2,10 @@
 
 use anyhow::{Context, ensure};
 
-use super::meeting::{MIXED, in_sync, meet, seat_of};
-use super::table::{Maker, Table};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::{MIXED, connected, in_sync, seat_of};
+use super::testbed::{Implementation, Testbed};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// A shell command that creates ext4 with three random files on the device, and prints their digests.
 const MAKE_FILES: &str = "set -e; mkfs.ext4 -q /dev/drbd0; mkdir -p /run/m; mount /dev/drbd0 /run/m\n\
@@ -29,20 +29,24 @@ pub const MIXED_WRITES: &str = "set -e\n\
      sync";
 
 /// Runs the initial sync from `source`, creates a file system there, and compares the disks.
-pub fn first_sync(table: &mut Table, makers: [Maker; 2], source: Seat) -> anyhow::Result<()> {
-    let mut parties = meet(table, makers, &Wish::TUTORIAL)?;
-    parties[source as usize].run("drbdadm -- --overwrite-data-of-peer primary all")?;
-    for side in &mut parties {
+pub fn first_sync(
+    table: &mut Testbed,
+    implementations: [Implementation; 2],
+    source: Host,
+) -> anyhow::Result<()> {
+    let mut nodes = connected(table, implementations, &ResourceConfig::TUTORIAL)?;
+    nodes[source as usize].run("drbdadm -- --overwrite-data-of-peer primary all")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
-    parties[source as usize].run(MAKE_FILES)?;
-    parties[source as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[source as usize].run(MAKE_FILES)?;
+    nodes[source as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Checks that files created on either node can be read on the other.
-pub fn role_swap(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
-    let [mut first, mut second] = in_sync(table, makers, &Wish::TUTORIAL, Seat::First)?;
+pub fn role_swap(table: &mut Testbed, implementations: [Implementation; 2]) -> anyhow::Result<()> {
+    let [mut first, mut second] = in_sync(table, implementations, &ResourceConfig::TUTORIAL, Host::First)?;
     let made = first.run(MAKE_FILES)?;
     first.run("drbdadm secondary r0")?;
     second.run("drbdadm primary r0")?;
@@ -54,24 +58,24 @@ pub fn role_swap(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
     let found = first.run(CHECK_FILES)?;
     ensure!(made == found, "made on drbd1\n{made}and found on drbd0\n{found}");
     first.run("drbdadm secondary r0")?;
-    table.part([first, second])
+    table.finish([first, second])
 }
 
 /// Runs [`MIXED_WRITES`] on the given implementation's node, and compares the disks.
-pub fn writes(table: &mut Table, primary: Maker, wish: &Wish) -> anyhow::Result<()> {
+pub fn writes(table: &mut Testbed, primary: Implementation, config: &ResourceConfig) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, wish, seat)?;
-    let writer = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, config, seat)?;
+    let writer = &mut nodes[seat as usize];
     writer.run(MIXED_WRITES)?;
     writer.run("drbdadm secondary r0")?;
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Checks that discarded and zeroed ranges are replicated and read as zeroes.
-pub fn discards(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn discards(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
-    let writer = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, seat)?;
+    let writer = &mut nodes[seat as usize];
     writer.run(
         "set -e; dd if=/dev/urandom of=/dev/drbd0 bs=1M count=24 oflag=direct 2>/dev/null\n\
          blkdiscard -o 65536 -l 1048576 /dev/drbd0; blkdiscard -z -o 1310720 -l 65536 /dev/drbd0\n\
@@ -79,13 +83,13 @@ pub fn discards(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
          cmp -n 1048576 -i 65536:0 /dev/drbd0 /dev/zero",
     )?;
     writer.run("drbdadm secondary r0")?;
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Lets two Primaries write, first concurrently to separate ranges and then alternately to the same sectors.
-pub fn two_primaries(table: &mut Table) -> anyhow::Result<()> {
-    let wish = Wish { net: "allow-two-primaries;", ..Wish::TUTORIAL };
-    let [mut first, mut second] = in_sync(table, MIXED, &wish, Seat::First)?;
+pub fn two_primaries(table: &mut Testbed) -> anyhow::Result<()> {
+    let config = ResourceConfig { net: "allow-two-primaries;", ..ResourceConfig::TUTORIAL };
+    let [mut first, mut second] = in_sync(table, MIXED, &config, Host::First)?;
     second.run("drbdadm primary r0")?;
     first.await_state("Connected Primary/Primary UpToDate/UpToDate")?;
     let half = |offset: &str| {
@@ -114,34 +118,34 @@ pub fn two_primaries(table: &mut Table) -> anyhow::Result<()> {
     for side in [&mut first, &mut second] {
         side.run("drbdadm secondary r0")?;
     }
-    table.part([first, second])
+    table.finish([first, second])
 }
 
 /// Checks that `become-primary-on both` promotes both nodes through the boot script's drbdadm call.
-pub fn become_primary_on_both(table: &mut Table) -> anyhow::Result<()> {
-    let wish = Wish { net: "allow-two-primaries;", ..Wish::TUTORIAL };
-    let mut parties = in_sync(table, MIXED, &wish, Seat::First)?;
-    parties[0].run("drbdadm secondary r0")?;
-    for side in &mut parties {
+pub fn become_primary_on_both(table: &mut Testbed) -> anyhow::Result<()> {
+    let config = ResourceConfig { net: "allow-two-primaries;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = in_sync(table, MIXED, &config, Host::First)?;
+    nodes[0].run("drbdadm secondary r0")?;
+    for side in &mut nodes {
         side.run(
             "sed -i '2i\\  startup { become-primary-on both; }' /etc/drbd.d/r0.res; drbdadm sh-b-pri all",
         )?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_state("Connected Primary/Primary UpToDate/UpToDate")?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.run("drbdadm secondary r0")?;
     }
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Checks that a diskless Primary reads and writes through its peer, and resyncs when its disk is attached
 /// again.
-pub fn diskless_primary(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn diskless_primary(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, seat)?;
+    let node = &mut nodes[seat as usize];
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 oflag=direct 2>/dev/null")?;
     let before = node.device_digest()?;
     node.run("drbdadm detach r0")?;
@@ -153,12 +157,12 @@ pub fn diskless_primary(table: &mut Table, primary: Maker) -> anyhow::Result<()>
          dd if=/dev/drbd0 bs=64k skip=100 count=16 iflag=direct 2>/dev/null | cmp - /run/piece",
     )?;
     node.run("drbdadm attach r0")?;
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
-    let node = &mut parties[seat as usize];
+    let node = &mut nodes[seat as usize];
     node.run("dd if=/dev/drbd0 bs=64k skip=100 count=16 iflag=direct 2>/dev/null | cmp - /run/piece")
         .context("after the disk was attached again")?;
     node.run("drbdadm secondary r0")?;
-    table.part(parties)
+    table.finish(nodes)
 }

@@ -2,12 +2,12 @@
 
 use anyhow::ensure;
 
-use super::meeting::MIXED;
-use super::meeting::in_sync;
-use super::table::{Maker, Party, Table};
-use super::verify::{forget_log, log};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::MIXED;
+use super::setup::in_sync;
+use super::testbed::{Implementation, PairNode, Testbed};
+use super::verify::{clear_log, log};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// The shell command with which each node writes while it is disconnected.
 const WRITE: [&str; 2] = [
@@ -16,49 +16,53 @@ const WRITE: [&str; 2] = [
 ];
 
 /// Returns two StandAlone Primaries, of which those in `writers` have written.
-fn divide(table: &mut Table, wish: &Wish, writers: &[Seat]) -> anyhow::Result<[Party; 2]> {
-    let mut parties = in_sync(table, MIXED, wish, Seat::First)?;
-    for side in &mut parties {
+fn cause_split_brain(
+    table: &mut Testbed,
+    config: &ResourceConfig,
+    writers: &[Host],
+) -> anyhow::Result<[PairNode; 2]> {
+    let mut nodes = in_sync(table, MIXED, config, Host::First)?;
+    for side in &mut nodes {
         side.run("drbdadm disconnect r0")?;
         side.await_state("StandAlone *")?;
     }
-    parties[1].run("drbdadm primary --force r0")?;
+    nodes[1].run("drbdadm primary --force r0")?;
     for &seat in writers {
-        parties[seat as usize].run(WRITE[seat as usize])?;
+        nodes[seat as usize].run(WRITE[seat as usize])?;
     }
-    Ok(parties)
+    Ok(nodes)
 }
 
 /// Checks that a split brain is detected and stays unresolved until `loser` connects with
 /// `--discard-my-data`.
-pub fn told_who_loses(table: &mut Table, loser: Seat) -> anyhow::Result<()> {
-    let mut parties = divide(table, &Wish::TUTORIAL, &Seat::ALL)?;
-    let kept = parties[loser.other() as usize].device_digest()?;
-    for side in &mut parties {
+pub fn manual_resolution(table: &mut Testbed, loser: Host) -> anyhow::Result<()> {
+    let mut nodes = cause_split_brain(table, &ResourceConfig::TUTORIAL, &Host::ALL)?;
+    let kept = nodes[loser.other() as usize].device_digest()?;
+    for side in &mut nodes {
         side.run("drbdadm connect r0")?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_state("StandAlone Primary/Unknown UpToDate/*")?;
     }
-    parties[loser as usize].run("drbdadm secondary r0 && drbdadm connect --discard-my-data r0")?;
-    parties[loser.other() as usize].run("drbdadm connect r0")?;
-    for side in &mut parties {
+    nodes[loser as usize].run("drbdadm secondary r0 && drbdadm connect --discard-my-data r0")?;
+    nodes[loser.other() as usize].run("drbdadm connect r0")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
-    ensure!(parties[loser.other() as usize].device_digest()? == kept, "the winner's bytes have changed");
-    parties[loser.other() as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    ensure!(nodes[loser.other() as usize].device_digest()? == kept, "the winner's bytes have changed");
+    nodes[loser.other() as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }
 
 /// Creates a split brain whose UUIDs match only in the history, so that the bitmaps are useless. The policies
 /// must apply only with `always-asbp`, and then cause a full sync.
-pub fn histories_meet(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
+pub fn common_history_only(table: &mut Testbed, implementations: [Implementation; 2]) -> anyhow::Result<()> {
     const POLICIES: [&str; 2] = ["after-sb-0pri discard-remote;", "after-sb-0pri discard-local;"];
     const ALWAYS: [&str; 2] =
         ["after-sb-0pri discard-remote; always-asbp;", "after-sb-0pri discard-local; always-asbp;"];
-    let mut parties = in_sync(table, makers, &Wish::TUTORIAL, Seat::First)?;
-    parties[0].run("drbdadm secondary r0")?;
-    for side in &mut parties {
+    let mut nodes = in_sync(table, implementations, &ResourceConfig::TUTORIAL, Host::First)?;
+    nodes[0].run("drbdadm secondary r0")?;
+    for side in &mut nodes {
         side.run("drbdadm down r0")?;
         let (seat, disk) = (side.seat(), side.seat().disk());
         // Both nodes use the original drbdmeta.
@@ -67,23 +71,23 @@ pub fn histories_meet(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<(
              drbdmeta --force 0 v08 {disk} internal set-gi {:016X}:0:AAAAAAAAAAAAAAA0:$(echo $gi | cut -d : -f 4-)",
             0x1111_1111_1111_1110_u64 << (seat as u32)
         ))?;
-        side.configure(&Wish { net: POLICIES[seat as usize], ..Wish::TUTORIAL })?;
+        side.configure(&ResourceConfig { net: POLICIES[seat as usize], ..ResourceConfig::TUTORIAL })?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.run("drbdadm up r0")?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_state("StandAlone Secondary/Unknown UpToDate/*")?;
-        side.configure(&Wish { net: ALWAYS[side.seat() as usize], ..Wish::TUTORIAL })?;
-        forget_log(side)?;
+        side.configure(&ResourceConfig { net: ALWAYS[side.seat() as usize], ..ResourceConfig::TUTORIAL })?;
+        clear_log(side)?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.run("drbdadm adjust r0")?;
     }
-    for side in &mut parties {
+    for side in &mut nodes {
         side.await_in_sync()?;
-        let said = log(side)?;
-        ensure!(said.contains("(will sync 65496 KB"), "{} syncs in part:\n{said}", side.seat().name());
+        let output = log(side)?;
+        ensure!(output.contains("(will sync 65496 KB"), "{} syncs in part:\n{output}", side.seat().name());
     }
-    table.part(parties)
+    table.finish(nodes)
 }

@@ -2,10 +2,10 @@
 
 use anyhow::ensure;
 
-use super::meeting::{MIXED, in_sync, seat_of};
-use super::table::{Maker, Table};
-use crate::side::{PROC, Side};
-use crate::tutorial::Wish;
+use super::setup::{MIXED, in_sync, seat_of};
+use super::testbed::{Implementation, Testbed};
+use crate::drbd_node::{DrbdNode, PROC};
+use crate::tutorial::ResourceConfig;
 
 /// A shell command that starts a background write, and succeeds if that is still blocked after two seconds.
 pub const WRITE: &str = "rm -f /run/written
@@ -17,10 +17,10 @@ pub const WRITTEN: &str =
     "for i in $(seq 300); do [ -e /run/written ] && exit 0; sleep 0.1; done; echo it still waits; exit 1";
 
 /// Checks that a write blocks after `suspend-io`, and reaches both disks after `resume-io`.
-pub fn by_order(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn by_command(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, seat)?;
+    let node = &mut nodes[seat as usize];
     node.run("drbdadm suspend-io r0")?;
     node.run(WRITE)?;
     let shown = node.run(PROC)?;
@@ -32,34 +32,34 @@ pub fn by_order(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
     let shown = node.run(PROC)?;
     ensure!(shown.contains(" C r"), "IO does not go on:\n{shown}");
     node.run("drbdadm secondary r0")?;
-    table.part(parties)
+    table.finish(nodes)
 }
 
 /// Checks that a diskless Primary's write blocks while the peer is disconnected, and completes when it
 /// returns.
-pub fn without_data(table: &mut Table, primary: Maker) -> anyhow::Result<()> {
+pub fn without_data(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
-    let mut parties = in_sync(table, MIXED, &Wish::TUTORIAL, seat)?;
-    let node = &mut parties[seat as usize];
+    let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, seat)?;
+    let node = &mut nodes[seat as usize];
     node.run("drbdadm resource-options --on-no-data-accessible=suspend-io r0")?;
     node.run("drbdadm detach r0")?;
     node.await_state("Connected Primary/Secondary Diskless/UpToDate")?;
-    parties[seat.other() as usize].run("drbdadm disconnect --force r0")?;
-    let node = &mut parties[seat as usize];
+    nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state("WFConnection Primary/Unknown Diskless/DUnknown")?;
     node.run(WRITE)?;
     let shown = node.run(PROC)?;
     ensure!(shown.contains(" C s"), "IO is not shown as suspended:\n{shown}");
     let status = node.run("drbdadm status r0")?;
     ensure!(status.contains("suspended:no-data"), "the status says\n{status}");
-    parties[seat.other() as usize].run("drbdadm connect r0")?;
-    let node = &mut parties[seat as usize];
+    nodes[seat.other() as usize].run("drbdadm connect r0")?;
+    let node = &mut nodes[seat as usize];
     node.await_state("Connected Primary/Secondary Diskless/UpToDate")?;
     node.run(WRITTEN)?;
     node.run("drbdadm attach r0")?;
-    for party in &mut parties {
+    for party in &mut nodes {
         party.await_in_sync()?;
     }
-    parties[seat as usize].run("drbdadm secondary r0")?;
-    table.part(parties)
+    nodes[seat as usize].run("drbdadm secondary r0")?;
+    table.finish(nodes)
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::load::{REGION_BYTES, Writes};
-use super::meeting::UP;
-use super::table::{Maker, Party, Table};
-use super::verify::{forget_log, log};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::UP;
+use super::testbed::{Implementation, PairNode, Testbed};
+use super::verify::{clear_log, log};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// The time that protocol A writes may take to reach the Secondary's disk.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -24,8 +24,8 @@ const UNCONFIRMED_KIB_MAX: u64 = 1024;
 
 /// The state of a migration, with the expected content of the disks.
 struct Takeover<'a> {
-    table: &'a mut Table,
-    wish: &'a Wish,
+    table: &'a mut Testbed,
+    wish: &'a ResourceConfig,
     writes: Writes,
     /// The data that the first pair wrote beyond the workload's region.
     kept: Vec<u8>,
@@ -41,13 +41,13 @@ fn identifier(text: Option<&String>) -> anyhow::Result<u64> {
 
 impl Takeover<'_> {
     /// Starts a pair of kernel nodes in sync and fills the device. Returns the Primary first.
-    fn begin(&mut self, primary: Seat) -> anyhow::Result<[Party; 2]> {
-        let mut parties =
-            [primary, primary.other()].map(|seat| self.table.sit(seat, Maker::Kernel, self.wish));
-        for party in parties.iter_mut().flatten() {
+    fn begin(&mut self, primary: Host) -> anyhow::Result<[PairNode; 2]> {
+        let mut nodes = [primary, primary.other()]
+            .map(|seat| self.table.start_node(seat, Implementation::Kernel, self.wish));
+        for party in nodes.iter_mut().flatten() {
             party.run(UP)?;
         }
-        let [one, other] = parties;
+        let [one, other] = nodes;
         let (mut one, mut other) = (one?, other?);
         one.await_state("Connected *")?;
         one.run("drbdadm primary --force r0")?;
@@ -63,20 +63,25 @@ impl Takeover<'_> {
 
     /// Replaces the Secondary with another implementation on the same disk, while the Primary's workload
     /// continues.
-    fn replace(&mut self, leaving: Party, maker: Maker, primary: &mut Party) -> anyhow::Result<Party> {
+    fn replace(
+        &mut self,
+        leaving: PairNode,
+        implementation: Implementation,
+        primary: &mut PairNode,
+    ) -> anyhow::Result<PairNode> {
         let mut leaving = leaving;
         let seat = leaving.seat();
-        let before = self.writes.told()?;
+        let before = self.writes.log_lines()?;
         leaving.run("drbdadm down r0; sync")?;
         drop(leaving);
         let handed_over = self.check_generation(seat)?;
         self.generations.push(handed_over);
         primary.await_state("WFConnection Primary/Unknown UpToDate/*")?;
-        forget_log(primary)?;
-        let alone = self.writes.told()?;
-        let mut coming = self.table.take_over(seat, maker)?;
+        clear_log(primary)?;
+        let alone = self.writes.log_lines()?;
+        let mut coming = self.table.take_over(seat, implementation)?;
         coming.configure(self.wish)?;
-        ensure!(self.writes.told()? > alone, "the writer waits while {} is replaced", seat.name());
+        ensure!(self.writes.log_lines()? > alone, "the writer waits while {} is replaced", seat.name());
         coming.run("drbdadm up r0")?;
         coming.await_in_sync()?;
         primary.await_in_sync()?;
@@ -91,7 +96,7 @@ impl Takeover<'_> {
     }
 
     /// Moves the Primary role to `to`. The workload pauses meanwhile, and the disks are checked.
-    fn swap(&mut self, from: &mut Party, to: &mut Party) -> anyhow::Result<()> {
+    fn swap(&mut self, from: &mut PairNode, to: &mut PairNode) -> anyhow::Result<()> {
         self.writes.stop(from)?;
         self.check_disks()?;
         from.run("drbdadm secondary r0")?;
@@ -106,7 +111,7 @@ impl Takeover<'_> {
             ensure!(begun.elapsed() < ARRIVAL_TIME_MAX, "while the writer rests {error:#}");
             std::thread::sleep(Duration::from_millis(500));
         }
-        for seat in Seat::ALL {
+        for seat in Host::ALL {
             let content = self.table.content(seat)?;
             self.writes.check(&content).with_context(|| format!("on {}'s disk", seat.name()))?;
             ensure!(
@@ -120,7 +125,7 @@ impl Takeover<'_> {
 
     /// Checks a detached disk's UUIDs with drbdmeta: it has no bitmap UUID, and descends by one resync from
     /// the generation handed over last. Returns its current UUID.
-    fn check_generation(&self, seat: Seat) -> anyhow::Result<u64> {
+    fn check_generation(&self, seat: Host) -> anyhow::Result<u64> {
         let found = self.table.generations(seat)?;
         let [current, bitmap, history] = [0, 1, 2].map(|at| identifier(found.get(at)));
         ensure!(bitmap? == 0, "{} owes its peer something: {found:?}", seat.name());
@@ -140,57 +145,61 @@ impl Takeover<'_> {
 const RESYNC_OFFSET: u64 = 1 << 48;
 
 /// Returns the total size of the resyncs that the source has logged.
-fn sent_kib(source: &mut Party) -> anyhow::Result<u64> {
-    let said = log(source)?;
+fn sent_kib(source: &mut PairNode) -> anyhow::Result<u64> {
+    let output = log(source)?;
     let resyncs =
-        said.lines().filter_map(|line| line.split_once("(will sync ")?.1.split_once(" KB")?.0.parse().ok());
+        output.lines().filter_map(|line| line.split_once("(will sync ")?.1.split_once(" KB")?.0.parse().ok());
     let resyncs: Vec<u64> = resyncs.collect();
-    ensure!(!resyncs.is_empty(), "{} announced no resync:\n{said}", source.seat().name());
+    ensure!(!resyncs.is_empty(), "{} announced no resync:\n{output}", source.seat().name());
     Ok(resyncs.iter().sum())
 }
 
 /// Net options with short timeouts, so that a stopped node is noticed quickly.
-const SOON: &str = "timeout 20; ping-timeout 5;";
+const SHORT_TIMEOUTS: &str = "timeout 20; ping-timeout 5;";
 
 /// Runs the migration with the given replication protocol, over IPv4 or IPv6.
-pub fn with_protocol(table: &mut Table, protocol: char, ipv6: bool) -> anyhow::Result<()> {
-    there_and_back(table, &Wish { protocol, ipv6, net: SOON, ..Wish::TUTORIAL }, Seat::First)
+pub fn with_protocol(table: &mut Testbed, protocol: char, ipv6: bool) -> anyhow::Result<()> {
+    there_and_back(
+        table,
+        &ResourceConfig { protocol, ipv6, net: SHORT_TIMEOUTS, ..ResourceConfig::TUTORIAL },
+        Host::First,
+    )
 }
 
 /// Runs the migration with the tutorial's configuration and `primary` as the first Primary.
-pub fn of_the_tutorial(table: &mut Table, primary: Seat) -> anyhow::Result<()> {
-    there_and_back(table, &Wish { net: SOON, ..Wish::TUTORIAL }, primary)
+pub fn of_the_tutorial(table: &mut Testbed, primary: Host) -> anyhow::Result<()> {
+    there_and_back(table, &ResourceConfig { net: SHORT_TIMEOUTS, ..ResourceConfig::TUTORIAL }, primary)
 }
 
 /// Replaces both kernel nodes with Lockstep and then the reverse, under load, without a full sync or a lost
 /// write. Only the current Secondary is ever replaced.
-fn there_and_back(table: &mut Table, wish: &Wish, primary: Seat) -> anyhow::Result<()> {
+fn there_and_back(table: &mut Testbed, wish: &ResourceConfig, primary: Host) -> anyhow::Result<()> {
     let mut takeover =
         Takeover { table, wish, writes: Writes::default(), kept: Vec::new(), generations: Vec::new() };
     let [mut one, other] = takeover.begin(primary)?;
     takeover.writes.start(&mut one)?;
-    let mut other = takeover.replace(other, Maker::Ours, &mut one)?;
+    let mut other = takeover.replace(other, Implementation::Ours, &mut one)?;
     takeover.swap(&mut one, &mut other)?;
-    let mut one = takeover.replace(one, Maker::Ours, &mut other)?;
+    let mut one = takeover.replace(one, Implementation::Ours, &mut other)?;
     takeover.swap(&mut other, &mut one)?;
-    let mut other = takeover.replace(other, Maker::Kernel, &mut one)?;
+    let mut other = takeover.replace(other, Implementation::Kernel, &mut one)?;
     takeover.swap(&mut one, &mut other)?;
-    let one = takeover.replace(one, Maker::Kernel, &mut other)?;
+    let one = takeover.replace(one, Implementation::Kernel, &mut other)?;
     takeover.writes.stop(&mut other)?;
     takeover.check_disks()?;
     other.run("drbdadm secondary r0")?;
-    takeover.table.part(ordered([one, other], primary))?;
+    takeover.table.finish(ordered([one, other], primary))?;
     takeover.check_disks()?;
-    for seat in Seat::ALL {
+    for seat in Host::ALL {
         takeover.check_generation(seat)?;
     }
     Ok(())
 }
 
 /// Swaps the nodes if `seat` is the second one.
-fn ordered([first, second]: [Party; 2], seat: Seat) -> [Party; 2] {
+fn ordered([first, second]: [PairNode; 2], seat: Host) -> [PairNode; 2] {
     match seat {
-        Seat::First => [first, second],
-        Seat::Second => [second, first],
+        Host::First => [first, second],
+        Host::Second => [second, first],
     }
 }

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::meeting::{KERNELS, MIXED, OURS, UP, in_sync, seat_of};
-use super::table::{Maker, Party, Table};
-use super::verify::{forget_log, log};
-use crate::side::Side;
-use crate::tutorial::{Seat, Wish};
+use super::setup::{KERNELS, MIXED, OURS, UP, in_sync, seat_of};
+use super::testbed::{Implementation, PairNode, Testbed};
+use super::verify::{clear_log, log};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::{Host, ResourceConfig};
 
 /// The limit for reconnecting. It allows for several `connect-int` periods and for a busy machine.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(30);
@@ -17,8 +17,8 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 const ROUNDS: u32 = 3;
 
 /// Waits until both nodes are connected and UpToDate, and returns the seconds since `begun`.
-fn seconds_until_connected(parties: &mut [Party; 2], begun: Instant) -> anyhow::Result<f64> {
-    for side in parties.iter_mut() {
+fn seconds_until_connected(nodes: &mut [PairNode; 2], begun: Instant) -> anyhow::Result<f64> {
+    for side in nodes.iter_mut() {
         side.await_state("Connected * UpToDate/UpToDate")?;
     }
     ensure!(begun.elapsed() < CONNECT_TIME_MAX, "they took {:?}", begun.elapsed());
@@ -27,36 +27,37 @@ fn seconds_until_connected(parties: &mut [Party; 2], begun: Instant) -> anyhow::
 
 /// Prints the mean time to reconnect for every pair of implementations, after one node or both have
 /// disconnected. Uses the default `connect-int` and `ping-int`.
-pub fn connect_times(table: &mut Table) -> anyhow::Result<()> {
-    let wish = Wish { net: "connect-int 10; ping-int 10; timeout 60;", ..Wish::TUTORIAL };
-    for makers in [KERNELS, MIXED, [Maker::Ours, Maker::Kernel], OURS] {
-        let mut parties = in_sync(table, makers, &wish, Seat::First)?;
-        parties[0].run("drbdadm secondary r0")?;
-        for leaving in Seat::ALL {
+pub fn connect_times(table: &mut Testbed) -> anyhow::Result<()> {
+    let config =
+        ResourceConfig { net: "connect-int 10; ping-int 10; timeout 60;", ..ResourceConfig::TUTORIAL };
+    for implementations in [KERNELS, MIXED, [Implementation::Ours, Implementation::Kernel], OURS] {
+        let mut nodes = in_sync(table, implementations, &config, Host::First)?;
+        nodes[0].run("drbdadm secondary r0")?;
+        for leaving in Host::ALL {
             let mut seconds = 0.0;
             for _ in 0..ROUNDS {
-                parties[leaving as usize].run("drbdadm disconnect r0")?;
-                parties[leaving.other() as usize].await_state("WFConnection *")?;
+                nodes[leaving as usize].run("drbdadm disconnect r0")?;
+                nodes[leaving.other() as usize].await_state("WFConnection *")?;
                 let begun = Instant::now();
-                parties[leaving as usize].run("drbdadm connect r0")?;
-                seconds += seconds_until_connected(&mut parties, begun)?;
+                nodes[leaving as usize].run("drbdadm connect r0")?;
+                seconds += seconds_until_connected(&mut nodes, begun)?;
             }
             let mean = seconds / f64::from(ROUNDS);
-            println!("    {makers:?}: {} left and came back: {mean:.1} s", leaving.name());
+            println!("    {implementations:?}: {} left and came back: {mean:.1} s", leaving.name());
         }
         let mut seconds = 0.0;
         for _ in 0..ROUNDS {
-            for side in &mut parties {
+            for side in &mut nodes {
                 side.run("drbdadm disconnect r0")?;
             }
             let begun = Instant::now();
-            for side in &mut parties {
+            for side in &mut nodes {
                 side.run("drbdadm connect r0")?;
             }
-            seconds += seconds_until_connected(&mut parties, begun)?;
+            seconds += seconds_until_connected(&mut nodes, begun)?;
         }
-        println!("    {makers:?}: both connect: {:.1} s", seconds / f64::from(ROUNDS));
-        table.part(parties)?;
+        println!("    {implementations:?}: both connect: {:.1} s", seconds / f64::from(ROUNDS));
+        table.finish(nodes)?;
     }
     Ok(())
 }
@@ -69,44 +70,46 @@ const PUT_FREEZABLE_DISK: &str = "set -e\n\
 
 /// Checks that a Secondary that answers pings but not writes is dropped after `ko-count` times `timeout`, and
 /// is resynced when its disk recovers.
-pub fn secondary_hangs(table: &mut Table, hanging: Maker) -> anyhow::Result<()> {
+pub fn secondary_hangs(table: &mut Testbed, hanging: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(hanging);
-    let wish = Wish { net: "timeout 20; ko-count 2;", ..Wish::TUTORIAL };
-    let mut parties = [table.sit(Seat::First, MIXED[0], &wish)?, table.sit(Seat::Second, MIXED[1], &wish)?];
+    let config = ResourceConfig { net: "timeout 20; ko-count 2;", ..ResourceConfig::TUTORIAL };
+    let mut nodes = [
+        table.start_node(Host::First, MIXED[0], &config)?,
+        table.start_node(Host::Second, MIXED[1], &config)?,
+    ];
     let disk = seat.disk();
-    parties[seat as usize].run(&format!("{PUT_FREEZABLE_DISK}; ln -sfn $(cat /run/cold.loop) {disk}"))?;
-    for side in &mut parties {
+    nodes[seat as usize].run(&format!("{PUT_FREEZABLE_DISK}; ln -sfn $(cat /run/cold.loop) {disk}"))?;
+    for side in &mut nodes {
         side.run(UP)?;
     }
     let primary = seat.other() as usize;
-    parties[primary].await_state("Connected *")?;
-    parties[primary].run("drbdadm primary --force r0")?;
-    for side in &mut parties {
+    nodes[primary].await_state("Connected *")?;
+    nodes[primary].run("drbdadm primary --force r0")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
-        forget_log(side)?;
+        clear_log(side)?;
     }
-    parties[seat as usize].run("sync; fsfreeze --freeze /run/cold")?;
+    nodes[seat as usize].run("sync; fsfreeze --freeze /run/cold")?;
     let begun = Instant::now();
-    parties[primary]
-        .run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=100 oflag=direct 2>/dev/null")?;
+    nodes[primary].run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=100 oflag=direct 2>/dev/null")?;
     let waited = begun.elapsed();
     ensure!(waited >= Duration::from_secs(4), "the peer was given up after {waited:?}");
-    let said = log(&mut parties[primary])?;
+    let output = log(&mut nodes[primary])?;
     let why = "> ko-count (2) * timeout (20 * 0.1s)";
-    ensure!(said.contains(why) && said.contains("Timeout"), "it does not say {why:?}:\n{said}");
-    parties[seat as usize].run("fsfreeze --unfreeze /run/cold")?;
-    for side in &mut parties {
+    ensure!(output.contains(why) && output.contains("Timeout"), "it does not say {why:?}:\n{output}");
+    nodes[seat as usize].run("fsfreeze --unfreeze /run/cold")?;
+    for side in &mut nodes {
         side.await_in_sync()?;
     }
-    let mut digests = vec![parties[primary].device_digest()?];
-    parties[primary].run("drbdadm secondary r0")?;
-    parties[seat as usize].run("drbdadm primary r0")?;
-    digests.push(parties[seat as usize].device_digest()?);
+    let mut digests = vec![nodes[primary].device_digest()?];
+    nodes[primary].run("drbdadm secondary r0")?;
+    nodes[seat as usize].run("drbdadm primary r0")?;
+    digests.push(nodes[seat as usize].device_digest()?);
     ensure!(digests[0] == digests[1], "the devices differ");
-    for side in &mut parties {
+    for side in &mut nodes {
         side.run("drbdadm down r0")?;
     }
-    parties[seat as usize]
+    nodes[seat as usize]
         .run("losetup -d $(cat /run/cold.loop); umount /run/cold; rm -f /run/cold.loop /run/cold.img")?;
     Ok(())
 }

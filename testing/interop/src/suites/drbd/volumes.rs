@@ -3,12 +3,12 @@
 use anyhow::ensure;
 
 use super::load::Writes;
-use super::meeting::{KERNELS, MIXED, UP};
 use super::reconnect::{FULL_SYNC_KIB, announced_kib};
-use super::table::{Maker, Party, Table};
-use crate::ours;
-use crate::side::Side;
-use crate::tutorial::{DISK_BYTES, Seat, USABLE_BYTES, Wish};
+use super::setup::{KERNELS, MIXED, UP};
+use super::testbed::{Implementation, PairNode, Testbed};
+use crate::drbd_node::DrbdNode;
+use crate::lockstep_node;
+use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 
 /// The size of each volume's backing device: half of the node's disk.
 const HALF_BYTES: u64 = DISK_BYTES / 2;
@@ -18,13 +18,15 @@ const HALF_BYTES: u64 = DISK_BYTES / 2;
 const VOLUME_BYTES: u64 = HALF_BYTES - (DISK_BYTES - USABLE_BYTES);
 
 /// A configuration with short timeouts, so that a lost peer is noticed quickly.
-const SOON: Wish = Wish { net: "timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
+const SHORT_TIMEOUTS: ResourceConfig =
+    ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
 
 /// A configuration with short timeouts and `allow-two-primaries`.
-const BOTH: Wish = Wish { net: "allow-two-primaries; timeout 20; ping-timeout 5;", ..Wish::TUTORIAL };
+const BOTH: ResourceConfig =
+    ResourceConfig { net: "allow-two-primaries; timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
 
 /// Reconfigures a node's resource with one volume on each half of its disk.
-fn split(side: &mut Party) -> anyhow::Result<()> {
+fn split(side: &mut PairNode) -> anyhow::Result<()> {
     let disk = side.seat().disk();
     side.run(&format!(
         "set -e; mkdir -p /dev/own; disk=$(readlink -f {disk})\n\
@@ -40,7 +42,7 @@ fn split(side: &mut Party) -> anyhow::Result<()> {
 }
 
 /// Takes the resource down, flushes the disk image and stops the node.
-fn end(mut party: Party) -> anyhow::Result<()> {
+fn end(mut party: PairNode) -> anyhow::Result<()> {
     party.run(
         "set -e; drbdadm down r0; sync; for f in /run/volume*.loop; do losetup -d $(cat $f); done; sync",
     )?;
@@ -48,32 +50,39 @@ fn end(mut party: Party) -> anyhow::Result<()> {
 }
 
 /// Starts two nodes with two fresh volumes each, and waits until they are connected.
-fn meet(table: &mut Table, makers: [Maker; 2], wish: &Wish) -> anyhow::Result<[Party; 2]> {
-    let mut parties = [table.sit(Seat::First, makers[0], wish)?, table.sit(Seat::Second, makers[1], wish)?];
-    for party in &mut parties {
+fn connected(
+    table: &mut Testbed,
+    implementations: [Implementation; 2],
+    config: &ResourceConfig,
+) -> anyhow::Result<[PairNode; 2]> {
+    let mut nodes = [
+        table.start_node(Host::First, implementations[0], config)?,
+        table.start_node(Host::Second, implementations[1], config)?,
+    ];
+    for party in &mut nodes {
         split(party)?;
         party.run(UP)?;
     }
     for volume in 0..2 {
-        await_both(&mut parties, volume, "Connected Secondary/Secondary Inconsistent/Inconsistent")?;
+        await_both(&mut nodes, volume, "Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     }
-    Ok(parties)
+    Ok(nodes)
 }
 
-fn await_both(parties: &mut [Party; 2], volume: usize, pattern: &str) -> anyhow::Result<()> {
-    parties.iter_mut().try_for_each(|party| party.await_state_of(&format!("r0/{volume}"), pattern))
+fn await_both(nodes: &mut [PairNode; 2], volume: usize, pattern: &str) -> anyhow::Result<()> {
+    nodes.iter_mut().try_for_each(|party| party.await_state_of(&format!("r0/{volume}"), pattern))
 }
 
 /// Waits until `volume` is in sync, with the node at index `primary` as its Primary.
-fn await_in_sync(parties: &mut [Party; 2], volume: usize, primary: usize) -> anyhow::Result<()> {
+fn await_in_sync(nodes: &mut [PairNode; 2], volume: usize, primary: usize) -> anyhow::Result<()> {
     let object = format!("r0/{volume}");
-    parties[primary].await_state_of(&object, "Connected Primary/Secondary UpToDate/UpToDate")?;
-    parties[1 - primary].await_state_of(&object, "Connected Secondary/Primary UpToDate/UpToDate")
+    nodes[primary].await_state_of(&object, "Connected Primary/Secondary UpToDate/UpToDate")?;
+    nodes[1 - primary].await_state_of(&object, "Connected Secondary/Primary UpToDate/UpToDate")
 }
 
 /// Checks that both volumes are identical on both disks and hold all acknowledged writes.
-fn compare(table: &Table, writes: &[Writes; 2]) -> anyhow::Result<()> {
-    let disks = [table.content(Seat::First)?, table.content(Seat::Second)?];
+fn compare(table: &Testbed, writes: &[Writes; 2]) -> anyhow::Result<()> {
+    let disks = [table.content(Host::First)?, table.content(Host::Second)?];
     for (volume, writes) in writes.iter().enumerate() {
         let from = volume * HALF_BYTES as usize;
         let [first, second] = disks.each_ref().map(|disk| &disk[from..from + VOLUME_BYTES as usize]);
@@ -86,114 +95,115 @@ fn compare(table: &Table, writes: &[Writes; 2]) -> anyhow::Result<()> {
 
 /// Makes each node Primary for one volume and pulls the cable under load. Each volume must resync from its
 /// own Primary. Then repeats that with the roles swapped.
-pub fn roles(table: &mut Table, makers: [Maker; 2]) -> anyhow::Result<()> {
-    let mut parties = meet(table, makers, &BOTH)?;
-    let cable = ours::cable(Seat::ALL[usize::from(makers[1] == Maker::Ours)]);
-    for (volume, party) in parties.iter_mut().enumerate() {
+pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyhow::Result<()> {
+    let mut nodes = connected(table, implementations, &BOTH)?;
+    let cable =
+        lockstep_node::bridge_port(Host::ALL[usize::from(implementations[1] == Implementation::Ours)]);
+    for (volume, party) in nodes.iter_mut().enumerate() {
         party.run(&format!("drbdadm primary --force r0/{volume}"))?;
     }
     let mut writes = [Writes::to(0), Writes::to(1)];
     for round in 0..2 {
         let primary = |volume: usize| (volume + round) % 2;
         for (volume, writes) in writes.iter_mut().enumerate() {
-            await_in_sync(&mut parties, volume, primary(volume))?;
-            writes.start(&mut parties[primary(volume)])?;
+            await_in_sync(&mut nodes, volume, primary(volume))?;
+            writes.start(&mut nodes[primary(volume)])?;
         }
         table.segment().set_cable(&cable, false)?;
         for volume in 0..2 {
             let object = format!("r0/{volume}");
-            parties[primary(volume)].await_state_of(&object, "WFConnection Primary/Unknown UpToDate/*")?;
-            parties[1 - primary(volume)].await_state_of(&object, "WFConnection Secondary/Unknown *")?;
+            nodes[primary(volume)].await_state_of(&object, "WFConnection Primary/Unknown UpToDate/*")?;
+            nodes[1 - primary(volume)].await_state_of(&object, "WFConnection Secondary/Unknown *")?;
         }
         table.segment().set_cable(&cable, true)?;
         for (volume, writes) in writes.iter_mut().enumerate() {
-            await_in_sync(&mut parties, volume, primary(volume))?;
-            writes.stop(&mut parties[primary(volume)])?;
-            parties[primary(volume)].run(&format!("drbdadm secondary r0/{volume}"))?;
+            await_in_sync(&mut nodes, volume, primary(volume))?;
+            writes.stop(&mut nodes[primary(volume)])?;
+            nodes[primary(volume)].run(&format!("drbdadm secondary r0/{volume}"))?;
         }
         for volume in (0..2).filter(|_| round == 0) {
-            parties[1 - primary(volume)].run(&format!("drbdadm primary r0/{volume}"))?;
+            nodes[1 - primary(volume)].run(&format!("drbdadm primary r0/{volume}"))?;
         }
     }
-    parties.into_iter().try_for_each(end)?;
+    nodes.into_iter().try_for_each(end)?;
     compare(table, &writes)
 }
 
 /// Checks that without `allow-two-primaries` all Primary volumes are on one node, and that a failed promotion
 /// does not affect the other volume.
-pub fn one_primary_node(table: &mut Table) -> anyhow::Result<()> {
-    let mut parties = meet(table, MIXED, &SOON)?;
+pub fn one_primary_node(table: &mut Testbed) -> anyhow::Result<()> {
+    let mut nodes = connected(table, MIXED, &SHORT_TIMEOUTS)?;
     for primary in 0..2 {
         let (own, other) = (primary, 1 - primary);
         let object = format!("r0/{own}");
-        parties[primary].run(&format!("drbdadm primary --force {object}"))?;
-        await_in_sync(&mut parties, own, primary)?;
-        let said = parties[1 - primary].refused(&format!("drbdadm primary r0/{other}"), 11)?;
-        ensure!(said.contains("(-20) Other vol primary on peer not allowed by config"), "{said}");
+        nodes[primary].run(&format!("drbdadm primary --force {object}"))?;
+        await_in_sync(&mut nodes, own, primary)?;
+        let output = nodes[1 - primary].refused(&format!("drbdadm primary r0/{other}"), 11)?;
+        ensure!(output.contains("(-20) Other vol primary on peer not allowed by config"), "{output}");
         if primary == 0 {
             // The other volume has never been synced.
-            let said = parties[primary].refused("drbdadm primary r0", 17)?;
-            ensure!(said.contains("1: State change failed: (-2)"), "{said}");
+            let output = nodes[primary].refused("drbdadm primary r0", 17)?;
+            ensure!(output.contains("1: State change failed: (-2)"), "{output}");
         }
-        let roles = parties[primary].run("drbdadm role r0")?;
+        let roles = nodes[primary].run("drbdadm role r0")?;
         let expected = ["Primary/Secondary", "Secondary/Secondary"];
         ensure!(roles.lines().eq([expected[own], expected[other]]), "{roles}");
-        parties[primary].run(&format!("drbdadm secondary {object}"))?;
-        await_both(&mut parties, own, "Connected Secondary/Secondary *")?;
+        nodes[primary].run(&format!("drbdadm secondary {object}"))?;
+        await_both(&mut nodes, own, "Connected Secondary/Secondary *")?;
     }
-    parties.into_iter().try_for_each(end)
+    nodes.into_iter().try_for_each(end)
 }
 
 /// Replaces the Secondary node with another implementation on the same disk, while the other node's workloads
 /// continue.
 fn replace(
-    table: &mut Table,
-    parties: [Party; 2],
-    leaving: Seat,
-    maker: Maker,
-) -> anyhow::Result<[Party; 2]> {
-    let [first, second] = parties;
-    let (gone, mut stays) = if leaving == Seat::First { (first, second) } else { (second, first) };
+    table: &mut Testbed,
+    nodes: [PairNode; 2],
+    leaving: Host,
+    implementation: Implementation,
+) -> anyhow::Result<[PairNode; 2]> {
+    let [first, second] = nodes;
+    let (gone, mut stays) = if leaving == Host::First { (first, second) } else { (second, first) };
     end(gone)?;
     for volume in 0..2 {
         stays.await_state_of(&format!("r0/{volume}"), "WFConnection Primary/Unknown UpToDate/*")?;
     }
     stays.run("dmesg -C 2>/dev/null; true")?;
-    let mut comes = table.take_over(leaving, maker)?;
-    comes.configure(&SOON)?;
+    let mut comes = table.take_over(leaving, implementation)?;
+    comes.configure(&SHORT_TIMEOUTS)?;
     split(&mut comes)?;
     comes.run("drbdadm up r0")?;
-    let mut parties = if leaving == Seat::First { [comes, stays] } else { [stays, comes] };
+    let mut nodes = if leaving == Host::First { [comes, stays] } else { [stays, comes] };
     for volume in 0..2 {
-        await_in_sync(&mut parties, volume, leaving.other() as usize)?;
+        await_in_sync(&mut nodes, volume, leaving.other() as usize)?;
     }
-    if let Some(kernel) = parties.iter_mut().find(|party| matches!(party, Party::Kernel(_))) {
+    if let Some(kernel) = nodes.iter_mut().find(|party| matches!(party, PairNode::Kernel(_))) {
         let kib = announced_kib(kernel)?;
         ensure!(kib < FULL_SYNC_KIB / 2, "{}: {kib} KiB were sent: that is a full sync", leaving.name());
     }
-    Ok(parties)
+    Ok(nodes)
 }
 
 /// Migrates a pair of kernel nodes to Lockstep and back, one node at a time, under load on both volumes.
-pub fn takeover(table: &mut Table) -> anyhow::Result<()> {
-    let mut parties = meet(table, KERNELS, &SOON)?;
-    parties[0].run("drbdadm primary --force r0")?;
+pub fn takeover(table: &mut Testbed) -> anyhow::Result<()> {
+    let mut nodes = connected(table, KERNELS, &SHORT_TIMEOUTS)?;
+    nodes[0].run("drbdadm primary --force r0")?;
     let mut writes = [Writes::to(0), Writes::to(1)];
-    for maker in [Maker::Ours, Maker::Kernel] {
-        for leaving in [Seat::Second, Seat::First] {
+    for implementation in [Implementation::Ours, Implementation::Kernel] {
+        for leaving in [Host::Second, Host::First] {
             let primary = leaving.other() as usize;
             for (volume, writes) in writes.iter_mut().enumerate() {
-                await_in_sync(&mut parties, volume, primary)?;
-                writes.start(&mut parties[primary])?;
+                await_in_sync(&mut nodes, volume, primary)?;
+                writes.start(&mut nodes[primary])?;
             }
-            parties = replace(table, parties, leaving, maker)?;
+            nodes = replace(table, nodes, leaving, implementation)?;
             for writes in &mut writes {
-                writes.stop(&mut parties[primary])?;
+                writes.stop(&mut nodes[primary])?;
             }
-            parties[primary].run("drbdadm secondary r0")?;
-            parties[1 - primary].run("drbdadm primary r0")?;
+            nodes[primary].run("drbdadm secondary r0")?;
+            nodes[1 - primary].run("drbdadm primary r0")?;
         }
     }
-    parties.into_iter().try_for_each(end)?;
+    nodes.into_iter().try_for_each(end)?;
     compare(table, &writes)
 }

@@ -6,9 +6,9 @@ use anyhow::Context;
 use tree::churn::check_survival;
 
 use super::power;
-use super::stage::{Maker, Stage};
-use crate::side::Side;
-use crate::tutorial::Seat;
+use super::stage::{Implementation, Stage};
+use crate::drbd_node::DrbdNode;
+use crate::tutorial::Host;
 use crate::uml::{MAILBOX, Node};
 
 /// The cluster name and file system name of the lock table.
@@ -62,15 +62,15 @@ fn script(text: &str) -> String {
 /// Boots two kernel nodes and mounts a new file system on both.
 pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
     // The single kernel node occupies one of the two network addresses.
-    stage.cut_power(Maker::Kernel)?;
+    stage.cut_power(Implementation::Kernel)?;
     let [cluster, table] = TABLE;
     stage.make(256, &format!("-J 8 -j 2 -p lock_dlm -t {cluster}:{table}"))?;
-    let boot = |seat: Seat| {
-        let folder = stage.shelf().join(seat.name());
-        fs::create_dir_all(&folder)?;
-        Node::boot(stage.segment(), seat, &folder, &stage.disk())
+    let boot = |seat: Host| {
+        let directory = stage.shelf().join(seat.name());
+        fs::create_dir_all(&directory)?;
+        Node::boot(stage.segment(), seat, &directory, &stage.disk())
     };
-    let [mut first, mut second] = [boot(Seat::First)?, boot(Seat::Second)?];
+    let [mut first, mut second] = [boot(Host::First)?, boot(Host::Second)?];
     let mount = "mkdir -p /run/top; mount -i -t gfs2 /dev/ubda /run/top";
     first.run(&script(&format!("set -e; prepare 1; join 1 & {mount}; wait"))).context("the first mount")?;
     second.run(&script("set -e; prepare 2"))?;
@@ -96,13 +96,13 @@ pub fn both_lose_power(stage: &mut Stage) -> anyhow::Result<()> {
     };
     work(&mut first, 21)?;
     work(&mut second, 22)?;
-    let stable = |node: &Node| node.shelf().join("stable");
+    let stable = |node: &Node| node.shared_dir().join("stable");
     let stable = [stable(&first), stable(&second)];
     power::await_step(&stable[0], STEP)?;
     power::await_step(&stable[1], STEP)?;
     drop((first, second));
     let stable = [power::step(&stable[0])?, power::step(&stable[1])?];
-    let found = power::replayed(stage, Maker::Kernel)?;
+    let found = power::replayed(stage, Implementation::Kernel)?;
     check_survival(&found.below("21"), 21, stable[0])?;
     check_survival(&found.below("22"), 22, stable[1])
 }

@@ -9,15 +9,15 @@ use anyhow::{Context, ensure};
 use block::FileDevice;
 use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::log::LogHeader;
-use gfs2_format::resource_group::IndexEntry;
+use gfs2_format::resource_group::RindexEntry;
 use gfs2_format::{HEADER_BYTES, SUPERBLOCK_OFFSET};
-use gfs2_tools::reader::{Inode, Reader, Trouble};
+use gfs2_tools::reader::{Inode, ReadError, Reader};
 use zerocopy::{FromBytes, big_endian::U64};
 
-use super::stage::{Maker, Stage};
+use super::stage::{Implementation, Stage};
 
 /// Computes the device offset of the byte to corrupt.
-type Find = fn(&Reader<'_>) -> Result<u64, Trouble>;
+type Find = fn(&Reader<'_>) -> Result<u64, ReadError>;
 
 /// A bit to flip, and the command that runs into it.
 pub struct Flip {
@@ -28,11 +28,11 @@ pub struct Flip {
     /// A shell command that runs before the failure, and whose effect must persist.
     before: &'static str,
     /// The shell command that must fail. If it is empty, the mount itself must fail.
-    needs: &'static str,
+    failing_command: &'static str,
 }
 
 /// mkfs options with blocks so small that a few files use every kind of block.
-const MADE: &str = "-b 1024 -J 8";
+const MKFS_OPTIONS: &str = "-b 1024 -J 8";
 
 const FILL: &str = r#"seq 100000 >$top/large
 mkdir $top/names
@@ -46,22 +46,22 @@ const SUM: &str =
     "{ cat $top/large $top/first; ls $top/names; getfattr -d --absolute-names $top/attributed; } | cksum";
 
 /// The offset of the last byte of `mh_type` in a metadata block.
-const KIND: u64 = 7;
+const TYPE_OFFSET: u64 = 7;
 
-pub const SUPERBLOCK: Flip = mounting("rw", |_| Ok(SUPERBLOCK_OFFSET + KIND));
+pub const SUPERBLOCK: Flip = mounting("rw", |_| Ok(SUPERBLOCK_OFFSET + TYPE_OFFSET));
 pub const GROUP_INDEX: Flip = mounting("rw", |reader| {
     // The last byte of the first entry's `ri_data0`.
-    Ok(content(reader, &reader.own_file("rindex")?)? + 23)
+    Ok(content(reader, &reader.system_file("rindex")?)? + 23)
 });
-pub const TOTALS: Flip =
-    mounting("rw", |reader| Ok(kind(reader, reader.own_file("per_node/statfs_change0")?.addr)));
+pub const STATFS_CHANGE: Flip =
+    mounting("rw", |reader| Ok(kind(reader, reader.system_file("per_node/statfs_change0")?.addr)));
 pub const QUOTA_CHANGES: Flip = mounting("quota=account", |reader| {
-    Ok(content(reader, &reader.own_file("per_node/quota_change0")?)? + KIND)
+    Ok(content(reader, &reader.system_file("per_node/quota_change0")?)? + TYPE_OFFSET)
 });
 pub const QUOTAS: Flip = Flip {
     options: "quota=on",
-    needs: "mkdir $top/new",
-    ..writing(|reader| Ok(kind(reader, reader.own_file("quota")?.addr)))
+    failing_command: "mkdir $top/new",
+    ..writing(|reader| Ok(kind(reader, reader.system_file("quota")?.addr)))
 };
 pub const GROUP: Flip = writing(|reader| Ok(kind(reader, group_of(reader, "first")?.0)));
 pub const BITMAP: Flip = writing(|reader| {
@@ -70,7 +70,7 @@ pub const BITMAP: Flip = writing(|reader| {
 });
 pub const INODE: Flip = reading("cat $top/large", |reader| Ok(kind(reader, reader.path("large")?.addr)));
 pub const POINTERS: Flip =
-    reading("cat $top/large", |reader| Ok(kind(reader, first(&reader.path("large")?.after))));
+    reading("cat $top/large", |reader| Ok(kind(reader, first(&reader.path("large")?.body))));
 pub const HASH_TABLE: Flip = reading("ls $top/names", |reader| {
     // Make the first leaf pointer point far beyond the device.
     Ok(content(reader, &reader.path("names")?)? + HEADER_BYTES as u64)
@@ -82,19 +82,19 @@ pub const ATTRIBUTES: Flip = reading("getfattr -d $top/attributed", |reader| {
 });
 
 const fn mounting(options: &'static str, find: Find) -> Flip {
-    Flip { find, options, before: "", needs: "" }
+    Flip { find, options, before: "", failing_command: "" }
 }
 
-const fn reading(needs: &'static str, find: Find) -> Flip {
-    Flip { find, options: "rw", before: "echo later >$top/later; sync $top/later", needs }
+const fn reading(failing_command: &'static str, find: Find) -> Flip {
+    Flip { find, options: "rw", before: "echo later >$top/later; sync $top/later", failing_command }
 }
 
 const fn writing(find: Find) -> Flip {
-    Flip { find, options: "rw", before: "", needs: "rm $top/first" }
+    Flip { find, options: "rw", before: "", failing_command: "rm $top/first" }
 }
 
 fn kind(reader: &Reader<'_>, block: u64) -> u64 {
-    (block << reader.geometry.block.shift()) + KIND
+    (block << reader.geometry.block.shift()) + TYPE_OFFSET
 }
 
 /// Decodes the first block pointer in `pointers`.
@@ -103,21 +103,21 @@ fn first(pointers: &[u8]) -> u64 {
 }
 
 /// The device offset of the first byte of an inode's content.
-fn content(reader: &Reader<'_>, inode: &Inode) -> Result<u64, Trouble> {
+fn content(reader: &Reader<'_>, inode: &Inode) -> Result<u64, ReadError> {
     let shift = reader.geometry.block.shift();
     Ok(reader.map(inode, 0)?.map_or((inode.addr << shift) + DINODE_BYTES as u64, |block| block << shift))
 }
 
 /// The address of the resource group that contains a file's dinode, and the number of the bitmap block that
 /// covers it.
-fn group_of(reader: &Reader<'_>, name: &str) -> Result<(u64, u64), Trouble> {
+fn group_of(reader: &Reader<'_>, name: &str) -> Result<(u64, u64), ReadError> {
     let addr = reader.path(name)?.addr;
-    let index = reader.whole(&reader.own_file("rindex")?, 1 << 20)?;
+    let index = reader.read_prefix(&reader.system_file("rindex")?, 1 << 20)?;
     let groups = index
-        .chunks_exact(size_of::<IndexEntry>())
-        .filter_map(|entry| IndexEntry::read_from_bytes(entry).ok());
+        .chunks_exact(size_of::<RindexEntry>())
+        .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
     let group = groups.into_iter().find(|group| group.contains(addr));
-    let group = group.ok_or_else(|| Trouble::NotFound("its resource group".to_owned()))?;
+    let group = group.ok_or_else(|| ReadError::NotFound("its resource group".to_owned()))?;
     Ok((group.addr.get(), group.position(addr, &reader.geometry).0.into()))
 }
 
@@ -126,7 +126,7 @@ fn find(disk: &Path, what: Find) -> anyhow::Result<u64> {
     Ok(what(&Reader::new(&device)?)?)
 }
 
-fn turn(disk: &Path, at: u64) -> anyhow::Result<()> {
+fn flip_bit(disk: &Path, at: u64) -> anyhow::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(disk)?;
     let mut byte = [0];
     file.read_exact_at(&mut byte, at)?;
@@ -135,14 +135,14 @@ fn turn(disk: &Path, at: u64) -> anyhow::Result<()> {
 
 /// Flips a bit while Lockstep uses the disk, then restores it and verifies all data with the kernel.
 pub fn survived(stage: &mut Stage, flip: &Flip) -> anyhow::Result<()> {
-    stage.make(64, MADE)?;
-    let sum = stage.mounted(Maker::Kernel, "rw", &format!("{FILL}\n{SUM}"))?;
+    stage.make(64, MKFS_OPTIONS)?;
+    let sum = stage.mounted(Implementation::Kernel, "rw", &format!("{FILL}\n{SUM}"))?;
     let disk = stage.disk();
     let at = find(&disk, flip.find)?;
-    turn(&disk, at)?;
-    let Flip { options, before, needs, .. } = flip;
-    if needs.is_empty() {
-        let refused = stage.finish(Maker::Ours, &format!("attach {options}"))?;
+    flip_bit(&disk, at)?;
+    let Flip { options, before, failing_command, .. } = flip;
+    if failing_command.is_empty() {
+        let refused = stage.finish(Implementation::Ours, &format!("attach {options}"))?;
         // The error must name the invalid and the expected value.
         ensure!(refused.status == Some(32) && refused.stderr.contains(", expected "), "{refused:?}");
     } else {
@@ -151,25 +151,28 @@ pub fn survived(stage: &mut Stage, flip: &Flip) -> anyhow::Result<()> {
 attach {options}
 [ "$(cat $top/first)" = first ]
 {before}
-if {needs} 2>&1 >/dev/null; then echo "it went well"; fi
+if {failing_command} 2>&1 >/dev/null; then echo "it went well"; fi
 umount $top
 released"#
         );
-        let said = stage.run(Maker::Ours, &script)?;
-        ensure!(said.contains("Input/output error"), "{needs}: {said}");
+        let output = stage.run(Implementation::Ours, &script)?;
+        ensure!(output.contains("Input/output error"), "{failing_command}: {output}");
     }
-    turn(&disk, at)?;
+    flip_bit(&disk, at)?;
     // After a withdraw, the next mount must replay the journal.
-    let found =
-        stage.mounted(Maker::Kernel, "rw", &format!("{SUM}\n[ -z '{before}' ] || grep -q later $top/later"));
+    let found = stage.mounted(
+        Implementation::Kernel,
+        "rw",
+        &format!("{SUM}\n[ -z '{before}' ] || grep -q later $top/later"),
+    );
     ensure!(found.context("after restoring the bit")? == sum, "other data has changed");
     stage.check()
 }
 
 /// The offset of a checksummed byte in the second newest log header.
-fn committed(reader: &Reader<'_>) -> Result<u64, Trouble> {
+fn committed(reader: &Reader<'_>) -> Result<u64, ReadError> {
     let mut headers = Vec::new();
-    for (place, block) in reader.content_blocks(&reader.own_file("jindex/journal0")?)? {
+    for (place, block) in reader.content_blocks(&reader.system_file("jindex/journal0")?)? {
         if let Ok(header) = LogHeader::read(&reader.block(block)?, place as u32) {
             headers.push((header.sequence.get(), kind(reader, block)));
         }
@@ -181,22 +184,25 @@ fn committed(reader: &Reader<'_>) -> Result<u64, Trouble> {
         .rev()
         .nth(1)
         .map(|(_, at)| at + 1)
-        .ok_or_else(|| Trouble::NotFound("a log header".to_owned()))
+        .ok_or_else(|| ReadError::NotFound("a log header".to_owned()))
 }
 
 /// With a corrupt header in a dirty journal, both implementations must refuse to mount.
 pub fn journal(stage: &mut Stage) -> anyhow::Result<()> {
-    stage.make(64, MADE)?;
-    stage.run(Maker::Ours, "attach\nfor file in one two; do echo kept >$top/$file; sync $top/$file; done")?;
-    stage.cut_power(Maker::Ours)?;
+    stage.make(64, MKFS_OPTIONS)?;
+    stage.run(
+        Implementation::Ours,
+        "attach\nfor file in one two; do echo kept >$top/$file; sync $top/$file; done",
+    )?;
+    stage.cut_power(Implementation::Ours)?;
     let disk = stage.disk();
     let at = find(&disk, committed)?;
-    turn(&disk, at)?;
-    for maker in Maker::ALL {
+    flip_bit(&disk, at)?;
+    for maker in Implementation::ALL {
         let refused = stage.finish(maker, "attach\nstatus=$?\nreleased\nexit $status")?;
         ensure!(refused.status == Some(32), "{}: {refused:?}", maker.name());
     }
-    turn(&disk, at)?;
-    stage.mounted(Maker::Ours, "rw", "grep -q kept $top/one && grep -q kept $top/two")?;
+    flip_bit(&disk, at)?;
+    stage.mounted(Implementation::Ours, "rw", "grep -q kept $top/one && grep -q kept $top/two")?;
     stage.check()
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use tree::churn::check_survival;
-use tree::manifest::Compared;
+use tree::manifest::Comparison;
 
 use super::images::IGNORED;
 use super::power::{await_step, step};
-use super::stage::{Maker, Stage};
+use super::stage::{Implementation, Stage};
 
 const SEED: u64 = 41;
 
@@ -23,33 +23,33 @@ pub fn copied(stage: &mut Stage) -> anyhow::Result<()> {
     let _ = fs::remove_file(&stable);
     let churn = format!("tree churn $top --seed {SEED} --turns 1000 --stable $shelf/stable");
     stage.run(
-        Maker::Ours,
+        Implementation::Ours,
         &format!("{{ attach && {churn}; }} >$shelf/churn 2>&1 </dev/null & echo $! >$shelf/pid"),
     )?;
     await_step(&stable, STEPS)?;
     let frozen = copy_frozen(stage, &stable);
     stage.run(
-        Maker::Ours,
+        Implementation::Ours,
         "pid=$(cat $shelf/pid); pkill -P $pid; while kill -0 $pid; do sleep 0.05; done; detach",
     )?;
     let (copy, before) = frozen?;
     stage.check().context("the disk itself")?;
 
     fs::rename(copy, stage.disk())?;
-    stage.check_but_nameless()?;
-    let [kernel, ours] = [stage.manifest(Maker::Kernel)?, stage.manifest(Maker::Ours)?];
-    Compared { names: ["the kernel", "ours"], ignored: IGNORED }.check(&kernel, &ours)?;
+    stage.check_allowing_unlinked()?;
+    let [kernel, ours] = [stage.manifest(Implementation::Kernel)?, stage.manifest(Implementation::Ours)?];
+    Comparison { names: ["the kernel", "ours"], ignored: IGNORED }.check(&kernel, &ours)?;
     check_survival(&kernel, SEED, before)
 }
 
 /// Returns the path of the copy, and the last step that was durable before it was made.
 fn copy_frozen(stage: &mut Stage, stable: &Path) -> anyhow::Result<(PathBuf, u64)> {
     // Allow time for the workload to report a sync that finished just before the freeze.
-    stage.run(Maker::Ours, "$lockstep gfs2 freeze $top && sleep 0.3")?;
+    stage.run(Implementation::Ours, "$lockstep gfs2 freeze $top && sleep 0.3")?;
     let before = step(stable)?;
-    stage.run(Maker::Ours, "cp --sparse=always $disk $shelf/copy.img")?;
+    stage.run(Implementation::Ours, "cp --sparse=always $disk $shelf/copy.img")?;
     let after = step(stable)?;
-    stage.run(Maker::Ours, "$lockstep gfs2 thaw $top")?;
+    stage.run(Implementation::Ours, "$lockstep gfs2 thaw $top")?;
     ensure!(after == before, "frozen, and steps {before} to {after} became stable");
     await_step(stable, after + STEPS)?;
     Ok((stage.shelf().join("copy.img"), before))

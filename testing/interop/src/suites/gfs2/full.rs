@@ -1,10 +1,10 @@
 //! A full file system must stay consistent, and deleting files must free all their space.
 
 use anyhow::ensure;
-use tree::manifest::Compared;
+use tree::manifest::Comparison;
 
 use super::images::IGNORED;
-use super::stage::{Maker, Stage, TOTALS};
+use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
 /// Builds a script that fills `$top/full` with the command `with`. It must report ENOSPC and no other error;
 /// its exit status is ignored.
@@ -22,19 +22,21 @@ if grep -v "No space left on device\|records in\|records out\|bytes .* copied" $
 /// second.
 pub fn filled_with(stage: &mut Stage, with: &str) -> anyhow::Result<()> {
     stage.make(64, "-J 8 -c 1")?;
-    let empty = stage.mounted(Maker::Ours, "rw", TOTALS)?;
-    for maker in [Maker::Kernel, Maker::Ours] {
-        stage.mounted(Maker::Ours, "rw", &filling(with))?;
+    let empty = stage.mounted(Implementation::Ours, "rw", STATFS_SCRIPT)?;
+    for maker in [Implementation::Kernel, Implementation::Ours] {
+        stage.mounted(Implementation::Ours, "rw", &filling(with))?;
         stage.check()?;
-        let [kernel, ours] = [stage.manifest(Maker::Kernel)?, stage.manifest(Maker::Ours)?];
-        Compared { names: ["the kernel", "ours"], ignored: IGNORED }.check(&kernel, &ours)?;
-        let [full, by_ours] =
-            [stage.mounted(Maker::Kernel, "ro", TOTALS)?, stage.mounted(Maker::Ours, "ro", TOTALS)?];
+        let [kernel, ours] = [stage.manifest(Implementation::Kernel)?, stage.manifest(Implementation::Ours)?];
+        Comparison { names: ["the kernel", "ours"], ignored: IGNORED }.check(&kernel, &ours)?;
+        let [full, by_ours] = [
+            stage.mounted(Implementation::Kernel, "ro", STATFS_SCRIPT)?,
+            stage.mounted(Implementation::Ours, "ro", STATFS_SCRIPT)?,
+        ];
         ensure!(full == by_ours, "full, the kernel says\n{full}and ours\n{by_ours}");
 
         stage.mounted(maker, "rw", "rm -r $top/full")?;
         stage.check()?;
-        let now = stage.mounted(Maker::Ours, "ro", TOTALS)?;
+        let now = stage.mounted(Implementation::Ours, "ro", STATFS_SCRIPT)?;
         ensure!(now == empty, "{} has removed all, and there is\n{now}instead of\n{empty}", maker.name());
     }
     Ok(())

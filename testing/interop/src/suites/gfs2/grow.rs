@@ -6,16 +6,16 @@ use std::path::Path;
 
 use anyhow::ensure;
 use block::FileDevice;
-use gfs2_format::resource_group::IndexEntry;
-use gfs2_tools::reader::{Reader, Trouble};
+use gfs2_format::resource_group::RindexEntry;
+use gfs2_tools::reader::{ReadError, Reader};
 use zerocopy::FromBytes;
 
-use super::stage::{Maker, Stage, TOTALS};
+use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
 /// Defines a shell function that runs the implementation's own tool `name`, hiding the loop device's number
 /// and printing errors last.
-fn program(maker: Maker, name: &str) -> String {
-    let program = if maker == Maker::Kernel { "command " } else { "$lockstep " };
+fn program(maker: Implementation, name: &str) -> String {
+    let program = if maker == Implementation::Kernel { "command " } else { "$lockstep " };
     format!(
         "{name}() {{ {program}{name} \"$@\" 2>$shelf/wrong | sed s/loop[0-9]*/loop/; cat $shelf/wrong; }}"
     )
@@ -27,20 +27,20 @@ fn larger(stage: &Stage, mib: u64) -> anyhow::Result<()> {
 
 /// The blocks in which the grown images may differ: the journal, the free block counters, and `rindex`, which
 /// upstream unstuffs even if it still fits.
-fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, Trouble> {
-    let device = FileDevice::open(disk, false).map_err(|why| Trouble::NotFound(why.to_string()))?;
+fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, ReadError> {
+    let device = FileDevice::open(disk, false).map_err(|why| ReadError::NotFound(why.to_string()))?;
     let reader = Reader::new(&device)?;
-    let journal = reader.own_file("jindex/journal0")?;
+    let journal = reader.system_file("jindex/journal0")?;
     let mut blocks: BTreeSet<u64> =
         reader.content_blocks(&journal)?.into_iter().map(|(_, block)| block).collect();
-    blocks.insert(reader.own_file("statfs")?.addr);
-    let index = reader.own_file("rindex")?;
+    blocks.insert(reader.system_file("statfs")?.addr);
+    let index = reader.system_file("rindex")?;
     let content = reader.map(&index, 0)?;
     blocks.extend([Some(index.addr), content].into_iter().flatten());
-    let groups = reader.whole(&index, 1 << 20)?;
+    let groups = reader.read_prefix(&index, 1 << 20)?;
     let groups = groups
-        .chunks_exact(size_of::<IndexEntry>())
-        .filter_map(|entry| IndexEntry::read_from_bytes(entry).ok());
+        .chunks_exact(size_of::<RindexEntry>())
+        .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
     for group in groups.filter(|group| content.is_some_and(|block| group.contains(block))) {
         let part = content.map_or(0, |block| group.position(block, &reader.geometry).0);
         blocks.extend([group.addr.get(), group.addr.get() + u64::from(part)]);
@@ -56,21 +56,24 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     let small = stage.shelf().join("small.img");
     fs::copy(stage.disk(), &small)?;
     let mut grown = Vec::new();
-    for maker in Maker::ALL {
+    for maker in Implementation::ALL {
         fs::copy(&small, stage.disk())?;
         let grow = program(maker, "gfs2_grow");
         // Free block counts are not compared, because upstream allocates one more block for `rindex`.
         let script = format!("{grow}\ngfs2_grow -T $top\ngfs2_grow $top\ngfs2_grow $top\ngfs2_grow -q $top");
-        let said = stage.mounted(maker, "noatime", &script)?;
+        let output = stage.mounted(maker, "noatime", &script)?;
         stage.check()?;
         let image = stage.shelf().join(format!("grown-{}.img", grown.len()));
         fs::copy(stage.disk(), &image)?;
-        let other = if maker == Maker::Kernel { Maker::Ours } else { Maker::Kernel };
+        let other =
+            if maker == Implementation::Kernel { Implementation::Ours } else { Implementation::Kernel };
         stage.mounted(other, "rw", "fallocate -l 300M $top/large; echo more >$top/more")?;
         stage.check()?;
-        grown.push((said, image));
+        grown.push((output, image));
     }
-    let [(theirs, their_image), (ours, our_image)] = &grown[..] else { anyhow::bail!("expected one image per implementation") };
+    let [(theirs, their_image), (ours, our_image)] = &grown[..] else {
+        anyhow::bail!("expected one image per implementation")
+    };
     ensure!(theirs == ours, "the original says\n{theirs}\nand ours\n{ours}");
     let (theirs, ours) = (fs::read(their_image)?, fs::read(our_image)?);
     let differs =
@@ -83,19 +86,21 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
 
 /// Each implementation adds journals, and both then mount with them.
 pub fn journals_added(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut said = Vec::new();
-    for maker in Maker::ALL {
+    let mut output = Vec::new();
+    for maker in Implementation::ALL {
         stage.make(400, "-J 8")?;
         let jadd = program(maker, "gfs2_jadd");
         let lines = "gfs2_jadd -j 2 -J 32 $top\ngfs2_jadd -j 9 $top\ngfs2_jadd -q -J 40 -c 2 $top\ngfs2_jadd -J 32 $top";
-        said.push(stage.mounted(maker, "rw", &format!("{jadd}\n{lines}\n{TOTALS}"))?);
+        output.push(stage.mounted(maker, "rw", &format!("{jadd}\n{lines}\n{STATFS_SCRIPT}"))?);
         stage.check()?;
-        for (turn, user) in [Maker::Kernel, Maker::Ours, Maker::Kernel].into_iter().enumerate() {
+        for (turn, user) in
+            [Implementation::Kernel, Implementation::Ours, Implementation::Kernel].into_iter().enumerate()
+        {
             let script = format!("tree churn $top --seed 51 --from {turn}");
             stage.mounted(user, &format!("hostdata=jid={}", turn + 1), &script)?;
             stage.check()?;
         }
     }
-    ensure!(said[0] == said[1], "the original says\n{}\nand ours\n{}", said[0], said[1]);
+    ensure!(output[0] == output[1], "the original says\n{}\nand ours\n{}", output[0], output[1]);
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 
-use super::stage::{Maker, Stage};
+use super::stage::{Implementation, Stage};
 
 /// Defines the shell function `fails WORDS COMMAND…`, which checks that the command fails with a message
 /// containing WORDS.
@@ -15,7 +15,7 @@ const FAILS: &str = r#"fails() {
 }
 "#;
 
-fn run(stage: &mut Stage, maker: Maker, script: &str) -> anyhow::Result<()> {
+fn run(stage: &mut Stage, maker: Implementation, script: &str) -> anyhow::Result<()> {
     let done = stage.run(maker, &format!("set -e\n{FAILS}{script}"));
     if done.is_err() {
         let _ = stage.finish(maker, "umount $top; losetup --detach-all");
@@ -41,7 +41,7 @@ grep -q written $top/file
 umount $top
 umount /etc/fstab
 losetup --detach $device; released"#;
-    run(stage, Maker::Ours, script)?;
+    run(stage, Implementation::Ours, script)?;
     stage.check()
 }
 
@@ -64,73 +64,113 @@ mount $internal -o remount,rw,noatime,quota=on,commit=5,errors=withdraw,discard 
 echo second >>$top/file
 before=$(stat -c %X $top/file); sleep 1.1; cat $top/file; [ $(stat -c %X $top/file) = $before ]
 detach"#;
-    for maker in Maker::ALL {
+    for maker in Implementation::ALL {
         stage.make(64, "-J 8")?;
         run(stage, maker, script).with_context(|| maker.name())?;
         stage.check()?;
-        let found = stage.mounted(Maker::Kernel, "ro", "cat $top/file")?;
+        let found = stage.mounted(Implementation::Kernel, "ro", "cat $top/file")?;
         ensure!(found == "first\nsecond\n", "{}: {found}", maker.name());
     }
     Ok(())
 }
 
 /// A mount that must be refused, and the expected message.
-struct Mistake {
+struct InvalidMount {
     /// Additional options for mkfs.gfs2.
-    made: &'static str,
+    mkfs_options: &'static str,
     /// A shell command that damages the disk after mkfs.
     before: &'static str,
     /// The options of the failing mount.
     options: &'static str,
     /// Text that Lockstep's error message must contain.
-    said: &'static str,
+    message: &'static str,
 }
 
-const MISTAKES: &[Mistake] = &[
-    Mistake { made: "", before: "", options: "rw,quoat=on", said: "unknown mount option `quoat=on`" },
-    Mistake { made: "", before: "", options: "commit=0", said: "`commit=0`: 1 to 86400 seconds" },
-    Mistake { made: "", before: "", options: "data=journal", said: "`data=journal`: ordered or writeback" },
-    Mistake { made: "", before: "", options: "lockproto=lock_gulm", said: "lock_nolock or lock_dlm" },
-    Mistake { made: "", before: "", options: "hostdata=jid=3", said: "there is no journal 3, only 0 to 0" },
-    Mistake {
-        made: "",
+const INVALID_MOUNTS: &[InvalidMount] = &[
+    InvalidMount {
+        mkfs_options: "",
+        before: "",
+        options: "rw,quoat=on",
+        message: "unknown mount option `quoat=on`",
+    },
+    InvalidMount {
+        mkfs_options: "",
+        before: "",
+        options: "commit=0",
+        message: "`commit=0`: 1 to 86400 seconds",
+    },
+    InvalidMount {
+        mkfs_options: "",
+        before: "",
+        options: "data=journal",
+        message: "`data=journal`: ordered or writeback",
+    },
+    InvalidMount {
+        mkfs_options: "",
+        before: "",
+        options: "lockproto=lock_gulm",
+        message: "lock_nolock or lock_dlm",
+    },
+    InvalidMount {
+        mkfs_options: "",
+        before: "",
+        options: "hostdata=jid=3",
+        message: "there is no journal 3, only 0 to 0",
+    },
+    InvalidMount {
+        mkfs_options: "",
         before: "truncate -s 0 $disk; truncate -s 64M $disk",
         options: "rw",
-        said: "no valid GFS2 superblock",
+        message: "no valid GFS2 superblock",
     },
-    Mistake { made: "", before: "mkfs.ext4 -q -F $disk", options: "rw", said: "no valid GFS2 superblock" },
+    InvalidMount {
+        mkfs_options: "",
+        before: "mkfs.ext4 -q -F $disk",
+        options: "rw",
+        message: "no valid GFS2 superblock",
+    },
     // Change the format version from 1802 to 1803.
-    Mistake {
-        made: "",
+    InvalidMount {
+        mkfs_options: "",
         before: r"printf '\013' | dd of=$disk bs=1 seek=65563 conv=notrunc status=none",
         options: "rw",
-        said: "1803",
+        message: "1803",
     },
-    Mistake { made: "-p lock_dlm -t a:b", before: "", options: "rw", said: "-o lockproto=lock_nolock" },
-    Mistake {
-        made: "-p lock_dlm -t a:b",
+    InvalidMount {
+        mkfs_options: "-p lock_dlm -t a:b",
+        before: "",
+        options: "rw",
+        message: "-o lockproto=lock_nolock",
+    },
+    InvalidMount {
+        mkfs_options: "-p lock_dlm -t a:b",
         before: "",
         options: "locktable=c:d",
-        said: "-o lockproto=lock_nolock",
+        message: "-o lockproto=lock_nolock",
     },
 ];
 
 /// A truncated device. Only Lockstep refuses it; the kernel mounts it and withdraws on access beyond the end.
-const TOO_SHORT: Mistake =
-    Mistake { made: "", before: "truncate -s 40M $disk", options: "rw", said: "it has 10240 blocks" };
+const TOO_SHORT: InvalidMount = InvalidMount {
+    mkfs_options: "",
+    before: "truncate -s 40M $disk",
+    options: "rw",
+    message: "it has 10240 blocks",
+};
 
 /// Lockstep must refuse every mount that the kernel refuses, with a message that gives the reason.
 pub fn refused(stage: &mut Stage) -> anyhow::Result<()> {
-    for (mistake, is_the_kernels) in
-        MISTAKES.iter().map(|mistake| (mistake, true)).chain([(&TOO_SHORT, false)])
+    for (invalid, is_the_kernels) in
+        INVALID_MOUNTS.iter().map(|invalid| (invalid, true)).chain([(&TOO_SHORT, false)])
     {
-        let Mistake { made, before, options, said } = mistake;
-        stage.make(64, &format!("-J 8 {made}"))?;
-        let what = || format!("{made} {before} {options}");
-        run(stage, Maker::Ours, &format!("{before}\nfails '{said}' attach {options}\nreleased"))
+        let InvalidMount { mkfs_options, before, options, message } = invalid;
+        stage.make(64, &format!("-J 8 {mkfs_options}"))?;
+        let what = || format!("{mkfs_options} {before} {options}");
+        run(stage, Implementation::Ours, &format!("{before}\nfails '{message}' attach {options}\nreleased"))
             .with_context(what)?;
         if is_the_kernels {
-            run(stage, Maker::Kernel, &format!("fails mount attach {options}")).with_context(what)?;
+            run(stage, Implementation::Kernel, &format!("fails mount attach {options}"))
+                .with_context(what)?;
         }
     }
     Ok(())
@@ -138,7 +178,7 @@ pub fn refused(stage: &mut Stage) -> anyhow::Result<()> {
 
 /// A mount with write access to the device replays a dirty journal, even with `ro`. One without write access
 /// must fail instead of showing stale data.
-pub fn with_a_dirty_journal(stage: &mut Stage, left_by: Maker) -> anyhow::Result<()> {
+pub fn with_a_dirty_journal(stage: &mut Stage, left_by: Implementation) -> anyhow::Result<()> {
     let script = r#"attempt() { mount $internal -t gfs2 -o $1 $device $top; }
 device=$(losetup --find --show --read-only $disk)
 fails mount attempt ro
@@ -158,7 +198,7 @@ losetup --detach $device; released"#;
     stage.cut_power(left_by)?;
     let (disk, left) = (stage.disk(), stage.shelf().join("left.img"));
     fs::rename(&disk, &left)?;
-    for maker in Maker::ALL {
+    for maker in Implementation::ALL {
         fs::copy(&left, &disk)?;
         run(stage, maker, script).with_context(|| maker.name())?;
         stage.check()?;
@@ -183,6 +223,6 @@ agent stop 20
 status=0; agent monitor 0 >/dev/null || status=$?
 [ $status = 7 ]
 losetup --detach $OCF_RESKEY_device; released"#;
-    run(stage, Maker::Ours, script)?;
+    run(stage, Implementation::Ours, script)?;
     stage.check()
 }

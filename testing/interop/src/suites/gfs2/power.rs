@@ -6,16 +6,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use tree::churn::check_survival;
-use tree::manifest::{Compared, Manifest};
+use tree::manifest::{Comparison, Manifest};
 
 use super::images::IGNORED;
-use super::stage::{Maker, Stage};
+use super::stage::{Implementation, Stage};
 
 /// How long the workload may take to reach the step at which the power is cut.
 const WORK_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Runs random operations, cuts the power once step number `step` is durable, and checks what survived.
-pub fn cut_short(stage: &mut Stage, maker: Maker, seed: u64, step: u64, options: &str) -> anyhow::Result<()> {
+pub fn cut_short(
+    stage: &mut Stage,
+    maker: Implementation,
+    seed: u64,
+    step: u64,
+    options: &str,
+) -> anyhow::Result<()> {
     stage.make(256, "-J 8")?;
     let stable = stage.shelf().join("stable");
     let _ = fs::remove_file(&stable);
@@ -45,10 +51,10 @@ pub fn step(stable: &Path) -> anyhow::Result<u64> {
 pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
     let begun = Instant::now();
     while step(stable).map_or(true, |reached| reached < number) {
-        let said = fs::read_to_string(stable.with_file_name("churn")).unwrap_or_default();
+        let output = fs::read_to_string(stable.with_file_name("churn")).unwrap_or_default();
         ensure!(
-            said.is_empty() && begun.elapsed() < WORK_TIME_MAX,
-            "the workload did not reach step {number}: {said}"
+            output.is_empty() && begun.elapsed() < WORK_TIME_MAX,
+            "the workload did not reach step {number}: {output}"
         );
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -57,17 +63,17 @@ pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
 
 /// Has each implementation replay a copy of the disk that `user` left, checks both with fsck.gfs2, and
 /// returns their common manifest.
-pub fn replayed(stage: &mut Stage, user: Maker) -> anyhow::Result<Manifest> {
+pub fn replayed(stage: &mut Stage, user: Implementation) -> anyhow::Result<Manifest> {
     let (disk, cut) = (stage.disk(), stage.shelf().join("cut.img"));
     fs::rename(&disk, &cut)?;
     let mut found = Vec::new();
-    for maker in Maker::ALL {
+    for maker in Implementation::ALL {
         fs::copy(&cut, &disk)?;
         stage.mounted(maker, "lockproto=lock_nolock", "sync").context("with journals to be replayed")?;
         stage.check_after_cut(user).with_context(|| format!("{} has replayed", maker.name()))?;
         found.push(stage.manifest(maker)?);
     }
     let [kernel, ours] = &found[..] else { unreachable!("one for each") };
-    Compared { names: ["the kernel", "ours"], ignored: IGNORED }.check(kernel, ours)?;
+    Comparison { names: ["the kernel", "ours"], ignored: IGNORED }.check(kernel, ours)?;
     Ok(found.swap_remove(0))
 }

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use super::stage::{Maker, Stage};
+use super::stage::{Implementation, Stage};
 
 /// Defines the shell function `spend`, which writes 6 MiB in 64 KiB pieces as a user with a 4 MiB limit, and
 /// prints any quota error. The kernel reserves less than one piece ahead.
@@ -13,19 +13,19 @@ const SPEND: &str = r#"spend() {
 "#;
 
 /// Sets a limit with one implementation, and checks that both enforce it.
-pub fn limit_holds(stage: &mut Stage, setter: Maker) -> anyhow::Result<()> {
+pub fn limit_holds(stage: &mut Stage, setter: Implementation) -> anyhow::Result<()> {
     stage.make(128, "-J 8 -c 1")?;
     let limit = match setter {
-        Maker::Kernel => "setquota -u 4711 0 4096 0 0 $top",
-        Maker::Ours => "$lockstep gfs2 quota limit $top --user 4711 4M",
+        Implementation::Kernel => "setquota -u 4711 0 4096 0 0 $top",
+        Implementation::Ours => "$lockstep gfs2 quota limit $top --user 4711 4M",
     };
     stage.mounted(setter, "quota=on", &format!("mkdir $top/spent; chown 4711:4711 $top/spent\n{limit}"))?;
     let (disk, limited) = (stage.disk(), stage.shelf().join("limited.img"));
     std::fs::rename(&disk, &limited)?;
-    for maker in Maker::ALL {
+    for maker in Implementation::ALL {
         std::fs::copy(&limited, &disk)?;
-        let said = stage.mounted(maker, "quota=on", &format!("{SPEND}\nspend"))?;
-        ensure!(said.trim() == "Disk quota exceeded", "{}: {said}", maker.name());
+        let output = stage.mounted(maker, "quota=on", &format!("{SPEND}\nspend"))?;
+        ensure!(output.trim() == "Disk quota exceeded", "{}: {output}", maker.name());
         stage.check()?;
     }
     Ok(())

@@ -11,10 +11,10 @@ use tempfile::TempDir;
 use tree::manifest::Manifest;
 
 use crate::container::Container;
+use crate::drbd_node::DrbdNode;
 use crate::lockstep;
-use crate::program::{self, Finished, output};
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::subprocess::{self, Finished, output};
+use crate::tutorial::Host;
 use crate::uml::{MAILBOX, Node, Segment};
 
 /// The timeout of one script, longer than any should take.
@@ -33,7 +33,7 @@ const PASSES: &[&str] = &[
 ];
 
 /// Fragments of the lines that fsck.gfs2 prints about unlinked inodes that still have blocks.
-const NAMELESS: &[&str] = &[
+const UNLINKED: &[&str] = &[
     "but FSCK saw 0 (free)",
     "left inconsistent",
     "free count inconsistent",
@@ -65,12 +65,12 @@ released() { while losetup --noheadings --associated $disk | grep -q .; do sleep
 "#;
 
 /// A script that prints size and usage as statfs(2), `df` and `df -i` report them.
-pub const TOTALS: &str = "stat -f -c '%b %f %a %c %d %s %S %l' $top
+pub const STATFS_SCRIPT: &str = "stat -f -c '%b %f %a %c %d %s %S %l' $top
 df -B1 --output=size,used,avail,pcent,itotal,iused,iavail,ipcent $top | tail -n 1";
 
 /// Sets up Lockstep's container, installing the program `$1` as the mount helper in the one directory where
 /// mount(8) looks.
-const FURNISH: &str = r#"mount -t tmpfs -o mode=755 run /run
+const SETUP: &str = r#"mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/sbin /run/lock
 for type in gfs2 fuse.gfs2 fuseblk.gfs2; do ln -s "$1" /run/sbin/mount.$type; done
 mount -t overlay -o lowerdir=/run/sbin:/usr/sbin sbin /usr/sbin
@@ -80,14 +80,14 @@ exec 2>/dev/null"#;
 
 /// One of the two GFS2 implementations under comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Maker {
+pub enum Implementation {
     /// The kernel's GFS2, running in User Mode Linux.
     Kernel,
     /// Lockstep's GFS2, running in a container.
     Ours,
 }
 
-impl Maker {
+impl Implementation {
     pub const ALL: [Self; 2] = [Self::Kernel, Self::Ours];
 
     /// The implementation's name in failure messages.
@@ -121,10 +121,10 @@ pub struct Stage {
 impl Stage {
     /// Creates the shared directory, without booting either environment.
     pub fn new(segment: Segment) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         // User Mode Linux needs a disk to boot. The disks under test are attached later as loop devices.
-        File::create(folder.path().join("none.img"))?.set_len(1 << 20)?;
-        Ok(Self { kernel: None, ours: None, segment, folder })
+        File::create(directory.path().join("none.img"))?.set_len(1 << 20)?;
+        Ok(Self { kernel: None, ours: None, segment, folder: directory })
     }
 
     /// The network segment to which kernel nodes are attached.
@@ -155,31 +155,31 @@ impl Stage {
     }
 
     /// Runs a shell script on one side, and returns its status and output whether or not it succeeds.
-    pub fn finish(&mut self, maker: Maker, script: &str) -> anyhow::Result<Finished> {
+    pub fn finish(&mut self, implementation: Implementation, script: &str) -> anyhow::Result<Finished> {
         let interop = std::env::current_exe()?;
-        let (shelf, top, internal) = match maker {
-            Maker::Kernel => (MAILBOX.to_owned(), "/run/top".to_owned(), "-i"),
-            Maker::Ours => (self.shelf().display().to_string(), "/run/top".to_owned(), ""),
+        let (shelf, top, internal) = match implementation {
+            Implementation::Kernel => (MAILBOX.to_owned(), "/run/top".to_owned(), "-i"),
+            Implementation::Ours => (self.shelf().display().to_string(), "/run/top".to_owned(), ""),
         };
         let script = format!(
             "shelf={shelf} top={top} internal={internal} interop={} lockstep={}\n{PROLOGUE}{script}",
             interop.display(),
             lockstep::path().display()
         );
-        match maker {
-            Maker::Kernel => self.kernel()?.finish(&script, SCRIPT_TIME_MAX),
-            Maker::Ours => self.ours()?.finish(&script, SCRIPT_TIME_MAX, &[]),
+        match implementation {
+            Implementation::Kernel => self.kernel()?.finish(&script, SCRIPT_TIME_MAX),
+            Implementation::Ours => self.ours()?.finish(&script, SCRIPT_TIME_MAX, &[]),
         }
     }
 
     /// Runs a shell script on one side and returns its standard output. A nonzero status is an error that
     /// includes all output.
-    pub fn run(&mut self, maker: Maker, script: &str) -> anyhow::Result<String> {
-        let finished = self.finish(maker, script)?;
+    pub fn run(&mut self, implementation: Implementation, script: &str) -> anyhow::Result<String> {
+        let finished = self.finish(implementation, script)?;
         ensure!(
             finished.status == Some(0),
             "{}: status {:?} of: {script}\n{}{}",
-            maker.name(),
+            implementation.name(),
             finished.status,
             finished.stdout,
             finished.stderr
@@ -188,25 +188,30 @@ impl Stage {
     }
 
     /// Mounts the disk on one side with `options`, runs a script, and unmounts.
-    pub fn mounted(&mut self, maker: Maker, options: &str, script: &str) -> anyhow::Result<String> {
-        let said = self.run(maker, &format!("set -e\nattach {options}\n{script}\ndetach"));
-        if said.is_err() {
+    pub fn mounted(
+        &mut self,
+        implementation: Implementation,
+        options: &str,
+        script: &str,
+    ) -> anyhow::Result<String> {
+        let output = self.run(implementation, &format!("set -e\nattach {options}\n{script}\ndetach"));
+        if output.is_err() {
             // Unmount, so that the next scenario starts clean.
-            let _ = self.finish(maker, "umount $top");
+            let _ = self.finish(implementation, "umount $top");
         }
-        said
+        output
     }
 
     /// Mounts the disk read-only on one side and returns the manifest of its tree.
-    pub fn manifest(&mut self, maker: Maker) -> anyhow::Result<Manifest> {
-        self.mounted(maker, "ro,acl,lockproto=lock_nolock", "tree manifest $top >$shelf/manifest")?;
+    pub fn manifest(&mut self, implementation: Implementation) -> anyhow::Result<Manifest> {
+        self.mounted(implementation, "ro,acl,lockproto=lock_nolock", "tree manifest $top >$shelf/manifest")?;
         Manifest::parse(&fs::read_to_string(self.shelf().join("manifest"))?)
     }
 
     fn kernel(&mut self) -> anyhow::Result<&mut Node> {
         if self.kernel.is_none() {
             let disk = self.shelf().join("none.img");
-            self.kernel = Some(Node::boot(&self.segment, Seat::First, self.folder.path(), &disk)?);
+            self.kernel = Some(Node::boot(&self.segment, Host::First, self.folder.path(), &disk)?);
         }
         let kernel = self.kernel.as_mut().context("it was just booted")?;
         Ok(kernel)
@@ -214,19 +219,19 @@ impl Stage {
 
     fn ours(&mut self) -> anyhow::Result<&Container> {
         if self.ours.is_none() {
-            let container = Container::start(FURNISH, &[&lockstep::path().display().to_string()])?;
+            let container = Container::start(SETUP, &[&lockstep::path().display().to_string()])?;
             self.ours = Some(OurSide(container));
         }
         self.ours.as_ref().map(|ours| &ours.0).context("it was just started")
     }
 
     /// Kills one side abruptly, so that anything it has not flushed may be lost.
-    pub fn cut_power(&mut self, maker: Maker) -> anyhow::Result<()> {
-        match maker {
-            Maker::Kernel => drop(self.kernel.take()),
-            Maker::Ours => {
+    pub fn cut_power(&mut self, implementation: Implementation) -> anyhow::Result<()> {
+        match implementation {
+            Implementation::Kernel => drop(self.kernel.take()),
+            Implementation::Ours => {
                 drop(self.ours.take());
-                self.run(maker, "released")?;
+                self.run(implementation, "released")?;
             }
         }
         Ok(())
@@ -234,34 +239,34 @@ impl Stage {
 
     /// Checks that `fsck.gfs2 -n` finds no errors on the disk.
     pub fn check(&self) -> anyhow::Result<()> {
-        self.check_but(&[])
+        self.check_allowing(&[])
     }
 
     /// Runs `fsck.gfs2 -n`, but tolerates unlinked inodes that still have blocks, which a later mount frees.
-    pub fn check_but_nameless(&self) -> anyhow::Result<()> {
-        self.check_but(NAMELESS)
+    pub fn check_allowing_unlinked(&self) -> anyhow::Result<()> {
+        self.check_allowing(UNLINKED)
     }
 
     /// Runs `fsck.gfs2 -n`, tolerating only the leftovers that a power cut of `user` is known to cause.
-    pub fn check_after_cut(&self, user: Maker) -> anyhow::Result<()> {
+    pub fn check_after_cut(&self, user: Implementation) -> anyhow::Result<()> {
         match user {
-            Maker::Kernel => self.check_but(&[NAMELESS, UNWRITTEN].concat()),
-            Maker::Ours => self.check_but_nameless(),
+            Implementation::Kernel => self.check_allowing(&[UNLINKED, UNWRITTEN].concat()),
+            Implementation::Ours => self.check_allowing_unlinked(),
         }
     }
 
-    fn check_but(&self, allowed: &[&str]) -> anyhow::Result<()> {
-        const TOLD_MAX: usize = 20;
+    fn check_allowing(&self, allowed: &[&str]) -> anyhow::Result<()> {
+        const SHOWN_MAX: usize = 20;
         let mut fsck = Command::new("fsck.gfs2");
         let Finished { status, stdout, stderr } =
-            program::finish(fsck.arg("-n").arg(self.disk()), SCRIPT_TIME_MAX)?;
+            subprocess::finish(fsck.arg("-n").arg(self.disk()), SCRIPT_TIME_MAX)?;
         let is_known =
             |line: &&str| line.is_empty() || PASSES.iter().chain(allowed).any(|words| line.contains(words));
         let complaints: Vec<&str> =
             stdout.lines().chain(stderr.lines()).filter(|line| !is_known(line)).collect();
         let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
-        let told = complaints[..complaints.len().min(TOLD_MAX)].join("\n");
-        ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{told}", complaints.len());
+        let shown = complaints[..complaints.len().min(SHOWN_MAX)].join("\n");
+        ensure!(is_fine, "fsck.gfs2 -n: status {status:?}, {} lines:\n{shown}", complaints.len());
         Ok(())
     }
 }

@@ -10,15 +10,15 @@ pub struct Fault {
     /// The prefix of the names of the scenarios that use this fault.
     pub name: &'static str,
     /// The indexes of the servers whose workers may fail or be killed.
-    pub hits: &'static [usize],
+    pub victims: &'static [usize],
     /// Injects the fault. Anything that it leaves broken is healed after the workload.
-    pub act: fn(&Stage),
+    pub inject: fn(&Stage),
     /// The shell script of a fence agent. If it is set, two nodes use fencing instead of a witness.
     pub fence_agent: Option<&'static str>,
 }
 
 /// The absence of a fault, which also supplies defaults for the other entries.
-pub const NOTHING: Fault = Fault { name: "nothing", hits: &[], act: |_| {}, fence_agent: None };
+pub const NOTHING: Fault = Fault { name: "nothing", victims: &[], inject: |_| {}, fence_agent: None };
 
 /// A fault duration longer than the membership timeout and the vote leases.
 const LONG: Duration = Duration::from_secs(3);
@@ -38,8 +38,8 @@ const GROW: &str = "blocks() { stat -f -c %b /clustered; }
 pub const FAULTS: &[Fault] = &[
     Fault {
         name: "grows",
-        hits: &[],
-        act: |stage| {
+        victims: &[],
+        inject: |stage| {
             stage.enlarge(200 << 20);
             stage.lab.inside("b", GROW);
         },
@@ -47,28 +47,38 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "frozen",
-        hits: &[],
-        act: |stage| ["a", "b"].iter().for_each(|server| stage.copy_frozen(server)),
+        victims: &[],
+        inject: |stage| ["a", "b"].iter().for_each(|server| stage.copy_frozen(server)),
         ..NOTHING
     },
-    Fault { name: "power-cut", hits: &[1], act: |stage| stage.lab.fault(&["power-cut", "b"]), ..NOTHING },
-    Fault { name: "killed-server", hits: &[1], act: |stage| stage.lab.fault(&["kill", "b"]), ..NOTHING },
+    Fault {
+        name: "power-cut",
+        victims: &[1],
+        inject: |stage| stage.lab.fault(&["power-cut", "b"]),
+        ..NOTHING
+    },
+    Fault {
+        name: "killed-server",
+        victims: &[1],
+        inject: |stage| stage.lab.fault(&["kill", "b"]),
+        ..NOTHING
+    },
     Fault {
         name: "mount-killed",
-        hits: &[1],
-        act: |stage| drop(stage.lab.inside("b", KILL_MOUNT)),
+        victims: &[1],
+        inject: |stage| drop(stage.lab.inside("b", KILL_MOUNT)),
         ..NOTHING
     },
     Fault {
         name: "cluster-daemon-killed",
-        hits: &[1],
-        act: |stage| drop(stage.lab.inside("b", "kill -9 $(pgrep -f '[l]ockstep cluster daemon')")),
+        victims: &[1],
+        inject: |stage| drop(stage.lab.inside("b", "kill -9 $(pgrep -f '[l]ockstep cluster daemon')")),
         ..NOTHING
     },
     Fault {
         name: "hung-server",
-        hits: &[1],
-        act: |stage| {
+        victims: &[1],
+        inject: |stage| {
             stage.lab.fault(&["pause", "b"]);
             sleep(LONG);
             stage.lab.fault(&["resume", "b"]);
@@ -77,8 +87,8 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "short-pause",
-        hits: &[],
-        act: |stage| {
+        victims: &[],
+        inject: |stage| {
             for server in ["b", "c", "a"] {
                 stage.lab.inside(server, PAUSE_SHORTLY);
             }
@@ -87,8 +97,8 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "cables-pulled",
-        hits: &[1],
-        act: |stage| {
+        victims: &[1],
+        inject: |stage| {
             stage.lab.fault(&["link-down", "b"]);
             sleep(LONG);
             stage.lab.fault(&["link-up", "b"]);
@@ -98,8 +108,8 @@ pub const FAULTS: &[Fault] = &[
     Fault {
         name: "partition",
         // Either of the two nodes may be evicted.
-        hits: &[0, 1],
-        act: |stage| {
+        victims: &[0, 1],
+        inject: |stage| {
             stage.lab.fault(&["partition", "a", "b"]);
             sleep(LONG);
             stage.lab.fault(&["heal"]);
@@ -108,8 +118,8 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "one-way-partition",
-        hits: &[0, 1],
-        act: |stage| {
+        victims: &[0, 1],
+        inject: |stage| {
             stage.lab.fault(&["partition", "a", "b", "--one-way"]);
             sleep(LONG);
             stage.lab.fault(&["heal"]);
@@ -118,16 +128,26 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "frames-are-lost",
-        hits: &[],
-        act: |stage| stage.lab.fault(&["loss", "b", "5"]),
+        victims: &[],
+        inject: |stage| stage.lab.fault(&["loss", "b", "5"]),
         ..NOTHING
     },
-    Fault { name: "late-frames", hits: &[], act: |stage| stage.lab.fault(&["delay", "b", "20"]), ..NOTHING },
-    Fault { name: "clock-jumps", hits: &[], act: |stage| stage.lab.fault(&["clock", "b", "+1h"]), ..NOTHING },
+    Fault {
+        name: "late-frames",
+        victims: &[],
+        inject: |stage| stage.lab.fault(&["delay", "b", "20"]),
+        ..NOTHING
+    },
+    Fault {
+        name: "clock-jumps",
+        victims: &[],
+        inject: |stage| stage.lab.fault(&["clock", "b", "+1h"]),
+        ..NOTHING
+    },
     Fault {
         name: "comes-back",
-        hits: &[1],
-        act: |stage| {
+        victims: &[1],
+        inject: |stage| {
             stage.lab.fault(&["power-cut", "b"]);
             stage.heal();
             stage.mount(1);
@@ -136,11 +156,11 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "leaves-and-joins",
-        hits: &[2],
-        act: |stage| {
+        victims: &[2],
+        inject: |stage| {
             for _ in 0..3 {
                 // Kill the workers that keep the mount busy.
-                stage.lab.within(LONG, "c", "fuser -km /clustered; umount /clustered");
+                stage.lab.wait_until(LONG, "c", "fuser -km /clustered; umount /clustered");
                 stage.mount(2);
             }
         },
@@ -148,8 +168,8 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "no-quorum",
-        hits: &[1, 2],
-        act: |stage| {
+        victims: &[1, 2],
+        inject: |stage| {
             ["b", "c"].iter().for_each(|server| stage.lab.fault(&["power-cut", server]));
             sleep(LONG);
             stage.heal();
@@ -158,25 +178,25 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "all-lose-power",
-        hits: &[0, 1, 2],
-        act: |stage| {
+        victims: &[0, 1, 2],
+        inject: |stage| {
             ["a", "b", "c"].iter().for_each(|server| stage.lab.fault(&["power-cut", server]));
             stage.heal();
             stage.mount(0);
         },
         ..NOTHING
     },
-    Fault { name: "disk-fails", hits: &[1], act: |stage| stage.fail_disk(1), ..NOTHING },
+    Fault { name: "disk-fails", victims: &[1], inject: |stage| stage.fail_disk(1), ..NOTHING },
     Fault {
         name: "slow-fencing",
-        hits: &[1],
-        act: |stage| stage.lab.fault(&["power-cut", "b"]),
+        victims: &[1],
+        inject: |stage| stage.lab.fault(&["power-cut", "b"]),
         fence_agent: Some("sleep 3"),
     },
     Fault {
         name: "failing-fencing",
-        hits: &[1],
-        act: |stage| stage.lab.fault(&["power-cut", "b"]),
+        victims: &[1],
+        inject: |stage| stage.lab.fault(&["power-cut", "b"]),
         fence_agent: Some("echo >> /run/asked; test $(wc -l < /run/asked) -gt 3"),
     },
 ];

@@ -10,7 +10,7 @@ use testing_lab::{TestLab, cluster};
 
 use super::faults::Fault;
 use crate::loop_device::LoopDevice;
-use crate::program::output;
+use crate::subprocess::output;
 
 const SERVERS: [(&str, &str); 16] = [
     ("a", "10.1.0.2"),
@@ -35,19 +35,19 @@ const SERVERS: [(&str, &str); 16] = [
 const WITNESS: cluster::Witness<'static> = cluster::Witness { server: "w", address: "10.1.0.4" };
 
 /// The timeout for the cluster to settle after any change.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The duration of the workload, and the time from its start to the fault.
 const WORK_MS: u64 = 4000;
-const BEFORE: Duration = Duration::from_secs(1);
+const FAULT_DELAY: Duration = Duration::from_secs(1);
 
 /// The duration of the final workload on a surviving node.
-const LOOK_MS: u64 = 300;
+const FINAL_WORK_MS: u64 = 300;
 
 const DISK_BYTES: u64 = 300 << 20;
 
 /// The parameters of one scenario: cluster size, workloads and fault.
-pub struct Course {
+pub struct TestPlan {
     /// Number of servers, at most 16.
     pub nodes: usize,
     /// The workloads that every server runs.
@@ -66,7 +66,7 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
 </cluster>"#;
 
 /// The size to which a failed disk shrinks, which keeps only the superblock readable.
-const LEFT_BYTES: u64 = 128 << 10;
+const FAILED_DISK_BYTES: u64 = 128 << 10;
 
 /// A running lab cluster with the lock manager started, and one loop device per server on a common disk
 /// image.
@@ -80,7 +80,7 @@ pub struct Stage {
 
 impl Stage {
     /// Boots the servers that `course` needs, and starts their cluster and lock manager.
-    pub fn up(course: &Course) -> Self {
+    pub fn up(course: &TestPlan) -> Self {
         let (nodes, fence_agent) = (course.nodes, course.fault.fence_agent);
         // Not in /tmp: the kernel node that reads the disk has its own /tmp.
         let disk = tempfile::NamedTempFile::new_in("/var/tmp").expect("there is room for a disk");
@@ -106,13 +106,13 @@ impl Stage {
         let devices = (0..nodes).map(|_| LoopDevice::bind(disk.path()).expect("there is a loop device"));
         let stage = Self { lab, fence_agent, devices: devices.collect(), disk };
         stage.wait();
-        stage.lab.within(PATIENCE, "a", "crm configure primitive dlm ocf:pacemaker:controld");
+        stage.lab.wait_until(SETTLE_TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
         stage.lab.inside("a", "crm -w configure clone dlms dlm");
         stage
     }
 
     /// Returns whether this cluster has the size and fencing setup that `course` needs.
-    pub fn is_for(&self, course: &Course) -> bool {
+    pub fn is_for(&self, course: &TestPlan) -> bool {
         (self.nodes(), self.fence_agent) == (course.nodes, course.fault.fence_agent)
     }
 
@@ -127,13 +127,15 @@ impl Stage {
 
     /// Shrinks one node's loop device, so that nearly all its I/O fails.
     pub fn fail_disk(&self, node: usize) {
-        self.devices[node].limit(LEFT_BYTES).expect("the loop device is bound");
+        self.devices[node].limit(FAILED_DISK_BYTES).expect("the loop device is bound");
     }
 
     /// Waits until every server sees all servers as members.
     fn wait(&self) {
         let all = format!("test $(corosync-quorumtool -l | grep -cE '^ +[1-9][0-9]* ') = {}", self.nodes());
-        SERVERS[..self.nodes()].iter().for_each(|(server, _)| self.lab.within(PATIENCE, server, &all));
+        SERVERS[..self.nodes()]
+            .iter()
+            .for_each(|(server, _)| self.lab.wait_until(SETTLE_TIMEOUT, server, &all));
     }
 
     /// Ends all faults, restarts dead cluster daemons, and waits for full membership.
@@ -167,7 +169,7 @@ impl Stage {
     pub fn mount_with(&self, node: usize, options: &str) {
         let device = self.devices[node].path();
         let words = format!("mkdir -p /clustered && mount -t gfs2 -o {options} {device} /clustered");
-        self.lab.within(PATIENCE, SERVERS[node].0, &words);
+        self.lab.wait_until(SETTLE_TIMEOUT, SERVERS[node].0, &words);
     }
 
     /// Unmounts the file system on server number `node`, if it is mounted.
@@ -175,7 +177,7 @@ impl Stage {
         // Fall back to a lazy unmount only if the daemon is dead.
         let words = "! mountpoint -q /clustered 2>/dev/null || umount /clustered || \
                      { ! stat -f /clustered && umount -l /clustered; }";
-        self.lab.within(PATIENCE, SERVERS[node].0, words);
+        self.lab.wait_until(SETTLE_TIMEOUT, SERVERS[node].0, words);
     }
 
     /// Extends the disk image by `bytes`, and updates the size of every loop device.
@@ -193,7 +195,7 @@ impl Stage {
     pub fn copy_frozen(&self, server: &str) {
         let copy = tempfile::NamedTempFile::new().expect("there is room for a copy");
         // Retry, because the server may not have noticed the previous thaw yet.
-        self.lab.within(PATIENCE, server, "lockstep gfs2 freeze /clustered");
+        self.lab.wait_until(SETTLE_TIMEOUT, server, "lockstep gfs2 freeze /clustered");
         let copied = std::fs::copy(self.disk.path(), copy.path());
         self.lab.inside(server, "lockstep gfs2 thaw /clustered");
         copied.expect("there is room for a copy");
@@ -202,19 +204,19 @@ impl Stage {
     }
 
     /// Prints the end of every server's cluster log.
-    pub fn tell(&self) {
+    pub fn print_logs(&self) {
         for (server, _) in &SERVERS[..self.nodes()] {
             println!("    {server}:\n{}", self.lab.ssh(server, "tail -n 25 /var/log/cluster").text());
         }
     }
 
     /// Starts a worker on a server. Its standard output carries the history's events.
-    fn work(&self, node: usize, worker: u32, ms: u64, course: &Course) -> anyhow::Result<Child> {
+    fn work(&self, node: usize, worker: u32, ms: u64, course: &TestPlan) -> anyhow::Result<Child> {
         let program = std::env::current_exe()?;
         let kinds: Vec<String> = course.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase()).collect();
         // If a node may fail, every operation is synced, so that no other node observes a change that is then
         // lost.
-        let how = if course.fault.hits.is_empty() { "" } else { "--threads 1 --stable" };
+        let how = if course.fault.victims.is_empty() { "" } else { "--threads 1 --stable" };
         let words = format!(
             "{} work /clustered/work --worker {worker} --ms {ms} --kinds {} {how}",
             program.display(),
@@ -226,7 +228,7 @@ impl Stage {
 
     /// Formats and mounts the disk, runs the workload with its fault, and checks the history and the file
     /// system.
-    pub fn run(&self, course: &Course) -> anyhow::Result<Summary> {
+    pub fn run(&self, course: &TestPlan) -> anyhow::Result<Summary> {
         self.format(8)?;
         (0..self.nodes()).for_each(|node| self.mount(node));
         let program = std::env::current_exe()?;
@@ -235,24 +237,25 @@ impl Stage {
         let workers: Vec<Child> = (0..self.nodes())
             .map(|node| self.work(node, node as u32, WORK_MS, course))
             .collect::<anyhow::Result<_>>()?;
-        let readers: Vec<_> = workers.into_iter().map(|worker| std::thread::spawn(|| hear(worker))).collect();
-        std::thread::sleep(BEFORE);
-        (course.fault.act)(self);
+        let readers: Vec<_> =
+            workers.into_iter().map(|worker| std::thread::spawn(|| collect_events(worker))).collect();
+        std::thread::sleep(FAULT_DELAY);
+        (course.fault.inject)(self);
         let mut events = Vec::new();
         for (node, reader) in readers.into_iter().enumerate() {
-            let end = Instant::now() + PATIENCE;
+            let end = Instant::now() + SETTLE_TIMEOUT;
             while !reader.is_finished() {
                 ensure!(Instant::now() < end, "{} did not finish its workload", SERVERS[node].0);
                 std::thread::sleep(Duration::from_millis(10));
             }
             events.extend(reader.join().expect("the reader thread does not panic")?);
         }
-        let survivor = (0..self.nodes()).find(|node| !course.fault.hits.contains(node)).unwrap_or(0);
-        events.extend(hear(self.work(survivor, 100, LOOK_MS, course)?)?);
+        let survivor = (0..self.nodes()).find(|node| !course.fault.victims.contains(node)).unwrap_or(0);
+        events.extend(collect_events(self.work(survivor, 100, FINAL_WORK_MS, course)?)?);
 
         self.heal();
         (0..self.nodes()).for_each(|node| self.unmount(node));
-        let broken: Vec<u32> = course.fault.hits.iter().map(|node| *node as u32).collect();
+        let broken: Vec<u32> = course.fault.victims.iter().map(|node| *node as u32).collect();
         let summary = check(&events, &broken)?;
         output(Command::new("fsck.gfs2").arg("-n").arg(self.disk.path()))?;
         Ok(summary)
@@ -260,7 +263,7 @@ impl Stage {
 }
 
 /// Collects a worker's events until it exits, ignoring a truncated last line.
-fn hear(mut worker: Child) -> anyhow::Result<Vec<Event>> {
+fn collect_events(mut worker: Child) -> anyhow::Result<Vec<Event>> {
     let lines = BufReader::new(worker.stdout.take().context("the worker's output is piped")?).lines();
     let events = lines.map_while(Result::ok).map_while(|line| serde_json::from_str(&line).ok()).collect();
     worker.wait()?;

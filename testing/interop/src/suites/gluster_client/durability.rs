@@ -4,13 +4,13 @@ use anyhow::ensure;
 
 use super::pair;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::{Ground, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<Ground>] = &[
-    scenario("durable-with-the-original", false, |_| flushed_is_on_disk(Original, Original)),
-    scenario("durable-on-real-bricks", false, |_| flushed_is_on_disk(Original, Ours)),
-    scenario("durable-on-ours", false, |_| flushed_is_on_disk(Ours, Ours)),
+    scenario("durable-with-the-original", false, |_| flushed_is_on_disk(GlusterFs, GlusterFs)),
+    scenario("durable-on-real-bricks", false, |_| flushed_is_on_disk(GlusterFs, Lockstep)),
+    scenario("durable-on-ours", false, |_| flushed_is_on_disk(Lockstep, Lockstep)),
 ];
 
 /// The dd(1) options for each way to flush.
@@ -22,7 +22,7 @@ const AFTER_A_POWER_CUT: &str = "set -e
     disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
     cp $disk $disk.cut; mount -o loop $disk.cut /mnt; cd /mnt/b0; grep -a . *";
 
-fn flushed_is_on_disk(servers: Maker, client: Maker) -> anyhow::Result<()> {
+fn flushed_is_on_disk(servers: Implementation, client: Implementation) -> anyhow::Result<()> {
     let pool = Pool::joined(&[servers; 2])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", pair(0)))?;
     pool.run(0, "gluster volume start v")?;

@@ -10,21 +10,21 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::super::gluster_servers::volume::Maker::{self, Original, Ours};
+use super::super::gluster_servers::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::super::gluster_servers::{Ground, Pool, scenario};
 use crate::scenario::Scenario;
-use crate::{lockstep, program};
+use crate::{lockstep, subprocess};
 
 /// The implementation of the servers, and that of the client and healers.
-type Cast = (Maker, Maker);
+type Combination = (Implementation, Implementation);
 
-const ALL: &[Cast] = &[(Original, Original), (Original, Ours), (Ours, Ours)];
+const ALL: &[Combination] = &[(GlusterFs, GlusterFs), (GlusterFs, Lockstep), (Lockstep, Lockstep)];
 
 /// The combinations for behaviour that upstream lacks. Such a script checks its own outcome.
-const OUR_HEALERS: &[Cast] = &[(Original, Ours), (Ours, Ours)];
+const OUR_HEALERS: &[Combination] = &[(GlusterFs, Lockstep), (Lockstep, Lockstep)];
 
 /// The time limit for one script, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(600);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 
 macro_rules! story {
     ($name:literal, $casts:expr) => {
@@ -51,29 +51,36 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("afr-read-local", false, |_| reads_local_brick()),
 ];
 
-fn compare(story: &str, casts: &[Cast]) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let path = |name: &str| folder.path().join(name);
-    std::fs::write(path("story.sh"), [include_str!("healing/stage.sh"), story].concat())?;
+fn compare(script: &str, combinations: &[Combination]) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let path = |name: &str| directory.path().join(name);
+    std::fs::write(path("story.sh"), [include_str!("healing/stage.sh"), script].concat())?;
     std::fs::write(path("bricks.py"), include_str!("healing/bricks.py"))?;
     let mut differences = String::new();
-    for (number, (servers, client)) in casts.iter().enumerate() {
-        let cast = format!("servers: {servers:?}, client and healers: {client:?}");
+    for (number, (servers, client)) in combinations.iter().enumerate() {
+        let label = format!("servers: {servers:?}, client and healers: {client:?}");
         let line = format!(
             "bash {} {} {servers:?} {client:?}",
             path("story.sh").display(),
             lockstep::path().display()
         );
-        let said = Pool::start(&[*servers])?.finish_within(0, &line, PATIENCE).context(cast.clone())?;
-        ensure!(said.status == Some(0), "{cast}: status {:?}\n{}{}", said.status, said.stdout, said.stderr);
-        for figure in said.stderr.lines().filter_map(|line| line.strip_prefix("figure:")) {
-            println!("  {cast}:{figure}");
+        let outcome =
+            Pool::start(&[*servers])?.finish_within(0, &line, SCRIPT_TIMEOUT).context(label.clone())?;
+        ensure!(
+            outcome.status == Some(0),
+            "{label}: status {:?}\n{}{}",
+            outcome.status,
+            outcome.stdout,
+            outcome.stderr
+        );
+        for figure in outcome.stderr.lines().filter_map(|line| line.strip_prefix("figure:")) {
+            println!("  {label}:{figure}");
         }
         let transcript = path(&number.to_string());
-        std::fs::write(&transcript, said.stdout)?;
+        std::fs::write(&transcript, outcome.stdout)?;
         let mut diff = Command::new("diff");
-        diff.args(["-aU2", "--label", "expected", "--label", &cast]).arg(path("0")).arg(transcript);
-        differences += &program::finish(&mut diff, PATIENCE)?.stdout;
+        diff.args(["-aU2", "--label", "expected", "--label", &label]).arg(path("0")).arg(transcript);
+        differences += &subprocess::finish(&mut diff, SCRIPT_TIMEOUT)?.stdout;
     }
     ensure!(differences.is_empty(), "\n{differences}");
     Ok(())
@@ -82,10 +89,10 @@ fn compare(story: &str, casts: &[Cast]) -> anyhow::Result<()> {
 /// Checks `choose-local`: a client on a server reads that server's brick. The copies are modified directly on
 /// the bricks to tell them apart.
 fn reads_local_brick() -> anyhow::Result<()> {
-    let pool = Pool::joined(&[Ours, Ours])?;
+    let pool = Pool::joined(&[Lockstep, Lockstep])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", super::pair(0)))?;
     pool.run(0, "gluster volume start v")?;
-    pool.mount("v", Original)?;
+    pool.mount("v", GlusterFs)?;
     pool.run_at_client("for n in $(seq 20); do echo x > /mnt/v/$n; done; umount /mnt/v")?;
     for server in 0..2 {
         pool.run(server, &format!("for n in $(seq 20); do echo {server} > /srv/b0/$n; done"))?;

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use super::super::gluster_servers::volume::Maker;
+use super::super::gluster_servers::volume::Implementation;
 use super::super::gluster_servers::{Ground, Pool, scenario};
 use super::pair;
 use super::rebalance::{Site, same};
@@ -31,8 +31,8 @@ done";
 
 const FILL: &str = "cd /mnt/v; for d in a b c d a/e a/e/f; do mkdir $d; for n in 1 2 3 4 5 6; do echo $n > $d/file$n; done; done";
 
-fn compare(run: &dyn Fn(Maker) -> anyhow::Result<String>) -> anyhow::Result<()> {
-    same(&run(Maker::Ours)?, &run(Maker::Original)?, "bricks")
+fn compare(run: &dyn Fn(Implementation) -> anyhow::Result<String>) -> anyhow::Result<()> {
+    same(&run(Implementation::Lockstep)?, &run(Implementation::GlusterFs)?, "bricks")
 }
 
 fn brick(number: usize) -> String {
@@ -40,7 +40,7 @@ fn brick(number: usize) -> String {
 }
 
 /// Starts one server with four disks of these sizes, and a volume on the first three.
-fn site(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
+fn site(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
     let site = Site(Pool::start(&[maker])?);
     for (n, size) in sizes_mib.iter().enumerate() {
         site.0.run(0, &format!("cd /srv; mkdir {n}; truncate -s {size}M disk{n}; mkfs.ext4 -q -m 0 -N 5000 -b 4096 -O ^has_journal disk{n}; mount -o loop disk{n} {n}"))?;
@@ -51,7 +51,7 @@ fn site(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
 }
 
 /// Returns the placement after each of `mkdir`, `fix-layout`, a rebalance and `remove-brick`.
-fn layouts(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
+fn layouts(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
     let site = site(maker, sizes_mib)?;
     site.0.mount("v", maker)?;
     site.0.run_at_client(&format!("{FILL}; cd /; umount /mnt/v"))?;
@@ -73,11 +73,11 @@ fn layouts(maker: Maker, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
 
 /// Damages a hash range, a mode, link files and data files directly on the bricks, and adds an empty brick.
 /// Returns the placement after lookups have repaired them.
-fn repairs(maker: Maker) -> anyhow::Result<String> {
+fn repairs(maker: Implementation) -> anyhow::Result<String> {
     let site = site(maker, [64; 4])?;
-    site.judge(&format!("{}; chown 7:8 a/e; chmod 2750 a/e; setfattr -n user.k -v v a/e; for n in 1 2 3 4 5 6; do mv c/file$n c/new$n; mv d/file$n d/new$n; done", FILL.replace("/mnt/v", ".")))?;
+    site.run_on_upstream_mount(&format!("{}; chown 7:8 a/e; chmod 2750 a/e; setfattr -n user.k -v v a/e; for n in 1 2 3 4 5 6; do mv c/file$n c/new$n; mv d/file$n d/new$n; done", FILL.replace("/mnt/v", ".")))?;
     site.volume("set v cluster.lookup-optimize off")?;
-    if maker == Maker::Ours {
+    if maker == Implementation::Lockstep {
         // Upstream's first lookup can spread the wrong mode instead of the MDS's.
         site.0.run(
             0,
@@ -92,7 +92,7 @@ fn repairs(maker: Maker) -> anyhow::Result<String> {
     site.0.run(0, PLACEMENT)
 }
 
-fn regexes(maker: Maker) -> anyhow::Result<String> {
+fn regexes(maker: Implementation) -> anyhow::Result<String> {
     let site = site(maker, [64; 4])?;
     site.volume("set v cluster.extra-hash-regex '^(.+)_tmp[[:digit:]]*$'")?;
     site.volume("set v cluster.rsync-hash-regex '^part-(.+)$'")?;
@@ -104,24 +104,26 @@ fn regexes(maker: Maker) -> anyhow::Result<String> {
 }
 
 /// Fills the first brick, and checks that it then gets only link files and no range in new directories.
-fn full(maker: Maker, fill: &str) -> anyhow::Result<String> {
+fn full(maker: Implementation, fill: &str) -> anyhow::Result<String> {
     let site = site(maker, [68; 4])?;
     site.0.run(0, fill)?;
     site.0.mount("v", maker)?;
     site.0.run_at_client(&format!("{FILL}; for n in $(seq 12); do echo $n > $n; done"))?;
     let modes = site.0.run(0, "find /srv/0/b/* -type f -printf '%m %p\\n' | sort")?;
     ensure!(!modes.is_empty() && modes.lines().all(|line| line.starts_with("1000 ")), "{modes}");
-    Ok(modes + &site.judge("cat $(seq 12)")? + &site.0.run(0, &format!("{PLACEMENT} | grep /b/[a-d]"))?)
+    Ok(modes
+        + &site.run_on_upstream_mount("cat $(seq 12)")?
+        + &site.0.run(0, &format!("{PLACEMENT} | grep /b/[a-d]"))?)
 }
 
 /// A program reads one entry; a rebalance moves files in both directions; the program reads the rest.
 fn listed_once() -> anyhow::Result<()> {
     const FILES: usize = 120;
-    let site = Site::new("replica 2", Maker::Ours)?;
-    site.0.mount("v", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     site.0.run_at_client(&format!("mkdir /mnt/v/d; cd /mnt/v/d; for n in $(seq {FILES}); do touch $n; mv $n f$n; done; cd /; umount /mnt/v"))?;
     site.volume(&format!("add-brick v {} force", pair(2)))?;
-    site.0.mount("v", Maker::Ours)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     let mut entries = std::fs::read_dir(site.0.mounted("v").join("d"))?;
     let first = entries.next();
     site.volume("rebalance v start force")?;

@@ -4,18 +4,18 @@
 use anyhow::ensure;
 use history::{Event, check};
 
-use super::mounting::{logs, stage};
+use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::{Ground, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<Ground>] = &[
-    scenario("linearizable-on-ours", false, |_| run(Ours, [DEFAULT; 4], None)),
-    scenario("linearizable-on-real-bricks", false, |_| run(Original, [UNCACHED; 4], None)),
+    scenario("linearizable-on-ours", false, |_| run(Lockstep, [DEFAULT; 4], None)),
+    scenario("linearizable-on-real-bricks", false, |_| run(GlusterFs, [UNCACHED; 4], None)),
     scenario("linearizable-beside-the-real-client", false, |_| {
-        run(Ours, [DEFAULT, REAL, DEFAULT, DEFAULT], None)
+        run(Lockstep, [DEFAULT, REAL, DEFAULT, DEFAULT], None)
     }),
-    scenario("linearizable-with-a-brick-killed", false, |_| run(Ours, [DEFAULT; 4], Some(KILL_BRICK))),
+    scenario("linearizable-with-a-brick-killed", false, |_| run(Lockstep, [DEFAULT; 4], Some(KILL_BRICK))),
 ];
 
 const MOUNTS: usize = 4;
@@ -41,8 +41,8 @@ const TOGETHER_MS: u32 = 6000;
 /// A round with fewer completed operations proves nothing, and fails.
 const OPERATIONS_MIN: usize = 20;
 
-fn run(servers: Maker, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {
-    let pool = stage(&[servers; 2])?;
+fn run(servers: Implementation, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {
+    let pool = start_pool(&[servers; 2])?;
     if mounts.contains(&REAL) {
         pool.run(
             0,

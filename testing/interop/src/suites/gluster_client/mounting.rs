@@ -5,49 +5,49 @@ use anyhow::Context;
 use super::pair;
 use crate::lockstep;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::{Ground, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<Ground>] = &[
-    scenario("calls-within-budget", true, |_| check(Ours, "call_budget")),
-    scenario("calls-beside-the-real-client", false, |_| check(Original, "calls_beside_the_real_client")),
-    scenario("daemon-killed-in-a-recall", false, |_| check(Ours, "killed_in_a_recall")),
-    scenario("mount-set-id-bits", false, |_| check(Ours, "set_id_bits")),
-    scenario("leases-evicted", false, |_| check(Ours, "small_caches")),
-    scenario("renames-over-files", false, |_| check(Original, "renames_over_files")),
-    scenario("renames-over-files-on-ours", false, |_| check(Ours, "renames_over_files")),
-    scenario("leases-outlast-timeouts", false, |_| check(Ours, "leases_outlast_timeouts")),
-    scenario("mount-from-fstab", false, |_| check(Original, "fstab")),
-    scenario("mount-from-fstab-on-ours", false, |_| check(Ours, "fstab")),
-    scenario("mount-backup-servers", false, |_| backup_servers(Original)),
-    scenario("mount-backup-servers-on-ours", false, |_| backup_servers(Ours)),
-    scenario("mount-acl", false, |_| check(Original, "acl")),
-    scenario("mount-acl-on-ours", false, |_| check(Ours, "acl")),
-    scenario("mount-direct-io-mode", false, |_| check(Ours, "direct_io")),
-    scenario("mount-timeouts", false, |_| check(Original, "timeouts")),
-    scenario("mount-subdirectory", false, |_| check(Original, "subdirectory")),
-    scenario("mount-subdirectory-on-ours", false, |_| check(Ours, "subdirectory")),
-    scenario("mount-subdirectory-allowed", false, |_| allowed_subdirectory(Original)),
-    scenario("mount-subdirectory-allowed-on-ours", false, |_| allowed_subdirectory(Ours)),
-    scenario("mount-read-only", false, |_| check(Ours, "read_only")),
-    scenario("mount-sigterm", false, |_| check(Ours, "sigterm")),
-    scenario("lock-wait-interrupted", false, |_| check(Original, "interrupted_locks")),
-    scenario("lock-wait-interrupted-on-ours", false, |_| check(Ours, "interrupted_locks")),
-    scenario("lock-wait-300", false, |_| check(Original, "many_waiters")),
-    scenario("lock-wait-300-on-ours", false, |_| check(Ours, "many_waiters")),
-    scenario("lock-wait-and-close", false, |_| check(Ours, "close_beside_a_waiter")),
-    scenario("daemon-killed", false, |_| check(Original, "killed")),
-    scenario("daemon-killed-on-ours", true, |_| check(Ours, "killed")),
-    scenario("daemon-upgraded", false, |_| check(Ours, "upgraded")),
-    scenario("daemon-killed-under-load", false, |_| check(Original, "resent")),
-    scenario("daemon-killed-under-load-on-ours", false, |_| check(Ours, "resent")),
-    scenario("daemon-drops-kernel-caches", false, |_| check(Ours, "caches_are_dropped")),
-    scenario("daemon-keeps-contended-locks", false, |_| check(Ours, "grace_period")),
-    scenario("daemon-reports-a-lost-lock", false, |_| check(Original, "lost_lock")),
-    scenario("leases-show-the-real-clients-changes", false, |_| check(Ours, "real_clients_changes")),
-    scenario("leases-and-an-unfinished-change", false, |_| check(Ours, "unfinished_change")),
-    scenario("leases-and-an-open-reader", false, |_| check(Ours, "open_reader")),
-    scenario("leases-of-a-stopped-daemon-end", false, |_| check(Ours, "stopped_holder")),
+    scenario("calls-within-budget", true, |_| check(Lockstep, "call_budget")),
+    scenario("calls-beside-the-real-client", false, |_| check(GlusterFs, "calls_beside_the_real_client")),
+    scenario("daemon-killed-in-a-recall", false, |_| check(Lockstep, "killed_in_a_recall")),
+    scenario("mount-set-id-bits", false, |_| check(Lockstep, "set_id_bits")),
+    scenario("leases-evicted", false, |_| check(Lockstep, "small_caches")),
+    scenario("renames-over-files", false, |_| check(GlusterFs, "renames_over_files")),
+    scenario("renames-over-files-on-ours", false, |_| check(Lockstep, "renames_over_files")),
+    scenario("leases-outlast-timeouts", false, |_| check(Lockstep, "leases_outlast_timeouts")),
+    scenario("mount-from-fstab", false, |_| check(GlusterFs, "fstab")),
+    scenario("mount-from-fstab-on-ours", false, |_| check(Lockstep, "fstab")),
+    scenario("mount-backup-servers", false, |_| backup_servers(GlusterFs)),
+    scenario("mount-backup-servers-on-ours", false, |_| backup_servers(Lockstep)),
+    scenario("mount-acl", false, |_| check(GlusterFs, "acl")),
+    scenario("mount-acl-on-ours", false, |_| check(Lockstep, "acl")),
+    scenario("mount-direct-io-mode", false, |_| check(Lockstep, "direct_io")),
+    scenario("mount-timeouts", false, |_| check(GlusterFs, "timeouts")),
+    scenario("mount-subdirectory", false, |_| check(GlusterFs, "subdirectory")),
+    scenario("mount-subdirectory-on-ours", false, |_| check(Lockstep, "subdirectory")),
+    scenario("mount-subdirectory-allowed", false, |_| allowed_subdirectory(GlusterFs)),
+    scenario("mount-subdirectory-allowed-on-ours", false, |_| allowed_subdirectory(Lockstep)),
+    scenario("mount-read-only", false, |_| check(Lockstep, "read_only")),
+    scenario("mount-sigterm", false, |_| check(Lockstep, "sigterm")),
+    scenario("lock-wait-interrupted", false, |_| check(GlusterFs, "interrupted_locks")),
+    scenario("lock-wait-interrupted-on-ours", false, |_| check(Lockstep, "interrupted_locks")),
+    scenario("lock-wait-300", false, |_| check(GlusterFs, "many_waiters")),
+    scenario("lock-wait-300-on-ours", false, |_| check(Lockstep, "many_waiters")),
+    scenario("lock-wait-and-close", false, |_| check(Lockstep, "close_beside_a_waiter")),
+    scenario("daemon-killed", false, |_| check(GlusterFs, "killed")),
+    scenario("daemon-killed-on-ours", true, |_| check(Lockstep, "killed")),
+    scenario("daemon-upgraded", false, |_| check(Lockstep, "upgraded")),
+    scenario("daemon-killed-under-load", false, |_| check(GlusterFs, "resent")),
+    scenario("daemon-killed-under-load-on-ours", false, |_| check(Lockstep, "resent")),
+    scenario("daemon-drops-kernel-caches", false, |_| check(Lockstep, "caches_are_dropped")),
+    scenario("daemon-keeps-contended-locks", false, |_| check(Lockstep, "grace_period")),
+    scenario("daemon-reports-a-lost-lock", false, |_| check(GlusterFs, "lost_lock")),
+    scenario("leases-show-the-real-clients-changes", false, |_| check(Lockstep, "real_clients_changes")),
+    scenario("leases-and-an-unfinished-change", false, |_| check(Lockstep, "unfinished_change")),
+    scenario("leases-and-an-open-reader", false, |_| check(Lockstep, "open_reader")),
+    scenario("leases-of-a-stopped-daemon-end", false, |_| check(Lockstep, "stopped_holder")),
 ];
 
 const CHECKS: &str = concat!(
@@ -62,7 +62,7 @@ const CHECKS: &str = concat!(
 
 /// Starts a pool with the 2 x 2 volume `v` on its first two servers, and a client whose mount(8) calls our
 /// helper.
-pub fn stage(servers: &[Maker]) -> anyhow::Result<Pool> {
+pub fn start_pool(servers: &[Implementation]) -> anyhow::Result<Pool> {
     let pool = Pool::joined(servers)?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
     pool.run(0, "gluster volume start v")?;
@@ -85,22 +85,22 @@ pub fn logs(pool: &Pool) -> String {
 /// Runs one of the Python checks at the client.
 pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
     pool.run_at_client(&format!("python3 /run/checks.py {function}"))
-        .map(|said| print!("{said}"))
+        .map(|stdout| print!("{stdout}"))
         .with_context(|| logs(pool))
 }
 
-fn check(servers: Maker, function: &str) -> anyhow::Result<()> {
-    call(&stage(&[servers; 2])?, function)
+fn check(servers: Implementation, function: &str) -> anyhow::Result<()> {
+    call(&start_pool(&[servers; 2])?, function)
 }
 
 /// Checks that `auth.allow` can grant the client one subdirectory, and later revoke it.
-fn allowed_subdirectory(servers: Maker) -> anyhow::Result<()> {
-    let pool = stage(&[servers; 2])?;
-    let allow = |who: &str| {
-        let rules = format!("/(10.0.0.1),/some/where(10.*|{who}),/other(10.*),/none(*)");
+fn allowed_subdirectory(servers: Implementation) -> anyhow::Result<()> {
+    let pool = start_pool(&[servers; 2])?;
+    let allow = |address: &str| {
+        let rules = format!("/(10.0.0.1),/some/where(10.*|{address}),/other(10.*),/none(*)");
         pool.run(0, &format!("gluster volume set v auth.allow '{rules}'"))
     };
-    pool.mount("v", Ours)?;
+    pool.mount("v", Lockstep)?;
     pool.run_at_client(
         "mkdir -p /mnt/v/some/where /mnt/v/other; echo old > /mnt/v/some/where/old; umount /mnt/v",
     )?;
@@ -112,8 +112,8 @@ fn allowed_subdirectory(servers: Maker) -> anyhow::Result<()> {
 }
 
 /// The first volfile server is dead from the start, the second dies under the mount, and in the end all are dead.
-fn backup_servers(servers: Maker) -> anyhow::Result<()> {
-    let pool = stage(&[servers; 3])?;
+fn backup_servers(servers: Implementation) -> anyhow::Result<()> {
+    let pool = start_pool(&[servers; 3])?;
     call(&pool, "backup_servers")?;
     pool.stop_glusterd(2)?;
     pool.wait_for(0, "gluster volume set v network.ping-timeout 30")?;

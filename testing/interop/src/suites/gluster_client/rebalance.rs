@@ -2,19 +2,23 @@
 
 use anyhow::{Context, ensure};
 
-use super::super::gluster_servers::volume::Maker;
+use super::super::gluster_servers::volume::Implementation;
 use super::super::gluster_servers::{Ground, Pool, scenario};
 use super::pair;
 use crate::scenario::Scenario;
 
 pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
-    scenario("rebalance-every-kind-of-file", false, |_| every_kind_of_file(Maker::Ours)),
-    scenario("rebalance-on-real-bricks", false, |_| every_kind_of_file(Maker::Original)),
-    scenario("rebalance-under-both-clients", false, |_| under_both_clients("replica 2", Maker::Ours)),
-    scenario("rebalance-under-load-on-real-bricks", false, |_| {
-        under_both_clients("replica 2", Maker::Original)
+    scenario("rebalance-every-kind-of-file", false, |_| every_kind_of_file(Implementation::Lockstep)),
+    scenario("rebalance-on-real-bricks", false, |_| every_kind_of_file(Implementation::GlusterFs)),
+    scenario("rebalance-under-both-clients", false, |_| {
+        under_both_clients("replica 2", Implementation::Lockstep)
     }),
-    scenario("rebalance-under-load-without-replicas", false, |_| under_both_clients("", Maker::Ours)),
+    scenario("rebalance-under-load-on-real-bricks", false, |_| {
+        under_both_clients("replica 2", Implementation::GlusterFs)
+    }),
+    scenario("rebalance-under-load-without-replicas", false, |_| {
+        under_both_clients("", Implementation::Lockstep)
+    }),
     scenario("rebalance-beside-a-healer", false, |_| beside_a_healer()),
     scenario("rebalance-there-and-back", true, |_| there_and_back()),
     scenario("rebalance-of-shards", false, |_| shards()),
@@ -34,8 +38,8 @@ const DESCRIBE: &str = "find tree ! -type d | sort | xargs stat -c '%N %F %a %u:
 pub(super) struct Site(pub Pool);
 
 impl Site {
-    pub fn new(replicas: &str, bricks: Maker) -> anyhow::Result<Self> {
-        let site = Self(Pool::joined(&[Maker::Ours; 2])?);
+    pub fn new(replicas: &str, bricks: Implementation) -> anyhow::Result<Self> {
+        let site = Self(Pool::joined(&[Implementation::Lockstep; 2])?);
         site.volume(&format!("create v {replicas} {} {} force", pair(0), pair(1)))?;
         site.volume("start v")?;
         site.serve(0, bricks).and(site.serve(1, bricks)).map(|()| site)
@@ -45,8 +49,8 @@ impl Site {
         self.0.run(0, &format!("gluster --mode=script volume {words}"))
     }
 
-    fn serve(&self, number: u32, bricks: Maker) -> anyhow::Result<()> {
-        if bricks == Maker::Original {
+    fn serve(&self, number: u32, bricks: Implementation) -> anyhow::Result<()> {
+        if bricks == Implementation::GlusterFs {
             self.0.run(
                 0,
                 &format!(
@@ -58,16 +62,16 @@ impl Site {
         Ok(())
     }
 
-    fn add(&self, number: u32, bricks: Maker) -> anyhow::Result<()> {
+    fn add(&self, number: u32, bricks: Implementation) -> anyhow::Result<()> {
         self.volume(&format!("add-brick v {} force", pair(number)))?;
         self.serve(number, bricks)
     }
 
     /// Runs a script in a fresh mount of upstream's client, which has nothing cached.
-    pub fn judge(&self, script: &str) -> anyhow::Result<String> {
+    pub fn run_on_upstream_mount(&self, script: &str) -> anyhow::Result<String> {
         self.mount_real("judge")?;
-        let said = self.0.run_at_client(&format!("set -e; cd /mnt/judge; {script}"));
-        self.0.run_at_client("umount /mnt/judge").and(said)
+        let stdout = self.0.run_at_client(&format!("set -e; cd /mnt/judge; {script}"));
+        self.0.run_at_client("umount /mnt/judge").and(stdout)
     }
 
     fn mount_real(&self, name: &str) -> anyhow::Result<()> {
@@ -139,23 +143,23 @@ impl Site {
         loads: &[(&str, &str)],
         work: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let folder = tempfile::tempdir()?;
-        std::fs::write(folder.path().join("load.py"), include_str!("rebalance/load.py"))?;
+        let directory = tempfile::tempdir()?;
+        std::fs::write(directory.path().join("load.py"), include_str!("rebalance/load.py"))?;
         let expected = std::thread::scope(|scope| {
             let start = |&(mount, words): &(&str, &str)| {
                 let line = format!(
                     "cd {}; python3 load.py /mnt/{mount}/{mount} {mount} {words}",
-                    folder.path().display()
+                    directory.path().display()
                 );
                 let load = scope.spawn(move || self.0.run_at_client(&line));
-                while !folder.path().join(mount).exists() && !load.is_finished() {
+                while !directory.path().join(mount).exists() && !load.is_finished() {
                     std::thread::sleep(std::time::Duration::from_millis(100));
                 }
                 load
             };
             let running: Vec<_> = loads.iter().map(start).collect();
             let worked = work();
-            loads.iter().for_each(|(mount, _)| drop(std::fs::remove_file(folder.path().join(mount))));
+            loads.iter().for_each(|(mount, _)| drop(std::fs::remove_file(directory.path().join(mount))));
             worked.and(
                 running
                     .into_iter()
@@ -168,7 +172,7 @@ impl Site {
         self.commit()?;
         for ((mount, _), expected) in loads.iter().zip(expected) {
             let script = "for f in $(ls); do echo $(md5sum < $f | cut -c-32) $(stat -c %a $f) $f; done";
-            same(&self.judge(&format!("cd {mount}; {script}"))?, &expected, mount)?;
+            same(&self.run_on_upstream_mount(&format!("cd {mount}; {script}"))?, &expected, mount)?;
         }
         Ok(())
     }
@@ -191,32 +195,33 @@ pub(super) fn same(found: &str, expected: &str, what: &str) -> anyhow::Result<()
     Ok(())
 }
 
-fn every_kind_of_file(bricks: Maker) -> anyhow::Result<()> {
+fn every_kind_of_file(bricks: Implementation) -> anyhow::Result<()> {
     let site = Site::new("replica 2", bricks)?;
-    site.judge(include_str!("rebalance/tree.sh"))?;
-    let (before, names) = (site.judge(DESCRIBE)?, site.judge("find tree | xargs")?);
+    site.run_on_upstream_mount(include_str!("rebalance/tree.sh"))?;
+    let (before, names) =
+        (site.run_on_upstream_mount(DESCRIBE)?, site.run_on_upstream_mount("find tree | xargs")?);
     site.add(2, bricks)?;
     site.spread_and_drain()?;
     site.commit()?;
-    same(&site.judge(DESCRIBE)?, &before, "after remove-brick")?;
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "after remove-brick")?;
     site.add(3, bricks)?;
     site.volume("rebalance v start force")?;
     site.succeed("rebalance v")?;
     // By name before any listing: in a committed layout the client asks the hashed subvolume only.
-    site.judge(&format!("stat {names}"))?;
-    same(&site.judge(DESCRIBE)?, &before, "tree")?;
+    site.run_on_upstream_mount(&format!("stat {names}"))?;
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "tree")?;
     same(&site.0.run(0, "cat /srv/b[123]/tree/a/sticky? | sort | xargs")?, "1 2 3 4 5 6\n", "mode 1000")?;
     let filled = site.on_both("find /srv/b?/tree -name 'sparse*' -printf '%k %p\\n' | awk '$1 > 64'")?;
     ensure!(filled.is_empty(), "holes were filled:\n{filled}");
     Ok(())
 }
 
-fn under_both_clients(replicas: &str, bricks: Maker) -> anyhow::Result<()> {
+fn under_both_clients(replicas: &str, bricks: Implementation) -> anyhow::Result<()> {
     let site = Site::new(replicas, bricks)?;
     // These layouts leave out the new pair.
-    site.judge("mkdir v real")?;
+    site.run_on_upstream_mount("mkdir v real")?;
     site.add(2, bricks)?;
-    site.0.mount("v", Maker::Ours)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     site.mount_real("real")?;
     site.under_load(&[("v", "appends names lists"), ("real", "appends names retries")], || {
         site.spread_and_drain()
@@ -231,21 +236,21 @@ fn beside_a_healer() -> anyhow::Result<()> {
         find /srv/b0/tree -type f -perm -3000 -exec setfattr -n trusted.afr.dirty -v 0x000000010000000000000000 {} +
         gluster volume heal v full
     done > /dev/null 2>&1 &";
-    let site = Site::new("replica 2", Maker::Original)?;
-    site.judge("mkdir tree; for n in $(seq 40); do head -c 2M /dev/urandom > tree/$n; done")?;
-    let before = site.judge(DESCRIBE)?;
+    let site = Site::new("replica 2", Implementation::GlusterFs)?;
+    site.run_on_upstream_mount("mkdir tree; for n in $(seq 40); do head -c 2M /dev/urandom > tree/$n; done")?;
+    let before = site.run_on_upstream_mount(DESCRIBE)?;
     site.0.run(0, DISTURB)?;
     site.volume(&format!("{} start", removal()))?;
     site.succeed(&removal())?;
-    same(&site.judge(DESCRIBE)?, &before, "tree")
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "tree")
 }
 
 /// Migrates files away and back while both clients keep them open and idle. Writes after that must reach the
 /// files.
 fn there_and_back() -> anyhow::Result<()> {
     use std::io::Write;
-    let site = Site::new("replica 2", Maker::Ours)?;
-    site.0.mount("v", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     site.mount_real("real")?;
     let create = |number: usize| {
         std::fs::File::create(site.0.mounted(["v", "real"][number % 2]).join(number.to_string()))
@@ -261,16 +266,16 @@ fn there_and_back() -> anyhow::Result<()> {
         writeln!(file, "{number}")?;
         file.sync_all()?;
     }
-    site.judge("for n in $(seq 0 15); do grep -x $n $n; done").map(drop)
+    site.run_on_upstream_mount("for n in $(seq 0 15); do grep -x $n $n; done").map(drop)
 }
 
 /// Drains a pair while upstream's client writes to sharded files, whose size is a counter in an xattr of the
 /// first shard.
 fn shards() -> anyhow::Result<()> {
-    let site = Site::new("replica 2", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.volume("set v features.shard on")?;
     site.volume("set v features.shard-block-size 4MB")?;
-    site.add(2, Maker::Ours)?;
+    site.add(2, Implementation::Lockstep)?;
     site.mount_real("real")?;
     site.under_load(&[("real", "")], || {
         site.volume(&format!("{} start", removal())).and_then(|_| site.succeed(&removal()))
@@ -279,7 +284,7 @@ fn shards() -> anyhow::Result<()> {
 
 /// A script that stops the first server's rebalance process while a file of the first pair is in phase 1, and
 /// sets `$mover` to its pid.
-const CATCH_MOVER: &str = "set -e
+const STOP_REBALANCE_IN_PHASE_ONE: &str = "set -e
     is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
     while :; do
         grep -qx status=1 /var/lib/glusterd/vols/v/node_state.info
@@ -293,33 +298,33 @@ const CATCH_MOVER: &str = "set -e
 /// Kills the rebalance process, `glusterd`, a source brick and a destination brick in the middle of a file,
 /// while both clients write.
 fn survives_kills() -> anyhow::Result<()> {
-    let site = Site::new("replica 2", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.volume("set v cluster.rebal-throttle lazy")?;
-    site.0.mount("v", Maker::Ours)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     site.mount_real("real")?;
     site.under_load(&[("v", ""), ("real", "")], || {
         site.volume(&format!("{} start", removal()))?;
-        site.0.run(0, &format!("{CATCH_MOVER}; kill -9 $mover"))?;
+        site.0.run(0, &format!("{STOP_REBALANCE_IN_PHASE_ONE}; kill -9 $mover"))?;
         for brick in ["b0", "b1"] {
-            site.0.run(0, &format!("sleep 3; {CATCH_MOVER}; kill -9 $(cat /run/gluster/vols/v/*-{brick}.pid); kill -CONT $mover"))?;
+            site.0.run(0, &format!("sleep 3; {STOP_REBALANCE_IN_PHASE_ONE}; kill -9 $(cat /run/gluster/vols/v/*-{brick}.pid); kill -CONT $mover"))?;
             site.0.wait_for(0, "gluster volume status v | grep -q ' N  '")?;
             site.volume("start v force")?;
         }
-        site.0.run(0, &format!("{CATCH_MOVER}; kill -9 $mover $(cat /run/glusterd.pid)"))?;
+        site.0.run(0, &format!("{STOP_REBALANCE_IN_PHASE_ONE}; kill -9 $mover $(cat /run/glusterd.pid)"))?;
         site.0.wait_for(0, "! kill -0 $(cat /run/glusterd.pid)")?;
-        site.0.start_glusterd(0, Maker::Ours)?;
+        site.0.start_glusterd(0, Implementation::Lockstep)?;
         site.succeed(&removal())
     })
 }
 
 fn stops_and_estimates() -> anyhow::Result<()> {
-    let site = Site::new("replica 2", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.volume("set v cluster.rebal-throttle lazy")?;
-    site.judge("mkdir tree; for n in $(seq 400); do echo $n > tree/$n; done")?;
-    let before = site.judge(DESCRIBE)?;
+    site.run_on_upstream_mount("mkdir tree; for n in $(seq 400); do echo $n > tree/$n; done")?;
+    let before = site.run_on_upstream_mount(DESCRIBE)?;
     site.volume(&format!("{} start", removal()))?;
     site.0.wait_for(0, &format!("gluster volume {} status | grep 'time left .* 0:..:..$'", removal()))?;
-    site.0.run(0, CATCH_MOVER)?;
+    site.0.run(0, STOP_REBALANCE_IN_PHASE_ONE)?;
     for words in [format!("{} commit", removal()), format!("add-brick v {} force", pair(2)), "stop v".into()]
     {
         site.volume(&format!("{words} 2>&1 | grep 'failed: .* is in progress'"))?;
@@ -330,18 +335,18 @@ fn stops_and_estimates() -> anyhow::Result<()> {
         0,
         "! find /srv/b0/tree -perm -3000 | grep . && ! ls /var/lib/glusterd/vols/v/rebalance/*.pid",
     )?;
-    same(&site.judge(DESCRIBE)?, &before, "after stop")?;
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "after stop")?;
     site.volume("rebalance v start")?;
     site.succeed("rebalance v")?;
-    same(&site.judge(DESCRIBE)?, &before, "after rebalance")
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "after rebalance")
 }
 
 /// Checks that a locked file is not migrated, and that `commit` is refused until it has been.
 fn refuses_to_lose_a_file() -> anyhow::Result<()> {
-    let site = Site::new("replica 2", Maker::Ours)?;
-    site.0.mount("v", Maker::Ours)?;
+    let site = Site::new("replica 2", Implementation::Lockstep)?;
+    site.0.mount("v", Implementation::Lockstep)?;
     site.0.run_at_client("cd /mnt/v; mkdir tree; for n in $(seq 12); do echo $n > tree/$n; done")?;
-    let before = site.judge(DESCRIBE)?;
+    let before = site.run_on_upstream_mount(DESCRIBE)?;
     let name = site.0.run(0, "cd /srv/b0; ls tree/* | head -1")?;
     let locked = std::fs::File::options().write(true).open(site.0.mounted("v").join(name.trim()))?;
     rustix::fs::fcntl_lock(&locked, rustix::fs::FlockOperation::LockExclusive)?;
@@ -357,5 +362,5 @@ fn refuses_to_lose_a_file() -> anyhow::Result<()> {
     site.volume(&format!("{} start", removal()))?;
     site.succeed(&removal())?;
     site.commit()?;
-    same(&site.judge(DESCRIBE)?, &before, "tree")
+    same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "tree")
 }

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, ensure};
 
-use super::mounting::{call, logs, stage};
+use super::mounting::{call, logs, start_pool};
 use super::pair;
 use crate::lockstep;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::{Ground, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<Ground>] = &[
@@ -14,14 +14,16 @@ pub const SCENARIOS: &[Scenario<Ground>] = &[
     scenario("volfile-tuning", false, |_| tuning()),
     scenario("volfile-old-op-version", false, |_| old_op_version()),
     scenario("volfile-strict-locks", false, |_| strict_locks()),
-    scenario("mount-option-classes", false, |_| call(&stage(&[Ours; 2])?, "option_classes")),
-    scenario("mount-file-capabilities", false, |_| call(&stage(&[Original; 2])?, "file_capabilities")),
-    scenario("mount-file-capabilities-on-ours", true, |_| call(&stage(&[Ours; 2])?, "file_capabilities")),
-    scenario("mount-df", false, |_| df(Original)),
-    scenario("mount-df-on-ours", false, |_| df(Ours)),
+    scenario("mount-option-classes", false, |_| call(&start_pool(&[Lockstep; 2])?, "option_classes")),
+    scenario("mount-file-capabilities", false, |_| call(&start_pool(&[GlusterFs; 2])?, "file_capabilities")),
+    scenario("mount-file-capabilities-on-ours", true, |_| {
+        call(&start_pool(&[Lockstep; 2])?, "file_capabilities")
+    }),
+    scenario("mount-df", false, |_| df(GlusterFs)),
+    scenario("mount-df-on-ours", false, |_| df(Lockstep)),
     scenario("mount-df-quota", false, |_| df_with_quota()),
-    scenario("mount-ipv6", false, |_| ipv6(Original)),
-    scenario("mount-ipv6-on-ours", false, |_| ipv6(Ours)),
+    scenario("mount-ipv6", false, |_| ipv6(GlusterFs)),
+    scenario("mount-ipv6-on-ours", false, |_| ipv6(Lockstep)),
 ];
 
 fn gluster(pool: &Pool, command: &str) -> anyhow::Result<String> {
@@ -36,7 +38,7 @@ fn kill_brick(pool: &Pool, path: &str) -> anyhow::Result<()> {
 
 /// Switches sharding on under a live mount, which must go on hold, and off again.
 fn unservable() -> anyhow::Result<()> {
-    let pool = stage(&[Original; 2])?;
+    let pool = start_pool(&[GlusterFs; 2])?;
     let lockstep = lockstep::path();
     pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep.display()))?;
     std::thread::scope(|scope| {
@@ -54,7 +56,7 @@ fn unservable() -> anyhow::Result<()> {
 
 /// Checks a volfile with performance and feature translators between and above the storage translators.
 fn tuning() -> anyhow::Result<()> {
-    let pool = stage(&[Original; 2])?;
+    let pool = start_pool(&[GlusterFs; 2])?;
     pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep::path().display()))?;
     for option in
         ["performance.readdir-ahead", "performance.parallel-readdir", "performance.nl-cache", "features.uss"]
@@ -67,16 +69,16 @@ fn tuning() -> anyhow::Result<()> {
 
 /// Below op-version 3.9.0 a volfile has neither `afr-pending-xattr` nor `features/utime`.
 fn old_op_version() -> anyhow::Result<()> {
-    let pool = Pool::start(&[Original])?;
+    let pool = Pool::start(&[GlusterFs])?;
     pool.run(0, "gluster system:: uuid get")?;
     pool.stop_glusterd(0)?;
     pool.run(0, "sed -i s/^operating-version=.*/operating-version=30800/ /var/lib/glusterd/glusterd.info")?;
-    pool.start_glusterd(0, Original)?;
+    pool.start_glusterd(0, GlusterFs)?;
     gluster(&pool, "create v replica 2 gluster-00-servers:/srv/a gluster-00-servers:/srv/b force")?;
     gluster(&pool, "set v cluster.self-heal-daemon off")?;
     gluster(&pool, "start v")?;
     pool.run(0, "! grep -E 'afr-pending-xattr|utime' /var/lib/glusterd/vols/v/v.tcp-fuse.vol")?;
-    pool.mount("v", Ours)?;
+    pool.mount("v", Lockstep)?;
     pool.run_at_client(
         "set -e; echo old > /mnt/v/f; before=$(stat -c %y /mnt/v/f); sleep 1.1
         mkdir /mnt/real; glusterfs -s gluster-00-servers --volfile-id v /mnt/real
@@ -101,11 +103,11 @@ fn old_op_version() -> anyhow::Result<()> {
 /// With `strict-locks`, a lock that was interrupted by a brick restart is lost, even if no other client has
 /// taken it.
 fn strict_locks() -> anyhow::Result<()> {
-    let pool = Pool::start(&[Original])?;
+    let pool = Pool::start(&[GlusterFs])?;
     gluster(&pool, "create v gluster-00-servers:/srv/a force")?;
     gluster(&pool, "set v client.strict-locks on")?;
     gluster(&pool, "start v")?;
-    pool.mount("v", Ours)?;
+    pool.mount("v", Lockstep)?;
     let program = "exec 8>/mnt/v/plain 9>/mnt/v/locked; flock 9; touch /run/locked
         until [ -e /run/restarted ] && echo text >&8; do sleep 0.1; done; ! echo text >&9";
     std::thread::scope(|scope| {
@@ -130,11 +132,11 @@ fn same_figures(pool: &Pool, figures: &str, path: &str) -> anyhow::Result<u64> {
         for try in $(seq 100); do [ \"$(figures v)\" = \"$(figures real)\" ] && break; sleep 0.1; done
         figures v; figures real"
     );
-    let said = pool.run_at_client(&script)?;
-    let lines: Vec<&str> = said.lines().collect();
+    let stdout = pool.run_at_client(&script)?;
+    let lines: Vec<&str> = stdout.lines().collect();
     ensure!(
         matches!(lines[..], [ours, real] if ours == real),
-        "ours, then the original's, for `{path}`:\n{said}"
+        "ours, then the original's, for `{path}`:\n{stdout}"
     );
     let numbers: Vec<u64> = lines[0].split(' ').flat_map(str::parse).collect();
     Ok((numbers[0] * numbers[1]) >> 20)
@@ -152,7 +154,7 @@ fn mount_both(pool: &Pool, source: &str) -> anyhow::Result<()> {
 
 /// Compares df(1) on two arbiter replica sets. The first has data bricks of 200 and 100 MiB; those of the
 /// second share a disk of 300 MiB.
-fn df(servers: Maker) -> anyhow::Result<()> {
+fn df(servers: Implementation) -> anyhow::Result<()> {
     let pool = Pool::start(&[servers])?;
     pool.run(
         0,
@@ -188,7 +190,7 @@ fn df(servers: Maker) -> anyhow::Result<()> {
 
 /// Checks that a directory's quota, which upstream's bricks report, appears as its size.
 fn df_with_quota() -> anyhow::Result<()> {
-    let pool = Pool::joined(&[Original; 2])?;
+    let pool = Pool::joined(&[GlusterFs; 2])?;
     gluster(&pool, &format!("create v {} force", pair(0)))?;
     gluster(&pool, "start v")?;
     gluster(&pool, "quota v enable")?;
@@ -205,7 +207,7 @@ fn df_with_quota() -> anyhow::Result<()> {
 
 /// Mounts from servers, backup servers and bricks that have only IPv6 addresses. The client's own address
 /// serves as a dead server.
-fn ipv6(servers: Maker) -> anyhow::Result<()> {
+fn ipv6(servers: Implementation) -> anyhow::Result<()> {
     let pool = Pool::start(&[servers])?;
     pool.stop_glusterd(0)?;
     pool.run(

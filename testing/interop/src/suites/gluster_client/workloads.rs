@@ -2,20 +2,20 @@
 
 use anyhow::{Context, ensure};
 
-use super::mounting::{logs, stage};
+use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::Ground;
-use crate::suites::gluster_servers::Maker::{self, Original, Ours};
+use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::cases::NEEDS;
 
 macro_rules! workloads {
     ($($name:literal: $script:expr, $expected:expr;)*) => {
         &[
-            Scenario { name: "2x2-pjdfstest-on-real-bricks", quick: false, needs: NEEDS, run: |_| posix(Original) },
-            Scenario { name: "2x2-pjdfstest-on-ours", quick: false, needs: NEEDS, run: |_| posix(Ours) },
+            Scenario { name: "2x2-pjdfstest-on-real-bricks", quick: false, needs: NEEDS, run: |_| posix(GlusterFs) },
+            Scenario { name: "2x2-pjdfstest-on-ours", quick: false, needs: NEEDS, run: |_| posix(Lockstep) },
         $(
-            Scenario { name: concat!("2x2-", $name, "-on-real-bricks"), quick: false, needs: NEEDS, run: |_| run(Original, $script, $expected) },
-            Scenario { name: concat!("2x2-", $name, "-on-ours"), quick: false, needs: NEEDS, run: |_| run(Ours, $script, $expected) },
+            Scenario { name: concat!("2x2-", $name, "-on-real-bricks"), quick: false, needs: NEEDS, run: |_| run(GlusterFs, $script, $expected) },
+            Scenario { name: concat!("2x2-", $name, "-on-ours"), quick: false, needs: NEEDS, run: |_| run(Lockstep, $script, $expected) },
         )*]
     };
 }
@@ -32,12 +32,12 @@ const UNTAR: &str = "set -e; tar -cf /run/linux.tar -C /usr/include linux; tar -
     tar -df /run/linux.tar -C /mnt/other/work; diff -r /usr/include/linux /mnt/other/work/linux
     rm -r linux; echo the same";
 
-fn output(servers: Maker, client: Maker, script: &str) -> anyhow::Result<String> {
-    let pool = stage(&[servers; 2])?;
+fn output(servers: Implementation, client: Implementation, script: &str) -> anyhow::Result<String> {
+    let pool = start_pool(&[servers; 2])?;
     match client {
-        Ours => pool.mount("v", Ours)?,
+        Lockstep => pool.mount("v", Lockstep)?,
         // In this pool mount(8) calls our helper, so start upstream's client directly.
-        Original => {
+        GlusterFs => {
             drop(pool.run_at_client("mkdir /mnt/v; glusterfs -s gluster-00-servers --volfile-id v /mnt/v")?)
         }
     }
@@ -48,17 +48,17 @@ fn output(servers: Maker, client: Maker, script: &str) -> anyhow::Result<String>
     pool.run_at_client(&script).with_context(|| logs(&pool))
 }
 
-fn run(servers: Maker, script: &str, expected: &str) -> anyhow::Result<()> {
-    let said = output(servers, Ours, script)?;
-    ensure!(said.contains(expected), "{expected:?} is not in:\n{said}");
+fn run(servers: Implementation, script: &str, expected: &str) -> anyhow::Result<()> {
+    let stdout = output(servers, Lockstep, script)?;
+    ensure!(stdout.contains(expected), "{expected:?} is not in:\n{stdout}");
     Ok(())
 }
 
 /// Checks that our client fails no pjdfstest test that upstream's client passes on upstream's servers.
-fn posix(servers: Maker) -> anyhow::Result<()> {
+fn posix(servers: Implementation) -> anyhow::Result<()> {
     const SCRIPT: &str =
         concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q ^Summary report");
-    let (real, ours) = (output(Original, Original, SCRIPT)?, output(servers, Ours, SCRIPT)?);
+    let (real, ours) = (output(GlusterFs, GlusterFs, SCRIPT)?, output(servers, Lockstep, SCRIPT)?);
     println!("    the original fails {} tests, ours {}", real.lines().count(), ours.lines().count());
     let own: Vec<_> = ours.lines().filter(|failure| !real.lines().any(|line| line == *failure)).collect();
     ensure!(own.is_empty(), "only with our client: {own:#?}");

@@ -12,9 +12,9 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 
 use super::Ground;
-use super::volume::{Maker, Setup, Volume};
-use crate::program;
+use super::volume::{Implementation, Setup, Volume};
 use crate::scenario::{Need, Scenario};
+use crate::subprocess;
 
 /// The programs that the cases run.
 pub const NEEDS: &[Need] = &[
@@ -27,7 +27,7 @@ pub const NEEDS: &[Need] = &[
 ];
 
 /// The time limit of one case.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The prefix with which an external suite reports a failed test. GlusterFS may have more such lines.
 const FAULT: &str = "FAILED ";
@@ -66,8 +66,8 @@ pub struct Volumes {
 impl Volumes {
     /// Starts the GlusterFS client on Lockstep's servers and on GlusterFS's.
     pub fn of_servers() -> anyhow::Result<Self> {
-        let ours = Volume::start(&[Maker::Ours, Maker::Ours])?;
-        let originals = Volume::start(&[Maker::Original, Maker::Original])?;
+        let ours = Volume::start(&[Implementation::Lockstep, Implementation::Lockstep])?;
+        let originals = Volume::start(&[Implementation::GlusterFs, Implementation::GlusterFs])?;
         Ok(Self { ours, originals })
     }
 
@@ -75,15 +75,15 @@ impl Volumes {
     pub fn of_clients() -> anyhow::Result<Self> {
         let start = |client| {
             let setup = Setup { client, is_bare: true, ..Setup::default() };
-            Volume::start_with(&[Maker::Original, Maker::Original], setup)
+            Volume::start_with(&[Implementation::GlusterFs, Implementation::GlusterFs], setup)
         };
-        Ok(Self { ours: start(Maker::Ours)?, originals: start(Maker::Original)? })
+        Ok(Self { ours: start(Implementation::Lockstep)?, originals: start(Implementation::GlusterFs)? })
     }
 
     /// The volumes that all cases share, started on first use.
     fn of(ground: &mut Ground) -> anyhow::Result<&Self> {
         if ground.volumes.is_none() {
-            ground.volumes = Some((ground.begin)()?);
+            ground.volumes = Some((ground.start_volumes)()?);
         }
         ground.volumes.as_ref().ok_or_else(|| anyhow::anyhow!("no volumes"))
     }
@@ -96,7 +96,7 @@ impl Volumes {
         let expected: Vec<&str> =
             expected.lines().filter(|line| !is_fault(line) || faults.contains(line)).collect();
         let found: Vec<&str> = found.lines().collect();
-        if found != expected && !is_as_on_a_disk(&found, &expected, script)? {
+        if found != expected && !matches_local_file_system(&found, &expected, script)? {
             let same = found.iter().zip(&expected).take_while(|(a, b)| a == b).count();
             let part = |lines: &[&str]| {
                 lines[same.saturating_sub(1)..].iter().take(SHOWN).copied().collect::<Vec<_>>().join("\n  ")
@@ -108,20 +108,20 @@ impl Volumes {
 }
 
 /// Whether every line that differs from GlusterFS's output is also printed on a local file system.
-fn is_as_on_a_disk(found: &[&str], expected: &[&str], script: &str) -> anyhow::Result<bool> {
-    let folder = tempfile::tempdir()?;
-    let local = transcript(folder.path(), script)?;
+fn matches_local_file_system(found: &[&str], expected: &[&str], script: &str) -> anyhow::Result<bool> {
+    let directory = tempfile::tempdir()?;
+    let local = transcript(directory.path(), script)?;
     let is_right =
         |(found, expected): (&&str, &&str)| found == expected || local.lines().any(|line| line == *found);
     Ok(found.len() == expected.len() && found.iter().zip(expected).all(is_right))
 }
 
 /// Runs a script in a directory and returns its standard output and error, interleaved.
-pub fn transcript(folder: &Path, script: &str) -> anyhow::Result<String> {
-    fs::create_dir_all(folder)?;
+pub fn transcript(directory: &Path, script: &str) -> anyhow::Result<String> {
+    fs::create_dir_all(directory)?;
     let mut shell = Command::new("bash");
-    shell.args(["-c", &format!("exec 2>&1\n{script}")]).current_dir(folder);
-    let finished = program::finish(shell.env("LC_ALL", "C.UTF-8"), PATIENCE)?;
+    shell.args(["-c", &format!("exec 2>&1\n{script}")]).current_dir(directory);
+    let finished = subprocess::finish(shell.env("LC_ALL", "C.UTF-8"), TIMEOUT)?;
     ensure!(finished.status.is_some(), "the script was killed:\n{}", finished.stdout);
     let missing = finished.stdout.lines().find(|line| line.contains("command not found"));
     ensure!(missing.is_none(), "{}", missing.unwrap_or_default());

@@ -14,16 +14,16 @@ use anyhow::{bail, ensure};
 use regex::{Captures, Regex};
 
 use super::pool::Pool;
-use super::volume::Maker;
+use super::volume::Implementation;
 use super::{Ground, NEEDS};
-use crate::program::Finished;
 use crate::scenario::Scenario;
+use crate::subprocess::Finished;
 
 /// The number of servers on each side. Most scenarios leave the last one outside the pool.
 const SERVERS: usize = 3;
 
 /// Patterns for output that legitimately differs between two pools, each with its placeholder.
-const DIFFERS: &[(&str, &str)] = &[
+const PLACEHOLDERS: &[(&str, &str)] = &[
     // Processes: TCP port, RDMA port, online, pid.
     (r"\b\d{5} {5}0 {10}Y {7}\d+ *", "PORT 0 Y PID"),
     (r"N/A {7}N/A {8}Y {7}\d+ *", "N/A N/A Y PID"),
@@ -80,7 +80,7 @@ pub const OF_SERVERS: &[Scenario<Ground>] = &[
         needs: NEEDS,
         run: |_| Pools::start(SERVERS)?.compare(include_str!("commands/dead.txt")),
     },
-    Scenario { name: "gluster-strangers", quick: false, needs: NEEDS, run: |_| strangers() },
+    Scenario { name: "gluster-strangers", quick: false, needs: NEEDS, run: |_| mixed_pool_is_refused() },
 ];
 
 /// A Lockstep pool and a GlusterFS pool of the same shape.
@@ -90,14 +90,14 @@ pub struct Pools {
 }
 
 /// A pool cannot mix both implementations: a probe must fail in either direction.
-fn strangers() -> anyhow::Result<()> {
-    let pool = Pool::start(&[Maker::Ours, Maker::Original])?;
-    for (server, other, why) in [
+fn mixed_pool_is_refused() -> anyhow::Result<()> {
+    let pool = Pool::start(&[Implementation::Lockstep, Implementation::GlusterFs])?;
+    for (server, other, reason) in [
         (0, 1, "pools of Lockstep and GlusterFS servers are not supported"),
         (1, 0, "does not support required op-version"),
     ] {
-        let said = said(&pool, &format!("@{server} gluster peer probe gluster-0{other}-servers"))?;
-        ensure!(said.contains(why), "{said}");
+        let output = transcript(&pool, &format!("@{server} gluster peer probe gluster-0{other}-servers"))?;
+        ensure!(output.contains(reason), "{output}");
         let peers = pool.run(server, "gluster peer status")?;
         ensure!(peers.starts_with("Number of Peers: 0"), "{peers}");
     }
@@ -113,12 +113,12 @@ struct Line<'a> {
 impl Pools {
     /// Starts both pools, with the first `joined` servers of each as peers.
     fn start(joined: usize) -> anyhow::Result<Self> {
-        let pool = |maker| {
-            let pool = Pool::start(&[maker; SERVERS])?;
+        let pool = |implementation| {
+            let pool = Pool::start(&[implementation; SERVERS])?;
             pool.join(joined)?;
             anyhow::Ok(pool)
         };
-        Ok(Self { ours: pool(Maker::Ours)?, originals: pool(Maker::Original)? })
+        Ok(Self { ours: pool(Implementation::Lockstep)?, originals: pool(Implementation::GlusterFs)? })
     }
 
     /// The pools that most scenarios share, started on first use.
@@ -130,11 +130,11 @@ impl Pools {
     }
 
     fn compare(&self, text: &str) -> anyhow::Result<()> {
-        let (mut expected, mut found) = (Names::default(), Names::default());
+        let (mut expected, mut found) = (UuidNumbers::default(), UuidNumbers::default());
         let mut differences = String::new();
         for line in read(text) {
-            let original = expected.replace(&said(&self.originals, line.typed)?);
-            let ours = found.replace(&said(&self.ours, line.typed)?);
+            let original = expected.replace(&transcript(&self.originals, line.typed)?);
+            let ours = found.replace(&transcript(&self.ours, line.typed)?);
             let wanted = line.instead.as_ref().unwrap_or(&original);
             // Trailing white space would be invisible in the file.
             let is_wanted = match &line.instead {
@@ -144,7 +144,11 @@ impl Pools {
             if !is_wanted {
                 let _ = writeln!(differences, "$ {}\nexpected:\n{wanted}ours:\n{ours}", line.typed);
             } else if line.instead.is_some() && ours == original {
-                let _ = writeln!(differences, "$ {}\nhas an exception, but its output equals GlusterFS's", line.typed);
+                let _ = writeln!(
+                    differences,
+                    "$ {}\nhas an exception, but its output equals GlusterFS's",
+                    line.typed
+                );
             }
         }
         let cleared = [&self.ours, &self.originals].map(Pool::clear);
@@ -157,9 +161,9 @@ fn read(text: &str) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match (line.strip_prefix('>'), lines.last_mut()) {
-            (Some(said), Some(last)) => {
+            (Some(output), Some(last)) => {
                 let instead = last.instead.get_or_insert_default();
-                *instead += said.strip_prefix(' ').unwrap_or(said);
+                *instead += output.strip_prefix(' ').unwrap_or(output);
                 *instead += "\n";
             }
             _ => lines.push(Line { typed: line, instead: None }),
@@ -169,11 +173,11 @@ fn read(text: &str) -> Vec<Line<'_>> {
 }
 
 /// Runs a command and returns its standard output, standard error and exit status as one text.
-fn said(pool: &Pool, line: &str) -> anyhow::Result<String> {
-    let (place, line) = line.strip_prefix('@').and_then(|line| line.split_once(' ')).unwrap_or(("0", line));
-    let Finished { status, stdout, stderr } = match place {
+fn transcript(pool: &Pool, line: &str) -> anyhow::Result<String> {
+    let (host, line) = line.strip_prefix('@').and_then(|line| line.split_once(' ')).unwrap_or(("0", line));
+    let Finished { status, stdout, stderr } = match host {
         "web0" => pool.finish_at_client(line)?,
-        _ => pool.finish(place.parse()?, line)?,
+        _ => pool.finish(host.parse()?, line)?,
     };
     let Some(status) = status else { bail!("killed by a signal: {line}") };
     let mut text = stdout;
@@ -192,15 +196,15 @@ fn said(pool: &Pool, line: &str) -> anyhow::Result<String> {
 /// Replaces UUIDs with numbers in order of appearance, so that outputs match only if each UUID recurs in the
 /// same places.
 #[derive(Default)]
-struct Names(HashMap<String, usize>);
+struct UuidNumbers(HashMap<String, usize>);
 
-impl Names {
+impl UuidNumbers {
     fn replace(&mut self, text: &str) -> String {
         static IDENTIFIER: LazyLock<Regex> = LazyLock::new(|| {
             Regex::new(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}").expect("an expression")
         });
         static OTHERS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
-            DIFFERS.iter().map(|(from, to)| (Regex::new(from).expect("an expression"), *to)).collect()
+            PLACEHOLDERS.iter().map(|(from, to)| (Regex::new(from).expect("an expression"), *to)).collect()
         });
         let named = IDENTIFIER.replace_all(text, |found: &Captures<'_>| {
             let next = self.0.len() + 1;

@@ -33,15 +33,17 @@ impl Dice {
 /// Creates, writes, reads, renames and removes files in shared directories from many threads, and increments
 /// a shared counter under flock(2).
 pub fn mixed(root: &Path) -> anyhow::Result<()> {
-    let folders = ["north", "south"].map(|name| root.join(name));
-    folders.iter().try_for_each(fs::create_dir)?;
+    let directories = ["north", "south"].map(|name| root.join(name));
+    directories.iter().try_for_each(fs::create_dir)?;
     let counter = root.join("counter");
     fs::write(&counter, "0")?;
     let counted: u64 = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|number| {
-                let (folders, counter) = (&folders, &counter);
-                scope.spawn(move || one(number, folders, counter).with_context(|| format!("thread {number}")))
+                let (directories, counter) = (&directories, &counter);
+                scope.spawn(move || {
+                    run_thread(number, directories, counter).with_context(|| format!("thread {number}"))
+                })
             })
             .collect();
         threads.into_iter().map(|thread| thread.join().expect("no panic")).sum::<anyhow::Result<u64>>()
@@ -52,56 +54,59 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs one thread's steps and returns how often it incremented the counter.
-fn one(thread: u64, folders: &[std::path::PathBuf; 2], counter: &Path) -> anyhow::Result<u64> {
+fn run_thread(thread: u64, directories: &[std::path::PathBuf; 2], counter: &Path) -> anyhow::Result<u64> {
     let mut dice = Dice(thread);
     let mut known: BTreeMap<u64, (usize, Vec<u8>)> = BTreeMap::new();
     let mut counted = 0;
-    let path = |folder: usize, file: u64| folders[folder].join(format!("{thread}-{file}"));
+    let path = |directory: usize, file: u64| directories[directory].join(format!("{thread}-{file}"));
     for step in 0..STEPS {
         let file = dice.roll(FILES);
         let what = dice.roll(10);
         match known.get_mut(&file) {
             None => {
-                let folder = dice.roll(2) as usize;
+                let directory = dice.roll(2) as usize;
                 let content = vec![step as u8; dice.roll(WRITTEN_MAX) as usize];
-                File::create_new(path(folder, file))?.write_all(&content)?;
-                known.insert(file, (folder, content));
+                File::create_new(path(directory, file))?.write_all(&content)?;
+                known.insert(file, (directory, content));
             }
-            Some((folder, content)) if what < 4 => {
+            Some((directory, content)) if what < 4 => {
                 let at = dice.roll(content.len() as u64 + 1) as usize;
                 let new = vec![step as u8 ^ 0x80; dice.roll(WRITTEN_MAX / 4) as usize];
-                let mut open = OpenOptions::new().write(true).open(path(*folder, file))?;
+                let mut open = OpenOptions::new().write(true).open(path(*directory, file))?;
                 open.seek(SeekFrom::Start(at as u64))?;
                 open.write_all(&new)?;
                 content.resize(content.len().max(at + new.len()), 0);
                 content[at..at + new.len()].copy_from_slice(&new);
             }
-            Some((folder, content)) if what < 7 => {
-                let found = fs::read(path(*folder, file))?;
+            Some((directory, content)) if what < 7 => {
+                let found = fs::read(path(*directory, file))?;
                 ensure!(found == *content, "file {file} has the wrong content after step {step}");
             }
-            Some((folder, _)) if what < 9 => {
-                let other = 1 - *folder;
-                fs::rename(path(*folder, file), path(other, file))?;
-                *folder = other;
+            Some((directory, _)) if what < 9 => {
+                let other = 1 - *directory;
+                fs::rename(path(*directory, file), path(other, file))?;
+                *directory = other;
             }
-            Some((folder, _)) => {
-                fs::remove_file(path(*folder, file))?;
+            Some((directory, _)) => {
+                fs::remove_file(path(*directory, file))?;
                 known.remove(&file);
             }
         }
         if dice.roll(8) == 0 {
-            count(counter)?;
+            increment(counter)?;
             counted += 1;
         }
     }
-    for (file, (folder, content)) in &known {
-        ensure!(fs::read(path(*folder, *file))? == *content, "file {file} has the wrong content at the end");
+    for (file, (directory, content)) in &known {
+        ensure!(
+            fs::read(path(*directory, *file))? == *content,
+            "file {file} has the wrong content at the end"
+        );
     }
     Ok(counted)
 }
 
-fn count(path: &Path) -> anyhow::Result<()> {
+fn increment(path: &Path) -> anyhow::Result<()> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
     let mut text = String::new();

@@ -8,10 +8,10 @@ use anyhow::{Context, ensure};
 use testing_lab::tutorial::{Row, parts};
 
 use super::shell;
+use crate::drbd_node::DrbdNode;
 use crate::lockstep;
-use crate::program::output;
-use crate::side::Side;
-use crate::tutorial::Seat;
+use crate::subprocess::output;
+use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
 /// The size of the tutorial's disk.
@@ -21,18 +21,18 @@ const DISK_BYTES: u64 = 100 << 30;
 pub const UDEVD: &str = "/lib/systemd/systemd-udevd";
 
 /// Gives the node the tutorial's device names and an empty glusterd directory.
-const FURNISH: &str = "modprobe dm-mod
+const SETUP_SCRIPT: &str = "modprobe dm-mod
     ln -s ubda /dev/xvdg; ln -s ubda1 /dev/xvdg1
     mkdir -p /var/lib/glusterd; mount -t tmpfs tmpfs /var/lib/glusterd";
 
 /// The commands of docs/tutorial.md from partitioning to mounting, with the answers to their prompts.
-fn typed() -> Vec<String> {
+fn tutorial_commands() -> Vec<String> {
     let rows = parts().concat();
-    let is = |row: &Row, line: &str| row.tutorial.as_deref() == Some(line);
+    let is = |row: &Row, line: &str| row.original.as_deref() == Some(line);
     let rows = rows.iter().skip_while(|row| !is(row, "fdisk /dev/xvdg"));
     let mut lines: Vec<String> = Vec::new();
     for row in rows.take_while(|row| !is(row, "service glusterd start")) {
-        match (&row.tutorial, &row.today, lines.last_mut()) {
+        match (&row.original, &row.command, lines.last_mut()) {
             (_, Some(answer), Some(fdisk)) if row.place == "fdisk" => *fdisk += &format!("{answer}\n"),
             (Some(line), ..) if row.place != "fdisk" => lines.push(format!("{line} <<'END'\n")),
             _ => {}
@@ -43,13 +43,13 @@ fn typed() -> Vec<String> {
 
 /// The GlusterFS client writes to a brick on a logical volume, and must see at once when the volume grows.
 pub fn run(segment: &Segment) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let disk = folder.path().join("disk");
+    let directory = tempfile::tempdir()?;
+    let disk = directory.path().join("disk");
     File::create(&disk)?.set_len(DISK_BYTES)?;
-    let seat = Seat::First;
-    let mut node = Node::boot(segment, seat, &folder.path().join("node"), &disk)?;
-    node.run(&format!("{FURNISH}; {UDEVD} --daemon"))?;
-    for line in typed() {
+    let seat = Host::First;
+    let mut node = Node::boot(segment, seat, &directory.path().join("node"), &disk)?;
+    node.run(&format!("{SETUP_SCRIPT}; {UDEVD} --daemon"))?;
+    for line in tutorial_commands() {
         node.run(&line)?;
     }
     let (lockstep, address) = (lockstep::path(), seat.address());
@@ -59,8 +59,8 @@ pub fn run(segment: &Segment) -> anyhow::Result<()> {
         lockstep.display()
     ))?;
 
-    segment.sit_at("172.16.16.1")?;
-    let mount = folder.path().join("webData");
+    segment.add_address("172.16.16.1")?;
+    let mount = directory.path().join("webData");
     std::fs::create_dir(&mount)?;
     output(Command::new("mount").args(["-t", "glusterfs", &format!("{address}:/webData")]).arg(&mount))?;
     let used =

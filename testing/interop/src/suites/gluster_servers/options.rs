@@ -7,33 +7,34 @@ use anyhow::ensure;
 
 use super::cases::transcript;
 use super::pool::Pool;
-use super::volume::{Maker, Setup, Volume};
+use super::volume::{Implementation, Setup, Volume};
 use super::{Ground, NEEDS, shell};
 use crate::scenario::{Need, Scenario};
 
 /// A translator type, an option name and its value.
-type Told = (&'static str, &'static str, &'static str);
+type TranslatorOption = (&'static str, &'static str, &'static str);
 
 const POSIX: &str = "storage/posix";
 
 /// A test of some options: `before` prepares files without them, and `script` runs once they are set.
 struct Trial {
     mount: &'static [&'static str],
-    options: &'static [Told],
+    options: &'static [TranslatorOption],
     before: &'static str,
     script: &'static str,
 }
 
 impl Trial {
     fn run(&self) -> anyhow::Result<()> {
-        let said = |maker| -> anyhow::Result<String> {
+        let transcript_on = |implementation| -> anyhow::Result<String> {
             let setup = Setup { mount: self.mount, ..Setup::default() };
-            let mut volume = Volume::start_with(&[maker], setup)?;
+            let mut volume = Volume::start_with(&[implementation], setup)?;
             shell(&volume.mount(), self.before)?;
-            volume.set(&[maker], self.options)?;
+            volume.set(&[implementation], self.options)?;
             transcript(&volume.mount(), self.script)
         };
-        let (expected, found) = (said(Maker::Original)?, said(Maker::Ours)?);
+        let (expected, found) =
+            (transcript_on(Implementation::GlusterFs)?, transcript_on(Implementation::Lockstep)?);
         ensure!(found == expected, "the original:\n{expected}\nours:\n{found}");
         Ok(())
     }
@@ -94,7 +95,7 @@ pub const TRIALS: &[Scenario<Ground>] = trials![
 
 /// Every option that the installed GlusterFS lists must have a support class.
 pub fn have_classes() -> anyhow::Result<()> {
-    let pool = Pool::start(&[Maker::Original])?;
+    let pool = Pool::start(&[Implementation::GlusterFs])?;
     let keys: String = pool.run(
         0,
         "set -e; gluster --mode=script volume create v gluster-00-servers:/srv/b force > /dev/null
@@ -109,17 +110,18 @@ pub fn have_classes() -> anyhow::Result<()> {
 }
 
 /// With cache invalidation, a client must see another's changes although it caches metadata for minutes.
-pub fn told_of_changes(maker: Maker) -> anyhow::Result<()> {
+pub fn cache_invalidation(implementation: Implementation) -> anyhow::Result<()> {
     const CACHE: &str = "performance/md-cache";
     const UPCALL: &str = "features/upcall";
-    const OPTIONS: &[Told] = &[
+    const OPTIONS: &[TranslatorOption] = &[
         (UPCALL, "cache-invalidation", "on"),
         (UPCALL, "cache-invalidation-timeout", "600"),
         (CACHE, "cache-invalidation", "on"),
         (CACHE, "md-cache-timeout", "600"),
     ];
     let mount = &["--attribute-timeout=0", "--entry-timeout=0"];
-    let volume = Volume::start_with(&[maker], Setup { mount, options: OPTIONS, ..Setup::default() })?;
+    let volume =
+        Volume::start_with(&[implementation], Setup { mount, options: OPTIONS, ..Setup::default() })?;
     volume.with_second_mount(|first, second| {
         let see = |what: &str, script: &str, expected: &str| -> anyhow::Result<()> {
             let mut found = String::new();

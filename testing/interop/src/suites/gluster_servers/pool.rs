@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use super::volume::Maker;
+use super::volume::Implementation;
 use crate::container::Container;
 use crate::lockstep;
-use crate::program::{Finished, output, words};
+use crate::subprocess::{Finished, output, words};
 
 /// Longer than any command takes. Some of GlusterFS's wait for two minutes.
 const SHELL_TIME_MAX: Duration = Duration::from_secs(180);
 
 /// How long to wait for a condition, such as peers being connected.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Numbers the pools, so that each gets its own bridges.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// The containers' setup script. `$1` is the host name and `$2` the hosts file.
-const FURNISH: &str = r#"hostname "$1"
+const SETUP_SCRIPT: &str = r#"hostname "$1"
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/lock /run/gluster /run/lib /run/etc/upper /run/etc/work
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work etc /etc
@@ -43,16 +43,16 @@ pub struct Pool {
     number: u16,
     servers: Vec<Container>,
     client: Container,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Pool {
     /// Starts one server per entry, with that implementation's `glusterd`. The servers are not peers yet.
-    pub fn start(makers: &[Maker]) -> anyhow::Result<Self> {
+    pub fn start(implementations: &[Implementation]) -> anyhow::Result<Self> {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let hosts = |of_servers: &str| {
-            let lines = (0..makers.len()).map(|server| {
+            let lines = (0..implementations.len()).map(|server| {
                 format!(
                     "192.168.{of_servers}.{0} {1}-servers\n192.168.50.{0} {1}-clients\n",
                     server + 1,
@@ -61,7 +61,7 @@ impl Pool {
             });
             format!("127.0.0.1 localhost\n{}", lines.collect::<String>())
         };
-        let (for_servers, for_clients) = (folder.path().join("servers"), folder.path().join("clients"));
+        let (for_servers, for_clients) = (directory.path().join("servers"), directory.path().join("clients"));
         std::fs::write(&for_servers, hosts("25"))?;
         // On the client, the bricks' host names resolve to the clients' network.
         std::fs::write(&for_clients, hosts("50"))?;
@@ -70,29 +70,31 @@ impl Pool {
             output(&mut words(&format!("ip link add {bridge} type bridge forward_delay 0 stp_state 0")))?;
             output(&mut words(&format!("ip link set {bridge} up")))?;
         }
-        let servers: Result<_, _> = (0..makers.len())
-            .map(|server| Container::start(FURNISH, &[&name(server), &for_servers.display().to_string()]))
+        let servers: Result<_, _> = (0..implementations.len())
+            .map(|server| {
+                Container::start(SETUP_SCRIPT, &[&name(server), &for_servers.display().to_string()])
+            })
             .collect();
-        let client = Container::start(FURNISH, &["web0", &for_clients.display().to_string()])?;
-        let pool = Self { number, servers: servers?, client, folder };
+        let client = Container::start(SETUP_SCRIPT, &["web0", &for_clients.display().to_string()])?;
+        let pool = Self { number, servers: servers?, client, directory };
         pool.plug(&pool.client, "web0", "eth2", "clients", "192.168.50.100")?;
-        for (server, maker) in makers.iter().enumerate() {
+        for (server, implementation) in implementations.iter().enumerate() {
             let (container, name) = (&pool.servers[server], name(server));
             pool.plug(container, &name, "eth2", "servers", &format!("192.168.25.{}", server + 1))?;
             pool.plug(container, &name, "eth3", "clients", &format!("192.168.50.{}", server + 1))?;
-            let disk = pool.folder.path().join(&name);
+            let disk = pool.directory.path().join(&name);
             output(Command::new("truncate").args(["-s", "1G"]).arg(&disk))?;
             output(Command::new("mkfs.ext4").arg("-qF").arg(&disk))?;
             pool.run(server, &format!("mount -o loop {} /srv", disk.display()))?;
-            pool.start_glusterd(server, *maker)?;
+            pool.start_glusterd(server, *implementation)?;
         }
         Ok(pool)
     }
 
     /// Starts the servers and joins all of them into one pool.
-    pub fn joined(makers: &[Maker]) -> anyhow::Result<Self> {
-        let pool = Self::start(makers)?;
-        pool.join(makers.len())?;
+    pub fn joined(implementations: &[Implementation]) -> anyhow::Result<Self> {
+        let pool = Self::start(implementations)?;
+        pool.join(implementations.len())?;
         Ok(pool)
     }
 
@@ -172,14 +174,14 @@ impl Pool {
     }
 
     /// Mounts a volume at /mnt/VOLUME on the client, with the given implementation.
-    pub fn mount(&self, volume: &str, client: Maker) -> anyhow::Result<()> {
-        let place = format!("/mnt/{volume}");
+    pub fn mount(&self, volume: &str, client: Implementation) -> anyhow::Result<()> {
+        let mount_point = format!("/mnt/{volume}");
         let program = match client {
-            Maker::Ours => format!("{} mount.glusterfs", lockstep::path().display()),
-            Maker::Original => "mount -t glusterfs".to_owned(),
+            Implementation::Lockstep => format!("{} mount.glusterfs", lockstep::path().display()),
+            Implementation::GlusterFs => "mount -t glusterfs".to_owned(),
         };
         self.run_at_client(&format!(
-            "mkdir -p {place}; {program} {}-servers:/{volume} {place} && mountpoint -q {place} && ls {place}",
+            "mkdir -p {mount_point}; {program} {}-servers:/{volume} {mount_point} && mountpoint -q {mount_point} && ls {mount_point}",
             name(0)
         ))
         .map(drop)
@@ -192,19 +194,19 @@ impl Pool {
 
     /// Repeats a shell command on a server until it succeeds.
     pub fn wait_for(&self, server: usize, line: &str) -> anyhow::Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while self.finish(server, line)?.status != Some(0) {
-            ensure!(Instant::now() < until, "{}: not within {} s: {line}", name(server), PATIENCE.as_secs());
+            ensure!(Instant::now() < until, "{}: not within {} s: {line}", name(server), TIMEOUT.as_secs());
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
     /// Starts a server's `glusterd` on the existing working directory.
-    pub fn start_glusterd(&self, server: usize, maker: Maker) -> anyhow::Result<()> {
+    pub fn start_glusterd(&self, server: usize, implementation: Implementation) -> anyhow::Result<()> {
         let program = lockstep::path();
         // The shell would skip a dangling link and silently run GlusterFS's program instead.
-        if matches!(maker, Maker::Ours) {
+        if matches!(implementation, Implementation::Lockstep) {
             self.run(server, &format!("test -x {}", program.display())).with_context(|| {
                 format!(
                     "{} is hidden in the server, which has its own /srv, /mnt and /run: copy it elsewhere and set LOCKSTEP",
@@ -212,12 +214,12 @@ impl Pool {
                 )
             })?;
         }
-        let programs = match maker {
-            Maker::Ours => format!(
+        let programs = match implementation {
+            Implementation::Lockstep => format!(
                 "for name in gluster glusterd glusterfsd; do ln -s {} /run/bin/$name; done",
                 program.display()
             ),
-            Maker::Original => String::new(),
+            Implementation::GlusterFs => String::new(),
         };
         self.run(server, &format!("rm -f /run/bin/*; {programs}\nglusterd -p /run/glusterd.pid"))?;
         self.wait_for(server, "gluster pool list")

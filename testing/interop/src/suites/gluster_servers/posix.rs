@@ -11,13 +11,13 @@ use anyhow::ensure;
 use rustix::fs::{FlockOperation, XattrFlags};
 
 use super::shell;
-use crate::program::output;
+use crate::subprocess::output;
 
 /// An unprivileged uid and gid.
 const USER: u32 = 1000;
 
 /// Runs all checks in the root of a mount.
-pub fn life(root: &Path) -> anyhow::Result<()> {
+pub fn run_workload(root: &Path) -> anyhow::Result<()> {
     for part in [names, deep, many, unlinked, attributes, permissions, locks, sizes] {
         part(root)?;
     }
@@ -71,14 +71,14 @@ fn deep(root: &Path) -> anyhow::Result<()> {
 }
 
 fn many(root: &Path) -> anyhow::Result<()> {
-    let folder = root.join("many");
-    fs::create_dir(&folder)?;
+    let directory = root.join("many");
+    fs::create_dir(&directory)?;
     for number in 0..500 {
-        File::create(folder.join(format!("file-{number}")))?;
+        File::create(directory.join(format!("file-{number}")))?;
     }
-    let found = fs::read_dir(&folder)?.count();
+    let found = fs::read_dir(&directory)?.count();
     ensure!(found == 500, "{found} of 500 files are listed");
-    fs::remove_dir_all(&folder)?;
+    fs::remove_dir_all(&directory)?;
     Ok(())
 }
 
@@ -109,8 +109,8 @@ fn attributes(root: &Path) -> anyhow::Result<()> {
     let then = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1000);
     file.set_times(fs::FileTimes::new().set_accessed(then).set_modified(then))?;
     let found = fs::metadata(&path)?;
-    let told = (found.uid(), found.gid(), found.mode() & 0o7777, found.mtime());
-    ensure!(told == (USER, USER + 1, 0o4711, 1000), "{told:?}");
+    let attributes = (found.uid(), found.gid(), found.mode() & 0o7777, found.mtime());
+    ensure!(attributes == (USER, USER + 1, 0o4711, 1000), "{attributes:?}");
     Ok(())
 }
 

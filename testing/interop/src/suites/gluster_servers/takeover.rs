@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::pool::Pool;
-use super::volume::Maker;
+use super::volume::Implementation;
 use super::{shell, write_lines};
 
 /// As in the tutorial: four servers, with two replicas of each file.
@@ -18,7 +18,7 @@ const LOAD: Duration = Duration::from_millis(500);
 /// Runs the administrator's commands for a takeover, a hand-back and a second takeover. The client must lose
 /// no line.
 pub fn there_and_back() -> anyhow::Result<()> {
-    let pool = Pool::joined(&[Maker::Original; SERVERS])?;
+    let pool = Pool::joined(&[Implementation::GlusterFs; SERVERS])?;
     let bricks: Vec<String> =
         (0..SERVERS).map(|server| format!("gluster-{server:02}-servers:/srv/brick")).collect();
     let create = format!("gluster --mode=script volume create webData replica 2 {}", bricks.join(" "));
@@ -27,37 +27,37 @@ pub fn there_and_back() -> anyhow::Result<()> {
     {
         pool.run(0, line)?;
     }
-    pool.mount("webData", Maker::Original)?;
-    let (folder, ends) = (pool.mounted("webData"), AtomicBool::new(false));
+    pool.mount("webData", Implementation::GlusterFs)?;
+    let (directory, stop) = (pool.mounted("webData"), AtomicBool::new(false));
     let written = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write_lines(&folder, 0, &ends));
+        let writer = scope.spawn(|| write_lines(&directory, 0, &stop));
         let changed = take_over(&pool)
-            .and_then(|()| exchange(&pool, &bricks, "adopt", "lockstep"))
+            .and_then(|()| switch_bricks(&pool, &bricks, "adopt", "lockstep"))
             .and_then(|()| hand_back(&pool, &bricks))
             // Lockstep's log from the first takeover is stale by now.
             .and_then(|()| take_over(&pool));
-        ends.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         let written = writer.join().expect("no panic").context("the client")?;
         changed.map(|()| written)
     })?;
-    let found = shell(&folder, "cat lines-* | sort -n | uniq | wc -l")?;
+    let found = shell(&directory, "cat lines-* | sort -n | uniq | wc -l")?;
     ensure!(found.trim().parse() == Ok(written), "{written} lines were written, {} are there", found.trim());
     Ok(())
 }
 
 fn take_over(pool: &Pool) -> anyhow::Result<()> {
-    let before = described(pool, 0)?;
+    let before = volume_info(pool, 0)?;
     for server in 0..SERVERS {
         if server == SERVERS - 1 {
             let early = pool.finish(0, "gluster adopt")?;
-            let says = "gluster-03-servers: GlusterFS's own glusterd is running there";
+            let expected = "gluster-03-servers: GlusterFS's own glusterd is running there";
             ensure!(
-                early.status == Some(1) && early.stderr.contains(says),
+                early.status == Some(1) && early.stderr.contains(expected),
                 "taken over too early: {early:?}"
             );
         }
         pool.stop_glusterd(server)?;
-        pool.start_glusterd(server, Maker::Ours)?;
+        pool.start_glusterd(server, Implementation::Lockstep)?;
         let change = pool.finish(server, "gluster volume set webData diagnostics.client-log-level INFO")?;
         ensure!(change.stderr.contains("'gluster adopt'"), "changed before it was taken over: {change:?}");
         std::thread::sleep(LOAD);
@@ -65,7 +65,7 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
     pool.run(0, "gluster adopt")?;
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let after = described(pool, server)?;
+        let after = volume_info(pool, server)?;
         ensure!(before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.run(1, "gluster volume set webData diagnostics.client-log-level INFO").map(drop)
@@ -73,17 +73,17 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
 
 fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     // The other half keep running Lockstep's brick under GlusterFS's glusterd.
-    exchange(pool, &bricks[..SERVERS / 2], "hand-back", "glusterfsd")?;
-    let before = described(pool, 0)?;
+    switch_bricks(pool, &bricks[..SERVERS / 2], "hand-back", "glusterfsd")?;
+    let before = volume_info(pool, 0)?;
     pool.run(2, "gluster hand-back")?;
     for server in 0..SERVERS {
         pool.stop_glusterd(server)?;
-        pool.start_glusterd(server, Maker::Original)?;
+        pool.start_glusterd(server, Implementation::GlusterFs)?;
         std::thread::sleep(LOAD);
     }
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let after = described(pool, server)?;
+        let after = volume_info(pool, server)?;
         ensure!(before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.wait_for(3, &format!("[ $(gluster volume status webData | grep -c '^Brick.* Y ') = {SERVERS} ]"))?;
@@ -92,7 +92,7 @@ fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
 }
 
 /// Switches the bricks to the other implementation one by one, waiting for the heal after each.
-fn exchange(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow::Result<()> {
+fn switch_bricks(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow::Result<()> {
     for (server, brick) in bricks.iter().enumerate() {
         pool.wait_for(server, &format!("gluster {verb} {brick}"))?;
         pool.run(
@@ -106,6 +106,6 @@ fn exchange(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow
 }
 
 /// A server's `volume info`, sorted because GlusterFS reverses the order of options at each start.
-fn described(pool: &Pool, server: usize) -> anyhow::Result<String> {
+fn volume_info(pool: &Pool, server: usize) -> anyhow::Result<String> {
     pool.run(server, "gluster volume info webData | sort")
 }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::shell;
 use crate::lockstep;
-use crate::program::output;
+use crate::subprocess::output;
 
 const VOLUME_ID: &str = "d17bae8d-561f-42aa-97f2-219796e5cbde";
 
@@ -23,16 +23,16 @@ const ARBITER: usize = 2;
 static NEXT_PORT: AtomicU16 = AtomicU16::new(25_000);
 
 /// How long a process may take to start or exit on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Which implementation serves a brick, mounts the volume or heals it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum Maker {
+pub enum Implementation {
     /// The `lockstep` executable under test.
-    Ours,
+    Lockstep,
     /// The GlusterFS that Debian packages.
     #[default]
-    Original,
+    GlusterFs,
 }
 
 /// The file system of a brick's disk.
@@ -67,9 +67,9 @@ pub struct Setup {
     /// Additional arguments for the GlusterFS client.
     pub mount: &'static [&'static str],
     /// The implementation that mounts the volume.
-    pub client: Maker,
+    pub client: Implementation,
     /// The implementation of the self-heal daemon.
-    pub healer: Maker,
+    pub healer: Implementation,
     /// Omit the client's performance translators, so that every result comes from the bricks.
     pub is_bare: bool,
 }
@@ -77,7 +77,7 @@ pub struct Setup {
 /// A running test volume. Its disks, volfiles, logs and mount point lie in one temporary directory.
 pub struct Volume {
     setup: Setup,
-    folder: TempDir,
+    directory: TempDir,
     /// The first brick's port.
     port: u16,
     bricks: Vec<Child>,
@@ -86,25 +86,25 @@ pub struct Volume {
 
 impl Volume {
     /// Starts one brick per entry, each on its own disk, and mounts the volume.
-    pub fn start(makers: &[Maker]) -> anyhow::Result<Self> {
-        Self::start_with(makers, Setup::default())
+    pub fn start(implementations: &[Implementation]) -> anyhow::Result<Self> {
+        Self::start_with(implementations, Setup::default())
     }
 
     /// Starts the bricks and the mount with a custom [`Setup`].
-    pub fn start_with(makers: &[Maker], setup: Setup) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir()?;
+    pub fn start_with(implementations: &[Implementation], setup: Setup) -> anyhow::Result<Self> {
+        let directory = tempfile::tempdir()?;
         let mkfs = setup.disk.mkfs();
-        for number in 0..makers.len() {
+        for number in 0..implementations.len() {
             let disk = format!("disk{number}");
             let script = format!(
                 "truncate -s 1G {disk}.img; {mkfs} {disk}.img; mkdir {disk}; mount -o loop {disk}.img {disk}"
             );
-            shell(folder.path(), &script)?;
+            shell(directory.path(), &script)?;
         }
-        fs::create_dir(folder.path().join("mnt"))?;
-        let port = NEXT_PORT.fetch_add(makers.len() as u16, Ordering::Relaxed);
-        let mut volume = Self { setup, folder, port, bricks: Vec::new(), client: None };
-        for number in 0..makers.len() {
+        fs::create_dir(directory.path().join("mnt"))?;
+        let port = NEXT_PORT.fetch_add(implementations.len() as u16, Ordering::Relaxed);
+        let mut volume = Self { setup, directory, port, bricks: Vec::new(), client: None };
+        for number in 0..implementations.len() {
             let brick = volume.brick(number);
             // glusterd would do this at `volume create`.
             fs::create_dir_all(brick.join(".glusterfs/indices"))?;
@@ -113,27 +113,27 @@ impl Volume {
                 Command::new("setfattr").args(["-n", "trusted.glusterfs.volume-id", "-v", &id]).arg(&brick),
             )?;
         }
-        volume.serve(makers)?;
+        volume.serve(implementations)?;
         Ok(volume)
     }
 
     /// The path of the mount point.
     pub fn mount(&self) -> PathBuf {
-        self.folder.path().join("mnt")
+        self.directory.path().join("mnt")
     }
 
     fn brick(&self, number: usize) -> PathBuf {
-        self.folder.path().join(format!("disk{number}/b"))
+        self.directory.path().join(format!("disk{number}/b"))
     }
 
     /// Restarts the bricks and the mount with different options.
     pub fn set(
         &mut self,
-        makers: &[Maker],
+        implementations: &[Implementation],
         options: &'static [(&'static str, &'static str, &'static str)],
     ) -> anyhow::Result<()> {
         self.setup.options = options;
-        self.restart(makers)
+        self.restart(implementations)
     }
 
     /// The distinct sizes of the files on the arbiter, one per line.
@@ -150,7 +150,7 @@ impl Volume {
     }
 
     /// Waits until a brick's process exits by itself.
-    pub fn wait_for_end(&mut self, number: usize) -> anyhow::Result<()> {
+    pub fn wait_for_exit(&mut self, number: usize) -> anyhow::Result<()> {
         let process = &mut self.bricks[number];
         wait_for("the exit of a brick", || process.try_wait().is_ok_and(|status| status.is_some()))
     }
@@ -164,7 +164,7 @@ impl Volume {
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("bricks.socket")
+        self.directory.path().join("bricks.socket")
     }
 
     fn port(&self, number: usize) -> u16 {
@@ -172,35 +172,35 @@ impl Volume {
     }
 
     /// Restarts the bricks with the given implementations, and remounts.
-    pub fn restart(&mut self, makers: &[Maker]) -> anyhow::Result<()> {
+    pub fn restart(&mut self, implementations: &[Implementation]) -> anyhow::Result<()> {
         self.stop()?;
-        self.serve(makers)
+        self.serve(implementations)
     }
 
     /// The last lines of the client's log.
     pub fn client_log(&self) -> String {
-        let log = fs::read_to_string(self.folder.path().join("client.log")).unwrap_or_default();
+        let log = fs::read_to_string(self.directory.path().join("client.log")).unwrap_or_default();
         // The GlusterFS client logs its volfile as indented lines.
         let lines: Vec<&str> = log.lines().filter(|line| !line.starts_with([' ', '+'])).collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
     /// Kills a brick's process.
-    pub fn lose_brick(&mut self, number: usize) -> anyhow::Result<()> {
+    pub fn kill_brick(&mut self, number: usize) -> anyhow::Result<()> {
         self.bricks[number].kill()?;
         self.bricks[number].wait().map(drop).context("the exit of a brick")
     }
 
     /// Restarts one brick with the given implementation and waits until the client has reconnected.
-    pub fn exchange(&mut self, number: usize, maker: Maker) -> anyhow::Result<()> {
+    pub fn switch_brick(&mut self, number: usize, implementation: Implementation) -> anyhow::Result<()> {
         let before = self.connections();
         let old = self.bricks.remove(number);
-        end(old)?;
-        let new = self.serve_brick(number, maker)?;
+        terminate(old)?;
+        let new = self.serve_brick(number, implementation)?;
         self.bricks.insert(number, new);
         let mount = self.mount();
         wait_for("the client's reconnection", || {
-            if self.setup.client == Maker::Ours {
+            if self.setup.client == Implementation::Lockstep {
                 return self.connections() > before;
             }
             // `pathinfo` lists the bricks that the client is connected to.
@@ -211,14 +211,18 @@ impl Volume {
 
     /// How many connections to bricks Lockstep's client has logged.
     fn connections(&self) -> usize {
-        let log = fs::read_to_string(self.folder.path().join("client.log")).unwrap_or_default();
+        let log = fs::read_to_string(self.directory.path().join("client.log")).unwrap_or_default();
         log.matches(" connected to v-client-").count()
     }
 
     /// Waits until the client is connected to all bricks.
     pub fn wait_until_connected(&self) -> anyhow::Result<()> {
         // Lockstep's client tries all bricks before it mounts.
-        if self.setup.client == Maker::Ours { Ok(()) } else { self.wait_for_bricks(&self.mount()) }
+        if self.setup.client == Implementation::Lockstep {
+            Ok(())
+        } else {
+            self.wait_for_bricks(&self.mount())
+        }
     }
 
     /// Waits until a mount by the GlusterFS client is connected to all bricks.
@@ -235,55 +239,55 @@ impl Volume {
         &self,
         run: impl FnOnce(&Path, &Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let place = self.folder.path().join("second");
+        let place = self.directory.path().join("second");
         fs::create_dir_all(&place)?;
-        let client = self.mount_at(&place, Maker::Original)?;
+        let client = self.mount_at(&place, Implementation::GlusterFs)?;
         self.wait_for_bricks(&place)?;
         let outcome = run(&self.mount(), &place);
         output(Command::new("umount").arg("-l").arg(&place))?;
-        end(client)?;
+        terminate(client)?;
         outcome
     }
 
     /// Runs a self-heal daemon until the replicas are equal, without any client access.
     pub fn heal_by_daemon(&self) -> anyhow::Result<()> {
-        let volfile = self.folder.path().join("heal.vol");
-        let copies = self.copies(
+        let volfile = self.directory.path().join("heal.vol");
+        let replicate = self.replicate_volfile(
             self.bricks.len(),
             " option iam-self-heal-daemon yes\n option self-heal-daemon on\n option heal-timeout 5\n",
         );
         fs::write(
             &volfile,
-            copies + "volume v\n type debug/io-stats\n subvolumes v-replicate-0\nend-volume\n",
+            replicate + "volume v\n type debug/io-stats\n subvolumes v-replicate-0\nend-volume\n",
         )?;
         let mut command = match self.setup.healer {
-            Maker::Original => {
+            Implementation::GlusterFs => {
                 let mut command = Command::new("glusterfs");
                 command.args(["-N", "--process-name", "glustershd", "--client-pid=-6"]);
                 command.args(["--xlator-option", &format!("*replicate*.node-uuid={VOLUME_ID}")]);
                 command
             }
-            Maker::Ours => lockstep::personality("glustershd"),
+            Implementation::Lockstep => lockstep::personality("glustershd"),
         };
-        command.arg("-f").arg(&volfile).arg("-l").arg(self.folder.path().join("heal.log"));
+        command.arg("-f").arg(&volfile).arg("-l").arg(self.directory.path().join("heal.log"));
         let daemon = command.stdin(Stdio::null()).spawn().context("the self-heal daemon")?;
         let outcome = self.settle(|| Ok(()));
-        end(daemon)?;
+        terminate(daemon)?;
         outcome.with_context(|| {
-            let said = fs::read_to_string(self.folder.path().join("heal.log")).unwrap_or_default();
-            format!("the daemon's log ends with:\n{}", &said[said.len().saturating_sub(4000)..])
+            let log = fs::read_to_string(self.directory.path().join("heal.log")).unwrap_or_default();
+            format!("the daemon's log ends with:\n{}", &log[log.len().saturating_sub(4000)..])
         })
     }
 
     /// Reads all files through a second mount, which triggers heals, until the replicas are equal.
     pub fn heal(&self) -> anyhow::Result<()> {
-        let place = self.folder.path().join("look");
+        let place = self.directory.path().join("look");
         fs::create_dir_all(&place)?;
         self.settle(|| {
-            let client = self.mount_at(&place, Maker::Original)?;
+            let client = self.mount_at(&place, Implementation::GlusterFs)?;
             let looked = shell(&place, "find . -exec stat {} + ; find . -type f -exec cat {} +");
             output(Command::new("umount").arg(&place))?;
-            end(client)?;
+            terminate(client)?;
             looked.map(drop)
         })
     }
@@ -291,7 +295,7 @@ impl Volume {
     /// Waits until both bricks have the same contents, attributes and handles. Calls `help` before each
     /// comparison.
     fn settle(&self, help: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             help()?;
             match self.difference() {
@@ -304,12 +308,12 @@ impl Volume {
         }
     }
 
-    fn serve_brick(&self, number: usize, maker: Maker) -> anyhow::Result<Child> {
+    fn serve_brick(&self, number: usize, implementation: Implementation) -> anyhow::Result<Child> {
         let brick = self.brick(number);
         let port = self.port(number);
         let volfile = self.write_brick_volfile(number)?;
-        let mut command = match maker {
-            Maker::Ours => {
+        let mut command = match implementation {
+            Implementation::Lockstep => {
                 let mut command = lockstep::personality("glusterfsd");
                 command.args(["--listen", &format!("0.0.0.0:{port}")]);
                 if self.setup.is_shared {
@@ -317,14 +321,14 @@ impl Volume {
                 }
                 command
             }
-            Maker::Original => {
+            Implementation::GlusterFs => {
                 let mut command = Command::new("glusterfsd");
                 command.arg("-N").arg("--brick-name").arg(&brick);
-                command.arg("--log-file").arg(self.folder.path().join("original.log"));
+                command.arg("--log-file").arg(self.directory.path().join("original.log"));
                 command
             }
         };
-        let log = fs::File::create(self.folder.path().join(format!("b{number}.log")))?;
+        let log = fs::File::create(self.directory.path().join(format!("b{number}.log")))?;
         command.arg("-f").arg(&volfile).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn()?;
         wait_for("a brick that listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok())?;
@@ -332,37 +336,38 @@ impl Volume {
     }
 
     fn write_brick_volfile(&self, number: usize) -> anyhow::Result<PathBuf> {
-        let path = self.folder.path().join(format!("b{number}.vol"));
+        let path = self.directory.path().join(format!("b{number}.vol"));
         let brick = self.brick(number).display().to_string();
         let is_arbiter = self.setup.has_arbiter && number == ARBITER;
         fs::write(&path, brick_volfile(&brick, self.port(number), is_arbiter, self.setup.options))?;
         Ok(path)
     }
 
-    fn serve(&mut self, makers: &[Maker]) -> anyhow::Result<()> {
-        let processes = if self.setup.is_shared { 1 } else { makers.len() };
-        for (number, maker) in makers.iter().enumerate().take(processes) {
-            let process = self.serve_brick(number, *maker)?;
+    fn serve(&mut self, implementations: &[Implementation]) -> anyhow::Result<()> {
+        let processes = if self.setup.is_shared { 1 } else { implementations.len() };
+        for (number, implementation) in implementations.iter().enumerate().take(processes) {
+            let process = self.serve_brick(number, *implementation)?;
             self.bricks.push(process);
         }
-        let volfile = self.folder.path().join("client.vol");
-        fs::write(&volfile, self.client_volfile(makers.len()))?;
+        let volfile = self.directory.path().join("client.vol");
+        fs::write(&volfile, self.client_volfile(implementations.len()))?;
         self.client = Some(self.mount_at(&self.mount(), self.setup.client)?);
         Ok(())
     }
 
     /// Mounts the volume with a client that stays in the foreground.
-    fn mount_at(&self, place: &Path, maker: Maker) -> anyhow::Result<Child> {
-        let (volfile, log) = (self.folder.path().join("client.vol"), self.folder.path().join("client.log"));
-        let mut command = match maker {
-            Maker::Ours => {
+    fn mount_at(&self, place: &Path, implementation: Implementation) -> anyhow::Result<Child> {
+        let (volfile, log) =
+            (self.directory.path().join("client.vol"), self.directory.path().join("client.log"));
+        let mut command = match implementation {
+            Implementation::Lockstep => {
                 let mut command = lockstep::personality("mount.glusterfs");
                 command.arg("--daemon").arg(&volfile).arg(place);
                 command.arg("-o").arg(format!("log-file={}", log.display()));
                 command.stdout(Stdio::null());
                 command
             }
-            Maker::Original => {
+            Implementation::GlusterFs => {
                 let mut command = Command::new("glusterfs");
                 command.arg("-N").arg("-f").arg(&volfile).arg("--log-file").arg(&log);
                 command.args(self.setup.mount).arg(place);
@@ -378,7 +383,7 @@ impl Volume {
 
     /// The volfile text for the protocol clients and `cluster/replicate`, which also gets the lines in
     /// `extra_options`.
-    fn copies(&self, bricks: usize, extra_options: &str) -> String {
+    fn replicate_volfile(&self, bricks: usize, extra_options: &str) -> String {
         let client = |number: usize| {
             format!(
                 "volume v-client-{number}\n type protocol/client\n option transport-type tcp\n \
@@ -404,7 +409,7 @@ impl Volume {
     }
 
     fn client_volfile(&self, bricks: usize) -> String {
-        let mut text = self.copies(bricks, "");
+        let mut text = self.replicate_volfile(bricks, "");
         let mut below = if bricks == 1 { "v-client-0" } else { "v-replicate-0" };
         for (name, kind) in [
             ("v-dht", "cluster/distribute"),
@@ -443,7 +448,7 @@ impl Volume {
 
     /// Describes the first difference between the replicas. An all-zero changelog equals a missing one.
     fn difference(&self) -> anyhow::Result<Option<String>> {
-        let told = |number: usize| -> anyhow::Result<String> {
+        let describe = |number: usize| -> anyhow::Result<String> {
             let script = "find . -path ./.glusterfs -prune -o -type f -print0 | sort -z | xargs -0 md5sum
                 find . -path ./.glusterfs -prune -o -printf '%p %m %u %g\\n' | sort
                 find . -path ./.glusterfs -prune -o -print0 | sort -z | xargs -0 getfattr -h -d -m 'trusted|user' -e hex |
@@ -451,7 +456,7 @@ impl Volume {
                 find .glusterfs/[0-9a-f][0-9a-f] ! -type d -printf '%p %l\\n' | sort";
             shell(&self.brick(number), script)
         };
-        let (first, second) = (told(0)?, told(1)?);
+        let (first, second) = (describe(0)?, describe(1)?);
         if first == second {
             return Ok(None);
         }
@@ -463,7 +468,7 @@ impl Volume {
 
     fn stop(&mut self) -> anyhow::Result<()> {
         output(Command::new("umount").arg(self.mount()))?;
-        self.client.take().into_iter().chain(self.bricks.drain(..)).try_for_each(end)
+        self.client.take().into_iter().chain(self.bricks.drain(..)).try_for_each(terminate)
     }
 }
 
@@ -473,7 +478,7 @@ impl Drop for Volume {
             eprintln!("{error:#}");
         }
         for number in 0..=ARBITER {
-            let disk = self.folder.path().join(format!("disk{number}"));
+            let disk = self.directory.path().join(format!("disk{number}"));
             if disk.exists() {
                 let _ = output(Command::new("umount").arg("-l").arg(disk));
             }
@@ -481,16 +486,16 @@ impl Drop for Volume {
     }
 }
 
-fn end(mut process: Child) -> anyhow::Result<()> {
+fn terminate(mut process: Child) -> anyhow::Result<()> {
     let id = rustix::process::Pid::from_child(&process);
     let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
     wait_for("the exit of a process", || process.try_wait().is_ok_and(|status| status.is_some()))
 }
 
 fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
-        ensure!(Instant::now() < end, "{what}: not within {} s", PATIENCE.as_secs());
+        ensure!(Instant::now() < end, "{what}: not within {} s", TIMEOUT.as_secs());
         std::thread::sleep(Duration::from_millis(50));
     }
     Ok(())

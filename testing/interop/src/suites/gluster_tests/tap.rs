@@ -15,11 +15,11 @@ pub struct Outcome {
 
 impl Outcome {
     /// Evaluates a script's output and exit status.
-    pub fn read(said: &str, status: Option<i32>) -> Self {
-        let planned = said.lines().find_map(|line| line.strip_prefix("1..")?.trim().parse().ok());
+    pub fn read(output: &str, status: Option<i32>) -> Self {
+        let planned = output.lines().find_map(|line| line.strip_prefix("1..")?.trim().parse().ok());
         let planned: usize = planned.unwrap_or_default();
-        let passed = said.lines().filter(|line| line.starts_with("ok ")).count();
-        let failed = said.lines().find(|line| line.starts_with("not ok ")).map(without_times);
+        let passed = output.lines().filter(|line| line.starts_with("ok ")).count();
+        let failed = output.lines().find(|line| line.starts_with("not ok ")).map(without_times);
         let fault = failed.or_else(|| match status {
             Some(0) if planned > 0 && passed == planned => None,
             // The exit statuses of timeout(1).
@@ -51,12 +51,12 @@ mod tests {
 
     #[test]
     fn scripts_pass_only_with_all_their_tests() {
-        let fault = |said, status| Outcome::read(said, status).fault;
+        let fault = |output, status| Outcome::read(output, status).fault;
         assert_eq!(fault("1..2\nok   1 [ 1/ 2] < 3> 'a'\nok   2 [ 1/ 2] < 4> 'b'\n", Some(0)), None);
         assert_eq!(fault("1..2\nok   1 [ 1/ 2] < 3> 'a'\n", Some(0)).as_deref(), Some("1 tests of 2"));
         assert_eq!(fault("", Some(0)).as_deref(), Some("0 tests of 0"));
         assert_eq!(fault("1..2\nok 1\n", Some(124)).as_deref(), Some("timed out after 1 tests"));
-        let said = "1..2\nnot ok   1 [     41/     14] <  17> 'MKFS /dev/loop4' -> 'why'\nok   2\n";
-        assert_eq!(fault(said, Some(0)).as_deref(), Some("not ok 1 < 17> 'MKFS /dev/loop4' -> 'why'"));
+        let output = "1..2\nnot ok   1 [     41/     14] <  17> 'MKFS /dev/loop4' -> 'why'\nok   2\n";
+        assert_eq!(fault(output, Some(0)).as_deref(), Some("not ok 1 < 17> 'MKFS /dev/loop4' -> 'why'"));
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use testing_lab::cluster::{self, Witness};
 
-use super::mirror::{self, PAIR};
+use super::drbd::{self, PAIR};
 use super::site::{Init, OTHER, Server, Site};
 use super::writer::{self, Acknowledged};
 
@@ -52,8 +52,8 @@ fn set_up(site: &Site) {
     writer::install(site);
     configure(site);
     start_all(site);
-    mirror::configure(site, 0, 64, mirror::FENCING);
-    mirror::create(site);
+    drbd::configure(site, 0, 64, drbd::FENCING);
+    drbd::create(site);
     site.on(PAIR, &format!("mkdir {DATA}"));
     let a: Server<'_> = site.server("a");
     a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
@@ -82,15 +82,15 @@ fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     from.run(&format!("{program} crm -w resource move site {name}"));
     writer::progresses(to, DATA);
     from.run(&format!("{program} crm -w resource clear site"));
-    assert_whole(site, to);
+    assert_healthy(site, to);
 }
 
 /// Asserts that both nodes are members, agree that the service runs on `active`, and have lost no
 /// acknowledged write.
 #[track_caller]
-fn assert_whole(site: &Site, active: Server<'_>) {
+fn assert_healthy(site: &Site, active: Server<'_>) {
     await_members(site);
-    mirror::await_sync(site);
+    drbd::await_sync(site);
     let nodes: Vec<Server<'_>> = PAIR.iter().map(|name| site.server(name)).collect();
     for node in &nodes {
         node.wait_for("crm resource status site", &[&format!("running on: {}", active.name())]);
@@ -110,10 +110,10 @@ pub fn upgrade(old: &Path, current: &Path) {
         node.install(current);
         node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon", "not upgraded: cluster daemon"]);
         // The old daemons now run under the new units, and get their commands from the new tools.
-        assert_whole(&site, node);
+        assert_healthy(&site, node);
         node.reboot();
         writer::progresses(peer, DATA);
-        assert_whole(&site, peer);
+        assert_healthy(&site, peer);
     };
     upgrade(a, b);
     w.install(current);
@@ -142,7 +142,7 @@ pub fn mixed(first: &Path, second: &Path) {
     b.run("crm -w node standby b");
     writer::progresses(a, DATA);
     a.run(&format!("{OTHER} crm -w node online b; {OTHER} crm -w resource cleanup"));
-    assert_whole(&site, a);
+    assert_healthy(&site, a);
 
     for (lost, program, survivor) in [(a, first, b), (b, second, a)] {
         lost.power_cut();
@@ -150,6 +150,6 @@ pub fn mixed(first: &Path, second: &Path) {
         lost.power_on();
         lost.install(program);
         start(lost);
-        assert_whole(&site, survivor);
+        assert_healthy(&site, survivor);
     }
 }

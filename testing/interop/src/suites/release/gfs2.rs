@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::cluster::{self, SERVERS};
-use super::mirror::{self, PAIR};
+use super::drbd::{self, PAIR};
 use super::site::{Init, OTHER, Server, Site};
 use super::writer::{self, Acknowledged};
 
@@ -17,8 +17,8 @@ fn set_up(site: &Site) {
     writer::install(site);
     cluster::configure(site);
     cluster::start_all(site);
-    mirror::configure(site, 0, 128, &format!("{}\n{TWO_PRIMARIES}", mirror::FENCING));
-    mirror::create(site);
+    drbd::configure(site, 0, 128, &format!("{}\n{TWO_PRIMARIES}", drbd::FENCING));
+    drbd::create(site);
     site.server("a").run(
         "crm configure primitive dlm ocf:pacemaker:controld op monitor interval=60s
         crm -w configure clone dlms dlm meta interleave=true
@@ -32,7 +32,7 @@ fn set_up(site: &Site) {
 fn join(site: &Site, node: Server<'_>) {
     cluster::await_members(site);
     node.run("drbdadm adjust r0");
-    mirror::await_sync(site);
+    drbd::await_sync(site);
     node.wait_for("crm_mon -1", &["Started: [ a b ]"]);
     node.run(&format!("drbdadm primary r0; mkdir -p {SHARED}; mount -t gfs2 -o noatime /dev/drbd0 {SHARED}"));
     writer::start(node, SHARED);

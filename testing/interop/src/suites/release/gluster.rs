@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::mirror::upgrade_under_holders;
+use super::drbd::upgrade_under_supervisors;
 use super::site::{Init, OTHER, Server, Site};
 use super::writer::{self, Acknowledged};
 
@@ -90,7 +90,7 @@ pub fn upgrade(old: &Path, current: &Path) {
     let all_progress = || site.servers().for_each(|server| writer::progresses(server, DATA));
     for (timeout_s, server) in (50..).zip(site.servers()) {
         server.install(current);
-        upgrade_under_holders(server, 3, &["GlusterFS mount /srv/data", "glusterd"]);
+        upgrade_under_supervisors(server, 3, &["GlusterFS mount /srv/data", "glusterd"]);
         all_progress();
         server.prints(0, "lockstep upgrade --bricks", &["upgraded: brick data"]);
         server.wait(&format!("gluster volume set data network.ping-timeout {timeout_s}"));

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use testing_lab::TestLab;
 
-use crate::program::{Finished, finish};
+use crate::subprocess::{Finished, finish};
 
 /// The time limit for one script, and for waiting for a state.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL: Duration = Duration::from_millis(400);
 
@@ -25,7 +25,7 @@ const INSTALL: &str = r#"cd /usr/local/bin
 
 /// Removes the host's state, which shows through a server's overlay root and must not get into a scenario or
 /// a fixture.
-const FORGET_HOST: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
+const CLEAR_HOST_STATE: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
 
 const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && journalctl --lines 60 --output cat
     tail -n 30 /root/writer.log /var/log/cluster /var/log/lockstep/*.log /var/log/glusterfs/{,bricks/}*.log 2> /dev/null";
@@ -63,7 +63,7 @@ impl Site {
         }
         let hosts: String = (2..).zip(names).map(|(host, name)| format!("10.1.0.{host} {name}\n")).collect();
         let site = Self { lab, names };
-        site.on(names, &format!("{FORGET_HOST}; echo '127.0.0.1 localhost\n{hosts}' > /etc/hosts"));
+        site.on(names, &format!("{CLEAR_HOST_STATE}; echo '127.0.0.1 localhost\n{hosts}' > /etc/hosts"));
         site
     }
 
@@ -131,7 +131,7 @@ impl Server<'_> {
     /// Runs a script, which stops at its first failing command, and returns the result unchecked.
     #[track_caller]
     pub fn attempt(&self, script: &str) -> Finished {
-        match finish(&mut self.command(script), PATIENCE) {
+        match finish(&mut self.command(script), TIMEOUT) {
             Ok(finished) => finished,
             Err(error) => panic!("{}# {script}\n{error:#}", self.name),
         }
@@ -169,7 +169,7 @@ impl Server<'_> {
     /// Repeats a script until it succeeds and prints all these texts.
     #[track_caller]
     pub fn wait_for(&self, script: &str, texts: &[&str]) {
-        let deadline: Instant = Instant::now() + PATIENCE;
+        let deadline: Instant = Instant::now() + TIMEOUT;
         loop {
             let Finished { status, stdout, stderr } = self.attempt(script);
             if status == Some(0) && texts.iter().all(|text| stdout.contains(text)) {

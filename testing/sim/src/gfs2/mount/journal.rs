@@ -1,10 +1,10 @@
 //! The model mount's journals: commit and checkpoint of its own, and replay of those of failed nodes.
 
-use cluster_engine::dlm::{Mode, Order};
+use cluster_engine::dlm::{ClientRequest, Mode};
 use gfs2_fs::{LockKind, LockName};
 
-use super::{Begun, Fs, Out, TOTALS, lock_of};
-use crate::gfs2::disk::{Found, Io};
+use super::{Fs, Out, STATFS_BLOCK, ThreadKind, lock_of};
+use crate::gfs2::disk::{Io, IoResult};
 
 /// The lock that serialises mounting and journal recovery across the cluster.
 const MOUNT: LockName = LockName { kind: LockKind::NonDisk, number: 0 };
@@ -15,7 +15,7 @@ fn lock_of_journal(number: u64) -> LockName {
 
 impl Fs {
     /// Takes a free journal, recovers all unused ones, and starts the worker threads.
-    pub async fn open(self) {
+    pub async fn mount(self) {
         self.wait(|state| state.has_joined.then_some(())).await;
         self.set(MOUNT, Some(Mode::Ex), true, true).await;
         let journals = self.with(|state| state.journals);
@@ -27,13 +27,13 @@ impl Fs {
             }
         }
         let own = own.expect("there is a journal for every node");
-        self.put_in_order(own).await;
+        self.recover_journals(own).await;
         self.set(MOUNT, None, true, true).await;
         self.with(|state| {
             state.is_mounted = true;
             let workers = state.rng.within(1, 4);
-            state.begun.extend((0..workers).map(|_| Begun::Worker));
-            state.begun.push(Begun::Giver);
+            state.spawned.extend((0..workers).map(|_| ThreadKind::Worker));
+            state.spawned.push(ThreadKind::Demoter);
             state.operations = workers as u32;
         });
     }
@@ -42,30 +42,30 @@ impl Fs {
     pub async fn recover(self) {
         loop {
             // A failure during mounting is handled once the mount is complete.
-            let gone = self
+            let failures = self
                 .wait(|state| {
-                    let is_due = state.is_mounted && state.gone > state.recovered;
-                    (is_due || state.leaves).then_some(state.gone)
+                    let is_due = state.is_mounted && state.failures > state.recovered;
+                    (is_due || state.is_unmounting).then_some(state.failures)
                 })
                 .await;
-            if self.with(|state| state.leaves) {
+            if self.with(|state| state.is_unmounting) {
                 return;
             }
             let own = self.with(|state| state.journal).expect("the file system is mounted");
             self.set(MOUNT, Some(Mode::Ex), true, true).await;
-            self.put_in_order(own).await;
+            self.recover_journals(own).await;
             self.set(MOUNT, None, true, true).await;
-            self.with(|state| state.recovered = gone);
+            self.with(|state| state.recovered = failures);
         }
     }
 
     /// Replays all journals that no live node holds, and folds their nodes' changes into the statfs block.
-    async fn put_in_order(&self, own: u64) {
+    async fn recover_journals(&self, own: u64) {
         let (journals, mut dirty) = (self.with(|state| state.journals), Vec::new());
-        let totals = lock_of(TOTALS);
+        let statfs_lock = lock_of(STATFS_BLOCK);
         // Take this lock first: if its last holder has failed, that node's journal is now free to be
         // replayed.
-        self.seize(totals).await;
+        self.acquire_for_recovery(statfs_lock).await;
         for number in 0..journals {
             let is_own = number == own;
             if is_own && self.with(|state| state.journal.is_some())
@@ -76,7 +76,7 @@ impl Fs {
             if self.replay(number).await {
                 // Empty the journal, so that a second replay cannot overwrite later changes if this node dies
                 // too.
-                self.io(Io::Empty(number, true)).await;
+                self.io(Io::ResetJournal(number, true)).await;
                 dirty.push(number);
             } else if !is_own {
                 self.set(lock_of_journal(number), None, true, true).await;
@@ -84,14 +84,14 @@ impl Fs {
         }
         self.begin_journal(own).await;
         for _ in &dirty {
-            self.change(TOTALS).await;
+            self.change(STATFS_BLOCK).await;
         }
         if !dirty.is_empty() {
-            self.empty_journal().await;
+            self.checkpoint().await;
         }
-        self.unseize(totals);
+        self.release_after_recovery(statfs_lock);
         for number in dirty.into_iter().filter(|number| *number != own) {
-            self.io(Io::Empty(number, false)).await;
+            self.io(Io::ResetJournal(number, false)).await;
             self.set(lock_of_journal(number), None, true, true).await;
         }
     }
@@ -99,14 +99,14 @@ impl Fs {
     /// Marks this node's journal as empty and in use, unless that was done already.
     async fn begin_journal(&self, own: u64) {
         if self.with(|state| state.journal.is_none()) {
-            self.io(Io::Empty(own, true)).await;
+            self.io(Io::ResetJournal(own, true)).await;
             self.with(|state| state.journal = Some(own));
         }
     }
 
     /// Replays a journal. Returns whether it was dirty, that is, its node did not unmount cleanly.
     async fn replay(&self, number: u64) -> bool {
-        let Found::Journal(journal) = self.io(Io::ReadJournal(number)).await else { unreachable!() };
+        let IoResult::Journal(journal) = self.io(Io::ReadJournal(number)).await else { unreachable!() };
         for (block, change) in journal.transactions.iter().flatten() {
             self.io(Io::Write(*block, change.after)).await;
         }
@@ -132,7 +132,7 @@ impl Fs {
     }
 
     /// Commits, writes all committed blocks to their home locations, and empties the journal.
-    pub async fn empty_journal(&self) {
+    pub async fn checkpoint(&self) {
         self.wait(|state| (!std::mem::replace(&mut state.is_committing, true)).then_some(())).await;
         self.write_transaction().await;
         let committed = self.with(|state| state.committed.clone());
@@ -141,7 +141,7 @@ impl Fs {
         }
         if !committed.is_empty() {
             let journal = self.with(|state| state.journal.expect("the file system is mounted"));
-            self.io(Io::Empty(journal, true)).await;
+            self.io(Io::ResetJournal(journal, true)).await;
         }
         self.with(|state| {
             state.committed.clear();
@@ -150,25 +150,25 @@ impl Fs {
     }
 
     /// Unmounts cleanly: checkpoints, marks the journal clean and releases all locks.
-    pub async fn leave(&self) {
+    pub async fn unmount(&self) {
         self.wait(|state| {
-            let is_quiet = state.is_in_order() && state.held.values().all(|holding| !holding.is_changing);
+            let is_quiet = state.is_recovered() && state.held.values().all(|holding| !holding.is_changing);
             is_quiet.then(|| {
-                state.leaves = true;
+                state.is_unmounting = true;
                 state.held.values_mut().for_each(|holding| holding.is_changing = true);
             })
         })
         .await;
-        self.empty_journal().await;
+        self.checkpoint().await;
         let journal = self.with(|state| state.journal.expect("the file system is mounted"));
-        self.io(Io::Empty(journal, false)).await;
+        self.io(Io::ResetJournal(journal, false)).await;
         let names: Vec<LockName> = self.with(|state| state.locks.keys().copied().collect());
         for name in names {
             self.set(name, None, true, true).await;
         }
         self.with(|state| {
-            state.out.push(Out::Order(Order::Unguard));
-            state.out.push(Out::Left);
+            state.out.push(Out::Request(ClientRequest::MarkClean));
+            state.out.push(Out::Unmounted);
         });
     }
 }

@@ -1,6 +1,6 @@
 //! The model mount's glocks, mirroring the locking in `gfs2-mount` and `gfs2-fs`.
 
-use cluster_engine::dlm::{Answer, Flags, Mode, Order, VALUE_BYTES, Value};
+use cluster_engine::dlm::{ClientRequest, Flags, LVB_BYTES, LockResult, Lvb, Mode};
 use gfs2_fs::{LockKind, LockName};
 
 use super::{Fs, Out, State, block_of};
@@ -8,27 +8,32 @@ use crate::gfs2::disk::Content;
 
 /// This node's cached state of one lock, and how many threads hold it.
 #[derive(Debug, Default)]
-pub struct Holding {
+pub struct Glock {
     mode: Option<Mode>,
-    pins: u32,
+    holders: u32,
     pub is_changing: bool,
     is_wanted: bool,
 }
 
 /// A demotion: the lock's name, its current mode and its target mode.
-type Given = (LockName, Option<Mode>, Option<Mode>);
+type Demotion = (LockName, Option<Mode>, Option<Mode>);
 
 impl State {
     /// Whether the journals of all failed nodes have been recovered.
-    pub fn is_in_order(&self) -> bool {
-        self.gone == self.recovered
+    pub fn is_recovered(&self) -> bool {
+        self.failures == self.recovered
     }
 
-    fn order_for(&mut self, name: LockName, wanted: Option<Mode>, flags: Flags) -> Option<(u64, Order)> {
-        let flags = flags.and(Flags::VALUE);
-        let mut value: Value = [0; VALUE_BYTES];
-        let content = block_of(name).and_then(|block| self.values.get(&block)).copied().unwrap_or_default();
-        value[..8].copy_from_slice(&content.to_le_bytes());
+    fn request_for(
+        &mut self,
+        name: LockName,
+        wanted: Option<Mode>,
+        flags: Flags,
+    ) -> Option<(u64, ClientRequest)> {
+        let flags = flags.union(Flags::VALBLK);
+        let mut lvb: Lvb = [0; LVB_BYTES];
+        let content = block_of(name).and_then(|block| self.lvbs.get(&block)).copied().unwrap_or_default();
+        lvb[..8].copy_from_slice(&content.to_le_bytes());
         let known = self.locks.get_mut(&name);
         match (known, wanted) {
             (None, None) => None,
@@ -37,8 +42,8 @@ impl State {
                 *has = (*has).min(wanted);
                 let lock = *lock;
                 Some(match wanted {
-                    None => (lock, Order::Unlock { lock, flags, value }),
-                    Some(mode) => (lock, Order::Convert { lock, mode, flags, value }),
+                    None => (lock, ClientRequest::Unlock { lock, flags, lvb }),
+                    Some(mode) => (lock, ClientRequest::Convert { lock, mode, flags, lvb }),
                 })
             }
             (None, Some(mode)) => {
@@ -46,7 +51,10 @@ impl State {
                 let lock = self.latest_lock;
                 self.locks.insert(name, (lock, None));
                 self.names.insert(lock, name);
-                Some((lock, Order::Lock { lock, name: name.to_bytes(), mode, flags, wants_notice: true }))
+                Some((
+                    lock,
+                    ClientRequest::Lock { lock, name: name.to_bytes(), mode, flags, wants_bast: true },
+                ))
             }
         }
     }
@@ -55,45 +63,45 @@ impl State {
 impl Fs {
     /// Requests, converts or (with `None`) releases a lock, and waits for the result. Returns `false` if the
     /// mode is unchanged.
-    async fn order(&self, name: LockName, wanted: Option<Mode>, flags: Flags) -> bool {
+    async fn request(&self, name: LockName, wanted: Option<Mode>, flags: Flags) -> bool {
         let before = self.mode(name);
-        let Some((lock, order)) = self.with(|state| state.order_for(name, wanted, flags)) else {
+        let Some((lock, order)) = self.with(|state| state.request_for(name, wanted, flags)) else {
             return true;
         };
-        let is_new = matches!(order, Order::Lock { .. });
-        self.with(|state| state.out.push(Out::Order(order)));
-        let (answer, is) = self.wait(|state| state.answers.remove(&lock)).await;
+        let is_new = matches!(order, ClientRequest::Lock { .. });
+        self.with(|state| state.out.push(Out::Request(order)));
+        let (result, is) = self.wait(|state| state.completions.remove(&lock)).await;
         self.with(|state| {
-            if answer == Answer::Unlocked || is_new && answer != Answer::Granted {
+            if result == LockResult::Unlocked || is_new && result != LockResult::Granted {
                 state.locks.remove(&name);
                 state.names.remove(&lock);
             }
-            match answer {
-                Answer::Granted => {
+            match result {
+                LockResult::Granted => {
                     state.locks.insert(name, (lock, wanted));
                     let mode = wanted.expect("an unlock is never granted");
-                    state.out.push(Out::Has(name, mode));
+                    state.out.push(Out::Acquired(name, mode));
                     if wanted > before
                         && let Some(block) = block_of(name)
                     {
-                        let is = is.filter(|is| !is.is_value_invalid);
-                        let value = is.and_then(|is| is.value.first_chunk().copied());
+                        let is = is.filter(|is| !is.is_lvb_invalid);
+                        let value = is.and_then(|is| is.lvb.first_chunk().copied());
                         let content: Content = value.map_or(0, u64::from_le_bytes);
-                        state.values.insert(block, content);
+                        state.lvbs.insert(block, content);
                         if content != 0 {
-                            state.out.push(Out::Value(block, content));
+                            state.out.push(Out::Lvb(block, content));
                         }
                     }
                     true
                 }
-                Answer::Unlocked => true,
-                Answer::Busy | Answer::Deadlock => {
+                LockResult::Unlocked => true,
+                LockResult::Busy | LockResult::Deadlock => {
                     if !is_new {
                         state.locks.insert(name, (lock, before));
                     }
                     false
                 }
-                answer => panic!("unexpected result for {name:?}: {answer:?}"),
+                result => panic!("unexpected result for {name:?}: {result:?}"),
             }
         })
     }
@@ -107,11 +115,11 @@ impl Fs {
     pub async fn set(&self, name: LockName, mode: Option<Mode>, waits: bool, recovers: bool) -> bool {
         let before = self.mode(name);
         let flags = if waits { Flags::default() } else { Flags::NO_QUEUE };
-        let is_done = self.order(name, mode, flags).await;
-        let needs_order = mode > before && !matches!(name.kind, LockKind::NonDisk | LockKind::Journal);
-        if is_done && needs_order && !recovers && !self.with(|state| state.is_in_order()) {
+        let is_done = self.request(name, mode, flags).await;
+        let needs_recovery = mode > before && !matches!(name.kind, LockKind::NonDisk | LockKind::Journal);
+        if is_done && needs_recovery && !recovers && !self.with(|state| state.is_recovered()) {
             // The lock may have belonged to a failed node, and the node that replays its journal may need it.
-            self.order(name, before, Flags::default()).await;
+            self.request(name, before, Flags::default()).await;
             return false;
         }
         is_done
@@ -122,26 +130,26 @@ impl Fs {
         loop {
             let mut is_there = self
                 .wait(|state| {
-                    let is_in_order = state.is_in_order();
-                    let holding = state.held.entry(name).or_default();
-                    let is_free = !holding.is_changing && !holding.is_wanted;
-                    if is_free && holding.mode >= Some(mode) {
-                        holding.pins += 1;
+                    let is_recovered = state.is_recovered();
+                    let glock = state.held.entry(name).or_default();
+                    let is_free = !glock.is_changing && !glock.is_wanted;
+                    if is_free && glock.mode >= Some(mode) {
+                        glock.holders += 1;
                         return Some(true);
                     }
-                    let is_due = is_free && holding.pins == 0 && is_in_order;
+                    let is_due = is_free && glock.holders == 0 && is_recovered;
                     is_due.then(|| {
-                        holding.is_changing = true;
+                        glock.is_changing = true;
                         false
                     })
                 })
                 .await;
             if !is_there {
-                is_there = self.raise(name, mode, false).await;
+                is_there = self.promote(name, mode, false).await;
                 self.with(|state| {
-                    let holding = state.held.get_mut(&name).expect("the glock exists");
-                    holding.is_changing = false;
-                    holding.pins += u32::from(is_there);
+                    let glock = state.held.get_mut(&name).expect("the glock exists");
+                    glock.is_changing = false;
+                    glock.holders += u32::from(is_there);
                 });
             }
             if is_there {
@@ -153,7 +161,7 @@ impl Fs {
     /// Drops one hold on a lock. The lock stays cached until another node asks for it.
     pub fn release(&self, name: LockName) {
         self.with(|state| {
-            state.held.get_mut(&name).expect("it was acquired").pins -= 1;
+            state.held.get_mut(&name).expect("it was acquired").holders -= 1;
             state.is_busy = true;
         });
     }
@@ -161,18 +169,18 @@ impl Fs {
     /// Takes a lock exclusively, also against local threads, until
     /// [`release_after_recovery`](Self::release_after_recovery). Only journal recovery uses this: unlike
     /// other callers, it does not wait for recovery to finish.
-    pub async fn seize(&self, name: LockName) {
+    pub async fn acquire_for_recovery(&self, name: LockName) {
         self.wait(|state| {
-            let holding = state.held.entry(name).or_default();
-            let is_free = !holding.is_changing && !holding.is_wanted && holding.pins == 0;
-            is_free.then(|| holding.is_changing = true)
+            let glock = state.held.entry(name).or_default();
+            let is_free = !glock.is_changing && !glock.is_wanted && glock.holders == 0;
+            is_free.then(|| glock.is_changing = true)
         })
         .await;
-        assert!(self.raise(name, Mode::Ex, true).await, "recovery always gets its lock");
+        assert!(self.promote(name, Mode::Ex, true).await, "recovery always gets its lock");
     }
 
     /// Makes the lock that recovery held available to other threads and nodes.
-    pub fn unseize(&self, name: LockName) {
+    pub fn release_after_recovery(&self, name: LockName) {
         self.with(|state| {
             state.held.get_mut(&name).expect("the glock exists").is_changing = false;
             state.is_busy = true;
@@ -181,7 +189,7 @@ impl Fs {
 
     /// Promotes a lock that the caller has marked as changing. Returns `false`, without the lock, if a node
     /// failed meanwhile.
-    async fn raise(&self, name: LockName, mode: Mode, recovers: bool) -> bool {
+    async fn promote(&self, name: LockName, mode: Mode, recovers: bool) -> bool {
         let before = self.with(|state| state.held[&name].mode);
         if before >= Some(mode) {
             return true;
@@ -191,36 +199,34 @@ impl Fs {
             // Two nodes that both keep PR while waiting for EX would deadlock.
             has = self.set(name, Some(mode), false, recovers).await;
             if !has {
-                self.forget(name);
+                self.invalidate(name);
                 self.set(name, None, true, recovers).await;
             }
         }
         has = has || self.set(name, Some(mode), true, recovers).await;
-        self.with(|state| {
-            state.held.get_mut(&name).expect("the glock exists").mode = has.then_some(mode)
-        });
+        self.with(|state| state.held.get_mut(&name).expect("the glock exists").mode = has.then_some(mode));
         has
     }
 
-    fn forget(&self, name: LockName) {
+    fn invalidate(&self, name: LockName) {
         self.with(|state| block_of(name).and_then(|block| state.cache.remove(&block)));
     }
 
     /// The demotion thread: demotes locks that other nodes want, once no local thread holds them.
-    pub async fn give_way(self) {
-        while let Some(given) = self.wait(State::take_back).await {
-            if given.iter().any(|(_, mode, _)| *mode == Some(Mode::Ex)) {
+    pub async fn run_demoter(self) {
+        while let Some(demotions) = self.wait(State::next_demotions).await {
+            if demotions.iter().any(|(_, mode, _)| *mode == Some(Mode::Ex)) {
                 // Checkpoint first, so that a later replay cannot overwrite another node's changes.
-                self.empty_journal().await;
+                self.checkpoint().await;
             }
-            for (name, _, rest) in given {
+            for (name, _, rest) in demotions {
                 if rest.is_none() {
-                    self.forget(name);
+                    self.invalidate(name);
                 }
                 self.set(name, rest, true, false).await;
                 self.with(|state| {
-                    let holding = state.held.get_mut(&name).expect("the glock exists");
-                    (holding.mode, holding.is_changing) = (rest, false);
+                    let glock = state.held.get_mut(&name).expect("the glock exists");
+                    (glock.mode, glock.is_changing) = (rest, false);
                 });
             }
         }
@@ -230,22 +236,22 @@ impl Fs {
 impl State {
     /// Takes the wanted locks that no thread holds. Returns `None` to keep waiting, and `Some(None)` once
     /// unmounting.
-    fn take_back(&mut self) -> Option<Option<Vec<Given>>> {
-        let mut given = Vec::new();
+    fn next_demotions(&mut self) -> Option<Option<Vec<Demotion>>> {
+        let mut demotions = Vec::new();
         let held = &mut self.held;
         self.wanted.retain(|name, mode| {
-            let Some(holding) = held.get_mut(name) else { return false };
+            let Some(glock) = held.get_mut(name) else { return false };
             // If the other node only reads, this node can keep PR.
             let rest = Some(Mode::Pr).filter(|_| *mode <= Mode::Pr && *mode != Mode::Cw);
-            let waits = holding.is_changing || holding.pins > 0;
-            holding.is_wanted = waits;
-            if !waits && holding.mode > rest {
-                given.push((*name, holding.mode, rest));
-                holding.is_changing = true;
+            let waits = glock.is_changing || glock.holders > 0;
+            glock.is_wanted = waits;
+            if !waits && glock.mode > rest {
+                demotions.push((*name, glock.mode, rest));
+                glock.is_changing = true;
             }
             waits
         });
-        let is_over = self.leaves;
-        if given.is_empty() { is_over.then_some(None) } else { Some(Some(given)) }
+        let is_over = self.is_unmounting;
+        if demotions.is_empty() { is_over.then_some(None) } else { Some(Some(demotions)) }
     }
 }

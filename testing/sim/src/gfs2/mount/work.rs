@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use cluster_engine::dlm::Mode;
 
-use super::{Fs, Out, TOTALS, lock_of};
-use crate::gfs2::disk::{Change, Content, Found, Io};
+use super::{Fs, Out, STATFS_BLOCK, lock_of};
+use crate::gfs2::disk::{Change, Content, Io, IoResult};
 use crate::world::{MS, S};
 
 impl Fs {
     /// Runs random operations until an unmount is requested. The last worker performs the unmount.
     pub async fn work(self) {
-        while !self.with(|state| state.ends) {
+        while !self.with(|state| state.should_unmount) {
             let (needs, pause) = self.with(|state| {
                 let count = state.rng.pick(&[1, 1, 2, 3]);
                 let needs = (0..count).map(|_| {
@@ -19,10 +19,10 @@ impl Fs {
                     (state.rng.below(state.blocks), mode)
                 });
                 let mut needs: BTreeMap<_, _> = needs.collect();
-                if needs.contains_key(&TOTALS) {
+                if needs.contains_key(&STATFS_BLOCK) {
                     // Recovery needs the statfs lock, so a thread must not hold it while it waits for other
                     // locks.
-                    needs.retain(|block, _| *block == TOTALS);
+                    needs.retain(|block, _| *block == STATFS_BLOCK);
                 }
                 (needs, state.rng.pick(&[MS, 50 * MS, 300 * MS, S]))
             });
@@ -36,13 +36,13 @@ impl Fs {
         let is_last = self.with(|state| state.operations == 1);
         if is_last {
             // Whatever faults have occurred, every lock must still be obtainable.
-            self.operate(vec![(TOTALS, Mode::Ex)]).await;
+            self.operate(vec![(STATFS_BLOCK, Mode::Ex)]).await;
             let all = self.with(|state| (1..state.blocks).map(|block| (block, Mode::Ex)).collect());
             self.operate(all).await;
         }
         self.with(|state| state.operations -= 1);
         if is_last {
-            self.leave().await;
+            self.unmount().await;
         }
     }
 
@@ -67,7 +67,7 @@ impl Fs {
     /// Reads a block through the cache. The caller must hold its lock.
     async fn read(&self, block: u64) -> Content {
         if !self.with(|state| state.cache.contains_key(&block)) {
-            let Found::Block(content) = self.io(Io::Read(block)).await else { unreachable!() };
+            let IoResult::Block(content) = self.io(Io::Read(block)).await else { unreachable!() };
             // Another thread may have read and changed the block meanwhile.
             self.with(|state| _ = state.cache.entry(block).or_insert(content));
         }
@@ -76,7 +76,7 @@ impl Fs {
             if !state.changed.contains_key(&block) && !state.committed.contains_key(&block) {
                 state.out.push(Out::Saw(block, content));
             }
-            state.values.insert(block, content);
+            state.lvbs.insert(block, content);
             content
         })
     }
@@ -89,7 +89,7 @@ impl Fs {
             let after = state.latest_content;
             state.changed.entry(block).or_insert(Change { before, after }).after = after;
             state.cache.insert(block, after);
-            state.values.insert(block, after);
+            state.lvbs.insert(block, after);
         });
     }
 }

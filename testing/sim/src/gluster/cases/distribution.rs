@@ -28,7 +28,7 @@ fn the_rename_of_a_directory_outlasts_a_power_cut() {
 }
 
 #[test]
-fn a_removed_directory_that_comes_back_gives_way() {
+fn a_resurrected_directory_is_removed_again() {
     check(
         &volume(3, Single),
         "c0 Mkdir d; c0 Write d/a; c0 Write d/b; sync
@@ -60,7 +60,7 @@ fn an_extended_attribute_is_not_lost_in_the_switch() {
 }
 
 #[test]
-fn the_mover_does_not_spread_the_mode_of_a_stale_brick() {
+fn rebalance_does_not_spread_the_mode_of_a_stale_brick() {
     check(&growing(Three), "c0 Write a w0; cut b0; c0 Chmod a; mend; remount; c3 rebalance");
 }
 
@@ -74,7 +74,7 @@ fn the_emptied_source_of_a_removed_file_is_not_read() {
 }
 
 #[test]
-fn a_rescued_name_does_not_keep_a_file_on_a_leaving_brick() {
+fn a_parked_name_does_not_keep_a_file_on_a_decommissioned_brick() {
     check(
         &Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Three) },
         "c0 Mkdir d; c0 Write d/a w0; c0 Write d/b w0
@@ -83,7 +83,7 @@ fn a_rescued_name_does_not_keep_a_file_on_a_leaving_brick() {
 }
 
 #[test]
-fn an_extended_attribute_that_a_dying_mover_gave_to_one_brick_reaches_all() {
+fn an_xattr_that_a_killed_rebalance_set_on_one_brick_reaches_all() {
     check(
         &growing(Three),
         "c0 Write a w0; c0 SetXattr a; remount; on c3>b3 SetXattr #1 user.tag: kill c3; c3 rebalance",

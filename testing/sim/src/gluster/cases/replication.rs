@@ -78,7 +78,7 @@ fn a_rename_between_directories_with_different_sources_keeps_a_name() {
 }
 
 #[test]
-fn so_does_that_of_a_file() {
+fn a_file_rename_between_directories_with_different_sources_keeps_a_name() {
     check(
         &volume(1, TwoAuto),
         "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Write d/b; c0 Write a; cut b1; c0 Write c; mend

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use gluster_brick::disk::{Descriptor, DirEntry, Fd, Flush};
+use gluster_brick::disk::{Descriptor, DirEntry, Fd, SyncScope};
 use rustix::fs::{
     Access, AtFlags, FallocateFlags, FileType, Mode, OFlags, SeekFrom, Stat, StatVfs, StatVfsMountFlags,
     Timestamps, UTIME_NOW, UTIME_OMIT, XattrFlags,
@@ -17,7 +17,7 @@ use super::image::{Change, Image, Ino, Name, Node, ROOT};
 const BLOCK_BYTES: u64 = 4096;
 
 /// The number of blocks and of inodes that statvfs reports, all of them always free.
-const ROOM: u64 = 1 << 20;
+const CAPACITY: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub struct Open {
@@ -134,12 +134,12 @@ impl Descriptor for Open {
         Ok(StatVfs {
             f_bsize: BLOCK_BYTES,
             f_frsize: BLOCK_BYTES,
-            f_blocks: ROOM,
-            f_bfree: ROOM,
-            f_bavail: ROOM,
-            f_files: ROOM,
-            f_ffree: ROOM,
-            f_favail: ROOM,
+            f_blocks: CAPACITY,
+            f_bfree: CAPACITY,
+            f_bavail: CAPACITY,
+            f_files: CAPACITY,
+            f_ffree: CAPACITY,
+            f_favail: CAPACITY,
             f_fsid: 0,
             f_flag: StatVfsMountFlags::empty(),
             f_namemax: 255,
@@ -307,7 +307,7 @@ impl Descriptor for Open {
             self.disk.lock().record(Change::Write { file: self.inode, offset, bytes: bytes.to_vec() });
         }
         if self.flags.intersects(OFlags::SYNC) {
-            self.sync(Flush::Data)?;
+            self.sync(SyncScope::Data)?;
         }
         Ok(bytes.len())
     }
@@ -343,11 +343,11 @@ impl Descriptor for Open {
         }
     }
 
-    fn sync(&self, what: Flush) -> Result<()> {
+    fn sync(&self, what: SyncScope) -> Result<()> {
         if self.flags.contains(OFlags::PATH) {
             return Err(Errno::BADF);
         }
-        self.disk.lock().sync((what != Flush::FileSystem).then_some(self.inode));
+        self.disk.lock().sync((what != SyncScope::FileSystem).then_some(self.inode));
         Ok(())
     }
 }

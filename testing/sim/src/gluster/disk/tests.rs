@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gluster_brick::disk::{Fd, Flush, ITSELF, Local};
+use gluster_brick::disk::{EMPTY_PATH, Fd, Local, SyncScope};
 use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Result;
 
@@ -21,34 +21,34 @@ fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
 
 /// Makes one random system call, and returns its name and result.
 fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String>) {
-    fn told<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
+    fn describe<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
         (name, result.map(|value| format!("{value:?}")))
     }
     let (path, from, to) = (rng.pick(&PATHS), rng.pick(&PATHS[..7]), rng.pick(&PATHS[..7]));
-    let (fd, at) = if rng.chance(50) { (root.clone(), path) } else { (open.clone(), ITSELF) };
+    let (fd, at) = if rng.chance(50) { (root.clone(), path) } else { (open.clone(), EMPTY_PATH) };
     let (name, offset, size) = (rng.pick(&["user.a", "user.b"]), rng.below(40), rng.within(1, 20));
     let bytes = vec![rng.next() as u8; size as usize];
     let mut buffer = [0; 16];
     match rng.below(20) {
-        0 => told("mkdir", root.mkdir(from, Mode::RWXU)),
-        1 => told("symlink", root.symlink(b"s", to)),
-        2 => told("readlink", root.read_link(path)),
-        3 => told("link", root.link(from, &**root, to)),
-        4 => told("link itself", open.link(ITSELF, &**root, to)),
-        5 => told("rename", root.rename(from, &**root, to)),
-        6 => told("unlink", root.unlink(path, AtFlags::empty())),
-        7 => told("rmdir", root.unlink(path, AtFlags::REMOVEDIR)),
+        0 => describe("mkdir", root.mkdir(from, Mode::RWXU)),
+        1 => describe("symlink", root.symlink(b"s", to)),
+        2 => describe("readlink", root.read_link(path)),
+        3 => describe("link", root.link(from, &**root, to)),
+        4 => describe("link itself", open.link(EMPTY_PATH, &**root, to)),
+        5 => describe("rename", root.rename(from, &**root, to)),
+        6 => describe("unlink", root.unlink(path, AtFlags::empty())),
+        7 => describe("rmdir", root.unlink(path, AtFlags::REMOVEDIR)),
         8 => {
             let old = [OFlags::RDONLY, OFlags::WRONLY | OFlags::APPEND, OFlags::DIRECTORY, OFlags::PATH];
             let new = [NEW, NEW | OFlags::EXCL, NEW | OFlags::TRUNC, OFlags::TMPFILE | OFlags::RDWR];
             let flags = rng.pick(&[old, new].concat());
             let opened = root.open(from, flags, Mode::RWXU);
-            told(
+            describe(
                 "open",
                 opened
                     .and_then(|fd| {
                         if flags == OFlags::PATH {
-                            fd.open(ITSELF, OFlags::RDWR, Mode::empty())
+                            fd.open(EMPTY_PATH, OFlags::RDWR, Mode::empty())
                         } else {
                             Ok(fd)
                         }
@@ -56,32 +56,34 @@ fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String
                     .map(|fd| *open = fd),
             )
         }
-        9 => told("write", open.write(offset, &bytes)),
-        10 => told("read", open.read(offset, size as usize)),
-        11 => told("truncate", open.truncate(offset)),
+        9 => describe("write", open.write(offset, &bytes)),
+        10 => describe("read", open.read(offset, size as usize)),
+        11 => describe("truncate", open.truncate(offset)),
         12 => {
             let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            told("allocate", open.allocate(rng.pick(&[hole, FallocateFlags::empty()]), offset, size))
+            describe("allocate", open.allocate(rng.pick(&[hole, FallocateFlags::empty()]), offset, size))
         }
         13 => {
             let flags = rng.pick(&[XattrFlags::empty(), XattrFlags::CREATE, XattrFlags::REPLACE]);
-            told("setxattr", fd.set_xattr(at, name, &bytes, flags))
+            describe("setxattr", fd.set_xattr(at, name, &bytes, flags))
         }
-        14 => told("getxattr", fd.get_xattr(at, name, &mut buffer).map(|length| buffer[..length].to_vec())),
-        15 => told("removexattr", fd.remove_xattr(at, name)),
+        14 => {
+            describe("getxattr", fd.get_xattr(at, name, &mut buffer).map(|length| buffer[..length].to_vec()))
+        }
+        15 => describe("removexattr", fd.remove_xattr(at, name)),
         16 => {
             let mut list = [0; 256];
             let listed = fd.list_xattrs(at, &mut list);
             // The host may add labels.
             let own = list.split(|byte| *byte == 0).filter(|name| name.starts_with(b"user."));
-            told("listxattr", listed.map(|_| sorted(own.collect())))
+            describe("listxattr", listed.map(|_| sorted(own.collect())))
         }
-        17 => told("chmod", open.chmod(Mode::from_raw_mode(0o700 | offset as u32))),
-        18 => told("list", open.names(|_| true, usize::MAX).map(sorted)),
+        17 => describe("chmod", open.chmod(Mode::from_raw_mode(0o700 | offset as u32))),
+        18 => describe("list", open.names(|_| true, usize::MAX).map(sorted)),
         _ => {
             // Sizes and link counts of directories differ among file systems.
             let is_plain = |mode| !FileType::from_raw_mode(mode).is_dir();
-            told(
+            describe(
                 "stat",
                 fd.stat(at).map(|stat| {
                     (stat.st_mode, is_plain(stat.st_mode).then_some((stat.st_size, stat.st_nlink)))
@@ -95,8 +97,8 @@ fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String
 fn random_system_calls_have_the_results_of_a_real_file_system() {
     let mut succeeded = BTreeSet::new();
     for seed in 0..100 {
-        let folder = tempfile::tempdir().unwrap();
-        let mut sides = [Local::root(folder.path()).unwrap(), Disk::default().mount()]
+        let directory = tempfile::tempdir().unwrap();
+        let mut sides = [Local::root(directory.path()).unwrap(), Disk::default().mount()]
             .map(|root| (Rng::new(seed, 0), root.open(b"c", NEW, Mode::RWXU).unwrap(), root));
         for step in 0..400 {
             let [real, recorded] = sides.each_mut().map(|(rng, open, root)| call(rng, root, open));
@@ -115,7 +117,7 @@ fn a_power_cut_keeps_what_was_synced_and_a_prefix_of_the_names() {
         let open = |name: &[u8]| disk.mount().open(name, NEW, Mode::RWXU).unwrap();
         open(b"a").write(0, b"cached").unwrap();
         open(b"b").write(0, b"synced").unwrap();
-        open(b"b").sync(Flush::Inode).unwrap();
+        open(b"b").sync(SyncScope::Inode).unwrap();
         open(b"c");
         open(b"d");
         disk.cut_power(&mut Rng::new(seed, 0));

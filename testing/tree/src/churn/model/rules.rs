@@ -5,7 +5,7 @@ use rustix::fs::IFlags;
 use rustix::io::Errno;
 
 use super::{Body, Id, Model, Node, TOP};
-use crate::churn::operation::Renaming;
+use crate::churn::operation::RenameMode;
 
 impl Node {
     /// Returns whether the inode is immutable or append-only; either protects its metadata and links.
@@ -31,7 +31,7 @@ impl Model {
 
     pub(super) fn link(&mut self, from: &str, to: &str) -> Result<(), Errno> {
         let id = self.find(from)?;
-        let (parent, name) = self.place(to)?;
+        let (parent, name) = self.split_parent(to)?;
         if self.find(to).is_ok() {
             return Err(Errno::EXIST);
         }
@@ -40,7 +40,7 @@ impl Model {
             return Err(Errno::PERM);
         }
         self.node_mut(id).links += 1;
-        self.enter(parent, name, id);
+        self.add_entry(parent, name, id);
         Ok(())
     }
 
@@ -60,7 +60,7 @@ impl Model {
     }
 
     pub(super) fn remove(&mut self, path: &str, as_directory: bool) -> Result<(), Errno> {
-        let (parent, name) = self.place(path)?;
+        let (parent, name) = self.split_parent(path)?;
         let id = self.find(path)?;
         self.may_delete(id, as_directory)?;
         if !self.is_empty(id) {
@@ -68,13 +68,13 @@ impl Model {
         }
         self.names_mut(parent).remove(name);
         self.node_mut(parent).mtime = None;
-        self.forget(parent, id);
+        self.drop_link(parent, id);
         Ok(())
     }
 
     /// Updates link counts after the inode's entry in `parent` was removed, and drops the inode if it is
     /// unused.
-    fn forget(&mut self, parent: Id, id: Id) {
+    fn drop_link(&mut self, parent: Id, id: Id) {
         if self.node(id).is_directory() {
             self.node_mut(parent).links -= 1;
             self.nodes.remove(&id);
@@ -99,21 +99,21 @@ impl Model {
         }
     }
 
-    pub(super) fn rename(&mut self, from: &str, to: &str, how: Renaming) -> Result<(), Errno> {
-        let (old_parent, old_name) = self.place(from)?;
-        let (new_parent, new_name) = self.place(to)?;
+    pub(super) fn rename(&mut self, from: &str, to: &str, how: RenameMode) -> Result<(), Errno> {
+        let (old_parent, old_name) = self.split_parent(from)?;
+        let (new_parent, new_name) = self.split_parent(to)?;
         let id = self.find(from)?;
         let taken = self.find(to).ok();
         match (how, taken) {
-            (Renaming::NoReplace, Some(_)) => return Err(Errno::EXIST),
-            (Renaming::Exchange, None) => return Err(Errno::NOENT),
+            (RenameMode::NoReplace, Some(_)) => return Err(Errno::EXIST),
+            (RenameMode::Exchange, None) => return Err(Errno::NOENT),
             _ => {}
         }
         if self.contains(id, new_parent) {
             return Err(Errno::INVAL);
         }
         if taken.is_some_and(|taken| self.contains(taken, old_parent)) {
-            return Err(if how == Renaming::Exchange { Errno::INVAL } else { Errno::NOTEMPTY });
+            return Err(if how == RenameMode::Exchange { Errno::INVAL } else { Errno::NOTEMPTY });
         }
         if taken == Some(id) {
             return Ok(());
@@ -121,7 +121,7 @@ impl Model {
         let is_directory = self.node(id).is_directory();
         self.may_delete(id, is_directory)?;
         if let Some(taken) = taken {
-            let exchanges = how == Renaming::Exchange;
+            let exchanges = how == RenameMode::Exchange;
             self.may_delete(taken, if exchanges { self.node(taken).is_directory() } else { is_directory })?;
             if exchanges {
                 self.move_to(id, old_parent, new_parent, new_name);
@@ -132,7 +132,7 @@ impl Model {
                 return Err(Errno::NOTEMPTY);
             }
             self.names_mut(new_parent).remove(new_name);
-            self.forget(new_parent, taken);
+            self.drop_link(new_parent, taken);
         }
         self.names_mut(old_parent).remove(old_name);
         self.node_mut(old_parent).mtime = None;
@@ -145,6 +145,6 @@ impl Model {
             self.node_mut(old_parent).links -= 1;
             self.node_mut(new_parent).links += 1;
         }
-        self.enter(new_parent, name, id);
+        self.add_entry(new_parent, name, id);
     }
 }

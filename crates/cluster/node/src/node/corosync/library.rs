@@ -33,15 +33,15 @@ pub type Process = (u32, u32);
 
 /// A CPG or quorum callback. CPG events arrive in the same order on all members.
 #[derive(Debug)]
-pub enum Told {
+pub enum CallbackEvent {
     /// The current members, and those that left cleanly. If a node was lost, a `Ring` event follows.
-    Group { members: Vec<Process>, left: Vec<Process>, is_node_lost: bool },
+    ConfigChange { members: Vec<Process>, left: Vec<Process>, is_node_lost: bool },
     /// A new Totem ring has formed, with this sequence number (`cpg_ring_id`).
     Ring(u64),
     /// Whether the partition is quorate, and the ring that this applies to.
     Quorate(bool, u64),
     /// A member has multicast this message.
-    Said(Vec<u8>),
+    Message(Vec<u8>),
 }
 
 /// `struct cpg_name`.
@@ -93,11 +93,11 @@ struct Model {
 
 thread_local! {
     /// Events collected by the callbacks, which run on the thread that calls `cpg_dispatch`.
-    static EVENTS: RefCell<Vec<Told>> = const { RefCell::new(Vec::new()) };
+    static EVENTS: RefCell<Vec<CallbackEvent>> = const { RefCell::new(Vec::new()) };
 }
 
-fn tell(told: Told) {
-    EVENTS.with_borrow_mut(|all| all.push(told));
+fn push_event(event: CallbackEvent) {
+    EVENTS.with_borrow_mut(|all| all.push(event));
 }
 
 /// The CPG delivery callback.
@@ -106,7 +106,7 @@ fn tell(told: Told) {
 /// `bytes` must point to `len` readable bytes.
 unsafe extern "C" fn on_message(_: u64, _: *const Name, _: u32, _: u32, bytes: *const u8, len: usize) {
     // SAFETY: guaranteed by the contract of `cpg_deliver_fn_t`. Our messages are never empty.
-    tell(Told::Said(unsafe { std::slice::from_raw_parts(bytes, len) }.to_vec()));
+    push_event(CallbackEvent::Message(unsafe { std::slice::from_raw_parts(bytes, len) }.to_vec()));
 }
 
 /// The CPG configuration change callback.
@@ -130,7 +130,7 @@ unsafe extern "C" fn on_change(
     };
     let process = |address: &Address| (address.node, address.process);
     let left = list(left, left_len);
-    tell(Told::Group {
+    push_event(CallbackEvent::ConfigChange {
         members: list(members, members_len).iter().map(process).collect(),
         left: left.iter().filter(|address| address.reason == REASON_LEAVE).map(process).collect(),
         is_node_lost: left.iter().any(|address| address.reason == REASON_NODE_DOWN),
@@ -138,11 +138,11 @@ unsafe extern "C" fn on_change(
 }
 
 unsafe extern "C" fn on_ring(_: u64, ring: RingId, _: u32, _: *const u32) {
-    tell(Told::Ring(ring.number));
+    push_event(CallbackEvent::Ring(ring.number));
 }
 
 unsafe extern "C" fn on_quorum(_: u64, is_quorate: u32, ring: u64, _: u32, _: *const u32) {
-    tell(Told::Quorate(is_quorate != 0, ring));
+    push_event(CallbackEvent::Quorate(is_quorate != 0, ring));
 }
 
 /// Pointers to the library functions in use, under their C names.
@@ -211,12 +211,12 @@ unsafe fn find<F: Copy>(library: *mut c_void, name: &CStr) -> Result<F, String> 
 
 fn loader_error() -> String {
     // SAFETY: `dlerror` returns null or a string that stays valid until the next loader call on this thread.
-    let said: *const c_char = unsafe { libc::dlerror() };
-    if said.is_null() {
+    let message: *const c_char = unsafe { libc::dlerror() };
+    if message.is_null() {
         return "a library cannot be loaded".to_owned();
     }
     // SAFETY: the pointer is not null, and the string is NUL-terminated.
-    unsafe { CStr::from_ptr(said) }.to_string_lossy().into_owned()
+    unsafe { CStr::from_ptr(message) }.to_string_lossy().into_owned()
 }
 
 /// This process's membership in a CPG, with its quorum subscription. It must stay on the thread that joined.
@@ -284,7 +284,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn wait(&self, patience: Duration) -> Result<Vec<Told>, String> {
+    pub fn wait(&self, timeout: Duration) -> Result<Vec<CallbackEvent>, String> {
         let (mut group, mut quorum) = (-1, -1);
         // SAFETY: both out-pointers refer to live integers.
         unsafe {
@@ -293,10 +293,9 @@ impl Group {
         }
         // SAFETY: the libraries keep these descriptors open until the handles are finalised.
         let sockets = [group, quorum].map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
-        let patience =
-            Timespec { tv_sec: patience.as_secs() as i64, tv_nsec: patience.subsec_nanos().into() };
+        let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
         let _ =
-            poll(&mut sockets.each_ref().map(|socket| PollFd::new(socket, PollFlags::IN)), Some(&patience));
+            poll(&mut sockets.each_ref().map(|socket| PollFd::new(socket, PollFlags::IN)), Some(&timeout));
         // SAFETY: the handles are valid, and the callbacks above run on this thread.
         let codes = unsafe {
             let f = &self.functions;
@@ -314,7 +313,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn is_alive(&self) -> Result<(), String> {
+    pub fn ping(&self) -> Result<(), String> {
         let mut is_quorate = 0;
         // SAFETY: the out-pointer refers to a live integer.
         checked("quorum", unsafe { (self.functions.quorum_getquorate)(self.quorum, &mut is_quorate) })
@@ -325,7 +324,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn say(&self, message: &[u8]) -> Result<bool, String> {
+    pub fn multicast(&self, message: &[u8]) -> Result<bool, String> {
         let bytes = libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
         // SAFETY: the library only reads the message, and only during the call.
         let code = unsafe { (self.functions.cpg_mcast_joined)(self.cpg, AGREED, &bytes, 1) };

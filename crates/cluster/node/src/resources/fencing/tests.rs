@@ -1,7 +1,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use cluster_cib::{crm, empty, meaning};
+use cluster_cib::{crm, empty, unpack};
 use conf::Sources;
 
 use super::Devices;
@@ -20,20 +20,20 @@ fn fence(text: &str, node: &str) -> (bool, Vec<String>) {
     let file = sources.add("test".as_ref(), format!("node a\nnode b\n{text}")).unwrap();
     let mut cib = empty();
     crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let agent = folder.path().join("agent");
+    let directory = tempfile::tempdir().unwrap();
+    let agent = directory.path().join("agent");
     std::fs::write(&agent, AGENT).unwrap();
     std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut configuration = meaning(&cib).configuration;
+    let mut configuration = unpack(&cib).configuration;
     configuration.fencing.devices.iter_mut().for_each(|device| device.agent = agent.display().to_string());
-    let is_fenced = Devices::of(&configuration).turn_off(node).is_ok();
+    let is_fenced = Devices::of(&configuration).fence(node).is_ok();
     let log = std::fs::read_to_string(agent.with_extension("log")).unwrap_or_default();
     (is_fenced, log.lines().map(str::to_owned).collect())
 }
 
 #[test]
-fn an_agent_is_told_which_ports_a_node_has() {
-    for (parameters, told) in [
+fn an_agent_gets_the_ports_of_the_node() {
+    for (parameters, inputs) in [
         ("", "action=reboot port=b"),
         ("pcmk_host_map=a:1,2;B:3,4", "action=reboot port=3,4"),
         ("pcmk_host_map=a:1,b:2", "action=reboot port=2"),
@@ -43,7 +43,7 @@ fn an_agent_is_told_which_ports_a_node_has() {
         ("pcmk_host_argument=uuid\nproperty fencing-action=off", "action=off uuid=b"),
     ] {
         let text = format!("primitive x stonith:fence_x params {parameters}");
-        assert_eq!(fence(&text, "b"), (true, vec![told.to_owned()]), "{parameters}");
+        assert_eq!(fence(&text, "b"), (true, vec![inputs.to_owned()]), "{parameters}");
     }
 }
 
@@ -75,12 +75,12 @@ fn all_devices_of_a_level_are_off_before_any_is_on() {
              primitive z stonith:fence_x params pcmk_host_list=b plug=3 rc=1\nfencing_topology b: x,y z"
         )
     };
-    let (is_fenced, told) = fence(&text(""), "b");
+    let (is_fenced, inputs) = fence(&text(""), "b");
     assert!(is_fenced);
-    assert_eq!(told, ["action=off plug=1", "action=off plug=2", "action=on plug=1", "action=on plug=2"]);
-    let (is_fenced, told) = fence(&text("rc=1"), "b");
+    assert_eq!(inputs, ["action=off plug=1", "action=off plug=2", "action=on plug=1", "action=on plug=2"]);
+    let (is_fenced, inputs) = fence(&text("rc=1"), "b");
     assert!(!is_fenced);
-    assert_eq!(told, ["action=off plug=1", "action=off plug=2 rc=1", "action=reboot plug=3 rc=1"]);
+    assert_eq!(inputs, ["action=off plug=1", "action=off plug=2 rc=1", "action=reboot plug=3 rc=1"]);
 }
 
 #[test]

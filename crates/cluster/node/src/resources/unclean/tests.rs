@@ -1,4 +1,4 @@
-use cluster_cib::{crm, empty, meaning};
+use cluster_cib::{crm, empty, unpack};
 use cluster_resources::Instance;
 use conf::Sources;
 
@@ -21,17 +21,22 @@ fn configuration(text: &str) -> Configuration {
     let file = sources.add("test".as_ref(), text.to_owned()).unwrap();
     let mut cib = empty();
     crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-    meaning(&cib).configuration
+    unpack(&cib).configuration
 }
 
 /// With node 3 of three absent.
-fn holds(text: &str, fate: Fate, accounted: &Accounted, change: impl Fn(&mut Situation<'_>)) -> Holds {
+fn holds(
+    text: &str,
+    fate: AbsenceState,
+    accounted: &Accounted,
+    change: impl Fn(&mut Situation<'_>),
+) -> Holds {
     let mut situation = Situation {
         configuration: &configuration(text),
         fates: &[(3, fate)].into(),
         names: &[(1, "a"), (2, "b"), (3, "c")].into(),
-        has_left_over: false,
-        has_permit: true,
+        has_evicted_member: false,
+        has_write_lease: true,
     };
     change(&mut situation);
     Holds::new(&situation, accounted)
@@ -41,7 +46,7 @@ fn listed(holds: &Holds) -> String {
     holds.resources().into_iter().collect::<Vec<_>>().join(" ")
 }
 
-fn held(text: &str, fate: Fate) -> String {
+fn held(text: &str, fate: AbsenceState) -> String {
     listed(&holds(text, fate, &Accounted::default(), |_| ()))
 }
 
@@ -74,30 +79,30 @@ fn only_what_obeys_the_lease_is_taken_over_from_a_lost_node() {
         (format!("{DB}\nclone dbs db meta clone-max=2"), "db"),
     ];
     for (text, expected) in cases {
-        assert_eq!(held(&text, Fate::Lost), expected, "{text}");
+        assert_eq!(held(&text, AbsenceState::Lost), expected, "{text}");
     }
 }
 
 #[test]
 fn a_promotion_waits_although_the_start_does_not() {
-    let holds = holds(&format!("{DB}\nms dbs db"), Fate::Lost, &Accounted::default(), |_| ());
+    let holds = holds(&format!("{DB}\nms dbs db"), AbsenceState::Lost, &Accounted::default(), |_| ());
     let allows = |operation| holds.allows(&Command { node: "a".into(), resource: "db".into(), operation });
     assert!(allows(Operation::Start) && allows(Operation::Stop) && !allows(Operation::Promote));
 }
 
 #[test]
-fn fates_and_properties_decide_which_node_is_unclean() {
-    let detached = || Fate::Detached(["db".to_owned()].into());
+fn absence_states_and_properties_decide_which_node_is_unclean() {
+    let detached = || AbsenceState::Detached(["db".to_owned()].into());
     let cases = [
-        ("", Fate::Lost, true),
-        ("", Fate::Unseen, true),
-        ("", Fate::Left, false),
-        ("", Fate::Off, false),
+        ("", AbsenceState::Lost, true),
+        ("", AbsenceState::Unseen, true),
+        ("", AbsenceState::Left, false),
+        ("", AbsenceState::Fenced, false),
         ("", detached(), true),
         ("property maintenance-mode=true", detached(), false),
-        ("property stonith-enabled=false", Fate::Lost, false),
-        ("property startup-fencing=false", Fate::Unseen, false),
-        ("property startup-fencing=false", Fate::Lost, true),
+        ("property stonith-enabled=false", AbsenceState::Lost, false),
+        ("property startup-fencing=false", AbsenceState::Unseen, false),
+        ("property startup-fencing=false", AbsenceState::Lost, true),
     ];
     for (property, fate, is_unclean) in cases {
         let holds = holds(&format!("{DB}\n{property}"), fate.clone(), &Accounted::default(), |_| ());
@@ -107,11 +112,11 @@ fn fates_and_properties_decide_which_node_is_unclean() {
 }
 
 #[test]
-fn a_mirror_that_was_left_running_has_no_lease() {
+fn drbd_that_was_left_running_has_no_lease() {
     let site = format!("{MIRROR}\ngroup site fs ip web");
-    assert_eq!(held(&site, Fate::Detached(["disk", "fs"].map(str::to_owned).into())), "disk fs");
-    assert_eq!(held(&site, Fate::UnseenInMaintenance), "disk");
-    assert_eq!(held(&site, Fate::Unseen), "");
+    assert_eq!(held(&site, AbsenceState::Detached(["disk", "fs"].map(str::to_owned).into())), "disk fs");
+    assert_eq!(held(&site, AbsenceState::UnseenInMaintenance), "disk");
+    assert_eq!(held(&site, AbsenceState::Unseen), "");
 }
 
 #[test]
@@ -119,15 +124,15 @@ fn a_resource_that_ran_on_a_member_may_be_recovered() {
     let (text, mut accounted) = (format!("{DB}\n{SAN}"), Accounted::default());
     let report = Report::from([("db".to_owned(), Instance { role: Role::Started, ..Instance::default() })]);
     accounted.observe(&configuration(&text), &[("a".to_owned(), report)].into());
-    assert_eq!(listed(&holds(&text, Fate::Lost, &accounted, |_| ())), "san");
+    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &accounted, |_| ())), "san");
 }
 
 #[test]
-fn without_fencing_a_returning_node_and_the_permit_are_still_awaited() {
+fn without_fencing_a_returning_node_and_the_lease_are_still_awaited() {
     let text = format!("{MIRROR}\ngroup site fs ip web\n{DB}\nproperty stonith-enabled=false");
     let none = Accounted::default();
-    assert_eq!(listed(&holds(&text, Fate::Lost, &none, |it| it.has_left_over = true)), "db");
-    assert_eq!(listed(&holds(&text, Fate::Lost, &none, |it| it.has_permit = false)), "disk");
+    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &none, |it| it.has_evicted_member = true)), "db");
+    assert_eq!(listed(&holds(&text, AbsenceState::Lost, &none, |it| it.has_write_lease = false)), "disk");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use cluster_cib::{Element, meaning};
+use cluster_cib::{Element, unpack};
 use cluster_resources::admin::Status;
 use cluster_resources::{Condition, Instance, Role};
 use jiff::Zoned;
@@ -13,7 +13,7 @@ use super::{CloneSet, failures, instances, resources};
 pub fn show(status: &Status, cib: &Element) -> String {
     let rule = "============\n";
     let partition = if status.has_quorum { "partition with quorum" } else { "partition WITHOUT quorum" };
-    let configuration = meaning(cib).configuration;
+    let configuration = unpack(cib).configuration;
     let list = |is_wanted: &dyn Fn(&&String) -> bool| -> String {
         status.nodes.iter().filter(is_wanted).map(|node| format!(" {node}")).collect()
     };
@@ -90,7 +90,7 @@ fn nodes(set: &CloneSet<'_>, status: &Status) -> [String; 3] {
     })
 }
 
-fn word(instance: &Instance) -> &'static str {
+fn state_name(instance: &Instance) -> &'static str {
     match (instance.condition, instance.role) {
         (Condition::Stuck, _) => "FAILED (blocked)",
         (Condition::Failed, _) => "FAILED",
@@ -107,6 +107,6 @@ fn state(status: &Status, id: &str) -> String {
         instance.role > Role::Stopped || matches!(instance.condition, Condition::Failed | Condition::Stuck)
     };
     let there = instances(status, id).filter(|(_, instance)| is_somewhere(instance));
-    let there: Vec<_> = there.map(|(node, instance)| format!("{} {node}", word(instance))).collect();
+    let there: Vec<_> = there.map(|(node, instance)| format!("{} {node}", state_name(instance))).collect();
     if there.is_empty() { "Stopped".to_owned() } else { there.join(", ") }
 }

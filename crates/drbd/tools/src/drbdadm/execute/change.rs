@@ -7,7 +7,7 @@ use drbd_conf::effective;
 use drbd_conf::model::{Config, Resource, Setting};
 use drbd_engine::admin::{Command, Configuration};
 
-use super::{Executor, no_connection, not_there, report};
+use super::{Executor, no_connection, not_configured, report};
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::setup_option::SetupOption;
 use crate::drbdadm::step::{Step, VolumeRef};
@@ -46,7 +46,7 @@ impl Executor<'_> {
     ) -> Result<u8, SessionError> {
         let found = self.configuration(of.resource)?;
         let minor = found.and_then(|found| found.minors.into_iter().find(|m| m.minor == of.minor()));
-        let Some(minor) = minor else { return Ok(not_there(step)) };
+        let Some(minor) = minor else { return Ok(not_configured(step)) };
         let settings = settings(setup);
         warn_without_effect(&of.resource.name.text, &settings);
         // If the minor is diskless, let the daemon refuse the command.
@@ -75,7 +75,7 @@ impl Executor<'_> {
         resource: &Resource,
         setup: &[SetupOption],
     ) -> Result<u8, SessionError> {
-        let Some(found) = self.configuration(resource)? else { return Ok(not_there(step)) };
+        let Some(found) = self.configuration(resource)? else { return Ok(not_configured(step)) };
         let settings = settings(setup);
         warn_without_effect(&resource.name.text, &settings);
         let options = effective::resource_options_over(found.options, &settings);

@@ -20,12 +20,12 @@ impl Executor<'_> {
     ) -> Result<u8, SessionError> {
         let mut settings: Vec<Setting> = of.configured_size().to_vec();
         settings.extend(setup.iter().map(|option| option.setting.clone()));
-        let wish = effective::size_wish(&settings);
-        let status = self.command(step, &Command::Resize { minor: of.minor(), wish })?;
+        let params = effective::resize_params(&settings);
+        let status = self.command(step, &Command::Resize { minor: of.minor(), params })?;
         if status == 0 {
             // Record the disk's size, so that the meta-data can be found if the disk later grows while
             // detached.
-            LastKnown::note_in_use(of.minor(), of.disk().as_ref(), of.placement());
+            LastKnown::record_attached(of.minor(), of.disk().as_ref(), of.placement());
         }
         Ok(status)
     }

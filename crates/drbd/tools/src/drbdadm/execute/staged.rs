@@ -19,7 +19,8 @@ impl Executor<'_> {
                 let running = self.configuration(one.resource).map_err(|error| report(&error))?;
                 stages.adjust(plan, one, running.as_ref())?;
             } else {
-                let present = if self.cli.dry_run { None } else { self.present(&one.resource.name.text)? };
+                let present =
+                    if self.cli.dry_run { None } else { self.current_status(&one.resource.name.text)? };
                 stages.up(plan, one, present.as_ref())?;
             }
         }
@@ -35,13 +36,13 @@ impl Executor<'_> {
             print!("[");
         }
         let mut status = 0;
-        let mut spared = Vec::new();
+        let mut skipped = Vec::new();
         for (name, is_prerequisite, steps) in stages.in_order() {
             if shows_progress && !steps.is_empty() {
                 print!("\n{name:>15}:");
                 let _ = io::stdout().flush();
             }
-            if self.run_stage(steps, shows_progress, is_prerequisite, &mut spared) {
+            if self.run_stage(steps, shows_progress, is_prerequisite, &mut skipped) {
                 status = EXIT_STAGE_FAILED;
                 if !shows_progress {
                     return Ok(status);
@@ -61,7 +62,7 @@ impl Executor<'_> {
         steps: Vec<Step<'c>>,
         shows_progress: bool,
         is_prerequisite: bool,
-        spared: &mut Vec<&'c Resource>,
+        skipped: &mut Vec<&'c Resource>,
     ) -> bool {
         let mut is_failed = false;
         // Skip the attach of a volume whose `apply-al` failed, but still attach the others.
@@ -73,12 +74,12 @@ impl Executor<'_> {
             }
             let resource = step.resource();
             let name = &resource.name.text;
-            let is_spared = spared.iter().any(|spared| std::ptr::eq(*spared, resource));
+            let is_skipped = skipped.iter().any(|skipped| std::ptr::eq(*skipped, resource));
             if shows_progress && !named.is_some_and(|named| std::ptr::eq(named, resource)) {
-                if is_spared { print!(" [skipped:{name}]") } else { print!(" {name}") }
+                if is_skipped { print!(" [skipped:{name}]") } else { print!(" {name}") }
             }
             named = Some(resource);
-            if is_spared {
+            if is_skipped {
                 if !shows_progress {
                     eprintln!("drbdadm: {} {name}: skipped due to earlier error", step.verb());
                 }
@@ -88,7 +89,7 @@ impl Executor<'_> {
             if status != 0 {
                 is_failed = true;
                 if is_prerequisite {
-                    spared.push(resource);
+                    skipped.push(resource);
                 }
                 if shows_progress {
                     print!(":failed({}:{status})", step.verb());

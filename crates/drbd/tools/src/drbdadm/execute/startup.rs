@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use drbd_conf::model::{Config, Resource};
 
-use super::{Executor, not_there, report};
+use super::{Executor, not_configured, report};
 use crate::drbdadm::plan::Plan;
 use crate::drbdadm::step::{Step, VolumeRef};
 use crate::session::SessionError;
-use crate::wait::{self, Awaited, POLL, WaitOptions};
+use crate::wait::{self, POLL, WaitCondition, WaitOptions};
 
 /// How long `wait-con-int` prints only dots before it explains what it is waiting for.
 const DOTS: Duration = Duration::from_secs(10);
@@ -43,8 +43,8 @@ impl Executor<'_> {
     pub(super) fn wait_connect(&mut self, of: VolumeRef<'_>) -> Result<u8, SessionError> {
         let options = options(of);
         match self.session(false)? {
-            Some(session) => wait::wait(session, of.minor(), Awaited::Connected, options),
-            None => Ok(not_there(&Step::WaitConnect(of))),
+            Some(session) => wait::wait(session, of.minor(), WaitCondition::Connected, options),
+            None => Ok(not_configured(&Step::WaitConnect(of))),
         }
     }
 
@@ -54,23 +54,25 @@ impl Executor<'_> {
             return Ok(None);
         };
         let options = options(of);
-        let (timeout, said) = options.timeout(device.peer_disk, device.was_degraded);
-        eprint!("{said}");
+        let (timeout, warnings) = options.timeout(device.peer_disk, device.was_degraded);
+        eprint!("{warnings}");
         Ok(Some(Waiting { of, options, deadline: timeout.map(|timeout| Instant::now() + timeout) }))
     }
 
-    fn is_over(&mut self, waiting: &Waiting<'_>) -> Result<bool, SessionError> {
+    fn is_finished(&mut self, waiting: &Waiting<'_>) -> Result<bool, SessionError> {
         let found = self.status_of(waiting.of)?;
         // Stop waiting for a device that has been removed.
-        Ok(found.is_none_or(|(_, device)| waiting.options.is_over(Awaited::Connected, device.connection)))
+        Ok(found.is_none_or(|(_, device)| {
+            waiting.options.is_finished(WaitCondition::Connected, device.connection)
+        }))
     }
 
     /// `wait-con-int`: waits for all of this node's connections at once. At a terminal, typing `yes` aborts
     /// the wait.
     pub fn wait_con_int(&mut self, plan: &Plan<'_>, config: &Config) -> Result<u8, u8> {
         let (node, is_stacked) = (self.node, self.cli.stacked);
-        let meant = config.resources.iter().filter(|resource| resource.is_stacked(node) == is_stacked);
-        let volumes: Vec<_> = meant.flat_map(|resource| plan.all_volumes(resource)).collect();
+        let resources = config.resources.iter().filter(|resource| resource.is_stacked(node) == is_stacked);
+        let volumes: Vec<_> = resources.flat_map(|resource| plan.all_volumes(resource)).collect();
         for &of in &volumes {
             let step = Step::WaitConnect(of);
             if self.cli.dry_run || self.cli.verbose {
@@ -100,7 +102,7 @@ impl Executor<'_> {
         loop {
             let mut left = Vec::new();
             for one in waiting {
-                if self.is_over(&one)? {
+                if self.is_finished(&one)? {
                     continue;
                 }
                 if one.deadline.is_some_and(|deadline| Instant::now() >= deadline) {

@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Token {
     /// One of `{};[]`.
-    Sign(char),
+    Punctuation(char),
     /// A quoted string of 1 to 20 characters.
     String(String),
     /// `0x` followed by 16 hexadecimal digits.
@@ -22,7 +22,7 @@ pub enum Token {
 }
 
 /// A lexer over the text of a dump, with helpers that expect a specific token.
-pub struct Tokens<'t> {
+pub struct Lexer<'t> {
     rest: &'t str,
     line: usize,
 }
@@ -30,7 +30,7 @@ pub struct Tokens<'t> {
 /// Invalid words are truncated to this length in error messages.
 const WORD_BYTES_MAX: usize = 100;
 
-impl<'t> Tokens<'t> {
+impl<'t> Lexer<'t> {
     pub fn new(text: &'t str) -> Self {
         Self { rest: text, line: 1 }
     }
@@ -58,7 +58,7 @@ impl<'t> Tokens<'t> {
         let Some(first) = self.rest.chars().next() else { return Token::End };
         if "{};[]".contains(first) {
             self.rest = &self.rest[1..];
-            return Token::Sign(first);
+            return Token::Punctuation(first);
         }
         if first == '"' {
             let end = self.rest[1..].find(['"', '\n']).map(|at| at + 1);
@@ -105,11 +105,11 @@ impl<'t> Tokens<'t> {
     }
 
     /// Formats the parse error for an unexpected token.
-    pub fn wrong(&self, expected: &str, found: &Token) -> String {
+    pub fn unexpected(&self, expected: &str, found: &Token) -> String {
         let found = match found {
             Token::End => ", but end of file encountered".to_owned(),
             Token::Bad(why) => format!("; {why}"),
-            Token::Sign(sign) => format!(", not '{sign}'"),
+            Token::Punctuation(sign) => format!(", not '{sign}'"),
             Token::Number(_) | Token::Hex32(_) | Token::Hex64(_) => ", not some number".to_owned(),
             Token::Word(word) | Token::String(word) => format!(", not '{word}'"),
         };
@@ -120,20 +120,20 @@ impl<'t> Tokens<'t> {
     pub fn word(&mut self, keyword: &str) -> Result<(), String> {
         match self.next() {
             Token::Word(word) if word == keyword => Ok(()),
-            other => Err(self.wrong(&format!("keyword '{keyword}'"), &other)),
+            other => Err(self.unexpected(&format!("keyword '{keyword}'"), &other)),
         }
     }
 
     /// Consumes the given punctuation character: `;`, `{` or `}`.
-    pub fn sign(&mut self, sign: char) -> Result<(), String> {
+    pub fn punctuation(&mut self, sign: char) -> Result<(), String> {
         let name = match sign {
             ';' => "semicolon (;)",
             '{' => "opening brace ({)",
             _ => "closing brace (})",
         };
         match self.next() {
-            Token::Sign(found) if found == sign => Ok(()),
-            other => Err(self.wrong(name, &other)),
+            Token::Punctuation(found) if found == sign => Ok(()),
+            other => Err(self.unexpected(name, &other)),
         }
     }
 
@@ -141,7 +141,9 @@ impl<'t> Tokens<'t> {
     pub fn string(&mut self) -> Result<String, String> {
         match self.next() {
             Token::String(text) => Ok(text),
-            other => Err(self.wrong("short quoted string (\"..up to 20 characters, no newline..\")", &other)),
+            other => {
+                Err(self.unexpected("short quoted string (\"..up to 20 characters, no newline..\")", &other))
+            }
         }
     }
 
@@ -149,7 +151,7 @@ impl<'t> Tokens<'t> {
     pub fn hex64(&mut self) -> Result<u64, String> {
         match self.next() {
             Token::Hex64(number) => Ok(number),
-            other => Err(self.wrong("a 16-digit hex number", &other)),
+            other => Err(self.unexpected("a 16-digit hex number", &other)),
         }
     }
 
@@ -157,7 +159,7 @@ impl<'t> Tokens<'t> {
     pub fn hex32(&mut self) -> Result<u32, String> {
         match self.next() {
             Token::Hex32(number) => Ok(number),
-            other => Err(self.wrong("an 8-digit hex number", &other)),
+            other => Err(self.unexpected("an 8-digit hex number", &other)),
         }
     }
 
@@ -166,9 +168,9 @@ impl<'t> Tokens<'t> {
         self.word(keyword)?;
         let number = match self.next() {
             Token::Number(number) => number,
-            other => return Err(self.wrong("number ([0-9], up to 20 digits)", &other)),
+            other => return Err(self.unexpected("number ([0-9], up to 20 digits)", &other)),
         };
-        self.sign(';')?;
+        self.punctuation(';')?;
         Ok(number)
     }
 
@@ -176,7 +178,7 @@ impl<'t> Tokens<'t> {
     pub fn end(&mut self) -> Result<(), String> {
         match self.next() {
             Token::End => Ok(()),
-            other => Err(self.wrong("end of file", &other)),
+            other => Err(self.unexpected("end of file", &other)),
         }
     }
 }

@@ -11,12 +11,12 @@ use crate::replicate::Replicate;
 
 /// The inodes that a mount is healing or has queued for healing.
 #[derive(Debug, Default)]
-pub(super) struct Background {
+pub(super) struct BackgroundHeals {
     running: BTreeSet<Gfid>,
     queued: VecDeque<Gfid>,
 }
 
-impl Background {
+impl BackgroundHeals {
     /// Registers a heal of `gfid`, and returns whether the caller should start it now. If the queue is full
     /// too, the heal is left to the self-heal daemon.
     fn admit(&mut self, gfid: Gfid, running_max: usize, queued_max: usize) -> bool {
@@ -44,14 +44,14 @@ impl Replicate {
     pub(super) fn heal_in_background(&self, gfid: Gfid) {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)
-            && let Some(this) = self.self_heal.owner.upgrade()
+            && let Some(this) = self.self_heal.replica_set.upgrade()
             && locked(&self.self_heal.background).admit(gfid, options.background_max, options.queued_max)
         {
-            self.port.spawn(Box::pin(this.work_off_queue(gfid)));
+            self.transport.spawn(Box::pin(this.run_heal_queue(gfid)));
         }
     }
 
-    async fn work_off_queue(self: Arc<Self>, first: Gfid) {
+    async fn run_heal_queue(self: Arc<Self>, first: Gfid) {
         let mut next = Some(first);
         while let Some(gfid) = next {
             // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn heals_are_bounded_and_not_doubled() {
-        let mut background = Background::default();
+        let mut background = BackgroundHeals::default();
         let started = [1, 1, 2, 2, 3, 3, 4, 5].map(|n| background.admit([n; 16], 2, 2));
         assert_eq!(started, [true, false, true, false, false, false, false, false]);
         let next = [1, 2, 3].map(|n| background.next_after([n; 16]));

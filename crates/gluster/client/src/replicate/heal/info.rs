@@ -6,12 +6,12 @@ use gluster_format::dict::Value;
 use gluster_format::fop::{GetXattr, Reply, Request, Values};
 use uuid::Uuid;
 
+use super::crawl::{DIRTY_INDEX, PENDING_INDEX};
 use super::job::blamed;
-use super::sweep::{DIRTY_INDEX, PENDING_INDEX};
-use super::{Seen, lock_count_key};
+use super::{BrickCopy, lock_count_key};
 use crate::Errno;
-use crate::members::Members;
-use crate::replicate::{Counter, Place, Replicate};
+use crate::brick_set::BrickSet;
+use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The number of inodes that are inspected concurrently.
 const CONCURRENT: usize = 16;
@@ -44,15 +44,16 @@ impl Replicate {
     /// Reports each inode in a brick's indices that needs healing. Fails with ENOTCONN if the brick
     /// disconnects.
     pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<(), Errno> {
-        for folder in [PENDING_INDEX, DIRTY_INDEX] {
-            let mut list = match self.list(member, self.index(member, folder).await?).await {
+        for index_key in [PENDING_INDEX, DIRTY_INDEX] {
+            let mut list = match self.open_directory(member, self.index_gfid(member, index_key).await?).await
+            {
                 Err(Errno::NOENT | Errno::STALE) => continue,
                 list => list?,
             };
             while let Some(names) = self.next_names(&mut list).await? {
                 let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
                 let entries =
-                    gfids.map(|gfid| self.heal_entry(member, gfid.into_bytes(), folder == DIRTY_INDEX));
+                    gfids.map(|gfid| self.heal_entry(member, gfid.into_bytes(), index_key == DIRTY_INDEX));
                 let mut entries = stream::iter(entries).buffered(CONCURRENT);
                 while let Some(entry) = entries.next().await {
                     entry.into_iter().for_each(&mut report);
@@ -63,30 +64,30 @@ impl Replicate {
     }
 
     async fn heal_entry(&self, member: usize, gfid: Gfid, is_of_dirty_index: bool) -> Option<HealEntry> {
-        let mut wishes = self.wishes.clone();
-        wishes.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
-        for domain in [&self.name, &self.healing] {
-            wishes.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
+        let mut xdata = self.lookup_xdata.clone();
+        xdata.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
+        for domain in [&self.name, &self.heal_domain] {
+            xdata.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
         }
-        let replies = self.look_with(Place::Inode(gfid), wishes).await;
+        let replies = self.lookup_copies_with(Loc::Inode(gfid), xdata).await;
         replies[member].as_ref().ok()?;
-        let present = self.all().iter().filter(|place| replies[*place].is_ok()).collect();
-        let seen: Vec<Seen> = replies.into_iter().map(Result::unwrap_or_default).collect();
-        let counters = self.unhealed(&seen, present);
-        let is_pending = counters.iter().any(|counter| !blamed(&seen, *counter).is_empty());
+        let present = self.all().iter().filter(|replica| replies[*replica].is_ok()).collect();
+        let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
+        let counters = self.needed_heals(&copies, present);
+        let is_pending = counters.iter().any(|counter| !blamed(&copies, *counter).is_empty());
         // An inode with a pending count is listed from the pending index instead.
         if is_pending && is_of_dirty_index {
             return None;
         }
-        let status = self.heal_status(&seen, present, &counters, is_pending)?;
+        let status = self.heal_status(&copies, present, &counters, is_pending)?;
         Some(HealEntry { gfid, path: self.path(member, gfid).await, status })
     }
 
     fn heal_status(
         &self,
-        seen: &[Seen],
-        present: Members,
-        counters: &[Counter],
+        copies: &[BrickCopy],
+        present: BrickSet,
+        counters: &[TransactionType],
         is_pending: bool,
     ) -> Option<HealStatus> {
         if counters.is_empty() {
@@ -95,17 +96,17 @@ impl Replicate {
         if present != self.all() {
             return Some(HealStatus::Pending);
         }
-        if counters.iter().any(|counter| self.direction(seen, *counter).sources.is_empty())
-            || seen.iter().any(|other| other.kind() != seen[0].kind())
+        if counters.iter().any(|counter| self.direction(copies, *counter).sources.is_empty())
+            || copies.iter().any(|other| other.kind() != copies[0].kind())
         {
             return Some(HealStatus::SplitBrain);
         }
-        if is_pending && seen.iter().any(|seen| seen.has_healer) {
+        if is_pending && copies.iter().any(|copies| copies.has_healer) {
             return Some(HealStatus::PossiblyHealing);
         }
         // A single dirty mark under a lock is a write in progress.
-        let is_being_written = seen.iter().any(|seen| seen.has_writer)
-            && seen.iter().flat_map(|seen| seen.dirty).all(|count| count <= 1);
+        let is_being_written = copies.iter().any(|copies| copies.has_writer)
+            && copies.iter().flat_map(|copies| copies.dirty).all(|count| count <= 1);
         (is_pending || !is_being_written).then_some(HealStatus::Pending)
     }
 
@@ -114,8 +115,8 @@ impl Replicate {
         for key in PATH_KEYS {
             let (name, name_bytes) = (key.as_bytes().into(), key.len() as u32);
             let request = Request::GetXattr(GetXattr { gfid, name_bytes, name, ..GetXattr::default() });
-            if let Ok(answer) = self.one(member, request).await
-                && let Ok((reply, _)) = answer.read::<Reply<'_, Values<'_>>>()
+            if let Ok(answer) = self.call_as_healer(member, request).await
+                && let Ok((reply, _)) = answer.decode::<Reply<'_, Values<'_>>>()
                 && let Some(path) = reply.body.values.text(key).filter(|path| path.starts_with(b"/"))
             {
                 return path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(path).to_vec();

@@ -4,25 +4,25 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{LockKind, Request, XattrOp};
 
-use super::direction::{Blames, Direction};
-use super::{Seen, changelog_value};
+use super::direction::{Direction, PendingMatrix};
+use super::{BrickCopy, changelog_value};
 use crate::Errno;
-use crate::members::Members;
-use crate::replicate::{Counter, DIRTY, Lock, Place, Replicate};
+use crate::brick_set::BrickSet;
+use crate::replicate::{DIRTY, Loc, Lock, Replicate, TransactionType};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
-pub(super) struct Job {
+pub(super) struct HealJob {
     pub gfid: Gfid,
     /// The bricks that were connected at the start.
-    pub members: Members,
+    pub members: BrickSet,
     /// The bricks that were disconnected at the start. Their pending counts are never cleared.
-    pub absent: Members,
+    pub absent: BrickSet,
     /// The connections at the start. A brick that reconnects has dropped the job's locks, and may have lost
     /// the data written to it.
     connections: Vec<Option<u32>>,
 }
 
-impl Job {
+impl HealJob {
     pub const fn is_partial(&self) -> bool {
         !self.absent.is_empty()
     }
@@ -34,53 +34,53 @@ impl Job {
 }
 
 /// The bricks that at least one copy's changelog blames.
-pub(super) fn blamed(seen: &[Seen], counter: Counter) -> Members {
-    (0..seen.len()).filter(|place| seen.iter().any(|by| by.blames(*place, counter))).collect()
+pub(super) fn blamed(copies: &[BrickCopy], counter: TransactionType) -> BrickSet {
+    (0..copies.len()).filter(|replica| copies.iter().any(|by| by.blames(*replica, counter))).collect()
 }
 
 impl Replicate {
     /// Whether enough bricks are connected to heal: at least two, and a quorum, so that one of them has every
     /// acknowledged change.
     pub fn can_heal(&self) -> bool {
-        self.suffice_to_heal(self.up())
+        self.can_heal_with(self.up())
     }
 
-    fn suffice_to_heal(&self, members: Members) -> bool {
+    fn can_heal_with(&self, members: BrickSet) -> bool {
         members.len() >= 2 && self.has_quorum(members)
     }
 
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
-    pub(super) fn job(&self, gfid: Gfid) -> Result<Job, Errno> {
-        let connections = self.connected().to;
-        let members = self.all().iter().filter(|place| connections[*place].is_some()).collect();
-        let job = Job { gfid, members, absent: self.all().minus(members), connections };
-        if self.suffice_to_heal(members) { Ok(job) } else { Err(Errno::NOTCONN) }
+    pub(super) fn start_heal_job(&self, gfid: Gfid) -> Result<HealJob, Errno> {
+        let connections = self.snapshot_connections().connections;
+        let members = self.all().iter().filter(|replica| connections[*replica].is_some()).collect();
+        let job = HealJob { gfid, members, absent: self.all().difference(members), connections };
+        if self.can_heal_with(members) { Ok(job) } else { Err(Errno::NOTCONN) }
     }
 
     /// Fails with ENOTCONN if any brick has connected or disconnected since the job started.
-    pub(super) fn check(&self, job: &Job) -> Result<(), Errno> {
-        if self.connected().to == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
+    pub(super) fn check_connections(&self, job: &HealJob) -> Result<(), Errno> {
+        if self.snapshot_connections().connections == job.connections { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
     /// An exclusive range lock in the writers' domain. Bricks treat the metadata range as separate, even from
     /// the whole-file range `(0, 0)`.
-    pub(super) fn bytes(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
+    pub(super) fn range_lock(&self, gfid: Gfid, start: u64, length: u64) -> Lock<'_> {
         Lock::Inode { domain: &self.name, gfid, range: (start, length), kind: LockKind::Write }
     }
 
     /// The lock that keeps other healers from healing a file's data.
     pub(super) fn healers_lock(&self, gfid: Gfid) -> Lock<'_> {
-        Lock::Inode { domain: &self.healing, gfid, range: (0, 0), kind: LockKind::Write }
+        Lock::Inode { domain: &self.heal_domain, gfid, range: (0, 0), kind: LockKind::Write }
     }
 
     /// Runs `work` with `lock` held on all of the job's bricks.
-    pub(super) async fn under<T>(
+    pub(super) async fn with_lock<T>(
         &self,
-        job: &Job,
+        job: &HealJob,
         lock: Lock<'_>,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        self.check(job)?;
+        self.check_connections(job)?;
         let held = self.lock_on(job.members, lock).await?;
         let outcome = work.await;
         self.unlock(held);
@@ -89,33 +89,40 @@ impl Replicate {
 
     /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
     /// copy, which blames no brick.
-    pub(super) async fn inspect(&self, job: &Job) -> Result<Vec<Seen>, Errno> {
-        let replies = self.look(Place::Inode(job.gfid)).await;
-        self.check(job)?;
-        let reply = |(place, reply)| if job.absent.has(place) { Ok(Seen::default()) } else { reply };
+    pub(super) async fn inspect(&self, job: &HealJob) -> Result<Vec<BrickCopy>, Errno> {
+        let replies = self.lookup_copies(Loc::Inode(job.gfid)).await;
+        self.check_connections(job)?;
+        let reply =
+            |(replica, reply)| if job.absent.contains(replica) { Ok(BrickCopy::default()) } else { reply };
         replies.into_iter().enumerate().map(reply).collect()
     }
 
     /// Determines sources and sinks from the changelogs of all bricks.
-    pub(super) fn direction(&self, seen: &[Seen], counter: Counter) -> Direction {
-        let row = |by: &Seen| (0..seen.len()).map(|place| by.pending(place)[counter as usize]).collect();
-        let dirty = seen.iter().map(|seen| seen.dirty[counter as usize]).collect();
-        Blames { by: seen.iter().map(row).collect(), dirty }
-            .direction(|accusers| self.majority() > 0 && !self.has_quorum(accusers))
+    pub(super) fn direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
+        let row =
+            |by: &BrickCopy| (0..copies.len()).map(|replica| by.pending(replica)[counter as usize]).collect();
+        let dirty = copies.iter().map(|copies| copies.dirty[counter as usize]).collect();
+        PendingMatrix { pending: copies.iter().map(row).collect(), dirty }
+            .direction(|accusers| self.quorum_count() > 0 && !self.has_quorum(accusers))
     }
 
     /// Determines sources and sinks among the job's bricks. While a brick is down, only unblamed bricks are
     /// sources, and interrupted transactions are left until it returns.
-    pub(super) fn direction_of(&self, job: &Job, seen: &[Seen], counter: Counter) -> Direction {
+    pub(super) fn direction_of(
+        &self,
+        job: &HealJob,
+        copies: &[BrickCopy],
+        counter: TransactionType,
+    ) -> Direction {
         if !job.is_partial() {
-            return self.direction(seen, counter);
+            return self.direction(copies, counter);
         }
-        let sinks = job.members.and(blamed(seen, counter));
+        let sinks = job.members.intersection(blamed(copies, counter));
         Direction {
-            sources: job.members.minus(sinks),
-            forgiven: Members::NONE,
+            sources: job.members.difference(sinks),
+            forgiven: BrickSet::NONE,
             sinks,
-            witness: vec![0; seen.len()],
+            witness: vec![0; copies.len()],
         }
     }
 
@@ -124,29 +131,31 @@ impl Replicate {
         &self,
         on: usize,
         gfid: Gfid,
-        counters: &[Counter],
+        counters: &[TransactionType],
         by: i32,
-        whom: Members,
+        whom: BrickSet,
     ) -> Result<(), Errno> {
-        let values = self.changelog(counters, 0, by, whom);
-        self.one(on, Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() })).await.map(drop)
+        let values = self.changelog_delta(counters, 0, by, whom);
+        self.call_as_healer(on, Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() }))
+            .await
+            .map(drop)
     }
 
     /// Makes every other brick blame the `sinks`, unless it does already, and updates the copies to match.
     pub(super) async fn blame_sinks(
         &self,
-        job: &Job,
-        seen: &mut [Seen],
-        counter: Counter,
-        sinks: Members,
+        job: &HealJob,
+        copies: &mut [BrickCopy],
+        counter: TransactionType,
+        sinks: BrickSet,
     ) -> Result<(), Errno> {
-        for source in job.members.minus(sinks).iter() {
-            let unblamed: Members =
-                sinks.iter().filter(|sink| !seen[source].blames(*sink, counter)).collect();
+        for source in job.members.difference(sinks).iter() {
+            let unblamed: BrickSet =
+                sinks.iter().filter(|sink| !copies[source].blames(*sink, counter)).collect();
             if !unblamed.is_empty() {
-                self.check(job)?;
+                self.check_connections(job)?;
                 self.add_blame(source, job.gfid, &[counter], 1, unblamed).await?;
-                unblamed.iter().for_each(|sink| seen[source].pending[sink][counter as usize] = 1);
+                unblamed.iter().for_each(|sink| copies[source].pending[sink][counter as usize] = 1);
             }
         }
         Ok(())
@@ -154,43 +163,46 @@ impl Replicate {
 
     /// Subtracts from the changelogs the counts that were read at the start (upstream's "undo pending").
     /// Bricks in `failed` stay blamed. So do disconnected bricks, which the healed bricks now blame as well.
-    pub(super) async fn settle(
+    pub(super) async fn undo_pending(
         &self,
-        job: &Job,
-        seen: &[Seen],
-        counters: &[Counter],
-        failed: Members,
+        job: &HealJob,
+        copies: &[BrickCopy],
+        counters: &[TransactionType],
+        failed: BrickSet,
         xdata: &Dict<'static>,
     ) -> Result<(), Errno> {
-        self.check(job)?;
-        let pending = |member: usize, place: usize| -> Value<'static> {
+        self.check_connections(job)?;
+        let pending = |member: usize, replica: usize| -> Value<'static> {
             let mut by = [0; 3];
             for &counter in counters {
-                let old = seen[member].pending(place)[counter as usize];
-                by[counter as usize] = match (job.absent.has(place), failed.has(place)) {
-                    (true, _) => i32::from(old == 0 && blamed(seen, counter).has(place)),
+                let old = copies[member].pending(replica)[counter as usize];
+                by[counter as usize] = match (job.absent.contains(replica), failed.contains(replica)) {
+                    (true, _) => i32::from(old == 0 && blamed(copies, counter).contains(replica)),
                     (false, true) => 1,
                     (false, false) => old.wrapping_neg(),
                 };
             }
-            if job.absent.has(place) && self.keeps_names && by[Counter::Entry as usize] != 0 {
+            if job.absent.contains(replica)
+                && self.has_granular_entry_heal
+                && by[TransactionType::Entry as usize] != 0
+            {
                 // This brick has no granular index for the disconnected one, so force a full entry heal.
-                by[Counter::Data as usize] = 1;
+                by[TransactionType::Data as usize] = 1;
             }
             changelog_value(by)
         };
         let request = |member: usize| {
             let mut dirty = [0; 3];
-            for &counter in counters.iter().filter(|_| !job.is_partial() && !failed.has(member)) {
-                dirty[counter as usize] = seen[member].dirty[counter as usize].wrapping_neg();
+            for &counter in counters.iter().filter(|_| !job.is_partial() && !failed.contains(member)) {
+                dirty[counter as usize] = copies[member].dirty[counter as usize].wrapping_neg();
             }
             let mut values = Dict::from_iter([(DIRTY.as_bytes().to_vec(), changelog_value(dirty))]);
-            for (place, brick) in self.bricks.iter().enumerate() {
-                values.push(brick.key.clone().into_bytes(), pending(member, place));
+            for (replica, brick) in self.bricks.iter().enumerate() {
+                values.push(brick.pending_key.clone().into_bytes(), pending(member, replica));
             }
             Request::XattrOp(XattrOp { gfid: job.gfid, values, xdata: xdata.clone(), ..XattrOp::default() })
         };
-        let answers = self.ask(job.members, &self.healer(), &[], request).await;
-        if answers.succeeded() == job.members { Ok(()) } else { Err(answers.error()) }
+        let replies = self.call(job.members, &self.healer_caller(), &[], request).await;
+        if replies.succeeded() == job.members { Ok(()) } else { Err(replies.error()) }
     }
 }

@@ -4,9 +4,9 @@
 use gluster_format::fop::{Lookup, Request};
 use gluster_format::{Gfid, ROOT};
 
-use super::Job;
+use super::HealJob;
 use crate::Errno;
-use crate::members::Members;
+use crate::brick_set::BrickSet;
 use crate::replicate::{Lock, Replicate};
 
 /// A directory entry: the parent's gfid and the name.
@@ -16,35 +16,35 @@ impl Replicate {
     /// Finds a name of the inode on one brick. Prefers a name outside the anonymous inode directory.
     pub async fn locate(&self, member: usize, gfid: Gfid) -> Option<Entry> {
         let path = self.path(member, gfid).await;
-        let (mut entry, mut rescued, mut reached) = (None, None, ROOT);
+        let (mut entry, mut parked, mut reached) = (None, None, ROOT);
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // The paths of several hard links are joined by colons.
             for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
                 let request = Lookup { parent: reached, name: name.into(), ..Lookup::default() };
-                if let Ok(answer) = self.one(member, Request::Lookup(request)).await {
+                if let Ok(answer) = self.call_as_healer(member, Request::Lookup(request)).await {
                     entry = Some((reached, name.to_vec()));
-                    reached = self.seen(&answer).ok()?.attributes.gfid;
+                    reached = self.decode_copy(&answer).ok()?.attributes.gfid;
                     break;
                 }
             }
             if reached == gfid {
-                if !self.is_rescue(entry.as_ref()?.0) {
+                if !self.is_anonymous_dir(entry.as_ref()?.0) {
                     return entry;
                 }
-                (rescued, reached) = (entry.take(), ROOT);
+                (parked, reached) = (entry.take(), ROOT);
             }
         }
-        rescued
+        parked
     }
 
-    pub fn is_rescue(&self, directory: Gfid) -> bool {
-        self.rescue.as_ref().is_some_and(|rescue| rescue.gfid == directory)
+    pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
+        self.anonymous_dir.as_ref().is_some_and(|rescue| rescue.gfid == directory)
     }
 
     /// Heals the name that an inode has on `member`, or that of a parent directory if other bricks lack the
     /// parent too.
     pub(super) async fn heal_path(&self, member: usize, gfid: Gfid) -> Result<(), Errno> {
-        let entry = self.locate(member, gfid).await.filter(|(parent, _)| !self.is_rescue(*parent));
+        let entry = self.locate(member, gfid).await.filter(|(parent, _)| !self.is_anonymous_dir(*parent));
         let (parent, name) = entry.ok_or(Errno::AGAIN)?;
         match self.heal_name(parent, &name).await {
             Err(Errno::NOENT | Errno::STALE) if parent != ROOT => {
@@ -56,8 +56,8 @@ impl Replicate {
 
     /// The name under which a quorum of `others` has a directory. No acknowledged rename can have moved it
     /// away from there.
-    pub(super) async fn place_by_quorum(&self, others: Members, gfid: Gfid) -> Option<Entry> {
-        if !self.outvote(others) {
+    pub(super) async fn entry_by_quorum(&self, others: BrickSet, gfid: Gfid) -> Option<Entry> {
+        if !self.intersects_every_quorum(others) {
             return None;
         }
         let mut places = Vec::new();
@@ -67,15 +67,15 @@ impl Replicate {
         let holders = |place: &Entry| {
             places.iter().filter(|(_, other)| other == place).map(|(member, _)| *member).collect()
         };
-        let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_rescue(place.0));
-        named.find(|place| self.outvote(holders(place))).cloned()
+        let mut named = places.iter().map(|(_, place)| place).filter(|place| !self.is_anonymous_dir(place.0));
+        named.find(|place| self.intersects_every_quorum(holders(place))).cloned()
     }
 
     /// Renames a directory on one sink from its current name to `name`, which the caller has locked. Fails
     /// with EAGAIN if that is not possible now.
-    pub(super) async fn fetch_directory(
+    pub(super) async fn move_directory_here(
         &self,
-        job: &Job,
+        job: &HealJob,
         sink: usize,
         gfid: Gfid,
         name: &[u8],
@@ -88,18 +88,20 @@ impl Replicate {
     /// try-locked, because waiting could deadlock.
     pub(super) async fn move_name(
         &self,
-        job: &Job,
+        job: &HealJob,
         on: usize,
         gfid: Gfid,
         (old_parent, old_name): (Gfid, &[u8]),
         new: (Gfid, &[u8]),
         other: &Entry,
     ) -> Result<(), Errno> {
-        let lock = Lock::Name { domain: &self.name, directory: other.0, name: &other.1 };
-        let held = self.lock_if_free(Members::one(on), lock).await?;
+        let lock = Lock::Entry { domain: &self.name, directory: other.0, name: &other.1 };
+        let held = self.try_lock(BrickSet::one(on), lock).await?;
         let moved = async {
             let request = Lookup { parent: old_parent, name: old_name.into(), ..Lookup::default() };
-            if self.seen(&self.one(on, Request::Lookup(request)).await?)?.attributes.gfid != gfid {
+            if self.decode_copy(&self.call_as_healer(on, Request::Lookup(request)).await?)?.attributes.gfid
+                != gfid
+            {
                 return Err(Errno::AGAIN);
             }
             self.rename_on(job, on, (old_parent, old_name), new).await

@@ -4,22 +4,22 @@ use futures_util::future::join;
 use gluster_format::{Gfid, ROOT};
 
 use super::moved::Entry;
-use super::{Job, RESCUED, Resolution, Seen, Unresolved};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, Resolution, ResolveError};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
-use crate::members::Members;
-use crate::replicate::{Counter, Lock, Place, Replicate};
+use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 /// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
-fn identified(reply: &Result<Seen, Errno>) -> Option<&Seen> {
+fn with_gfid(reply: &Result<BrickCopy, Errno>) -> Option<&BrickCopy> {
     reply.as_ref().ok().filter(|seen| seen.attributes.gfid != Gfid::default())
 }
 
 /// The bricks on which the looked-up name refers to `inode`.
-pub(super) fn holders(there: &[Result<Seen, Errno>], inode: &Seen) -> Members {
-    (0..there.len())
-        .filter(|place| {
-            there[*place].as_ref().is_ok_and(|seen| seen.attributes.gfid == inode.attributes.gfid)
+pub(super) fn holders(lookups: &[Result<BrickCopy, Errno>], inode: &BrickCopy) -> BrickSet {
+    (0..lookups.len())
+        .filter(|replica| {
+            lookups[*replica].as_ref().is_ok_and(|seen| seen.attributes.gfid == inode.attributes.gfid)
         })
         .collect()
 }
@@ -31,55 +31,55 @@ impl Replicate {
     /// EIO in a gfid or type split-brain; ENOTCONN if a required brick is down; EAGAIN if another name must
     /// be healed first.
     pub(in crate::replicate) async fn heal_name(&self, directory: Gfid, name: &[u8]) -> Result<(), Errno> {
-        self.heal_name_by(&self.job(directory)?, name, None).await.map_err(Unresolved::errno)
+        self.heal_name_by(&self.start_heal_job(directory)?, name, None).await.map_err(ResolveError::errno)
     }
 
     /// Heals names that the caller has already locked on `members`. Failures are ignored.
-    pub(in crate::replicate) async fn heal_held_names(&self, members: Members, names: &[(Gfid, &[u8])]) {
+    pub(in crate::replicate) async fn heal_locked_names(&self, members: BrickSet, names: &[(Gfid, &[u8])]) {
         for (directory, name) in names {
-            if let Some(job) = self.job(*directory).ok().filter(|job| job.members == members) {
+            if let Some(job) = self.start_heal_job(*directory).ok().filter(|job| job.members == members) {
                 // If the heal fails, the directory's changelog decides later.
                 let _ = self.heal_name_locked(&job, name, None).await;
             }
         }
     }
 
-    pub(super) fn name_lock<'a>(&'a self, job: &Job, name: &'a [u8]) -> Lock<'a> {
-        Lock::Name { domain: &self.name, directory: job.gfid, name }
+    pub(super) fn name_lock<'a>(&'a self, job: &HealJob, name: &'a [u8]) -> Lock<'a> {
+        Lock::Entry { domain: &self.name, directory: job.gfid, name }
     }
 
     /// Locks and heals one name. A `resolution` decides a gfid split-brain.
     pub(super) async fn heal_name_by(
         &self,
-        job: &Job,
+        job: &HealJob,
         name: &[u8],
         resolution: Option<Resolution<'_>>,
-    ) -> Result<(), Unresolved> {
+    ) -> Result<(), ResolveError> {
         let heal = async { Ok(self.heal_name_locked(job, name, resolution).await) };
-        self.under(job, self.name_lock(job, name), heal).await?
+        self.with_lock(job, self.name_lock(job, name), heal).await?
     }
 
     pub(super) async fn heal_name_locked(
         &self,
-        job: &Job,
+        job: &HealJob,
         name: &[u8],
         resolution: Option<Resolution<'_>>,
-    ) -> Result<(), Unresolved> {
+    ) -> Result<(), ResolveError> {
         let directory = job.gfid;
-        if directory == ROOT && name.starts_with(RESCUED.as_bytes()) {
+        if directory == ROOT && name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return Ok(());
         }
-        let (parent, there) = join(self.inspect(job), self.look(Place::Name(directory, name))).await;
+        let (parent, lookups) = join(self.inspect(job), self.lookup_copies(Loc::Name(directory, name))).await;
         let parent = parent?;
         let error =
-            |place: usize| there[place].as_ref().err().copied().filter(|errno| *errno != Errno::NOENT);
+            |replica: usize| lookups[replica].as_ref().err().copied().filter(|errno| *errno != Errno::NOENT);
         if let Some(errno) = job.members.iter().find_map(error) {
             return Err(errno.into());
         }
-        let found = |place: usize| identified(&there[place]);
-        let mut copies = self.claims(job, &parent, &there, resolution.is_some())?;
-        if self.return_strays(job, name, &there, &mut copies).await?
-            || self.save_last_names(job, &parent, name, &there, &mut copies).await?
+        let found = |replica: usize| with_gfid(&lookups[replica]);
+        let mut copies = self.claims(job, &parent, &lookups, resolution.is_some())?;
+        if self.undo_partial_directory_rename(job, name, &lookups, &mut copies).await?
+            || self.save_last_names(job, &parent, name, &lookups, &mut copies).await?
         {
             return Box::pin(self.heal_name_locked(job, name, resolution)).await;
         }
@@ -91,15 +91,15 @@ impl Replicate {
             }
         };
         let wanted = source.and_then(found);
-        let have = wanted.map_or(Members::NONE, |wanted| holders(&there, wanted));
-        for sink in job.members.minus(have).iter() {
+        let have = wanted.map_or(BrickSet::NONE, |wanted| holders(&lookups, wanted));
+        for sink in job.members.difference(have).iter() {
             // A file without a gfid may have been put on the brick by hand; a client's lookup will assign
             // one. A healer's half-made copy differs in that it blames itself.
-            let old = there[sink].as_ref().ok();
+            let old = lookups[sink].as_ref().ok();
             let is_foreign =
-                found(sink).is_none() && old.is_some_and(|old| !old.blames(sink, Counter::Metadata));
-            if !(is_foreign && wanted.is_none() && self.entry_sources(job, &parent)?.has(sink)) {
-                self.replace(job, sink, name, old, source.zip(wanted)).await?;
+                found(sink).is_none() && old.is_some_and(|old| !old.blames(sink, TransactionType::Metadata));
+            if !(is_foreign && wanted.is_none() && self.entry_sources(job, &parent)?.contains(sink)) {
+                self.replace_entry(job, sink, name, old, source.zip(wanted)).await?;
             }
         }
         Ok(())
@@ -108,56 +108,62 @@ impl Replicate {
     /// The copies that may keep a name: normally those on the parent directory's sources.
     fn claims<'a>(
         &self,
-        job: &Job,
-        parent: &[Seen],
-        there: &'a [Result<Seen, Errno>],
+        job: &HealJob,
+        parent: &[BrickCopy],
+        lookups: &'a [Result<BrickCopy, Errno>],
         is_chosen: bool,
-    ) -> Result<Vec<(usize, &'a Seen)>, Errno> {
+    ) -> Result<Vec<(usize, &'a BrickCopy)>, Errno> {
         let sources = self.entry_sources(job, parent)?;
         let mut copies: Vec<_> =
-            job.members.iter().filter_map(|place| Some((place, identified(&there[place])?))).collect();
+            job.members.iter().filter_map(|replica| Some((replica, with_gfid(&lookups[replica])?))).collect();
         // If a majority still has the name, no removal was acknowledged. The source lost it in a power
         // failure or an interrupted transaction.
-        let has_majority = |members: Members| self.outvote(members) && 2 * members.len() > self.size();
+        let has_majority = |members: BrickSet| {
+            self.intersects_every_quorum(members) && 2 * members.len() > self.replica_count()
+        };
         // A copy that blames all sources was changed while they were down, so they may have lost the name in
         // a crash.
-        let is_ahead = |copy: &Seen| {
-            holders(there, copy).and(sources).is_empty()
-                && sources
-                    .iter()
-                    .all(|source| copy.blames(source, Counter::Data) || copy.blames(source, Counter::Entry))
+        let is_ahead = |copy: &BrickCopy| {
+            holders(lookups, copy).intersection(sources).is_empty()
+                && sources.iter().all(|source| {
+                    copy.blames(source, TransactionType::Data) || copy.blames(source, TransactionType::Entry)
+                })
         };
-        let prevails =
-            |copy| has_majority(holders(there, copy)) || is_ahead(copy) && self.outvote(holders(there, copy));
+        let prevails = |copy| {
+            has_majority(holders(lookups, copy))
+                || is_ahead(copy) && self.intersects_every_quorum(holders(lookups, copy))
+        };
         if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| prevails(copy)) {
             return Ok(vec![*copy]);
         }
-        let may_have_majority =
-            |(_, copy): &(usize, &Seen)| is_ahead(copy) && has_majority(holders(there, copy).or(job.absent));
+        let may_have_majority = |(_, copy): &(usize, &BrickCopy)| {
+            is_ahead(copy) && has_majority(holders(lookups, copy).union(job.absent))
+        };
         if copies.iter().any(may_have_majority) {
             return Err(Errno::NOTCONN);
         }
         // A name that only the arbiter has would bring back a file without its data.
-        let is_hollow =
-            |copy: &Seen| copy.kind() == FILE && holders(there, copy).and(self.with_contents()).is_empty();
-        let is_unmarked = !job.is_partial() && !sources.and(self.with_contents()).is_empty();
-        copies.retain(|(place, copy)| sources.has(*place) && !(is_unmarked && is_hollow(copy)));
+        let is_hollow = |copy: &BrickCopy| {
+            copy.kind() == FILE && holders(lookups, copy).intersection(self.data_bricks()).is_empty()
+        };
+        let is_unmarked = !job.is_partial() && !sources.intersection(self.data_bricks()).is_empty();
+        copies.retain(|(replica, copy)| sources.contains(*replica) && !(is_unmarked && is_hollow(copy)));
         Ok(copies)
     }
 
     /// Undoes an interrupted rename that moved a directory here on too few bricks, since a directory cannot
     /// have two names. Returns whether it moved one back. If the old name is taken, the copy loses its claim.
-    async fn return_strays(
+    async fn undo_partial_directory_rename(
         &self,
-        job: &Job,
+        job: &HealJob,
         name: &[u8],
-        there: &[Result<Seen, Errno>],
-        copies: &mut Vec<(usize, &Seen)>,
+        lookups: &[Result<BrickCopy, Errno>],
+        copies: &mut Vec<(usize, &BrickCopy)>,
     ) -> Result<bool, Errno> {
         for (member, copy) in copies.clone().into_iter().filter(|(_, copy)| copy.kind() == DIRECTORY) {
             let gfid = copy.attributes.gfid;
             let Some(home) =
-                Box::pin(self.place_by_quorum(job.members.minus(holders(there, copy)), gfid)).await
+                Box::pin(self.entry_by_quorum(job.members.difference(holders(lookups, copy)), gfid)).await
             else {
                 continue;
             };
@@ -176,26 +182,30 @@ impl Replicate {
     /// claims it, the inode is renamed to its other name, and the result is true.
     async fn save_last_names<'a>(
         &self,
-        job: &Job,
-        parent: &[Seen],
+        job: &HealJob,
+        parent: &[BrickCopy],
         name: &[u8],
-        there: &'a [Result<Seen, Errno>],
-        copies: &mut Vec<(usize, &'a Seen)>,
+        lookups: &'a [Result<BrickCopy, Errno>],
+        copies: &mut Vec<(usize, &'a BrickCopy)>,
     ) -> Result<bool, Errno> {
         let sources = self.entry_sources(job, parent)?;
-        for (sink, copy) in job.members.iter().filter_map(|at| Some((at, identified(&there[at])?))) {
+        for (sink, copy) in job.members.iter().filter_map(|at| Some((at, with_gfid(&lookups[at])?))) {
             let gfid = copy.attributes.gfid;
             if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
             let Some(other) =
-                Box::pin(self.doomed_place(job.members.minus(holders(there, copy)), gfid, sources)).await
+                Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
+                    .await
             else {
                 continue;
             };
             if copies.is_empty() {
                 copies.push((sink, copy));
-            } else if matches!(self.look(Place::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT)) {
+            } else if matches!(
+                self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink],
+                Err(Errno::NOENT)
+            ) {
                 Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (other.0, &other.1), &other))
                     .await?;
                 return Ok(true);
@@ -207,43 +217,50 @@ impl Replicate {
     /// The name under which exactly one of `others` has the inode, if a heal would remove that name. With
     /// more than two bricks both holders may have missed a real removal, so one of them must be a source and
     /// no source may have removed it. `sources` are those of the directory being healed.
-    async fn doomed_place(&self, others: Members, gfid: Gfid, sources: Members) -> Option<Entry> {
-        let copies = self.look(Place::Inode(gfid)).await;
-        let named: Members = others
+    async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<Entry> {
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+        let named: BrickSet = others
             .iter()
             .filter(|at| copies[*at].as_ref().is_ok_and(|copy| copy.attributes.nlink > 0))
             .collect();
         let holder = named.iter().next().filter(|_| named.len() == 1)?;
         let (directory, name) =
-            self.locate(holder, gfid).await.filter(|(parent, _)| !self.is_rescue(*parent))?;
-        let job = self.job(directory).ok()?;
-        let (parent, there) = join(self.inspect(&job), self.look(Place::Name(directory, &name))).await;
+            self.locate(holder, gfid).await.filter(|(parent, _)| !self.is_anonymous_dir(*parent))?;
+        let job = self.start_heal_job(directory).ok()?;
+        let (parent, lookups) =
+            join(self.inspect(&job), self.lookup_copies(Loc::Name(directory, &name))).await;
         let parent = parent.ok()?;
         let sources_there = self.entry_sources(&job, &parent).ok()?;
         // Blame for data alone comes from a writer. A healer blames for everything, and then creates the
         // copy.
         let has_missed_it = |brick| {
-            copies
-                .iter()
-                .flatten()
-                .any(|copy| copy.blames(brick, Counter::Data) && !copy.blames(brick, Counter::Metadata))
+            copies.iter().flatten().any(|copy| {
+                copy.blames(brick, TransactionType::Data) && !copy.blames(brick, TransactionType::Metadata)
+            })
         };
-        let is_alive = (self.size() == 2 || !sources.minus(others).is_empty() || sources_there.has(holder))
-            && others.minus(named).and(sources).and(sources_there).iter().all(has_missed_it);
-        let claims = self.claims(&job, &parent, &there, false).ok()?;
+        let is_alive = (self.replica_count() == 2
+            || !sources.difference(others).is_empty()
+            || sources_there.contains(holder))
+            && others
+                .difference(named)
+                .intersection(sources)
+                .intersection(sources_there)
+                .iter()
+                .all(has_missed_it);
+        let claims = self.claims(&job, &parent, &lookups, false).ok()?;
         let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
-        let is_there = there[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
+        let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
         (is_alive && is_doomed && is_there).then_some((directory, name))
     }
 
     /// Chooses which of the sources' `copies` keeps the name. Returns `None` if no source has the name.
     fn name_source(
         &self,
-        job: &Job,
-        parent: &[Seen],
-        copies: &[(usize, &Seen)],
+        job: &HealJob,
+        parent: &[BrickCopy],
+        copies: &[(usize, &BrickCopy)],
         resolution: Option<Resolution<'_>>,
-    ) -> Result<Option<usize>, Unresolved> {
+    ) -> Result<Option<usize>, ResolveError> {
         let Some(&(first, copy)) = copies.first() else { return Ok(None) };
         if copies.iter().all(|(_, other)| other.attributes.gfid == copy.attributes.gfid) {
             return Ok(Some(first));
@@ -253,8 +270,8 @@ impl Replicate {
         }
         // Under majority quorum every source has every acknowledged name. If sources disagree, none of these
         // names was acknowledged.
-        let is_unacknowledged =
-            2 * self.majority() > self.size() && !self.direction(parent, Counter::Entry).sources.is_empty();
+        let is_unacknowledged = 2 * self.quorum_count() > self.replica_count()
+            && !self.direction(parent, TransactionType::Entry).sources.is_empty();
         if is_unacknowledged && resolution.is_none() {
             return Ok(Some(first));
         }

@@ -11,7 +11,7 @@ const WINDOW_UNITS_MAX: u64 = 8;
 
 /// The self-heal options of a replica set, with defaults applied.
 #[derive(Debug)]
-pub(super) struct Options {
+pub(super) struct HealOptions {
     /// `data-self-heal`, `metadata-self-heal`, `entry-self-heal`: the kinds of heal that a mount performs,
     /// indexed by `TransactionType`.
     pub from_mount: [bool; 3],
@@ -31,7 +31,7 @@ pub(super) struct Options {
     pub timeout: Duration,
 }
 
-impl Options {
+impl HealOptions {
     pub fn read(options: &Volume, unit_bytes: u64) -> Self {
         let number = |key, default: u64| options.get(key).and_then(|n| n.parse().ok()).unwrap_or(default);
         let is_on = |key| options.flag(key).unwrap_or(options.get(key) == Some("open"));

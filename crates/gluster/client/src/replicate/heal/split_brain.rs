@@ -8,14 +8,14 @@ use std::time::Duration;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::{ALL_KINDS, Healed, Job, Seen};
+use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome};
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
-use crate::members::Members;
-use crate::replicate::{Counter, Place, Replicate};
+use crate::replicate::{Loc, Replicate, TransactionType};
 
 /// The delay between attempts to take the self-heal lock.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How an administrator chooses the copy to keep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,7 +30,7 @@ pub enum Resolution<'a> {
 
 /// Why a split-brain was not resolved. The messages are upstream's, which scripts match.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Unresolved {
+pub enum ResolveError {
     /// The inode is not in split-brain.
     #[error("File not in split-brain")]
     NotSplit,
@@ -51,13 +51,13 @@ pub enum Unresolved {
     Failed(Errno),
 }
 
-impl Unresolved {
+impl ResolveError {
     pub(super) const fn errno(self) -> Errno {
         if let Self::Failed(errno) = self { errno } else { Errno::IO }
     }
 }
 
-impl From<Errno> for Unresolved {
+impl From<Errno> for ResolveError {
     fn from(errno: Errno) -> Self {
         Self::Failed(errno)
     }
@@ -73,24 +73,24 @@ pub(super) enum FavoriteChild {
 }
 
 /// The candidate copies in a split-brain, with their replica indices.
-type Copies<'a> = [(usize, &'a Seen)];
+type Copies<'a> = [(usize, &'a BrickCopy)];
 
 /// The bricks whose copies have the greatest `key`.
-fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&Seen) -> K) -> Members {
+fn greatest<K: Ord>(copies: &Copies<'_>, key: impl Fn(&BrickCopy) -> K) -> BrickSet {
     let most = copies.iter().map(|(_, copy)| key(copy)).max();
     copies.iter().filter(|(_, copy)| Some(key(copy)) == most).map(|(place, _)| *place).collect()
 }
 
 /// Whether a copy is the empty file that a healer created on a new brick. A file that an application
 /// truncated differs in that it blames the bricks that missed the truncation.
-fn is_placeholder(seen: &[Seen], place: usize) -> bool {
+fn is_placeholder(seen: &[BrickCopy], place: usize) -> bool {
     let mut others = (0..seen.len()).filter(|other| *other != place);
     seen[place].attributes.size == 0
         && seen.iter().any(|other| other.attributes.size > 0)
-        && others.all(|other| !seen[place].blames(other, Counter::Data))
+        && others.all(|other| !seen[place].blames(other, TransactionType::Data))
 }
 
-fn only(members: Members) -> Option<usize> {
+fn only(members: BrickSet) -> Option<usize> {
     members.iter().next().filter(|_| members.len() == 1)
 }
 
@@ -114,10 +114,12 @@ impl FavoriteChild {
             Self::Ctime => {
                 greatest(copies, |copy| (copy.attributes.ctime, copy.attributes.ctime_nsec)).iter().next()
             }
-            Self::Mtime => greatest(copies, Seen::mtime).iter().next(),
+            Self::Mtime => greatest(copies, BrickCopy::mtime).iter().next(),
             Self::Majority => {
-                let key = |copy: &Seen| (copy.attributes.gfid, copy.attributes.size, copy.attributes.mtime);
-                let votes = |copy: &Seen| copies.iter().filter(|(_, other)| key(other) == key(copy)).count();
+                let key =
+                    |copy: &BrickCopy| (copy.attributes.gfid, copy.attributes.size, copy.attributes.mtime);
+                let votes =
+                    |copy: &BrickCopy| copies.iter().filter(|(_, other)| key(other) == key(copy)).count();
                 copies.iter().find(|(_, copy)| 2 * votes(copy) > replicas).map(|(place, _)| *place)
             }
         }
@@ -126,7 +128,7 @@ impl FavoriteChild {
 
 impl Replicate {
     /// The replica index of the brick whose `protocol/client` has this name.
-    pub fn member_named(&self, name: &[u8]) -> Option<usize> {
+    pub fn replica_named(&self, name: &[u8]) -> Option<usize> {
         self.self_heal.children.iter().position(|child| child.as_bytes() == name)
     }
 
@@ -135,68 +137,75 @@ impl Replicate {
         &self,
         copies: &Copies<'_>,
         resolution: Option<Resolution<'_>>,
-    ) -> Result<usize, Unresolved> {
+    ) -> Result<usize, ResolveError> {
         let mut copies = copies.to_vec();
-        copies.retain(|(place, copy)| copy.kind() != FILE || self.with_contents().has(*place));
+        copies.retain(|(place, copy)| copy.kind() != FILE || self.data_bricks().contains(*place));
         match resolution {
             Some(Resolution::BiggerFile) => {
-                only(greatest(&copies, |copy| copy.attributes.size)).ok_or(Unresolved::SameSize)
+                only(greatest(&copies, |copy| copy.attributes.size)).ok_or(ResolveError::SameSize)
             }
             Some(Resolution::LatestMtime) => {
-                only(greatest(&copies, Seen::mtime)).ok_or(Unresolved::SameMtime)
+                only(greatest(&copies, BrickCopy::mtime)).ok_or(ResolveError::SameMtime)
             }
             Some(Resolution::SourceBrick(name)) => self
-                .member_named(name.as_bytes())
+                .replica_named(name.as_bytes())
                 .filter(|member| copies.iter().any(|(place, _)| place == member))
-                .ok_or(Unresolved::Brick),
+                .ok_or(ResolveError::Brick),
             None => {
                 let policy = self.self_heal.options.favorite_child;
-                policy.and_then(|policy| policy.choose(&copies, self.size())).ok_or(Errno::IO.into())
+                policy.and_then(|policy| policy.choose(&copies, self.replica_count())).ok_or(Errno::IO.into())
             }
         }
     }
 
     /// Which of data and metadata are in split-brain.
-    pub(super) fn split_counters(&self, job: &Job, seen: &[Seen]) -> Vec<Counter> {
+    pub(super) fn split_brain_kinds(&self, job: &HealJob, seen: &[BrickCopy]) -> Vec<TransactionType> {
         let data = seen[0].kind() == FILE && self.data_sources(job, seen).is_empty();
         let metadata = self.metadata_sources(job, seen).is_empty();
-        [data.then_some(Counter::Data), metadata.then_some(Counter::Metadata)].into_iter().flatten().collect()
+        [data.then_some(TransactionType::Data), metadata.then_some(TransactionType::Metadata)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Makes one brick the source for whatever is in split-brain. All bricks must be connected.
-    pub(super) async fn elect(
+    pub(super) async fn elect_source(
         &self,
-        job: &Job,
+        job: &HealJob,
         resolution: Option<Resolution<'_>>,
-    ) -> Result<(), Unresolved> {
+    ) -> Result<(), ResolveError> {
         if job.is_partial() {
             return Err(Errno::NOTCONN.into());
         }
-        let elect = async { Ok(self.elect_locked(job, resolution).await) };
-        let without_writers = self.under(job, self.bytes(job.gfid, 0, 0), elect);
-        self.under(job, self.healers_lock(job.gfid), without_writers).await?
+        let elect = async { Ok(self.elect_source_locked(job, resolution).await) };
+        let without_writers = self.with_lock(job, self.range_lock(job.gfid, 0, 0), elect);
+        self.with_lock(job, self.healers_lock(job.gfid), without_writers).await?
     }
 
-    async fn elect_locked(&self, job: &Job, resolution: Option<Resolution<'_>>) -> Result<(), Unresolved> {
+    async fn elect_source_locked(
+        &self,
+        job: &HealJob,
+        resolution: Option<Resolution<'_>>,
+    ) -> Result<(), ResolveError> {
         let mut seen = self.inspect(job).await?;
-        let counters = self.split_counters(job, &seen);
+        let counters = self.split_brain_kinds(job, &seen);
         if counters.is_empty() {
-            return Err(Unresolved::NotSplit);
+            return Err(ResolveError::NotSplit);
         }
         for counter in counters {
             let is_by_contents = matches!(resolution, Some(Resolution::BiggerFile | Resolution::LatestMtime));
-            if counter == Counter::Metadata && is_by_contents {
-                return Err(Unresolved::Metadata);
+            if counter == TransactionType::Metadata && is_by_contents {
+                return Err(ResolveError::Metadata);
             }
-            let mut copies: Vec<(usize, &Seen)> = seen.iter().enumerate().collect();
-            copies.retain(|(place, _)| counter != Counter::Data || !is_placeholder(&seen, *place));
+            let mut copies: Vec<(usize, &BrickCopy)> = seen.iter().enumerate().collect();
+            copies.retain(|(place, _)| counter != TransactionType::Data || !is_placeholder(&seen, *place));
             let source = self.choose_copy(&copies, resolution)?;
             // Blame the sinks before clearing the source's blame, so that no other brick ever looks like the
             // source.
-            self.blame_sinks(job, &mut seen, counter, self.all().minus(Members::one(source))).await?;
+            self.blame_sinks(job, &mut seen, counter, self.all().difference(BrickSet::one(source))).await?;
             for (member, seen) in seen.iter().enumerate() {
                 let by = seen.pending(source)[counter as usize].wrapping_neg();
-                self.add_blame(member, job.gfid, &[counter], by, Members::one(source)).await?;
+                self.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
             }
             let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
             tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
@@ -205,41 +214,41 @@ impl Replicate {
     }
 
     /// Resolves an inode's split-brain and heals it. A directory's entries are merged.
-    pub async fn resolve(&self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), Unresolved> {
-        let elected = self.elect(&self.job(gfid)?, Some(resolution)).await;
-        if !matches!(elected, Ok(()) | Err(Unresolved::NotSplit | Unresolved::Metadata)) {
+    pub async fn resolve(&self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), ResolveError> {
+        let elected = self.elect_source(&self.start_heal_job(gfid)?, Some(resolution)).await;
+        if !matches!(elected, Ok(()) | Err(ResolveError::NotSplit | ResolveError::Metadata)) {
             return elected;
         }
         // Without a split-brain the changelogs would pick the source, which may not be the one that the
         // administrator chose.
         let was_split =
-            elected != Err(Unresolved::NotSplit) || self.split_brain_status(gfid).await?.is_some();
-        match (elected, self.heal_patiently(gfid, [was_split, was_split, true]).await) {
-            (Ok(()), Ok(_)) | (Err(Unresolved::NotSplit), Ok(Healed::Done { .. })) => Ok(()),
-            (Err(why), Ok(_)) | (Err(why @ Unresolved::Metadata), _) => Err(why),
+            elected != Err(ResolveError::NotSplit) || self.split_brain_status(gfid).await?.is_some();
+        match (elected, self.heal_with_retry(gfid, [was_split, was_split, true]).await) {
+            (Ok(()), Ok(_)) | (Err(ResolveError::NotSplit), Ok(HealOutcome::Done { .. })) => Ok(()),
+            (Err(why), Ok(_)) | (Err(why @ ResolveError::Metadata), _) => Err(why),
             (_, Err(errno)) => Err(errno.into()),
         }
     }
 
     /// Heals an inode, waiting for any other healer that is working on it.
-    async fn heal_patiently(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<Healed, Errno> {
+    async fn heal_with_retry(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome, Errno> {
         // Retry only for files, whose heal takes long. Entry heal may keep failing with EAGAIN until another
         // directory is healed.
         let mut outcome = self.heal(gfid, kinds).await;
-        while outcome == Err(Errno::AGAIN) && self.identify(Place::Inode(gfid)).await?.1 == FILE {
-            let _ = self.port.sleep(RETRY).await;
+        while outcome == Err(Errno::AGAIN) && self.identify(Loc::Inode(gfid)).await?.1 == FILE {
+            let _ = self.transport.sleep(RETRY_DELAY).await;
             outcome = self.heal(gfid, kinds).await;
         }
         outcome
     }
 
     /// The gfid and file type at a location, regardless of changelogs. Fails with EIO if the bricks disagree.
-    pub async fn identify(&self, place: Place<'_>) -> Result<(Gfid, u32), Errno> {
-        let replies = self.look(place).await;
+    pub async fn identify(&self, place: Loc<'_>) -> Result<(Gfid, u32), Errno> {
+        let replies = self.lookup_copies(place).await;
         let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
         let Some(first) = found.next() else {
             let errors = replies.iter().filter_map(|reply| reply.as_ref().err().copied());
-            return Err(errors.reduce(Errno::or).unwrap_or(Errno::NOTCONN));
+            return Err(errors.reduce(Errno::higher).unwrap_or(Errno::NOTCONN));
         };
         if found.all(|other| other == first) { Ok(first) } else { Err(Errno::IO) }
     }
@@ -249,7 +258,7 @@ impl Replicate {
     pub async fn identify_path(&self, path: &[u8]) -> Result<(Gfid, u32), Errno> {
         let mut found = (ROOT, DIRECTORY);
         for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
-            found = self.identify(Place::Name(found.0, name)).await?;
+            found = self.identify(Loc::Name(found.0, name)).await?;
         }
         Ok(found)
     }
@@ -260,11 +269,11 @@ impl Replicate {
         directory: Gfid,
         name: &[u8],
         resolution: Resolution<'_>,
-    ) -> Result<(), Unresolved> {
-        self.heal_name_by(&self.job(directory)?, name, Some(resolution)).await?;
-        let (gfid, _) = self.identify(Place::Name(directory, name)).await?;
+    ) -> Result<(), ResolveError> {
+        self.heal_name_by(&self.start_heal_job(directory)?, name, Some(resolution)).await?;
+        let (gfid, _) = self.identify(Loc::Name(directory, name)).await?;
         // The changelogs now name the source, so if this heal fails the self-heal daemon finishes it.
-        let _ = self.heal_patiently(gfid, ALL_KINDS).await;
+        let _ = self.heal_with_retry(gfid, ALL_KINDS).await;
         Ok(())
     }
 }

@@ -66,7 +66,7 @@ impl Replicate {
             }
             let pause = locked(throttle).pause;
             if weight >= WINDOW_MIN && running.is_empty() && !pause.is_zero() {
-                let _ = self.port.sleep(pause).await;
+                let _ = self.transport.sleep(pause).await;
             }
             running.push(step);
         }

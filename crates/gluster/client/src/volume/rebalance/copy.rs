@@ -16,54 +16,54 @@ use gluster_format::rpc::Caller;
 
 use super::RebalanceProgress;
 use crate::Errno;
-use crate::members::Members;
-use crate::replicate::{Change, Counter, Lock, METADATA_START};
-use crate::volume::instance::{Instance, maintainer};
+use crate::brick_set::BrickSet;
+use crate::replicate::{Lock, METADATA_START, Transaction, TransactionType};
+use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 
 const BLOCK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4096;
 /// How often a block is rewritten before the file counts as too busy to migrate.
 const ROUNDS_MAX: usize = 32;
-const READ_WRITE: u32 = 2;
+const O_RDWR: u32 = 2;
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
 /// stale link file.
 pub(super) struct OpenFile<'a> {
-    pub file: Instance<'a>,
+    pub file: SubvolumeInode<'a>,
     fds: Vec<i64>,
     connections: Vec<Option<u32>>,
 }
 
-impl<'a> Instance<'a> {
+impl<'a> SubvolumeInode<'a> {
     pub(super) async fn open(self) -> Result<OpenFile<'a>, Errno> {
         let subvolume = self.subvolume();
         let mut open = OpenFile {
             file: self,
-            fds: vec![ANONYMOUS_FD; subvolume.size()],
-            connections: subvolume.connected().to,
+            fds: vec![ANONYMOUS_FD; subvolume.replica_count()],
+            connections: subvolume.snapshot_connections().connections,
         };
-        let request = |_| Request::Open(Open { gfid: self.gfid, flags: READ_WRITE, ..Open::default() });
-        let answers = subvolume.ask(self.members(), &maintainer(), &[], request).await;
-        for (member, answer) in answers.each() {
-            open.fds[member] = answer.read::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        let request = |_| Request::Open(Open { gfid: self.gfid, flags: O_RDWR, ..Open::default() });
+        let replies = subvolume.call(self.members(), &dht_caller(), &[], request).await;
+        for (member, answer) in replies.successes() {
+            open.fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
         }
-        if answers.succeeded() == self.members() {
+        if replies.succeeded() == self.members() {
             return Ok(open);
         }
         open.close();
-        Err(answers.error())
+        Err(replies.error())
     }
 
     /// Runs `work` while holding a whole-file lock in `domain` on every brick.
-    pub(super) async fn locked<T>(
+    pub(super) async fn with_inode_lock<T>(
         self,
         domain: &str,
         work: impl Future<Output = Result<T, Errno>>,
     ) -> Result<T, Errno> {
-        self.under(self.whole_lock(domain), Box::pin(work)).await
+        self.with_lock(self.whole_lock(domain), Box::pin(work)).await
     }
 
-    async fn under<T>(
+    async fn with_lock<T>(
         self,
         lock: Lock<'_>,
         work: impl Future<Output = Result<T, Errno>>,
@@ -77,7 +77,7 @@ impl<'a> Instance<'a> {
     /// Runs `work` under AFR's data and metadata locks, which keep clients and healers from changing the
     /// file. Clients take no such locks on a subvolume with a single brick.
     pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
-        self.locked(&self.subvolume().name, self.with_metadata_locked(work)).await
+        self.with_inode_lock(&self.subvolume().name, self.with_metadata_locked(work)).await
     }
 
     pub(super) async fn with_metadata_locked<T>(
@@ -88,7 +88,7 @@ impl<'a> Instance<'a> {
         // Bricks keep this range in a domain of its own.
         let metadata =
             Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
-        self.under(metadata, Box::pin(work)).await
+        self.with_lock(metadata, Box::pin(work)).await
     }
 
     const fn whole_lock(self, domain: &str) -> Lock<'_> {
@@ -97,22 +97,25 @@ impl<'a> Instance<'a> {
 
     pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
         let locks = vec![self.whole_lock(&self.subvolume().name)];
-        let change =
-            Change { counter: Counter::Data, locks, ..self.volume.metadata_change(self.at, self.gfid, None) };
+        let change = Transaction {
+            kind: TransactionType::Data,
+            locks,
+            ..self.volume.metadata_transaction(self.at, self.gfid, None)
+        };
         let request = Truncate { gfid: self.gfid, offset: size, ..Truncate::default() };
-        self.change(change, Request::Truncate(request)).await.map(drop)
+        self.transact(change, Request::Truncate(request)).await.map(drop)
     }
 
     /// The first brick with good data.
-    async fn good_member(self) -> Result<Members, Errno> {
-        self.lookup().await?.readable.data.iter().next().map(Members::one).ok_or(Errno::IO)
+    async fn good_brick(self) -> Result<BrickSet, Errno> {
+        self.lookup().await?.readable.data.iter().next().map(BrickSet::one).ok_or(Errno::IO)
     }
 }
 
 impl OpenFile<'_> {
     /// The bricks on which the descriptors are still valid.
-    fn connected(&self) -> Members {
-        let now = self.file.subvolume().connected().to;
+    fn connected(&self) -> BrickSet {
+        let now = self.file.subvolume().snapshot_connections().connections;
         (0..now.len())
             .filter(|at| now[*at] == self.connections[*at] && self.fds[*at] != ANONYMOUS_FD)
             .collect()
@@ -120,7 +123,7 @@ impl OpenFile<'_> {
 
     /// Fails if a brick has disconnected since the file was opened, because that loses locks and may lose
     /// unflushed writes.
-    pub fn check(&self) -> Result<(), Errno> {
+    pub fn check_connections(&self) -> Result<(), Errno> {
         if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
     }
 
@@ -128,59 +131,59 @@ impl OpenFile<'_> {
         let request = |at: usize| {
             Request::Release(Release { gfid: self.file.gfid, fd: self.fds[at], ..Release::default() })
         };
-        self.file.subvolume().tell(self.connected(), &maintainer(), request);
+        self.file.subvolume().send(self.connected(), &dht_caller(), request);
     }
 
     /// Calls `members` through the open descriptors. Checks the connections first, because a new connection
     /// may use the same descriptor number for another file.
-    async fn ask<'r>(
+    async fn call<'r>(
         &self,
-        members: Members,
+        members: BrickSet,
         payload: &[u8],
         request: impl Fn(i64) -> Request<'r>,
-    ) -> Result<crate::replicate::Answers, Errno> {
-        self.check()?;
-        self.file.ask(members, payload, |at| request(self.fds[at])).await
+    ) -> Result<crate::replicate::Replies, Errno> {
+        self.check_connections()?;
+        self.file.call(members, payload, |at| request(self.fds[at])).await
     }
 
     pub async fn sync(&self) -> Result<(), Errno> {
         let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
-        self.ask(self.file.members(), &[], request).await.map(drop)
+        self.call(self.file.members(), &[], request).await.map(drop)
     }
 
     /// Truncates an unlinked source, which clients may keep open for a long time. If this fails, the space is
     /// freed when they close it.
     pub async fn free_blocks(&self) {
         let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
-        let _ = self.ask(self.file.members(), &[], request).await;
+        let _ = self.call(self.file.members(), &[], request).await;
     }
 
     /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds
     /// one.
     pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<(), Errno> {
         let (gfid, kind) = (self.file.gfid, kind as u32);
-        let caller = Caller { lock_owner: gfid.to_vec().into(), ..maintainer() };
+        let caller = Caller { lock_owner: gfid.to_vec().into(), ..dht_caller() };
         let request = |at: usize| {
             let range = LockRange { kind, owner: caller.lock_owner.clone(), ..LockRange::default() };
             Request::Lk(Lk { gfid, fd: self.fds[at], command: command as u32, kind, range, ..Lk::default() })
         };
-        let answers = self.file.subvolume().ask(self.connected(), &caller, &[], request).await;
-        for (_, answer) in answers.each().filter(|_| command == LockCommand::Get) {
-            if answer.read::<Reply<'_, LockRange<'_>>>()?.0.body.kind != LockKind::Unlock as u32 {
+        let replies = self.file.subvolume().call(self.connected(), &caller, &[], request).await;
+        for (_, answer) in replies.successes().filter(|_| command == LockCommand::Get) {
+            if answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body.kind != LockKind::Unlock as u32 {
                 return Err(Errno::AGAIN);
             }
         }
-        if answers.succeeded() == self.file.members() { Ok(()) } else { Err(answers.error()) }
+        if replies.succeeded() == self.file.members() { Ok(()) } else { Err(replies.error()) }
     }
 
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
-    async fn read(&self, members: Members, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
+    async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
         let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
-        let answers = self
-            .ask(members, &[], |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
+        let replies = self
+            .call(members, &[], |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
             .await?;
-        let blocks = answers.each().map(|(_, answer)| {
-            let (reply, bytes) = answer.read::<ReadReply<'_>>()?;
+        let blocks = replies.successes().map(|(_, answer)| {
+            let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
             bytes.get(..size as usize).filter(|_| reply.size == size).map(<[u8]>::to_vec).ok_or(Errno::BUSY)
         });
         blocks.collect()
@@ -189,15 +192,15 @@ impl OpenFile<'_> {
     async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         let (gfid, size) = (self.file.gfid, bytes.len() as u32);
         let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
-        self.ask(self.file.subvolume().with_contents(), bytes, request).await.map(drop)
+        self.call(self.file.subvolume().data_bricks(), bytes, request).await.map(drop)
     }
 
     /// The offset of the next data at or after `offset`; `u64::MAX` if there is none.
-    async fn seek_data(&self, member: Members, offset: u64) -> Result<u64, Errno> {
+    async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
-        match self.ask(member, &[], request).await {
-            Ok(answers) => {
-                Ok(answers.into_best(member)?.read::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
+        match self.call(member, &[], request).await {
+            Ok(replies) => {
+                Ok(replies.into_best(member)?.decode::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
             }
             Err(Errno::NXIO) => Ok(u64::MAX),
             // Fall back to reading the hole, which is slower but reports real errors.
@@ -215,7 +218,7 @@ pub(super) async fn copy(
     progress: &RebalanceProgress,
 ) -> Result<(), Errno> {
     let is_sparse = attributes.blocks.saturating_mul(512) < attributes.size;
-    let member = from.file.good_member().await?;
+    let member = from.file.good_brick().await?;
     let mut offset = 0;
     loop {
         if progress.stop.load(Relaxed) {
@@ -228,10 +231,12 @@ pub(super) async fn copy(
             return Ok(());
         }
         let block = offset..attributes.size.min(offset + BLOCK_BYTES);
-        to.file.locked(&to.file.subvolume().name, copy_block((from, member), to, &block, is_sparse)).await?;
+        to.file
+            .with_inode_lock(&to.file.subvolume().name, copy_block((from, member), to, &block, is_sparse))
+            .await?;
         // Abort if our source brick has become stale: a client that cannot reach it writes only to the
         // others.
-        if from.file.good_member().await? != member {
+        if from.file.good_brick().await? != member {
             return Err(Errno::BUSY);
         }
         progress.work_done.fetch_add(block.end - block.start, Relaxed);
@@ -240,7 +245,7 @@ pub(super) async fn copy(
 }
 
 async fn copy_block(
-    (from, member): (&OpenFile<'_>, Members),
+    (from, member): (&OpenFile<'_>, BrickSet),
     to: &OpenFile<'_>,
     block: &Range<u64>,
     is_sparse: bool,
@@ -257,7 +262,7 @@ async fn copy_block(
             let bytes = run[0].start..run[run.len() - 1].end;
             to.write(block.start + bytes.start as u64, &wanted[bytes]).await?;
         }
-        let copies = to.read(to.file.subvolume().with_contents(), block);
+        let copies = to.read(to.file.subvolume().data_bricks(), block);
         let (source, copies) = futures_util::future::join(from.read(member, block), copies).await;
         let copies = copies?;
         wanted = source?.swap_remove(0);
@@ -275,7 +280,7 @@ pub(super) async fn is_equal(one: &OpenFile<'_>, other: &OpenFile<'_>) -> Result
     if size != other.file.lookup().await?.attributes.size {
         return Ok(false);
     }
-    let members = (one.file.good_member().await?, other.file.good_member().await?);
+    let members = (one.file.good_brick().await?, other.file.good_brick().await?);
     for offset in (0..size).step_by(BLOCK_BYTES as usize) {
         let block = offset..size.min(offset + BLOCK_BYTES);
         if one.read(members.0, &block).await? != other.read(members.1, &block).await? {

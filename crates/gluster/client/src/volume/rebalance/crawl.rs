@@ -13,9 +13,9 @@ use super::file::Candidate;
 use super::{Outcome, RebalancePlan, RebalanceProgress};
 use crate::inode::Inode;
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
-use crate::replicate::Place;
-use crate::volume::instance::{maintainer, optional};
-use crate::volume::listing::{Cursor, Named};
+use crate::replicate::Loc;
+use crate::volume::listing::{Cursor, DirEntry};
+use crate::volume::subvolume_inode::{dht_caller, optional};
 use crate::{Errno, Volume};
 
 /// The wait between changing layouts and the first migration. Clients cache a layout for one second by
@@ -36,7 +36,7 @@ enum Pass {
 
 /// The counters of one pass.
 #[derive(Default)]
-struct Tally {
+struct PassStats {
     work: u64,
     /// The number of files found on decommissioned subvolumes.
     leaving: usize,
@@ -49,7 +49,7 @@ struct Crawl<'a> {
     plan: &'a RebalancePlan,
     progress: &'a RebalanceProgress,
     pass: Pass,
-    tally: Tally,
+    tally: PassStats,
 }
 
 impl Volume {
@@ -59,22 +59,23 @@ impl Volume {
     /// # Errors
     /// ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<(), Errno> {
-        let mut crawl = Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: Tally::default() };
+        let mut crawl =
+            Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: PassStats::default() };
         crawl.check()?;
-        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_pid.store(maintainer().pid, Relaxed));
+        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_pid.store(dht_caller().pid, Relaxed));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
         // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
         // would read as zeros.
-        let is_removal = self.distribution.is_decommissioned.contains(&true);
+        let is_removal = self.options.is_decommissioned.contains(&true);
         let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
         for at in 0..self.subvolumes.len() {
-            self.instance(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
+            self.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
         }
         let work = crawl.run(Pass::Layouts).await?.work;
         progress.work_done.store(0, Relaxed);
         progress.work_total.store(work, Relaxed);
         for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
-            let _ = self.port.sleep(LAYOUT_GRACE).await;
+            let _ = self.transport.sleep(LAYOUT_GRACE).await;
             let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
             if tally.failures == 0 && tally.leaving == 0 {
                 break;
@@ -87,8 +88,8 @@ impl Volume {
                 .filter_map(|at| self.subvolumes.get(*at))
                 .filter(|_| tally.failures > 0)
             {
-                for member in 0..subvolume.size() {
-                    subvolume.clear_rescued(member).await?;
+                for member in 0..subvolume.replica_count() {
+                    subvolume.clean_anonymous_dir(member).await?;
                 }
             }
         }
@@ -101,8 +102,11 @@ impl Crawl<'_> {
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
         }
-        let is_offline =
-            self.volume.subvolumes.iter().any(|subvolume| subvolume.connected().to.contains(&None));
+        let is_offline = self
+            .volume
+            .subvolumes
+            .iter()
+            .any(|subvolume| subvolume.snapshot_connections().connections.contains(&None));
         if is_offline { Err(Errno::NOTCONN) } else { Ok(()) }
     }
 
@@ -115,9 +119,9 @@ impl Crawl<'_> {
 
     /// Runs one pass over the tree. It is depth first, so memory grows with the subdirectories along one
     /// path, not with the number of files.
-    async fn run(&mut self, pass: Pass) -> Result<Tally, Errno> {
+    async fn run(&mut self, pass: Pass) -> Result<PassStats, Errno> {
         self.pass = pass;
-        let (root, _) = self.volume.root(&maintainer()).await?;
+        let (root, _) = self.volume.root(&dht_caller()).await?;
         let mut stack = vec![(self.visit(&root).await?, root)];
         while let Some((children, parent)) = stack.last_mut() {
             let Some((name, gfid)) = children.pop_first() else {
@@ -127,10 +131,10 @@ impl Crawl<'_> {
             let (above, parent) = (Arc::clone(parent), parent.gfid);
             let visit = async {
                 let (directory, _) =
-                    match self.volume.find_directory(&maintainer(), Place::Name(parent, &name), gfid).await {
+                    match self.volume.lookup_directory(&dht_caller(), Loc::Name(parent, &name), gfid).await {
                         // The directory has been replaced, or lacks its gfid on some subvolume.
                         Err(Errno::AGAIN | Errno::NODATA) => {
-                            Box::pin(self.volume.lookup(&maintainer(), &above, &name)).await?
+                            Box::pin(self.volume.lookup(&dht_caller(), &above, &name)).await?
                         }
                         found => found?,
                     };
@@ -162,23 +166,23 @@ impl Crawl<'_> {
             if self.pass != Pass::Layouts && !is_own {
                 continue;
             }
-            let is_committed = layout.parts[at].is_some_and(|part| part.commit == plan.commit_hash);
-            let has_work = is_own && (!is_committed || volume.distribution.is_decommissioned[at]);
+            let is_committed = layout.ranges[at].is_some_and(|part| part.commit == plan.commit_hash);
+            let has_work = is_own && (!is_committed || volume.options.is_decommissioned[at]);
             let failures = self.tally.failures;
             let mut cursor = Cursor::on(at);
             let listed = async {
-                while let Some(batch) = volume.fetch(&maintainer(), directory, &mut cursor).await? {
+                while let Some(batch) = volume.fetch(&dht_caller(), directory, &mut cursor).await? {
                     let entries = batch.into_iter().filter(|entry| !entry.is_private());
-                    let (directories, files): (Vec<_>, Vec<_>) = entries.partition(Named::is_directory);
+                    let (directories, files): (Vec<_>, Vec<_>) = entries.partition(DirEntry::is_directory);
                     children.extend(directories.into_iter().map(|entry| (entry.name, entry.attributes.gfid)));
                     if has_work {
-                        self.handle(directory.gfid, &layout, at, &files).await?;
+                        self.process_files(directory.gfid, &layout, at, &files).await?;
                     }
                     self.check()?;
                 }
                 Ok(())
             };
-            listed.await.inspect_err(|_| volume.close(directory, &mut cursor))?;
+            listed.await.inspect_err(|_| volume.close_cursor(directory, &mut cursor))?;
             if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
                 volume.hand_over(directory.gfid, &layout, at).await?;
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
@@ -195,7 +199,7 @@ impl Crawl<'_> {
     async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<(), Errno> {
         let update = |old: &Layout| {
             let mut new = old.clone();
-            if let Some(part) = new.parts[at].as_mut() {
+            if let Some(part) = new.ranges[at].as_mut() {
                 part.commit = if old.has_ranges_of(crawled) { commit } else { UNCOMMITTED };
             }
             new
@@ -203,16 +207,16 @@ impl Crawl<'_> {
         self.volume.update_layout(gfid, update).await.map(drop)
     }
 
-    async fn handle(
+    async fn process_files(
         &mut self,
         parent: Gfid,
         layout: &Layout,
         at: usize,
-        files: &[Named],
+        files: &[DirEntry],
     ) -> Result<(), Errno> {
         let (volume, plan, progress) = (self.volume, self.plan, self.progress);
-        let is_leaving = volume.distribution.is_decommissioned[at];
-        let moves = |file: &Named| !file.is_link && layout.subvolume(&file.name) != Some(at);
+        let is_leaving = volume.options.is_decommissioned[at];
+        let moves = |file: &DirEntry| !file.is_link && layout.hashed_subvolume(&file.name) != Some(at);
         let Pass::Files { is_first } = self.pass else {
             self.tally.work +=
                 files.iter().filter(|file| moves(file)).map(|file| work(&file.attributes)).sum::<u64>();
@@ -221,12 +225,12 @@ impl Crawl<'_> {
         self.tally.leaving += files.iter().filter(|file| is_leaving && moves(file)).count();
         if !layout.is_migrating() && files.iter().any(moves) {
             self.set_commit(parent, layout, at, MIGRATING).await?;
-            let _ = volume.port.sleep(LAYOUT_GRACE).await;
+            let _ = volume.transport.sleep(LAYOUT_GRACE).await;
         }
         let handle = |entry| async move {
             (
                 entry,
-                Candidate { volume, plan, progress, parent, layout, at, entry }.handle(moves(entry)).await,
+                Candidate { volume, plan, progress, parent, layout, at, entry }.process(moves(entry)).await,
             )
         };
         let mut outcomes =

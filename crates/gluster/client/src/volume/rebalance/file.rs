@@ -11,11 +11,11 @@ use super::recover::recover;
 use super::{Outcome, RebalancePlan, RebalanceProgress, special};
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
-use crate::replicate::{Lock, Place};
-use crate::volume::directories::NAMES;
-use crate::volume::instance::{Instance, maintainer, optional};
-use crate::volume::listing::Named;
-use crate::volume::renaming::FILES;
+use crate::replicate::{Loc, Lock};
+use crate::volume::directories::ENTRY_SYNC_DOMAIN;
+use crate::volume::listing::DirEntry;
+use crate::volume::rename::FILE_MIGRATE_DOMAIN;
+use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller, optional};
 use crate::{Errno, Volume};
 
 /// Consecutive attempts to migrate a file that applications keep changing.
@@ -29,7 +29,7 @@ pub(super) struct Candidate<'a> {
     pub parent: Gfid,
     pub layout: &'a Layout,
     pub at: usize,
-    pub entry: &'a Named,
+    pub entry: &'a DirEntry,
 }
 
 pub(super) fn allocated_bytes(file: &Iatt) -> u64 {
@@ -42,14 +42,14 @@ impl Candidate<'_> {
     }
 
     /// Recovers an abandoned migration, migrates the file if it `moves`, and repairs its link files.
-    pub async fn handle(self, moves: bool) -> Result<Outcome, Errno> {
+    pub async fn process(self, moves: bool) -> Result<Outcome, Errno> {
         let Self { volume, entry, at, .. } = self;
         if self.progress.stop.load(Relaxed) {
             return Err(Errno::INTR);
         }
-        let hashed = self.layout.subvolume(&entry.name).ok_or(Errno::IO)?;
+        let hashed = self.layout.hashed_subvolume(&entry.name).ok_or(Errno::IO)?;
         if entry.is_in_migration {
-            volume.end_migration(at, entry.attributes.gfid, &[self.name()]).await?;
+            volume.recover_migration(at, entry.attributes.gfid, &[self.name()]).await?;
         }
         if hashed == at {
             return Ok(Outcome::Settled);
@@ -64,23 +64,26 @@ impl Candidate<'_> {
 
     /// Migrates the file, with retries. Leaves in `names` the names that may need a link file.
     async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
-        let place = Place::Name(self.parent, &self.entry.name);
+        let place = Loc::Name(self.parent, &self.entry.name);
         for _ in 0..ATTEMPTS_MAX {
-            let found = optional(self.volume.subvolumes[self.at].lookup(&maintainer(), place).await)?;
-            let Some(found) = found.filter(|found| !found.is_link()) else { return Ok(Outcome::Settled) };
-            let source = self.volume.instance(self.at, found.attributes.gfid).strict();
+            let found = optional(self.volume.subvolumes[self.at].lookup(&dht_caller(), place).await)?;
+            let Some(found) = found.filter(|found| !found.is_link_file()) else {
+                return Ok(Outcome::Settled);
+            };
+            let source = self.volume.inode_on(self.at, found.attributes.gfid).strict();
             // Lock the file, then the name: the order that upstream and renames use.
             let attempt = async {
-                let lock = Lock::Name { domain: NAMES, directory: self.parent, name: &self.entry.name };
+                let lock =
+                    Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: self.parent, name: &self.entry.name };
                 let held = self.volume.subvolumes[hashed].lock(vec![lock]).await?;
                 let outcome = self.attempt(source, hashed, names).await;
                 self.volume.subvolumes[hashed].unlock(held);
                 outcome
             };
-            let outcome = source.locked(FILES, attempt).await;
+            let outcome = source.with_inode_lock(FILE_MIGRATE_DOMAIN, attempt).await;
             if outcome.is_err() {
                 // Take the lock again, because a reconnect may have dropped it.
-                optional(source.locked(FILES, recover(source, &[self.name()])).await)?;
+                optional(source.with_inode_lock(FILE_MIGRATE_DOMAIN, recover(source, &[self.name()])).await)?;
             }
             match outcome {
                 Err(Errno::BUSY | Errno::NOENT | Errno::STALE) => {}
@@ -93,23 +96,25 @@ impl Candidate<'_> {
 
     async fn attempt(
         &self,
-        source: Instance<'_>,
+        source: SubvolumeInode<'_>,
         hashed: usize,
         names: &mut Vec<Name>,
     ) -> Result<Outcome, Errno> {
-        let epoch = self.volume.port.epoch();
+        let epoch = self.volume.transport.epoch();
         recover(source, &[self.name()]).await?;
         let found = source.lookup().await?;
         let attributes = &found.attributes;
         let all = source.names(&[self.name()]).await?;
-        if found.is_link() || kind(attributes.mode) == crate::inode::DIRECTORY || !all.contains(&self.name())
+        if found.is_link_file()
+            || kind(attributes.mode) == crate::inode::DIRECTORY
+            || !all.contains(&self.name())
         {
             return Ok(Outcome::Settled);
         }
         if all.len() != attributes.nlink as usize {
             return Ok(Outcome::Skipped("it has hard links that its gfid2path attributes do not name"));
         }
-        let to = match self.choose(hashed, attributes).await? {
+        let to = match self.choose_destination(hashed, attributes).await? {
             Ok(to) => to,
             Err(reason) => return Ok(Outcome::Skipped(reason)),
         };
@@ -117,7 +122,7 @@ impl Candidate<'_> {
         if kind(attributes.mode) == FILE {
             let migration =
                 Migration::open(source, create_destination(source, to, &all).await?, &all).await?;
-            let holds_locks = self.volume.port.epoch() == epoch;
+            let holds_locks = self.volume.transport.epoch() == epoch;
             let done = if holds_locks { migration.run(self.progress).await } else { Err(Errno::NOTCONN) };
             migration.close();
             done?;
@@ -129,9 +134,13 @@ impl Candidate<'_> {
     }
 
     /// Chooses the destination subvolume, or gives the reason to skip the file (`__dht_check_free_space`).
-    async fn choose(&self, hashed: usize, file: &Iatt) -> Result<Result<usize, &'static str>, Errno> {
+    async fn choose_destination(
+        &self,
+        hashed: usize,
+        file: &Iatt,
+    ) -> Result<Result<usize, &'static str>, Errno> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
-        if volume.distribution.is_decommissioned[self.at] {
+        if volume.options.is_decommissioned[self.at] {
             return Ok(Ok(volume.placement(self.layout, hashed, bytes).await));
         }
         if file.nlink > 1 {

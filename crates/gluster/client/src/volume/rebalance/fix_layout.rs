@@ -4,17 +4,17 @@ use gluster_format::Gfid;
 use gluster_format::brick::{MDATA, decode_mdata};
 use gluster_format::iatt::Iatt;
 
-use crate::layout::{Layout, Part};
-use crate::replicate::Place;
-use crate::volume::instance::{Xattrs, maintainer};
-use crate::volume::layouts::{copy_directory_metadata, follow_model, ownership};
+use crate::layout::{HashRange, Layout};
+use crate::replicate::Loc;
+use crate::volume::layouts::{copy_directory_metadata, ownership, replicate_from_mds};
+use crate::volume::subvolume_inode::{Xattrs, dht_caller};
 use crate::{Errno, Volume};
 
 impl Volume {
     /// Reads a directory's layout from the bricks. Fails with EBUSY unless every subvolume has the directory.
     async fn read_layout(&self, gfid: Gfid) -> Result<Layout, Errno> {
-        let found = self.look_at_all(&maintainer(), Place::Inode(gfid)).await;
-        let (layout, _) = self.gather(&found, gfid)?;
+        let found = self.lookup_on_all(&dht_caller(), Loc::Inode(gfid)).await;
+        let (layout, _) = self.merge_directory_lookups(&found, gfid)?;
         if found.iter().all(Result::is_ok) { Ok(layout) } else { Err(Errno::BUSY) }
     }
 
@@ -33,16 +33,17 @@ impl Volume {
             let old = self.read_layout(gfid).await?;
             let new = update(&old);
             let mut changed = new.clone();
-            for (at, part) in changed.parts.iter_mut().enumerate() {
-                let has_range = |part: Option<Part>| part.is_some_and(Part::has_range);
+            for (at, part) in changed.ranges.iter_mut().enumerate() {
+                let has_range = |part: Option<HashRange>| part.is_some_and(HashRange::has_range);
                 // Bricks check permissions, and inherit groups and default ACLs, from their own copy of the
                 // directory.
-                if let Some(model) =
-                    old.model().filter(|model| *model != at && has_range(*part) && !has_range(old.parts[at]))
+                if let Some(model) = old
+                    .heal_source()
+                    .filter(|model| *model != at && has_range(*part) && !has_range(old.ranges[at]))
                 {
-                    copy_directory_metadata(self.instance(model, gfid), self.instance(at, gfid)).await?;
+                    copy_directory_metadata(self.inode_on(model, gfid), self.inode_on(at, gfid)).await?;
                 }
-                part.take_if(|part| Some(*part) == old.parts[at]);
+                part.take_if(|part| Some(*part) == old.ranges[at]);
             }
             if old.has_ranges_of(&new) {
                 self.write_layout(gfid, &changed).await?;
@@ -60,12 +61,12 @@ impl Volume {
     /// the old one.
     async fn write_layout_durably(&self, gfid: Gfid, layout: &Layout) -> Result<(), Errno> {
         loop {
-            let epoch = self.port.epoch();
+            let epoch = self.transport.epoch();
             self.write_layout(gfid, layout).await?;
-            let flush = (0..self.subvolumes.len()).map(|at| self.instance(at, gfid).sync_directory(gfid));
+            let flush = (0..self.subvolumes.len()).map(|at| self.inode_on(at, gfid).sync_directory(gfid));
             let flushed = futures_util::future::join_all(flush).await.into_iter().collect();
             // Repeat if a brick disconnected before its flush: it then gets the layout again, or is blamed.
-            if self.port.epoch() == epoch {
+            if self.transport.epoch() == epoch {
                 return flushed;
             }
         }
@@ -77,16 +78,16 @@ impl Volume {
     /// # Errors
     /// EBUSY if clients keep changing those.
     pub(super) async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<(), Errno> {
-        let is_leaving = &self.distribution.is_decommissioned;
+        let is_leaving = &self.options.is_decommissioned;
         if !is_leaving[from] {
             return Ok(());
         }
-        let is_model: bool = layout.metadata == Some(from);
+        let is_model: bool = layout.mds == Some(from);
         let apply = async |attributes: &Iatt, xattrs: &Xattrs| {
             let mut xattrs: Xattrs = xattrs.clone();
             let times = xattrs.remove(MDATA.as_bytes()).and_then(|bytes| decode_mdata(&bytes).ok());
             for at in (0..is_leaving.len()).filter(|at| !is_leaving[*at]) {
-                let heir = self.instance(at, gfid).strict();
+                let heir = self.inode_on(at, gfid).strict();
                 if let Some(times) = &times {
                     heir.advance_times(times).await?;
                 }
@@ -98,7 +99,7 @@ impl Volume {
             }
             Ok(())
         };
-        if follow_model(self.instance(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
+        if replicate_from_mds(self.inode_on(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
     }
 
     /// Rebalances a directory's hash ranges. Each range gets the commit hash `mark`, unless it already has
@@ -106,13 +107,14 @@ impl Volume {
     pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
         let shares = self.shares(gfid, &self.path(gfid, None), false).await;
         let fix = |old: &Layout| {
-            let is_leaving =
-                |(part, is_leaving): (&Option<Part>, &bool)| *is_leaving && part.is_some_and(Part::has_range);
+            let is_leaving = |(part, is_leaving): (&Option<HashRange>, &bool)| {
+                *is_leaving && part.is_some_and(HashRange::has_range)
+            };
             let is_pinned = old.is_set_by_user()
-                && !old.parts.iter().zip(&self.distribution.is_decommissioned).any(is_leaving);
+                && !old.ranges.iter().zip(&self.options.is_decommissioned).any(is_leaving);
             let mut new = if is_pinned { old.clone() } else { old.rebalanced(&shares, mark) };
             for part in new
-                .parts
+                .ranges
                 .iter_mut()
                 .map(Option::get_or_insert_default)
                 .filter(|part| part.commit != committed)

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use gluster_format::brick::CHANGED;
+use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::fop::{LockCommand, LockKind};
 use gluster_format::iatt::Iatt;
 
 use super::RebalanceProgress;
 use super::copy::{OpenFile, copy, is_equal};
-use super::record::{Name, RECORD, Record, Replica};
+use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
 use crate::layout::LINK;
-use crate::replicate::{Place, is_link};
-use crate::volume::instance::{Instance, ONLY_CLOSED, ONLY_LINK_FILE, Xattrs, maintainer, optional};
-use crate::volume::moving::{COPIED, is_phase_one};
-use crate::volume::names::LINK_MODE;
+use crate::replicate::{Loc, is_link};
+use crate::volume::entry_ops::LINK_MODE;
+use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
+use crate::volume::subvolume_inode::{
+    ONLY_CLOSED, ONLY_LINK_FILE, SubvolumeInode, Xattrs, dht_caller, optional,
+};
 use crate::volume::xattrs::ACCESS_ACL;
 
 /// The pause between checks while the switch waits for clients to mirror appends and truncations to the
@@ -34,13 +36,13 @@ pub(super) struct Migration<'a> {
 /// by XATTROP. They must be equal on both sides when phase 1 begins. They cannot be corrected later, because
 /// a change may be in flight.
 #[derive(PartialEq)]
-struct Extent {
+struct RelativeState {
     size: u64,
     shard: Xattrs,
 }
 
-impl Extent {
-    async fn of(file: Instance<'_>) -> Result<Self, Errno> {
+impl RelativeState {
+    async fn of(file: SubvolumeInode<'_>) -> Result<Self, Errno> {
         const SHARD: &str = "trusted.glusterfs.shard.";
         let member = file.lookup().await?.readable.data.iter().next().ok_or(Errno::IO)?;
         let replicas = file.replicas(&[&format!("{SHARD}*")]).await?;
@@ -53,21 +55,21 @@ impl Extent {
 /// Creates a link file on subvolume `to` for each of a file's names, and returns that inode as the
 /// migration's destination.
 pub(super) async fn create_destination<'a>(
-    source: Instance<'a>,
+    source: SubvolumeInode<'a>,
     to: usize,
     names: &[Name],
-) -> Result<Instance<'a>, Errno> {
-    let destination = Instance { at: to, ..source };
-    if !destination.inspect().await?.iter().all(Replica::is_link_file) {
+) -> Result<SubvolumeInode<'a>, Errno> {
+    let destination = SubvolumeInode { at: to, ..source };
+    if !destination.inspect().await?.iter().all(ReplicaState::is_link_file) {
         return Err(Errno::EXIST);
     }
     for (parent, name) in names {
-        match optional(destination.subvolume().lookup(&maintainer(), Place::Name(*parent, name)).await)? {
+        match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
             // Reuse the inode: a client may still have it open from an earlier attempt, and would mirror
             // writes into a replaced one.
             Some(found) if found.attributes.gfid == source.gfid => continue,
-            Some(found) if found.is_link() => {
-                let stale = Instance { gfid: found.attributes.gfid, ..destination };
+            Some(found) if found.is_link_file() => {
+                let stale = SubvolumeInode { gfid: found.attributes.gfid, ..destination };
                 stale.unlink(*parent, name, &[ONLY_LINK_FILE, ONLY_CLOSED]).await?;
             }
             Some(_) => return Err(Errno::EXIST),
@@ -80,8 +82,8 @@ pub(super) async fn create_destination<'a>(
 
 impl<'a> Migration<'a> {
     pub async fn open(
-        source: Instance<'a>,
-        destination: Instance<'a>,
+        source: SubvolumeInode<'a>,
+        destination: SubvolumeInode<'a>,
         names: &'a [Name],
     ) -> Result<Self, Errno> {
         let source = source.open().await?;
@@ -95,12 +97,12 @@ impl<'a> Migration<'a> {
     }
 
     fn check(&self) -> Result<(), Errno> {
-        self.source.check().and(self.destination.check())
+        self.source.check_connections().and(self.destination.check_connections())
     }
 
     /// The source, marked as already locked, for use inside [`SubvolumeInode::frozen`].
-    const fn frozen_source(&self) -> Instance<'a> {
-        Instance { is_locked: true, ..self.source.file }
+    const fn frozen_source(&self) -> SubvolumeInode<'a> {
+        SubvolumeInode { is_locked: true, ..self.source.file }
     }
 
     /// Runs the migration. After an error the file is intact, but needs [`super::recover`].
@@ -134,12 +136,12 @@ impl<'a> Migration<'a> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let before = source.lookup().await?.attributes;
         self.check()?;
-        Record::Partial.write(destination).await?;
-        Record::Source { mode: before.mode }.write(source).await?;
-        destination.point_at(source.at).await?;
+        MigrationRecord::Partial.write(destination).await?;
+        MigrationRecord::Source { mode: before.mode }.write(source).await?;
+        destination.set_link_to(source.at).await?;
         destination.chown(&before).await?;
         destination.truncate(0).await?;
-        let extent = Extent::of(source).await?;
+        let extent = RelativeState::of(source).await?;
         let size = extent.size;
         destination.truncate(size).await?;
         for (key, value) in &extent.shard {
@@ -147,13 +149,17 @@ impl<'a> Migration<'a> {
         }
         self.check()?;
         // Set the mode first: a file with mode 1000 and a `linkto` xattr would be a link file.
-        let replaced = source.replace_mode(before.mode | COPIED).await?;
+        let replaced = source.replace_mode(before.mode | PHASE_ONE_BITS).await?;
         if replaced.mode != before.mode {
             source.chmod(replaced.mode).await?;
             return Err(Errno::BUSY);
         }
-        source.point_at(destination.at).await?;
-        if Extent::of(source).await? == extent { Ok(Iatt { size, ..before }) } else { Err(Errno::BUSY) }
+        source.set_link_to(destination.at).await?;
+        if RelativeState::of(source).await? == extent {
+            Ok(Iatt { size, ..before })
+        } else {
+            Err(Errno::BUSY)
+        }
     }
 
     /// Checks that the destination is complete, and records that. Fails with EBUSY if it is not.
@@ -162,18 +168,18 @@ impl<'a> Migration<'a> {
         for _ in 0..CATCH_UP_ROUNDS {
             let copy = destination.lookup().await?;
             // chmod and chown clear the phase-1 bits, and later writes have reached the source only.
-            let is_mirrored = source.inspect().await?.iter().all(Replica::is_mirrored);
-            let is_complete = copy.readable.data == destination.subvolume().with_contents();
+            let is_mirrored = source.inspect().await?.iter().all(ReplicaState::is_mirrored);
+            let is_complete = copy.readable.data == destination.subvolume().data_bricks();
             if !is_mirrored || !is_complete || source.names(self.names).await? != self.names {
                 break;
             }
             let (original, copy) =
-                futures_util::future::join(Extent::of(source), Extent::of(destination)).await;
+                futures_util::future::join(RelativeState::of(source), RelativeState::of(destination)).await;
             if original? == copy? {
                 self.check()?;
-                return Record::Verified.write(destination).await;
+                return MigrationRecord::Verified.write(destination).await;
             }
-            let _ = source.volume.port.sleep(CATCH_UP_PAUSE).await;
+            let _ = source.volume.transport.sleep(CATCH_UP_PAUSE).await;
         }
         Err(Errno::BUSY)
     }
@@ -190,7 +196,7 @@ impl<'a> Migration<'a> {
             destination.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
         }
         let mut attributes = source.lookup().await?.attributes;
-        attributes.mode &= !COPIED | recorded_mode;
+        attributes.mode &= !PHASE_ONE_BITS | recorded_mode;
         let mut xattrs = source.xattrs().await?;
         // Hold back the ACL: setting it changes the mode, which would publish the destination early.
         let acl = xattrs.remove(ACCESS_ACL);
@@ -203,13 +209,13 @@ impl<'a> Migration<'a> {
 
     /// Finishes an interrupted commit that has given these `attributes` to at least one brick.
     pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
-        let locked = Instance { is_locked: true, ..self.destination.file };
+        let locked = SubvolumeInode { is_locked: true, ..self.destination.file };
         let complete = async {
             // Clients use the destination already, and may have changed its mode since.
             let now = locked.lookup().await?;
             let own = locked.xattrs().await?.remove(ACCESS_ACL);
             let acl = own.or(self.source.file.xattrs().await?.remove(ACCESS_ACL));
-            publish(locked, if now.is_link() { attributes } else { &now.attributes }, acl).await
+            publish(locked, if now.is_link_file() { attributes } else { &now.attributes }, acl).await
         };
         self.destination.file.with_metadata_locked(complete).await
     }
@@ -237,14 +243,18 @@ impl<'a> Migration<'a> {
             destination.chmod(last.mode).await?;
         }
         self.check()?;
-        empty_trash(source, destination, &names).await?;
+        remove_retired_source(source, destination, &names).await?;
         self.source.free_blocks().await;
         Ok(())
     }
 }
 
 /// Gives the destination the file's real mode, after which lookups treat it as the file.
-async fn publish(destination: Instance<'_>, attributes: &Iatt, acl: Option<Vec<u8>>) -> Result<(), Errno> {
+async fn publish(
+    destination: SubvolumeInode<'_>,
+    attributes: &Iatt,
+    acl: Option<Vec<u8>>,
+) -> Result<(), Errno> {
     if is_link(attributes) {
         destination.remove_xattrs(&[LINK]).await?;
     }
@@ -259,14 +269,14 @@ async fn publish(destination: Instance<'_>, attributes: &Iatt, acl: Option<Vec<u
 
 /// Unlinks a retired source. Requires that every brick of the destination has the file, or that none has
 /// because an application removed it.
-pub(super) async fn empty_trash(
-    source: Instance<'_>,
-    destination: Instance<'_>,
+pub(super) async fn remove_retired_source(
+    source: SubvolumeInode<'_>,
+    destination: SubvolumeInode<'_>,
     names: &[Name],
 ) -> Result<(), Errno> {
     let copies = destination.inspect().await?;
-    if copies.iter().any(Replica::is_link_file)
-        || ![0, destination.subvolume().size()].contains(&copies.len())
+    if copies.iter().any(ReplicaState::is_link_file)
+        || ![0, destination.subvolume().replica_count()].contains(&copies.len())
     {
         return Err(Errno::IO);
     }
@@ -279,6 +289,6 @@ pub(super) async fn empty_trash(
     optional(clear_marks(destination).await).map(drop)
 }
 
-pub(super) async fn clear_marks(file: Instance<'_>) -> Result<(), Errno> {
-    file.remove_xattrs(&[LINK, CHANGED, RECORD]).await
+pub(super) async fn clear_marks(file: SubvolumeInode<'_>) -> Result<(), Errno> {
+    file.remove_xattrs(&[LINK, PROTECT_WRITES, RECORD]).await
 }

@@ -7,8 +7,8 @@ use uuid::Uuid;
 use crate::Errno;
 use crate::layout::LINK;
 use crate::replicate::is_link;
-use crate::volume::instance::{Instance, Xattrs};
-use crate::volume::moving::is_phase_one;
+use crate::volume::migration::is_phase_one;
+use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs};
 
 /// The xattr that records a migration's state. Upstream's clients hide it, and upstream's self-heal copies
 /// it.
@@ -19,7 +19,7 @@ pub(super) type Name = (Gfid, Vec<u8>);
 
 /// The role and state of one side of a migration, as stored in the [`RECORD`] xattr.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Record {
+pub(super) enum MigrationRecord {
     /// This is the source. `mode` is its mode before the phase-1 bits were added.
     Source { mode: u32 },
     /// This is the destination, and the copy is incomplete.
@@ -28,8 +28,8 @@ pub(super) enum Record {
     Verified,
 }
 
-impl Record {
-    pub fn among(xattrs: &Xattrs) -> Option<Self> {
+impl MigrationRecord {
+    pub fn from_xattrs(xattrs: &Xattrs) -> Option<Self> {
         match std::str::from_utf8(xattrs.get(RECORD.as_bytes())?).ok()? {
             "partial" => Some(Self::Partial),
             "verified" => Some(Self::Verified),
@@ -37,7 +37,7 @@ impl Record {
         }
     }
 
-    pub async fn write(self, on: Instance<'_>) -> Result<(), Errno> {
+    pub async fn write(self, on: SubvolumeInode<'_>) -> Result<(), Errno> {
         let text = match self {
             Self::Source { mode } => format!("source {:04o}", mode & 0o7777),
             Self::Partial => "partial".to_owned(),
@@ -50,15 +50,15 @@ impl Record {
 /// A file's migration state on one brick. A subvolume's bricks differ if the rebalance process died in the
 /// middle of a step.
 #[derive(Debug)]
-pub(super) struct Replica {
+pub(super) struct ReplicaState {
     pub attributes: Iatt,
-    pub record: Option<Record>,
+    pub record: Option<MigrationRecord>,
     pub has_link_to: bool,
     /// The subvolume that the `linkto` xattr names.
     pub link_to: Option<usize>,
 }
 
-impl Replica {
+impl ReplicaState {
     pub fn is_link_file(&self) -> bool {
         self.has_link_to && is_link(&self.attributes)
     }
@@ -69,20 +69,20 @@ impl Replica {
     }
 
     pub const fn recorded_mode(&self) -> Option<u32> {
-        if let Some(Record::Source { mode }) = self.record { Some(mode) } else { None }
+        if let Some(MigrationRecord::Source { mode }) = self.record { Some(mode) } else { None }
     }
 }
 
-impl Instance<'_> {
+impl SubvolumeInode<'_> {
     /// The migration state on each brick that has the inode.
-    pub(super) async fn inspect(self) -> Result<Vec<Replica>, Errno> {
+    pub(super) async fn inspect(self) -> Result<Vec<ReplicaState>, Errno> {
         let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
             let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
-            Replica {
+            ReplicaState {
                 attributes,
-                record: Record::among(&xattrs),
+                record: MigrationRecord::from_xattrs(&xattrs),
                 has_link_to: link.is_some(),
-                link_to: link.and_then(|name| self.volume.linked(name.trim_end_matches('\0'))),
+                link_to: link.and_then(|name| self.volume.subvolume_named(name.trim_end_matches('\0'))),
             }
         });
         Ok(replicas.collect())
@@ -97,7 +97,7 @@ impl Instance<'_> {
         let candidates: std::collections::BTreeSet<Name> = stored.chain(known.iter().cloned()).collect();
         let mut names = Vec::new();
         for (parent, name) in candidates {
-            if !self.subvolume().is_rescue(parent) && self.has_name(parent, &name).await? {
+            if !self.subvolume().is_anonymous_dir(parent) && self.has_name(parent, &name).await? {
                 names.push((parent, name));
             }
         }
@@ -107,7 +107,7 @@ impl Instance<'_> {
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
     pub(super) async fn sync_names(self, names: &[Name]) -> Result<(), Errno> {
         for siblings in names.chunk_by(|a, b| a.0 == b.0) {
-            crate::volume::instance::optional(self.sync_directory(siblings[0].0).await)?;
+            crate::volume::subvolume_inode::optional(self.sync_directory(siblings[0].0).await)?;
         }
         Ok(())
     }

@@ -2,33 +2,33 @@
 //! client that needs to change the file's names.
 
 use gluster_format::Gfid;
-use gluster_format::brick::CHANGED;
+use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::iatt::Iatt;
 
 use super::copy::is_equal;
-use super::migrate::{Migration, clear_marks, empty_trash};
-use super::record::{Name, RECORD, Record, Replica};
+use super::migrate::{Migration, clear_marks, remove_retired_source};
+use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::layout::LINK;
-use crate::volume::instance::{Instance, optional};
-use crate::volume::moving::{COPIED, is_phase_one};
-use crate::volume::names::LINK_MODE;
-use crate::volume::renaming::FILES;
+use crate::volume::entry_ops::LINK_MODE;
+use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
+use crate::volume::rename::FILE_MIGRATE_DOMAIN;
+use crate::volume::subvolume_inode::{SubvolumeInode, optional};
 use crate::{Errno, Volume};
 
 impl Volume {
     /// Waits for a running migration of the file, or recovers an abandoned one. `at` is its source or
     /// destination.
-    pub(in crate::volume) async fn end_migration(
+    pub(in crate::volume) async fn recover_migration(
         &self,
         at: usize,
         gfid: Gfid,
         known: &[Name],
     ) -> Result<(), Errno> {
-        let here = self.instance(at, gfid).strict();
+        let here = self.inode_on(at, gfid).strict();
         let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
         for at in other.into_iter().chain([at]) {
-            let file = Instance { at, ..here };
-            optional(file.locked(FILES, recover(file, known)).await)?;
+            let file = SubvolumeInode { at, ..here };
+            optional(file.with_inode_lock(FILE_MIGRATE_DOMAIN, recover(file, known)).await)?;
         }
         Ok(())
     }
@@ -39,17 +39,17 @@ impl Volume {
 ///
 /// # Errors
 /// EEXIST if source and destination have diverged. Both are kept.
-pub(super) async fn recover(file: Instance<'_>, known: &[Name]) -> Result<(), Errno> {
+pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<(), Errno> {
     let replicas = file.inspect().await?;
     let other = replicas.iter().find_map(|replica| replica.link_to).filter(|at| *at != file.at);
-    let other = other.map(|at| Instance { at, ..file });
+    let other = other.map(|at| SubvolumeInode { at, ..file });
     let copies = if let Some(other) = other { other.inspect().await? } else { Vec::new() };
     if is_source(&replicas) {
         return recover_source((file, &replicas), other, &copies, known).await;
     }
     let is_marked = replicas.iter().any(|replica| replica.has_link_to || replica.record.is_some());
-    let is_alone = !is_source(&copies) && copies.iter().all(Replica::is_link_file);
-    if is_marked && is_alone && !replicas.iter().any(Replica::is_link_file) {
+    let is_alone = !is_source(&copies) && copies.iter().all(ReplicaState::is_link_file);
+    if is_marked && is_alone && !replicas.iter().any(ReplicaState::is_link_file) {
         clear_marks(file).await?;
     }
     Ok(())
@@ -57,31 +57,31 @@ pub(super) async fn recover(file: Instance<'_>, known: &[Name]) -> Result<(), Er
 
 /// Whether these replicas are a migration's source. Upstream's rebalance leaves no record, so phase-1 bits
 /// count too.
-fn is_source(replicas: &[Replica]) -> bool {
+fn is_source(replicas: &[ReplicaState]) -> bool {
     replicas.iter().any(|replica| replica.recorded_mode().is_some())
         || replicas.iter().all(|replica| replica.record.is_none())
-            && replicas.iter().any(Replica::is_mirrored)
+            && replicas.iter().any(ReplicaState::is_mirrored)
 }
 
 async fn recover_source(
-    (source, replicas): (Instance<'_>, &[Replica]),
-    destination: Option<Instance<'_>>,
-    copies: &[Replica],
+    (source, replicas): (SubvolumeInode<'_>, &[ReplicaState]),
+    destination: Option<SubvolumeInode<'_>>,
+    copies: &[ReplicaState],
     known: &[Name],
 ) -> Result<(), Errno> {
-    let mode = replicas.iter().find_map(Replica::recorded_mode).unwrap_or(0);
-    let Some(destination) = destination else { return unmark(source, mode).await };
+    let mode = replicas.iter().find_map(ReplicaState::recorded_mode).unwrap_or(0);
+    let Some(destination) = destination else { return leave_phase_one(source, mode).await };
     let names = source.names(known).await?;
-    if replicas.iter().any(Replica::is_link_file) {
+    if replicas.iter().any(ReplicaState::is_link_file) {
         source.chmod(LINK_MODE).await?;
-        return empty_trash(source, destination, &names).await;
+        return remove_retired_source(source, destination, &names).await;
     }
-    let is_verified = copies.iter().any(|copy| copy.record == Some(Record::Verified));
-    let is_partial = !is_verified && copies.iter().any(|copy| copy.record == Some(Record::Partial));
+    let is_verified = copies.iter().any(|copy| copy.record == Some(MigrationRecord::Verified));
+    let is_partial = !is_verified && copies.iter().any(|copy| copy.record == Some(MigrationRecord::Partial));
     let published = copies.iter().find(|copy| !copy.is_link_file() && !is_partial);
     // Self-heal can revert a commit that reached only some bricks after clients have seen it. A verified copy
     // is therefore never discarded while it has every write.
-    if published.is_none() && !(is_verified && replicas.iter().all(Replica::is_mirrored)) {
+    if published.is_none() && !(is_verified && replicas.iter().all(ReplicaState::is_mirrored)) {
         return roll_back(source, Some(destination).filter(|_| !copies.is_empty()), mode).await;
     }
     let migration = Migration::open(source, destination, &names).await?;
@@ -91,12 +91,12 @@ async fn recover_source(
         }
         // A power failure may have left `verified` on one replica only. If self-heal then spread `partial`,
         // the file in use would be rolled back.
-        if copies.iter().any(|copy| copy.record == Some(Record::Partial)) {
-            Record::Verified.write(destination).await?;
+        if copies.iter().any(|copy| copy.record == Some(MigrationRecord::Partial)) {
+            MigrationRecord::Verified.write(destination).await?;
         }
         match published {
             // A chmod has ended phase 1 before the source was frozen.
-            None if !source.inspect().await?.iter().all(Replica::is_mirrored) => return Ok(false),
+            None if !source.inspect().await?.iter().all(ReplicaState::is_mirrored) => return Ok(false),
             None => migration.commit(mode).await?,
             Some(copy) => migration.complete_commit(&copy.attributes).await?,
         }
@@ -108,21 +108,25 @@ async fn recover_source(
 }
 
 /// Aborts a migration: the source leaves phase 1, and the destination becomes an ordinary link file.
-async fn roll_back(source: Instance<'_>, destination: Option<Instance<'_>>, mode: u32) -> Result<(), Errno> {
-    let Some(destination) = destination else { return unmark(source, mode).await };
-    Record::Partial.write(destination).await?;
+async fn roll_back(
+    source: SubvolumeInode<'_>,
+    destination: Option<SubvolumeInode<'_>>,
+    mode: u32,
+) -> Result<(), Errno> {
+    let Some(destination) = destination else { return leave_phase_one(source, mode).await };
+    MigrationRecord::Partial.write(destination).await?;
     // A client that took the destination for the file may have changed its mode.
     destination.chmod(LINK_MODE).await?;
-    unmark(source, mode).await?;
+    leave_phase_one(source, mode).await?;
     destination.truncate(0).await?;
-    destination.remove_xattrs(&[CHANGED, RECORD]).await
+    destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
 }
 
 /// Takes the source out of phase 1, and removes its migration xattrs.
-async fn unmark(source: Instance<'_>, recorded_mode: u32) -> Result<(), Errno> {
-    let locked = Instance { is_locked: true, ..source };
+async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Result<(), Errno> {
+    let locked = SubvolumeInode { is_locked: true, ..source };
     let unmark = async {
-        Record::Source { mode: recorded_mode }.write(locked).await?;
+        MigrationRecord::Source { mode: recorded_mode }.write(locked).await?;
         locked.remove_xattrs(&[LINK]).await?;
         // chown clears the set-group-ID bit of an executable, and leaves the sticky bit.
         let is_marked =
@@ -131,7 +135,7 @@ async fn unmark(source: Instance<'_>, recorded_mode: u32) -> Result<(), Errno> {
             // The marked replica may have missed a chmod.
             let now = locked.lookup().await?.attributes;
             locked
-                .chmod(if is_marked(&now) { now.mode & (!COPIED | recorded_mode) } else { now.mode })
+                .chmod(if is_marked(&now) { now.mode & (!PHASE_ONE_BITS | recorded_mode) } else { now.mode })
                 .await?;
         }
         clear_marks(locked).await

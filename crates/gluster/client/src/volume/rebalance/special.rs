@@ -7,18 +7,18 @@ use gluster_format::iatt::Iatt;
 
 use super::record::Name;
 use crate::Errno;
+use crate::brick_set::BrickSet;
 use crate::inode::{SYMBOLIC_LINK, kind};
-use crate::members::Members;
-use crate::replicate::Place;
-use crate::volume::instance::{Instance, ONLY_LINK_FILE, maintainer, optional};
-use crate::volume::names::new_gfid;
+use crate::replicate::Loc;
+use crate::volume::entry_ops::gfid_xdata;
+use crate::volume::subvolume_inode::{ONLY_LINK_FILE, SubvolumeInode, dht_caller, optional};
 
-pub(super) async fn migrate(source: Instance<'_>, to: usize, names: &[Name]) -> Result<(), Errno> {
-    let destination = Instance { at: to, ..source };
-    let epoch = source.volume.port.epoch();
+pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name]) -> Result<(), Errno> {
+    let destination = SubvolumeInode { at: to, ..source };
+    let epoch = source.volume.transport.epoch();
     let attributes = source.lookup().await?.attributes;
     let target = read_target(source, &attributes).await?;
-    let missing = clear_the_way(destination, names).await?;
+    let missing = remove_link_files(destination, names).await?;
     for name in missing {
         create(destination, name, &attributes, &target).await?;
     }
@@ -30,17 +30,19 @@ pub(super) async fn migrate(source: Instance<'_>, to: usize, names: &[Name]) -> 
     destination.set_times(&attributes).await?;
     destination.sync_names(names).await?;
     let copies = destination.inspect().await?;
-    let essence = |found: &Iatt| (found.mode, found.rdev, found.uid, found.gid);
+    let identity = |found: &Iatt| (found.mode, found.rdev, found.uid, found.gid);
     let now = optional(source.lookup().await)?
-        .map_or_else(|| essence(&attributes), |found| essence(&found.attributes));
-    let equal = copies.iter().filter(|copy| essence(&copy.attributes) == now).count();
-    if equal != destination.subvolume().size() || read_target(destination, &attributes).await? != target {
+        .map_or_else(|| identity(&attributes), |found| identity(&found.attributes));
+    let equal = copies.iter().filter(|copy| identity(&copy.attributes) == now).count();
+    if equal != destination.subvolume().replica_count()
+        || read_target(destination, &attributes).await? != target
+    {
         return Err(Errno::BUSY);
     }
     for (parent, name) in names {
         // If the source has lost a name, an application removed it, so remove it from the destination.
         let loser = if source.has_name(*parent, name).await? { source } else { destination };
-        if source.volume.port.epoch() != epoch {
+        if source.volume.transport.epoch() != epoch {
             return Err(Errno::NOTCONN);
         }
         loser.unlink(*parent, name, &[]).await?;
@@ -49,12 +51,15 @@ pub(super) async fn migrate(source: Instance<'_>, to: usize, names: &[Name]) -> 
 }
 
 /// Removes the destination's link files for `names`, and returns the names that it then lacks.
-async fn clear_the_way<'n>(destination: Instance<'_>, names: &'n [Name]) -> Result<Vec<&'n Name>, Errno> {
+async fn remove_link_files<'n>(
+    destination: SubvolumeInode<'_>,
+    names: &'n [Name],
+) -> Result<Vec<&'n Name>, Errno> {
     let mut missing = Vec::new();
     for entry @ (parent, name) in names {
-        match optional(destination.subvolume().lookup(&maintainer(), Place::Name(*parent, name)).await)? {
-            Some(found) if found.is_link() => {
-                Instance { gfid: found.attributes.gfid, ..destination }
+        match optional(destination.subvolume().lookup(&dht_caller(), Loc::Name(*parent, name)).await)? {
+            Some(found) if found.is_link_file() => {
+                SubvolumeInode { gfid: found.attributes.gfid, ..destination }
                     .unlink(*parent, name, &[ONLY_LINK_FILE])
                     .await?;
             }
@@ -67,8 +72,13 @@ async fn clear_the_way<'n>(destination: Instance<'_>, names: &'n [Name]) -> Resu
     Ok(missing)
 }
 
-async fn create(file: Instance<'_>, (parent, name): &Name, like: &Iatt, target: &[u8]) -> Result<(), Errno> {
-    let (parent, name, xdata) = (*parent, &name[..], new_gfid(file.gfid));
+async fn create(
+    file: SubvolumeInode<'_>,
+    (parent, name): &Name,
+    like: &Iatt,
+    target: &[u8],
+) -> Result<(), Errno> {
+    let (parent, name, xdata) = (*parent, &name[..], gfid_xdata(file.gfid));
     let request = if optional(file.lookup().await)?.is_some() {
         Request::Link(Link { gfid: file.gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
     } else if kind(like.mode) == SYMBOLIC_LINK {
@@ -81,11 +91,11 @@ async fn create(file: Instance<'_>, (parent, name): &Name, like: &Iatt, target: 
 }
 
 /// The target of a symbolic link; empty for any other file type.
-async fn read_target(file: Instance<'_>, attributes: &Iatt) -> Result<Vec<u8>, Errno> {
+async fn read_target(file: SubvolumeInode<'_>, attributes: &Iatt) -> Result<Vec<u8>, Errno> {
     if kind(attributes.mode) != SYMBOLIC_LINK {
         return Ok(Vec::new());
     }
     let request = |_| Request::ReadLink(ReadLink { gfid: file.gfid, size: 4096, ..ReadLink::default() });
-    let answer = file.ask(file.members(), &[], request).await?.into_best(Members::NONE)?;
-    Ok(answer.read::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned())
+    let answer = file.call(file.members(), &[], request).await?.into_best(BrickSet::NONE)?;
+    Ok(answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned())
 }

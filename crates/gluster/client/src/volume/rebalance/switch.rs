@@ -6,10 +6,10 @@
 
 use gluster_format::rpc::Caller;
 
-use super::record::{RECORD, Record};
+use super::record::{MigrationRecord, RECORD};
 use crate::inode::Inode;
-use crate::replicate::{Found, Held, Place};
-use crate::volume::instance::optional;
+use crate::replicate::{HeldLocks, Loc, LookupResult};
+use crate::volume::subvolume_inode::optional;
 use crate::{Errno, Volume};
 
 /// The most switches that one operation finishes. Marks that survive these belong to two diverged copies,
@@ -23,14 +23,15 @@ impl Volume {
         &self,
         inode: &Inode,
         at: usize,
-    ) -> Result<Held<'_>, Errno> {
+    ) -> Result<HeldLocks<'_>, Errno> {
         let mut attempts: usize = 0;
         loop {
-            let held = self.subvolumes[at].lock(self.metadata_change(at, inode.gfid, None).locks).await?;
+            let held =
+                self.subvolumes[at].lock(self.metadata_transaction(at, inode.gfid, None).locks).await?;
             let is_switching = async {
-                let found: Found = self.instance(at, inode.gfid).lookup().await?;
-                if found.link.is_some() {
-                    self.confirm_place(inode, at).await?;
+                let found: LookupResult = self.inode_on(at, inode.gfid).lookup().await?;
+                if found.link_to.is_some() {
+                    self.confirm_subvolume(inode, at).await?;
                 }
                 Ok(attempts < ATTEMPTS_MAX && self.is_switching(inode, at, &found).await?)
             };
@@ -40,7 +41,7 @@ impl Volume {
             }
             self.subvolumes[at].unlock(held);
             is_switching?;
-            self.end_switch(inode, at).await?;
+            self.finish_switch(inode, at).await?;
             attempts += 1;
         }
     }
@@ -51,12 +52,17 @@ impl Volume {
         &self,
         inode: &Inode,
         at: usize,
-        found: &Found,
+        found: &LookupResult,
     ) -> Result<bool, Errno> {
-        let Some(other) = found.link.as_ref().and_then(|link| self.linked(link)) else { return Ok(false) };
+        let Some(other) = found.link_to.as_ref().and_then(|link| self.subvolume_named(link)) else {
+            return Ok(false);
+        };
         for at in [at, other] {
-            let replicas = self.instance(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
-            if replicas.iter().any(|(_, xattrs)| Record::among(xattrs) == Some(Record::Verified)) {
+            let replicas = self.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
+            if replicas
+                .iter()
+                .any(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs) == Some(MigrationRecord::Verified))
+            {
                 return Ok(true);
             }
         }
@@ -65,12 +71,12 @@ impl Volume {
 
     /// Waits for a switch, or finishes an abandoned one. Fails with ESTALE if the file is then on another
     /// subvolume.
-    pub(in crate::volume) async fn end_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
-        match self.end_migration(at, inode.gfid, &[]).await {
+    pub(in crate::volume) async fn finish_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
+        match self.recover_migration(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
-        optional(self.search(&Caller::default(), Place::Inode(inode.gfid)).await)?;
+        optional(self.search(&Caller::default(), Loc::Inode(inode.gfid)).await)?;
         if inode.subvolume() == at { Ok(()) } else { Err(Errno::STALE) }
     }
 }

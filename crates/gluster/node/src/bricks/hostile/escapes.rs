@@ -16,8 +16,8 @@ use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::Errno;
 
-use super::{Ground, TcpStream};
-use gluster_rpc::caller;
+use super::{TcpStream, TestBrick};
+use gluster_rpc::client;
 
 /// Gfids for the inodes that the tests create.
 const FILE: Gfid = [1; 16];
@@ -30,7 +30,7 @@ fn answer(stream: &mut TcpStream, request: &Request<'_>) -> Vec<u8> {
     let (number, version) = program::FOP;
     let mut bytes = Vec::new();
     request.write(&mut bytes);
-    caller::call(stream, 3, (number, version, request.procedure() as u32), &bytes).expect("an answer")
+    client::call(stream, 3, (number, version, request.procedure() as u32), &bytes).expect("an answer")
 }
 
 /// Sends a request and returns the errno of its reply.
@@ -52,17 +52,17 @@ fn create(parent: Gfid, name: &[u8], gfid: Gfid) -> Request<'_> {
 }
 
 /// Creates a brick with one file, and a sibling directory that clients must not reach.
-fn ground(test: &str) -> Option<(Ground, TcpStream, PathBuf)> {
-    let ground = Ground::new(test)?;
-    let outside = ground.folder.path().join("outside");
+fn brick_with_outside(test: &str) -> Option<(TestBrick, TcpStream, PathBuf)> {
+    let test_brick = TestBrick::new(test)?;
+    let outside = test_brick.directory.path().join("outside");
     fs::create_dir(&outside).expect("a directory beside the brick");
     fs::write(outside.join("secret"), "secret").expect("a file in it");
-    let mut client = ground.client();
+    let mut client = test_brick.client();
     assert_eq!(ask(&mut client, &create(ROOT, b"file", FILE)), Ok(()));
-    Some((ground, client, outside))
+    Some((test_brick, client, outside))
 }
 
-fn is_untouched(outside: &std::path::Path) {
+fn assert_untouched(outside: &std::path::Path) {
     let names: Vec<_> =
         fs::read_dir(outside).expect("the path exists").map(|e| e.expect("read").file_name()).collect();
     assert_eq!(names, ["secret"]);
@@ -72,7 +72,9 @@ fn is_untouched(outside: &std::path::Path) {
 
 #[test]
 fn names_lead_nowhere_else() {
-    let Some((ground, mut client, outside)) = ground("names_lead_nowhere_else") else { return };
+    let Some((test_brick, mut client, outside)) = brick_with_outside("names_lead_nowhere_else") else {
+        return;
+    };
     let names: [&[u8]; 9] = [
         b"..",
         b".",
@@ -135,16 +137,19 @@ fn names_lead_nowhere_else() {
             assert_eq!(ask(&mut client, &request).is_ok(), is_itself, "{request:?}");
         }
     }
-    is_untouched(&outside);
+    assert_untouched(&outside);
     let mut names: Vec<_> =
-        fs::read_dir(&ground.name).expect("read").map(|e| e.expect("read").file_name()).collect();
+        fs::read_dir(&test_brick.name).expect("read").map(|e| e.expect("read").file_name()).collect();
     names.sort();
     assert_eq!(names, [".glusterfs", "file"]);
 }
 
 #[test]
 fn links_of_clients_are_no_way_out() {
-    let Some((ground, mut client, outside)) = ground("links_of_clients_are_no_way_out") else { return };
+    let Some((test_brick, mut client, outside)) = brick_with_outside("links_of_clients_are_no_way_out")
+    else {
+        return;
+    };
     let root_handle = "../../00/00/00000000-0000-0000-0000-000000000001";
     let secret = outside.join("secret");
     let targets = [
@@ -182,18 +187,20 @@ fn links_of_clients_are_no_way_out() {
         let _ =
             ask(&mut client, &Request::SetAttr(SetAttr { gfid, attributes, valid: 3, ..SetAttr::default() }));
     }
-    is_untouched(&outside);
-    drop(ground);
+    assert_untouched(&outside);
+    drop(test_brick);
 }
 
 /// Symbolic links planted directly on the disk, in place of handles or directories, must not be followed
 /// either.
 #[test]
 fn handles_that_were_swapped_are_not_followed() {
-    let Some((ground, mut client, outside)) = ground("handles_that_were_swapped_are_not_followed") else {
+    let Some((test_brick, mut client, outside)) =
+        brick_with_outside("handles_that_were_swapped_are_not_followed")
+    else {
         return;
     };
-    let root = PathBuf::from(&ground.name);
+    let root = PathBuf::from(&test_brick.name);
     let put = |gfid: Gfid, target: &[u8]| {
         let handle = root.join(brick::handle(&gfid));
         fs::create_dir_all(handle.parent().expect("a handle has a parent")).expect("the fan-out directories");
@@ -214,13 +221,16 @@ fn handles_that_were_swapped_are_not_followed() {
             assert!(ask(&mut client, &request).is_err(), "{request:?}");
         }
     }
-    is_untouched(&outside);
+    assert_untouched(&outside);
 }
 
 /// A device would be the server's own, and opening a FIFO would block the thread.
 #[test]
 fn devices_and_pipes_are_not_opened_here() {
-    let Some((_ground, mut client, _)) = ground("devices_and_pipes_are_not_opened_here") else { return };
+    let Some((_test_brick, mut client, _)) = brick_with_outside("devices_and_pipes_are_not_opened_here")
+    else {
+        return;
+    };
     for (number, (mode, dev)) in [(0o020_666, 0x103), (0o010_666, 0), (0o140_666, 0)].into_iter().enumerate()
     {
         let (gfid, name) = ([0x40 + number as u8; 16], format!("node{number}"));
@@ -234,9 +244,11 @@ fn devices_and_pipes_are_not_opened_here() {
 }
 
 #[test]
-fn what_an_inode_is_nobody_changes() {
-    let Some((ground, mut client, _)) = ground("identity_xattrs_cannot_be_changed") else { return };
-    let path = PathBuf::from(&ground.name).join("file");
+fn identity_xattrs_cannot_be_changed() {
+    let Some((test_brick, mut client, _)) = brick_with_outside("identity_xattrs_cannot_be_changed") else {
+        return;
+    };
+    let path = PathBuf::from(&test_brick.name).join("file");
     let attributes = || {
         let value = |name: &str| {
             let mut value = [0; 64];
@@ -273,7 +285,8 @@ fn what_an_inode_is_nobody_changes() {
         Create { parent: ROOT, flags: READ_WRITE, name: (&b"made"[..]).into(), xdata, ..Create::default() };
     assert_eq!(ask(&mut client, &Request::Create(made)), Ok(()));
     let mut names = [0; 1024];
-    let length = rustix::fs::listxattr(PathBuf::from(&ground.name).join("made"), &mut names).expect("names");
+    let length =
+        rustix::fs::listxattr(PathBuf::from(&test_brick.name).join("made"), &mut names).expect("names");
     let (own, _) = brick::gfid2path(&ROOT, b"made");
     let found: Vec<&[u8]> =
         names[..length].split(|&byte| byte == 0).filter(|name| !name.is_empty()).collect();
@@ -283,7 +296,10 @@ fn what_an_inode_is_nobody_changes() {
 
 #[test]
 fn keys_outside_the_known_spaces_reach_nothing() {
-    let Some((ground, mut client, _)) = ground("keys_outside_the_known_spaces_reach_nothing") else { return };
+    let Some((test_brick, mut client, _)) = brick_with_outside("keys_outside_the_known_spaces_reach_nothing")
+    else {
+        return;
+    };
     let gfid = FILE;
     for key in
         ["", "nothing", "a.b", "../x", "glusterfs.unknown", "trusted", "user.a\0b", "glusterfs.pathinfo"]
@@ -295,7 +311,7 @@ fn keys_outside_the_known_spaces_reach_nothing() {
         assert!(ask(&mut client, &add).is_err(), "{key:?}");
     }
     // Reported paths are paths within the volume.
-    let told = |client: &mut TcpStream, gfid, name: &str| {
+    let read_text = |client: &mut TcpStream, gfid, name: &str| {
         let name = name.as_bytes().into();
         let answer = answer(client, &Request::GetXattr(GetXattr { gfid, name, ..GetXattr::default() }));
         let reply = Reply::<Values<'_>>::read(&mut Reader::new(&answer)).expect("a reply");
@@ -306,22 +322,27 @@ fn keys_outside_the_known_spaces_reach_nothing() {
             .first()
             .map(|(_, value)| String::from_utf8_lossy(value.as_text().unwrap_or_default()).into_owned())
     };
-    assert_eq!(told(&mut client, FILE, "glusterfs.gfidtopath").as_deref(), Some("/file"));
-    assert_eq!(told(&mut client, LINK, "glusterfs.gfidtopath"), None);
-    let place = told(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
-    assert!(place.ends_with(&format!("{}/file>", ground.name)), "{place}");
+    assert_eq!(read_text(&mut client, FILE, "glusterfs.gfidtopath").as_deref(), Some("/file"));
+    assert_eq!(read_text(&mut client, LINK, "glusterfs.gfidtopath"), None);
+    let place = read_text(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
+    assert!(place.ends_with(&format!("{}/file>", test_brick.name)), "{place}");
     // A forged gfid2path xattr does not make the brick access that path.
     let (key, lie) = ("trusted.gfid2path.0", format!("{}/../outside/secret", uuid::Uuid::from_bytes(ROOT)));
-    rustix::fs::setxattr(PathBuf::from(&ground.name).join("file"), key, lie.as_bytes(), XattrFlags::empty())
-        .expect("an attribute");
-    ground.serves(&mut client);
+    rustix::fs::setxattr(
+        PathBuf::from(&test_brick.name).join("file"),
+        key,
+        lie.as_bytes(),
+        XattrFlags::empty(),
+    )
+    .expect("an attribute");
+    test_brick.assert_serves(&mut client);
     let read = Request::Read(Read { gfid, fd: ANONYMOUS_FD, size: 9, ..Read::default() });
     assert_eq!(ask(&mut client, &read), Ok(()));
 }
 
 #[test]
-fn who_knows_something_that_is_gone_looks_again() {
-    let Some((_ground, mut client, _)) = ground("a_missing_gfid_gives_estale") else {
+fn a_missing_gfid_gives_estale() {
+    let Some((_test_brick, mut client, _)) = brick_with_outside("a_missing_gfid_gives_estale") else {
         return;
     };
     let gfid = OTHER;

@@ -17,7 +17,7 @@ use protobuf::Message as _;
 use raft::eraftpb::Message;
 use uuid::Uuid;
 
-use super::{Audience, Event, Kept, Member, News, TICK, node, number};
+use super::{Committed, Event, RaftDriver, RaftHost, RaftStorage, TICK, new_raw_node, raft_id};
 
 const SERVERS: usize = 5;
 
@@ -25,32 +25,32 @@ const SERVERS: usize = 5;
 const STEPS: usize = 1500;
 
 /// The ticks allowed for all servers to converge after the faults end.
-const CALM_TICKS: usize = 500;
+const CONVERGENCE_TICKS: usize = 500;
 
 /// A message in flight: its recipient, whether it is a snapshot, and its bytes.
-type Letter = (u64, bool, Vec<u8>);
+type Envelope = (u64, bool, Vec<u8>);
 
-struct Post(Sender<Letter>);
+struct Outbox(Sender<Envelope>);
 
-impl Audience for Post {
+impl RaftHost for Outbox {
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
         let _ = self.0.send((to, is_snapshot, message));
     }
 
-    fn changed(&self, _news: News) {}
+    fn changed(&self, _committed: Committed) {}
 }
 
 struct World {
     rng: Rng,
     now: Instant,
-    folder: PathBuf,
-    members: Vec<Option<Member>>,
-    post: (Sender<Letter>, Receiver<Letter>),
-    letters: Vec<Letter>,
+    directory: PathBuf,
+    members: Vec<Option<RaftDriver>>,
+    outbox: (Sender<Envelope>, Receiver<Envelope>),
+    in_flight: Vec<Envelope>,
     /// The servers that are partitioned from all others.
-    cut_off: [bool; SERVERS],
+    is_partitioned: [bool; SERVERS],
     /// The proposed peer names, each with the channel for its result.
-    asked: Vec<(String, Receiver<Result<(), Refusal>>)>,
+    proposed: Vec<(String, Receiver<Result<(), Refusal>>)>,
     confirmed: Vec<String>,
     /// The configuration at each log index, as first observed.
     agreed: BTreeMap<u64, Arc<Pool>>,
@@ -63,27 +63,27 @@ fn id(server: usize) -> Uuid {
 }
 
 impl World {
-    fn new(seed: u64, folder: &Path) -> Self {
+    fn new(seed: u64, directory: &Path) -> Self {
         let mut world = Self {
             rng: Rng::with_seed(seed),
             now: Instant::now(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             members: (0..SERVERS).map(|_| None).collect(),
-            post: channel(),
-            letters: Vec::new(),
-            cut_off: [false; SERVERS],
-            asked: Vec::new(),
+            outbox: channel(),
+            in_flight: Vec::new(),
+            is_partitioned: [false; SERVERS],
+            proposed: Vec::new(),
             confirmed: Vec::new(),
             agreed: BTreeMap::new(),
             reinstalls: false,
         };
-        world.start(0, Kept::alone(&world.path(0), id(0)));
+        world.start(0, RaftStorage::alone(&world.path(0), id(0)));
         for server in 1..SERVERS {
-            world.start(server, Kept::waiting(&world.path(server), id(server), Pool::default()));
+            world.start(server, RaftStorage::non_voter(&world.path(server), id(server), Pool::default()));
             let (reply, outcome) = sync_channel(1);
             let peer = Peer { id: id(server), names: vec![format!("server-{server}")] };
-            world.tell(0, Event::Propose(Change::AddPeer(peer), reply));
-            let outcome = (0..CALM_TICKS).find_map(|_| {
+            world.inject(0, Event::Propose(Change::AddPeer(peer), reply));
+            let outcome = (0..CONVERGENCE_TICKS).find_map(|_| {
                 world.tick();
                 outcome.try_recv().ok()
             });
@@ -93,36 +93,36 @@ impl World {
     }
 
     fn path(&self, server: usize) -> PathBuf {
-        self.folder.join(server.to_string())
+        self.directory.join(server.to_string())
     }
 
-    fn start(&mut self, server: usize, kept: Kept) {
-        kept.write().expect("written");
-        let mut member = Member {
-            node: node(kept).expect("a log"),
-            waiting: Default::default(),
-            audience: Box::new(Post(self.post.0.clone())),
+    fn start(&mut self, server: usize, storage: RaftStorage) {
+        storage.write().expect("written");
+        let mut member = RaftDriver {
+            new_raw_node: new_raw_node(storage).expect("a log"),
+            pending: Default::default(),
+            host: Box::new(Outbox(self.outbox.0.clone())),
             has_leader: Arc::new(AtomicBool::new(false)),
             is_member: Arc::new(AtomicBool::new(false)),
         };
-        member.settle();
+        member.process_ready();
         self.members[server] = Some(member);
     }
 
-    fn tell(&mut self, server: usize, event: Event) {
+    fn inject(&mut self, server: usize, event: Event) {
         let Some(member) = &mut self.members[server] else { return };
-        member.take(event, self.now);
-        member.settle();
-        self.look(server);
+        member.handle_event(event, self.now);
+        member.process_ready();
+        self.check_agreement(server);
     }
 
     /// Asserts that this server's configuration equals that of every other server at the same log index.
-    fn look(&mut self, server: usize) {
+    fn check_agreement(&mut self, server: usize) {
         let Some(member) = &self.members[server] else { return };
-        let kept = member.node.store();
-        if kept.is_member() {
-            let agreed = self.agreed.entry(kept.applied()).or_insert_with(|| Arc::clone(&kept.pool));
-            assert_eq!(*agreed, kept.pool, "server {server} at {}", kept.applied());
+        let storage = member.new_raw_node.store();
+        if storage.is_member() {
+            let agreed = self.agreed.entry(storage.applied()).or_insert_with(|| Arc::clone(&storage.pool));
+            assert_eq!(*agreed, storage.pool, "server {server} at {}", storage.applied());
         }
     }
 
@@ -130,44 +130,46 @@ impl World {
         self.now += TICK;
         for server in 0..SERVERS {
             if let Some(member) = &mut self.members[server] {
-                member.node.tick();
-                member.look_after_waiting(self.now);
-                member.settle();
+                member.new_raw_node.tick();
+                member.check_pending(self.now);
+                member.process_ready();
             }
-            self.look(server);
+            self.check_agreement(server);
         }
-        self.letters.extend(self.post.1.try_iter());
-        while !self.letters.is_empty() {
-            let letter = self.letters.swap_remove(self.rng.usize(..self.letters.len()));
-            self.deliver(letter, 0.0);
-            self.letters.extend(self.post.1.try_iter());
+        self.in_flight.extend(self.outbox.1.try_iter());
+        while !self.in_flight.is_empty() {
+            let envelope = self.in_flight.swap_remove(self.rng.usize(..self.in_flight.len()));
+            self.deliver(envelope, 0.0);
+            self.in_flight.extend(self.outbox.1.try_iter());
         }
         let is_there = |(name, outcome): &(String, Receiver<_>)| match outcome.try_recv() {
             Ok(Ok(())) => Some(name.clone()),
             _ => None,
         };
-        self.confirmed.extend(self.asked.iter().filter_map(is_there));
+        self.confirmed.extend(self.proposed.iter().filter_map(is_there));
     }
 
-    fn deliver(&mut self, (to, is_snapshot, bytes): Letter, loss: f64) {
+    fn deliver(&mut self, (to, is_snapshot, bytes): Envelope, loss: f64) {
         let message = Message::parse_from_bytes(&bytes).expect("Raft wrote it");
-        let place = |number_of: u64| (0..SERVERS).position(|server| number(id(server)) == number_of);
+        let place = |number_of: u64| (0..SERVERS).position(|server| raft_id(id(server)) == number_of);
         let (Some(from), Some(to)) = (place(message.from), place(to)) else { return };
-        let is_lost =
-            self.cut_off[from] || self.cut_off[to] || self.members[to].is_none() || self.rng.f64() < loss;
-        self.tell(from, Event::Sent(number(id(to)), !is_lost, is_snapshot));
+        let is_lost = self.is_partitioned[from]
+            || self.is_partitioned[to]
+            || self.members[to].is_none()
+            || self.rng.f64() < loss;
+        self.inject(from, Event::Sent(raft_id(id(to)), !is_lost, is_snapshot));
         if !is_lost {
-            self.tell(to, Event::Message(Box::new(message)));
+            self.inject(to, Event::Message(Box::new(message)));
         }
     }
 
     /// The log that a server would recover from the servers that it can reach.
-    fn recovered(&self, server: usize) -> Result<Kept, Refusal> {
-        let others = (0..SERVERS).filter(|other| *other != server && !self.cut_off[*other]);
+    fn recovered(&self, server: usize) -> Result<RaftStorage, Refusal> {
+        let others = (0..SERVERS).filter(|other| *other != server && !self.is_partitioned[*other]);
         let members = others.filter_map(|other| self.members[other].as_ref());
         let copies: Vec<_> =
-            members.filter(|member| member.node.store().is_member()).map(Member::copy).collect();
-        Kept::recovered(&self.path(server), id(server), &copies)
+            members.filter(|member| member.new_raw_node.store().is_member()).map(RaftDriver::copy).collect();
+        RaftStorage::recovered(&self.path(server), id(server), &copies)
     }
 
     /// Replaces a server's log by a recovered one, if recovery is possible. All messages in flight are
@@ -175,8 +177,8 @@ impl World {
     fn reinstall(&mut self, server: usize) {
         self.members[server] = None;
         self.tick();
-        if let Ok(kept) = self.recovered(server) {
-            self.start(server, kept);
+        if let Ok(storage) = self.recovered(server) {
+            self.start(server, storage);
         }
     }
 
@@ -188,43 +190,51 @@ impl World {
                 let (reply, outcome) = sync_channel(1);
                 let name = format!("name-{step}");
                 let peer = id(self.rng.usize(..SERVERS));
-                self.tell(server, Event::Propose(Change::NamePeer { peer, name: name.clone() }, reply));
-                self.asked.push((name, outcome));
+                self.inject(server, Event::Propose(Change::NamePeer { peer, name: name.clone() }, reply));
+                self.proposed.push((name, outcome));
             }
             20..24 => self.members[server] = None,
             24..34 if self.members[server].is_none() => {
-                let kept = Kept::read(&self.path(server), id(server)).expect("the log is intact").expect("the log exists");
-                self.start(server, kept);
+                let storage = RaftStorage::read(&self.path(server), id(server))
+                    .expect("the log is intact")
+                    .expect("the log exists");
+                self.start(server, storage);
             }
             34 if self.reinstalls => self.reinstall(server),
-            34..37 => self.cut_off[server] = true,
-            37..44 => self.cut_off[server] = false,
+            34..37 => self.is_partitioned[server] = true,
+            37..44 => self.is_partitioned[server] = false,
             44..54 => self.tick(),
             _ => {
-                self.letters.extend(self.post.1.try_iter());
-                if !self.letters.is_empty() {
-                    let letter = self.letters.swap_remove(self.rng.usize(..self.letters.len()));
-                    self.deliver(letter, 0.1);
+                self.in_flight.extend(self.outbox.1.try_iter());
+                if !self.in_flight.is_empty() {
+                    let envelope = self.in_flight.swap_remove(self.rng.usize(..self.in_flight.len()));
+                    self.deliver(envelope, 0.1);
                 }
             }
         }
     }
 
     /// Ends all faults, then asserts that the servers converge and have every confirmed change.
-    fn settles(&mut self) {
-        self.cut_off = [false; SERVERS];
+    fn assert_convergence(&mut self) {
+        self.is_partitioned = [false; SERVERS];
         for server in 0..SERVERS {
             if self.members[server].is_none() {
-                let kept = Kept::read(&self.path(server), id(server)).expect("the log is intact").expect("the log exists");
-                self.start(server, kept);
+                let storage = RaftStorage::read(&self.path(server), id(server))
+                    .expect("the log is intact")
+                    .expect("the log exists");
+                self.start(server, storage);
             }
         }
-        for _ in 0..CALM_TICKS {
+        for _ in 0..CONVERGENCE_TICKS {
             self.tick();
         }
-        let pools: Vec<_> =
-            self.members.iter().flatten().map(|member| Arc::clone(&member.node.store().pool)).collect();
-        assert!(pools.iter().all(|pool| *pool == pools[0]), "after {CALM_TICKS} ticks: {pools:#?}");
+        let pools: Vec<_> = self
+            .members
+            .iter()
+            .flatten()
+            .map(|member| Arc::clone(&member.new_raw_node.store().pool))
+            .collect();
+        assert!(pools.iter().all(|pool| *pool == pools[0]), "after {CONVERGENCE_TICKS} ticks: {pools:#?}");
         assert!(!self.confirmed.is_empty(), "nothing was ever confirmed");
         for name in &self.confirmed {
             assert!(pools[0].peer_named(name).is_some(), "{name} was confirmed and is gone");
@@ -236,56 +246,59 @@ impl World {
 fn no_two_servers_disagree() {
     // Use tmpfs: there are thousands of synced writes, and no power failure is simulated.
     let memory = Path::new("/dev/shm");
-    let folder =
-        if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.expect("a temporary directory");
+    let directory = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }
+        .expect("a temporary directory");
     for seed in 0..30 {
-        let folder = folder.path().join(seed.to_string());
-        std::fs::create_dir(&folder).expect("a temporary directory");
-        let mut world = World::new(seed, &folder);
+        let directory = directory.path().join(seed.to_string());
+        std::fs::create_dir(&directory).expect("a temporary directory");
+        let mut world = World::new(seed, &directory);
         world.reinstalls = seed >= 20;
         for step in 0..STEPS {
             world.step(step);
         }
-        world.settles();
+        world.assert_convergence();
     }
 }
 
 #[test]
 fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut world = World::new(1, folder.path());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
     world.tick();
-    world.cut_off = [false, false, false, true, true];
+    world.is_partitioned = [false, false, false, true, true];
     let (reply, outcome) = sync_channel(1);
-    world.tell(0, Event::Propose(Change::NamePeer { peer: id(0), name: "kept".into() }, reply));
-    world.asked.push(("kept".into(), outcome));
+    world.inject(0, Event::Propose(Change::NamePeer { peer: id(0), name: "kept".into() }, reply));
+    world.proposed.push(("kept".into(), outcome));
     world.tick();
     assert_eq!(world.confirmed, ["kept"]);
 
     // The two servers that lack the change would form a majority with the reinstalled one.
     (world.members[0], world.members[2]) = (None, None);
-    world.cut_off = [false, true, false, false, false];
+    world.is_partitioned = [false, true, false, false, false];
     (0..50).for_each(|_| world.tick());
     let refusal = world.recovered(2).expect_err("two logs of five are too few");
     assert!(refusal.0.contains("needs it from 3 of the pool's 5 servers, and gets it from 2"), "{refusal}");
-    world.cut_off[1] = false;
-    let kept = world.recovered(2).expect("three are enough");
-    world.cut_off[1] = true;
-    world.start(2, kept);
-    (0..CALM_TICKS).for_each(|_| world.tick());
+    world.is_partitioned[1] = false;
+    let storage = world.recovered(2).expect("three are enough");
+    world.is_partitioned[1] = true;
+    world.start(2, storage);
+    (0..CONVERGENCE_TICKS).for_each(|_| world.tick());
     let lacked = world.members[3].as_ref().expect("the server is running");
-    assert!(lacked.node.store().pool.peer_named("kept").is_some());
-    world.settles();
+    assert!(lacked.new_raw_node.store().pool.peer_named("kept").is_some());
+    world.assert_convergence();
 }
 
 #[test]
 fn a_heartbeat_for_a_lost_log_is_dropped() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let mut world = World::new(1, folder.path());
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
     world.tick();
-    world.start(2, Kept::waiting(&world.path(2), id(2), Pool::default()));
+    world.start(2, RaftStorage::non_voter(&world.path(2), id(2), Pool::default()));
     (0..10).for_each(|_| world.tick());
-    assert_eq!(world.members[2].as_ref().expect("the server is running").node.raft.raft_log.committed, 0);
+    assert_eq!(
+        world.members[2].as_ref().expect("the server is running").new_raw_node.raft.raft_log.committed,
+        0
+    );
 }
 
 /// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`

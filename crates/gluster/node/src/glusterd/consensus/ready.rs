@@ -8,50 +8,50 @@ use gluster_engine::pool::Change;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 
-use super::kept::encoded;
-use super::{Member, Proposal};
+use super::storage::encoded;
+use super::{Proposal, RaftDriver};
 
 /// The results of applied proposals, each with the channel of the command that waits for it.
 type Outcomes = Vec<(SyncSender<Result<(), Refusal>>, Result<(), Refusal>)>;
 
-impl Member {
+impl RaftDriver {
     /// Processes `Ready`s until Raft has no more work.
-    pub(super) fn settle(&mut self) {
-        while self.node.has_ready() {
-            let mut ready = self.node.ready();
+    pub(super) fn process_ready(&mut self) {
+        while self.new_raw_node.has_ready() {
+            let mut ready = self.new_raw_node.ready();
             self.send(ready.take_messages());
             let (mut changes, mut outcomes) = (Vec::new(), Outcomes::new());
             let has_snapshot = !ready.snapshot().get_metadata().get_conf_state().voters.is_empty();
             if has_snapshot {
                 let snapshot = ready.snapshot().clone();
-                if let Err(error) = self.node.mut_store().take_snapshot(snapshot) {
+                if let Err(error) = self.new_raw_node.mut_store().install_snapshot(snapshot) {
                     // This server cannot follow a leader whose snapshot it cannot decode.
                     panic!("cannot decode the leader's snapshot of the configuration: {error}");
                 }
             }
             self.apply(ready.take_committed_entries(), &mut changes, &mut outcomes);
             let hard = ready.hs().cloned();
-            let must_keep = has_snapshot || !ready.entries().is_empty() || ready.must_sync();
-            self.node.mut_store().append(ready.entries());
+            let must_persist = has_snapshot || !ready.entries().is_empty() || ready.must_sync();
+            self.new_raw_node.mut_store().append(ready.entries());
             if let Some(hard) = hard {
-                self.node.mut_store().hard = hard;
+                self.new_raw_node.mut_store().hard_state = hard;
             }
-            if must_keep {
-                self.keep();
+            if must_persist {
+                self.persist();
             }
             self.send(ready.take_persisted_messages());
-            let mut light = self.node.advance(ready);
+            let mut light = self.new_raw_node.advance(ready);
             if let Some(commit) = light.commit_index() {
-                self.node.mut_store().hard.commit = commit;
+                self.new_raw_node.mut_store().hard_state.commit = commit;
             }
             self.send(light.take_messages());
             self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
-            self.node.advance_apply();
+            self.new_raw_node.advance_apply();
             if has_snapshot || !changes.is_empty() {
                 // Persist the commit index too, so that after a restart this server knows every change that
                 // it has reported, even without a leader.
-                self.keep();
-                self.tell(if has_snapshot { Vec::new() } else { changes });
+                self.persist();
+                self.publish(if has_snapshot { Vec::new() } else { changes });
             }
             // Reply last, so that the command finds its change published.
             for (reply, outcome) in outcomes {
@@ -62,8 +62,8 @@ impl Member {
 
     /// Writes the log to disk. Panics on failure, because Raft must not acknowledge state that is not
     /// durable.
-    pub(super) fn keep(&self) {
-        if let Err(error) = self.node.store().write() {
+    pub(super) fn persist(&self) {
+        if let Err(error) = self.new_raw_node.store().write() {
             panic!("cannot write the pool's Raft log: {error}");
         }
     }
@@ -71,7 +71,7 @@ impl Member {
     fn send(&self, messages: Vec<Message>) {
         for message in messages {
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            self.audience.send(message.to, is_snapshot, encoded(&message));
+            self.host.send(message.to, is_snapshot, encoded(&message));
         }
     }
 
@@ -80,8 +80,8 @@ impl Member {
             return;
         }
         let members = ConfChangeV2::parse_from_bytes(&entry.data).expect("Raft wrote it");
-        match self.node.apply_conf_change(&members) {
-            Ok(members) => self.node.mut_store().members = members,
+        match self.new_raw_node.apply_conf_change(&members) {
+            Ok(members) => self.new_raw_node.mut_store().members = members,
             Err(error) => tracing::error!("cannot change the pool's Raft voters: {error}"),
         }
     }
@@ -89,17 +89,17 @@ impl Member {
     fn apply(&mut self, entries: Vec<Entry>, changes: &mut Vec<Change>, outcomes: &mut Outcomes) {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
-            if let Some(proposal) = Proposal::of(&entry) {
-                let outcome = Arc::make_mut(&mut self.node.mut_store().pool).apply(&proposal.change);
+            if let Some(proposal) = Proposal::decode(&entry) {
+                let outcome = Arc::make_mut(&mut self.new_raw_node.mut_store().pool).apply(&proposal.change);
                 if outcome.is_ok() {
                     self.change_members(&entry);
                     changes.push(proposal.change);
                 }
-                if let Some(waiting) = self.waiting.remove(&proposal.id) {
+                if let Some(waiting) = self.pending.remove(&proposal.id) {
                     outcomes.push((waiting.reply, outcome));
                 }
             }
-            self.node.mut_store().applied_to(index, term);
+            self.new_raw_node.mut_store().applied_to(index, term);
         }
     }
 }

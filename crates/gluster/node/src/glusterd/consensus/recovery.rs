@@ -12,7 +12,7 @@ use gluster_engine::pool::Peer;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Kept, Member, number};
+use super::{RaftDriver, RaftStorage, raft_id};
 
 /// One server's log, as sent to a server that is recovering.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -34,26 +34,26 @@ impl LogCopy {
     }
 }
 
-impl Member {
+impl RaftDriver {
     pub(super) fn copy(&self) -> LogCopy {
-        let kept: &Kept = self.node.store();
-        let voters = kept.pool.peers.iter().filter(|peer| kept.voters().contains(&number(peer.id)));
+        let storage: &RaftStorage = self.new_raw_node.store();
+        let voters = storage.pool.peers.iter().filter(|peer| storage.voters().contains(&raft_id(peer.id)));
         LogCopy {
-            server: kept.number,
-            leader: self.node.raft.leader_id,
+            server: storage.raft_id,
+            leader: self.new_raw_node.raft.leader_id,
             voters: voters.cloned().collect(),
-            log: kept.compacted(),
+            log: storage.compacted(),
         }
     }
 }
 
-impl Kept {
+impl RaftStorage {
     /// Builds the log with which the server `id` resumes as a voter.
     ///
     /// # Errors
     /// If `copies` are too few to contain every committed entry, or lack the leader's.
     pub fn recovered(path: &Path, id: Uuid, copies: &[LogCopy]) -> Result<Self, Refusal> {
-        let own: u64 = number(id);
+        let own: u64 = raft_id(id);
         let mut logs: BTreeMap<u64, Self> = BTreeMap::new();
         for copy in copies.iter().filter(|copy| copy.server != own) {
             let log = Self::decode(path, id, &copy.log);
@@ -63,13 +63,14 @@ impl Kept {
             );
         }
         let answered: Vec<u64> = logs.keys().copied().collect();
-        let term: u64 = logs.values().map(|log| log.hard.term).max().unwrap_or_default();
-        let latest: Option<Self> = logs.into_values().max_by_key(Self::end).filter(Self::is_member);
-        let mut kept: Self =
+        let term: u64 = logs.values().map(|log| log.hard_state.term).max().unwrap_or_default();
+        let latest: Option<Self> =
+            logs.into_values().max_by_key(Self::last_term_and_index).filter(Self::is_member);
+        let mut storage: Self =
             latest.ok_or_else(|| Refusal("the pool's membership is changing: try again".into()))?;
-        let voters: usize = kept.voters().len();
+        let voters: usize = storage.voters().len();
         let (have, needed) =
-            (kept.voters().iter().filter(|voter| answered.contains(voter)).count(), voters.div_ceil(2));
+            (storage.voters().iter().filter(|voter| answered.contains(voter)).count(), voters.div_ceil(2));
         if have < needed {
             return Refusal::new(format!(
                 "a server that has lost its configuration needs it from {needed} of the pool's {voters} servers, and gets it from \
@@ -81,7 +82,7 @@ impl Kept {
             return Refusal::new("the pool's leader does not answer: try again");
         }
         // This server may already have voted in the term, so it must not vote again.
-        (kept.hard.term, kept.hard.vote) = (term, own);
-        Ok(kept)
+        (storage.hard_state.term, storage.hard_state.vote) = (term, own);
+        Ok(storage)
     }
 }

@@ -9,21 +9,21 @@ use std::time::Duration;
 use gluster_engine::pool::{Change, Peer, Pool};
 use uuid::Uuid;
 
-use super::{Audience, Consensus, Kept, News, number};
+use super::{Committed, Consensus, RaftHost, RaftStorage, raft_id};
 
 /// Far longer than an election takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type Servers = Arc<Mutex<HashMap<u64, Arc<Consensus>>>>;
 
 /// Delivers Raft messages directly to the other servers in this process.
-struct Wires {
+struct DirectHost {
     own: u64,
     servers: Servers,
-    news: Sender<Arc<Pool>>,
+    published: Sender<Arc<Pool>>,
 }
 
-impl Audience for Wires {
+impl RaftHost for DirectHost {
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>) {
         let servers = self.servers.lock().expect("no panic");
         let has_arrived = servers.get(&to).is_some_and(|other| other.receive(&message).is_ok());
@@ -32,8 +32,8 @@ impl Audience for Wires {
         }
     }
 
-    fn changed(&self, news: News) {
-        let _ = self.news.send(news.pool);
+    fn changed(&self, news: Committed) {
+        let _ = self.published.send(news.pool);
     }
 }
 
@@ -42,36 +42,39 @@ fn name(peer: Uuid, name: &str) -> Change {
 }
 
 /// Restarts a server without its peers and returns the first configuration that it publishes.
-fn comes_back(path: &Path, id: Uuid) -> Arc<Pool> {
-    let kept = Kept::read(path, id).expect("a log").expect("a file");
-    let (news, told) = channel();
-    let consensus = Consensus::start(kept, Wires { own: number(id), servers: Servers::default(), news });
-    let pool = told.recv_timeout(PATIENCE).expect("its configuration");
+fn restart_alone(path: &Path, id: Uuid) -> Arc<Pool> {
+    let storage = RaftStorage::read(path, id).expect("a log").expect("a file");
+    let (published, receiver) = channel();
+    let consensus =
+        Consensus::start(storage, DirectHost { own: raft_id(id), servers: Servers::default(), published });
+    let pool = receiver.recv_timeout(TIMEOUT).expect("its configuration");
     consensus.expect("a thread").end();
     pool
 }
 
 #[test]
-fn whoever_comes_back_alone_knows_what_was_agreed() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+fn a_server_that_restarts_alone_knows_committed_changes() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let (a, b) = (Uuid::new_v4(), Uuid::new_v4());
-    let path = |id: Uuid| folder.path().join(id.to_string());
+    let path = |id: Uuid| directory.path().join(id.to_string());
     let servers = Servers::default();
-    let begin = |id: Uuid, kept: Kept| {
-        let (news, told) = channel();
-        let consensus =
-            Consensus::start(kept, Wires { own: number(id), servers: Arc::clone(&servers), news });
+    let begin = |id: Uuid, storage: RaftStorage| {
+        let (published, receiver) = channel();
+        let consensus = Consensus::start(
+            storage,
+            DirectHost { own: raft_id(id), servers: Arc::clone(&servers), published },
+        );
         let consensus = Arc::new(consensus.expect("a thread"));
-        servers.lock().expect("no panic").insert(number(id), Arc::clone(&consensus));
-        (consensus, told)
+        servers.lock().expect("no panic").insert(raft_id(id), Arc::clone(&consensus));
+        (consensus, receiver)
     };
-    let (first, _) = begin(a, Kept::alone(&path(a), a));
-    let (_second, told) = begin(b, Kept::waiting(&path(b), b, Pool::default()));
+    let (first, _) = begin(a, RaftStorage::alone(&path(a), a));
+    let (_second, receiver) = begin(b, RaftStorage::non_voter(&path(b), b, Pool::default()));
     first.propose(Change::AddPeer(Peer { id: b, names: vec!["b".into()] })).expect("b joins");
     first.propose(name(a, "agreed")).expect("a majority");
     let knows = |pool: &Pool| pool.peer_named("agreed").is_some();
-    while !knows(&told.recv_timeout(PATIENCE).expect("the second server applies the change")) {}
+    while !knows(&receiver.recv_timeout(TIMEOUT).expect("the second server applies the change")) {}
     for (id, server) in [(a, "leads"), (b, "follows")] {
-        assert!(knows(&comes_back(&path(id), id)), "the server that {server} has lost the change");
+        assert!(knows(&restart_alone(&path(id), id)), "the server that {server} has lost the change");
     }
 }

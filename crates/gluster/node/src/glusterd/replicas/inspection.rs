@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use gluster_format::brick::{GFID2PATH, PRIVATE, RESCUED, handle};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, handle};
 use gluster_format::{Gfid, ROOT};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ const DEPTH_MAX: usize = 2048;
 
 /// The files for which one brick blames another.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Pending {
+pub struct PendingHeals {
     /// The number of files and directories.
     pub count: u64,
     /// The paths of the first few.
@@ -44,7 +44,7 @@ pub struct Inspection {
     /// The brick started empty, and its root has not been healed yet.
     pub is_unfilled: bool,
     /// The pending heals in this brick's changelogs, keyed by the id of the blamed brick.
-    pub pending: BTreeMap<String, Pending>,
+    pub pending: BTreeMap<String, PendingHeals>,
 }
 
 impl Inspection {
@@ -60,8 +60,8 @@ impl Inspection {
         };
         let until: Instant = Instant::now() + SCAN_TIMEOUT;
         // Always check the root: a changelog that was set by hand has no index entry.
-        found.note(root, &ROOT, own, set);
-        for entry in list(&root.join(PRIVATE).join("indices/xattrop"))? {
+        found.record_blame(root, &ROOT, own, set);
+        for entry in list(&root.join(INTERNAL_DIR).join("indices/xattrop"))? {
             let Ok(gfid) = Uuid::try_parse_ascii(entry?.file_name().as_bytes()) else { continue };
             if Instant::now() > until {
                 for id in set.iter().filter(|id| *id != own) {
@@ -70,14 +70,14 @@ impl Inspection {
                 break;
             }
             if *gfid.as_bytes() != ROOT {
-                found.note(root, gfid.as_bytes(), own, set);
+                found.record_blame(root, gfid.as_bytes(), own, set);
             }
         }
         Ok(found)
     }
 
     /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
-    fn note(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
+    fn record_blame(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
         let directory: Option<PathBuf> = directory_path(root, gfid);
         let place: PathBuf = root.join(directory.clone().unwrap_or_else(|| handle(gfid).into()));
         for id in set.iter().filter(|id| blames(&place, id).unwrap_or(*id != own)) {
@@ -89,7 +89,7 @@ impl Inspection {
     }
 
     fn add(&mut self, id: &str, path: impl FnOnce() -> String) {
-        let pending: &mut Pending = self.pending.entry(id.to_owned()).or_default();
+        let pending: &mut PendingHeals = self.pending.entry(id.to_owned()).or_default();
         pending.count += 1;
         if pending.examples.len() < EXAMPLES_MAX {
             pending.examples.push(path());
@@ -128,8 +128,8 @@ fn list(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<std::fs:
 fn has_entries(root: &Path) -> io::Result<bool> {
     for entry in list(root)? {
         let name = entry?.file_name();
-        let is_private = [PRIVATE, "lost+found", ".trashcan"].iter().any(|own| name == **own);
-        if !is_private && !name.as_bytes().starts_with(RESCUED.as_bytes()) {
+        let is_private = [INTERNAL_DIR, "lost+found", ".trashcan"].iter().any(|own| name == **own);
+        if !is_private && !name.as_bytes().starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
             return Ok(true);
         }
     }

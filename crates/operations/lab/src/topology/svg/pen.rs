@@ -98,17 +98,17 @@ fn escaped(text: &str) -> String {
 
 /// Truncates `text` with an ellipsis to fit `room` pixels in the proportional font.
 pub fn fitted(text: &str, room: i32) -> String {
-    cut(text, room, LETTER_CENTIPIXELS)
+    truncate(text, room, LETTER_CENTIPIXELS)
 }
 
 /// Truncates `text` with an ellipsis to fit `room` pixels in the bold font.
 pub fn bold_fitted(text: &str, room: i32) -> String {
-    cut(text, room, BOLD_CENTIPIXELS)
+    truncate(text, room, BOLD_CENTIPIXELS)
 }
 
 /// Truncates `text` with an ellipsis to fit `room` pixels in the monospace font.
 pub fn mono_fitted(text: &str, room: i32) -> String {
-    cut(text, room, MONO_CENTIPIXELS)
+    truncate(text, room, MONO_CENTIPIXELS)
 }
 
 /// Returns the width of `text` in the monospace font, in pixels.
@@ -116,7 +116,7 @@ pub fn mono_width(text: &str) -> i32 {
     (text.chars().count() as i32 * MONO_CENTIPIXELS + 99) / 100
 }
 
-fn cut(text: &str, room: i32, letter_centipixels: i32) -> String {
+fn truncate(text: &str, room: i32, letter_centipixels: i32) -> String {
     let letters = usize::try_from(room * 100 / letter_centipixels).unwrap_or_default();
     if text.chars().count() <= letters {
         return text.to_owned();
@@ -129,7 +129,7 @@ mod tests {
     use super::{escaped, fitted};
 
     #[test]
-    fn texts_are_texts() {
+    fn text_is_escaped_and_truncated() {
         assert_eq!(escaped("<a & \"b\">\u{1b}[1m"), "&lt;a &amp; &quot;b&quot;&gt;[1m");
         assert_eq!(fitted("drbd0", 100), "drbd0");
         assert_eq!(fitted("a name that is too long", 80), "a name th\u{2026}");

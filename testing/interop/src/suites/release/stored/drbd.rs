@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::super::mirror::{self, PAIR};
+use super::super::drbd::{self, PAIR};
 use super::super::site::Site;
 use super::{Kind, assert_recorded, crash, record, record_disk, restore_disk};
 
@@ -30,8 +30,8 @@ fn write_block((word, offset_mib): (&str, u32)) -> String {
 
 fn write(site: &Site, old: &Path) {
     let (a, b) = (site.server("a"), site.server("b"));
-    mirror::configure(site, 0, DISK_MIB, "");
-    mirror::create(site);
+    drbd::configure(site, 0, DISK_MIB, "");
+    drbd::create(site);
     a.run(&format!("drbdadm primary r0; {}", write_block(REPLICATED)));
     b.run("drbdadm down r0");
     // Going down writes the bitmap and empties the activity log.
@@ -49,14 +49,14 @@ fn write(site: &Site, old: &Path) {
 
 fn check(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
-    mirror::configure(site, 0, DISK_MIB, "");
+    drbd::configure(site, 0, DISK_MIB, "");
     for server in site.servers() {
         restore_disk(server);
         assert_recorded(server, "generations", "drbdadm get-gi r0");
     }
     a.prints(0, "drbdadm up r0; lockstep proc drbd", &["ds:UpToDate/", &format!("oos:{OUT_OF_SYNC_KIB}\n")]);
     b.run("drbdadm up r0");
-    mirror::await_sync(site);
+    drbd::await_sync(site);
     b.prints(0, "lockstep proc drbd", &[&format!(" dw:{OUT_OF_SYNC_KIB} "), "oos:0\n"]);
     site.all("drbdadm down r0");
     for (word, offset_mib) in [REPLICATED, IN_BITMAP, IN_ACTIVITY_LOG] {

@@ -1,0 +1,361 @@
+//! POSIX byte-range locks (plocks): those of local clients, and those on files that this node masters.
+//!
+//! A file's master is derived from the file number and the member list. During lockspace recovery, each
+//! member reclaims its locks at the new masters and then repeats its unanswered requests. No master grants
+//! anything until all members have reclaimed, so the locks of departed nodes simply disappear.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_format::NodeId;
+use cluster_format::dlm::{Plock, PlockKind, PlockMessage, directory_node, name_hash};
+
+use super::client::{FileRange, PlockOp, PlockResult};
+use super::lockspace::Effect;
+use super::manager::ClientId;
+use super::status::PlockStatus;
+
+/// One node's POSIX lock state in a lockspace, both as a requester and as the master of some files.
+#[derive(Clone, Debug)]
+pub(super) struct Plocks {
+    me: NodeId,
+    members: Vec<NodeId>,
+    /// All members have reclaimed their locks since the last membership change.
+    is_recovered: bool,
+    /// The locks that local clients hold, by client and file.
+    local: BTreeMap<(ClientId, u64), FileLocks>,
+    /// Requests without a reply, by request id.
+    pending: BTreeMap<u64, PendingRequest>,
+    last_request_id: u64,
+    /// The ids of reclaim messages that the masters have not confirmed yet.
+    unconfirmed: BTreeSet<u64>,
+    /// The files that this node masters.
+    files: BTreeMap<u64, MasteredFile>,
+    /// Requests that arrived during recovery.
+    deferred: Vec<(NodeId, PlockMessage)>,
+}
+
+#[derive(Clone, Debug)]
+struct PendingRequest {
+    client: ClientId,
+    /// The client's id for the request, or `None` if the client has disconnected.
+    number: Option<u64>,
+    is_cancelled: bool,
+    message: PlockMessage,
+}
+
+#[derive(Clone, Debug, Default)]
+struct MasteredFile {
+    locks: FileLocks,
+    waiting: Vec<(NodeId, PlockMessage)>,
+}
+
+/// The granted locks on one file. No two of them conflict.
+#[derive(Clone, Debug, Default)]
+struct FileLocks(Vec<Plock>);
+
+fn is_same_owner(one: &Plock, other: &Plock) -> bool {
+    (one.node, one.owner) == (other.node, other.owner)
+}
+
+fn overlap(one: &Plock, other: &Plock) -> bool {
+    one.start <= other.end && other.start <= one.end
+}
+
+impl FileLocks {
+    /// A lock of another owner that conflicts with `wanted`.
+    fn conflict_with(&self, wanted: &Plock) -> Option<&Plock> {
+        let excludes = |lock: &&Plock| lock.exclusive == 1 || wanted.exclusive == 1;
+        self.0.iter().filter(excludes).find(|lock| overlap(lock, wanted) && !is_same_owner(lock, wanted))
+    }
+
+    /// Locks or unlocks the range for its owner, splitting the owner's overlapping locks as POSIX requires.
+    fn set(&mut self, lock: &Plock, is_locked: bool) {
+        let mut parts: Vec<Plock> = is_locked.then_some(*lock).into_iter().collect();
+        self.0.retain(|before| {
+            let changes = is_same_owner(before, lock) && overlap(before, lock);
+            if changes && before.start < lock.start {
+                parts.push(Plock { end: (lock.start.get() - 1).into(), ..*before });
+            }
+            if changes && before.end > lock.end {
+                parts.push(Plock { start: (lock.end.get() + 1).into(), ..*before });
+            }
+            !changes
+        });
+        parts.into_iter().for_each(|part| self.add(part));
+    }
+
+    /// Inserts a lock, merging it with adjacent locks of the same owner, process and type.
+    fn add(&mut self, mut lock: Plock) {
+        let follows = |one: &Plock, next: &Plock| one.end.get().checked_add(1) == Some(next.start.get());
+        self.0.retain(|other| {
+            let is_alike =
+                is_same_owner(other, &lock) && (other.exclusive, other.pid) == (lock.exclusive, lock.pid);
+            let joins = is_alike && (follows(other, &lock) || follows(&lock, other));
+            if joins {
+                lock.start = lock.start.get().min(other.start.get()).into();
+                lock.end = lock.end.get().max(other.end.get()).into();
+            }
+            !joins
+        });
+        self.0.push(lock);
+    }
+}
+
+impl Plocks {
+    pub(super) fn new(me: NodeId, members: &[NodeId]) -> Self {
+        Self {
+            me,
+            members: members.to_vec(),
+            is_recovered: true,
+            local: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            last_request_id: 0,
+            unconfirmed: BTreeSet::new(),
+            files: BTreeMap::new(),
+            deferred: Vec::new(),
+        }
+    }
+
+    /// Stops granting locks until recovery has completed.
+    pub(super) fn stop(&mut self) {
+        self.is_recovered = false;
+        self.unconfirmed.clear();
+    }
+
+    /// Switches to the new member list and drops the master state. All members must have stopped.
+    pub(super) fn start(&mut self, members: &[NodeId]) {
+        (self.members, self.files) = (members.to_vec(), BTreeMap::new());
+        assert!(!self.is_recovered, "plocks are stopped before they are started");
+    }
+
+    /// Sends every local lock to its new master. All messages from before the membership change must have
+    /// arrived.
+    pub(super) fn reclaim_locks(&mut self, out: &mut Vec<Effect>) {
+        self.deferred.clear();
+        let locks: Vec<Plock> = self.local.values().flat_map(|locks| &locks.0).copied().collect();
+        for lock in locks {
+            self.last_request_id += 1;
+            self.unconfirmed.insert(self.last_request_id);
+            let message = PlockMessage { kind: PlockKind::Reclaim, id: self.last_request_id, lock };
+            self.send(self.master(&lock), message, out);
+        }
+    }
+
+    /// Whether the masters have confirmed all reclaimed locks.
+    pub(super) fn is_reclaimed(&self) -> bool {
+        self.unconfirmed.is_empty()
+    }
+
+    /// Resumes once all members have reclaimed: repeats unanswered requests and handles deferred ones.
+    pub(super) fn resume(&mut self, out: &mut Vec<Effect>) {
+        self.is_recovered = true;
+        for message in self.pending.values().map(|request| request.message).collect::<Vec<_>>() {
+            self.send(self.master(&message.lock), message, out);
+        }
+        for (from, message) in std::mem::take(&mut self.deferred) {
+            self.receive(from, message, out);
+        }
+    }
+
+    /// Starts a client's request. The completion carries the client's request id `number`.
+    pub(super) fn request(
+        &mut self,
+        client: ClientId,
+        number: u64,
+        op: PlockOp,
+        range: &FileRange,
+        out: &mut Vec<Effect>,
+    ) {
+        let kind = match op {
+            PlockOp::Try => PlockKind::Try,
+            PlockOp::Wait => PlockKind::Wait,
+            PlockOp::Unlock => PlockKind::Unlock,
+            PlockOp::Test => PlockKind::Test,
+        };
+        let lock = Plock {
+            inode: range.file.into(),
+            start: range.start.into(),
+            end: range.end.max(range.start).into(),
+            owner: range.owner.into(),
+            node: self.me.into(),
+            pid: range.pid.into(),
+            exclusive: u32::from(range.is_exclusive).into(),
+        };
+        self.submit(client, Some(number), kind, lock, out);
+    }
+
+    fn submit(
+        &mut self,
+        client: ClientId,
+        number: Option<u64>,
+        kind: PlockKind,
+        lock: Plock,
+        out: &mut Vec<Effect>,
+    ) {
+        self.last_request_id += 1;
+        let message = PlockMessage { kind, id: self.last_request_id, lock };
+        self.pending
+            .insert(self.last_request_id, PendingRequest { client, number, is_cancelled: false, message });
+        if self.is_recovered {
+            self.send(self.master(&lock), message, out);
+        }
+    }
+
+    /// Cancels a client's waiting request. If the grant wins the race, the request succeeds.
+    pub(super) fn cancel(&mut self, client: ClientId, number: u64, out: &mut Vec<Effect>) {
+        let is_meant = |request: &&mut PendingRequest| {
+            (request.client, request.number, request.message.kind) == (client, Some(number), PlockKind::Wait)
+        };
+        let Some(request) = self.pending.values_mut().find(is_meant) else { return };
+        // If recovery repeats the request, it must not wait again.
+        (request.message.kind, request.is_cancelled) = (PlockKind::Try, true);
+        let message = PlockMessage { kind: PlockKind::Cancel, ..request.message };
+        if self.is_recovered {
+            self.send(self.master(&message.lock), message, out);
+        }
+    }
+
+    /// Cancels the requests and releases the locks of a disconnected client.
+    pub(super) fn release_client(&mut self, client: ClientId, out: &mut Vec<Effect>) {
+        let open = self.pending.values().filter(|request| request.client == client);
+        let open: Vec<u64> = open.filter_map(|request| request.number).collect();
+        for number in open {
+            self.cancel(client, number, out);
+        }
+        for request in self.pending.values_mut().filter(|request| request.client == client) {
+            request.number = None;
+        }
+        let own = self.local.range((client, 0)..=(client, u64::MAX));
+        for lock in own.flat_map(|(_, locks)| &locks.0).copied().collect::<Vec<_>>() {
+            self.submit(client, None, PlockKind::Unlock, lock, out);
+        }
+    }
+
+    /// Handles a POSIX lock message from a member, which may be this node.
+    pub(super) fn receive(&mut self, from: NodeId, message: PlockMessage, out: &mut Vec<Effect>) {
+        match message.kind {
+            // A reclaim in any other state is left over from an earlier membership.
+            PlockKind::Reclaim if !self.is_recovered && self.master(&message.lock) == self.me => {
+                self.files.entry(message.lock.inode.get()).or_default().locks.set(&message.lock, true);
+                self.send(from, PlockMessage { kind: PlockKind::Done, ..message }, out);
+            }
+            PlockKind::Reclaim => {}
+            PlockKind::Done if self.unconfirmed.remove(&message.id) => {}
+            PlockKind::Done | PlockKind::Busy | PlockKind::Cancelled => self.handle_reply(message, out),
+            _ if self.is_recovered => self.handle_as_master(from, message, out),
+            _ => self.deferred.push((from, message)),
+        }
+    }
+
+    /// All locks and waiters on the files that this node masters, and the local locks on other files.
+    pub(super) fn status(&self) -> Vec<PlockStatus> {
+        let status = |lock: &Plock, is_waiting| PlockStatus {
+            file: lock.inode.get(),
+            start: lock.start.get(),
+            end: lock.end.get(),
+            is_exclusive: lock.exclusive == 1,
+            node: lock.node.get(),
+            pid: lock.pid.get(),
+            owner: lock.owner.get(),
+            is_waiting,
+        };
+        let of_file = |file: &MasteredFile| {
+            let locks = file.locks.0.iter().map(|lock| status(lock, false));
+            locks
+                .chain(file.waiting.iter().map(|(_, message)| status(&message.lock, true)))
+                .collect::<Vec<_>>()
+        };
+        let own = self.local.values().flat_map(|locks| &locks.0);
+        let elsewhere = own.filter(|lock| self.master(lock) != self.me).map(|lock| status(lock, false));
+        self.files.values().flat_map(of_file).chain(elsewhere).collect()
+    }
+
+    fn master(&self, lock: &Plock) -> NodeId {
+        directory_node(name_hash(&lock.inode.get().to_le_bytes()), &self.members)
+    }
+
+    fn send(&mut self, to: NodeId, message: PlockMessage, out: &mut Vec<Effect>) {
+        if to == self.me {
+            self.receive(to, message, out);
+        } else {
+            out.push(Effect::SendPlock { to, message });
+        }
+    }
+
+    /// Handles a request as the file's master, then grants any waiters that it unblocks.
+    fn handle_as_master(&mut self, from: NodeId, message: PlockMessage, out: &mut Vec<Effect>) {
+        let PlockMessage { kind, lock, .. } = message;
+        let answer = |kind, lock| PlockMessage { kind, lock, ..message };
+        let file = self.files.entry(lock.inode.get()).or_default();
+        let answer = match (kind, file.locks.conflict_with(&lock)) {
+            (PlockKind::Unlock, _) => {
+                file.locks.set(&lock, false);
+                Some(answer(PlockKind::Done, lock))
+            }
+            (PlockKind::Cancel, _) => {
+                let before = file.waiting.len();
+                file.waiting.retain(|(node, other)| (*node, other.id) != (from, message.id));
+                // If it is no longer waiting, the request has already been answered.
+                (file.waiting.len() < before).then(|| answer(PlockKind::Cancelled, lock))
+            }
+            (PlockKind::Wait, Some(_)) => {
+                file.waiting.push((from, message));
+                None
+            }
+            (_, Some(other)) => Some(answer(PlockKind::Busy, *other)),
+            (PlockKind::Test, None) => Some(answer(PlockKind::Done, lock)),
+            (_, None) => {
+                file.locks.set(&lock, true);
+                Some(answer(PlockKind::Done, lock))
+            }
+        };
+        let mut answers: Vec<_> = answer.map(|answer| (from, answer)).into_iter().collect();
+        // Grant waiters in order of arrival.
+        while let Some(at) =
+            file.waiting.iter().position(|(_, waiter)| file.locks.conflict_with(&waiter.lock).is_none())
+        {
+            let (node, waiter) = file.waiting.remove(at);
+            file.locks.set(&waiter.lock, true);
+            answers.push((node, PlockMessage { kind: PlockKind::Done, ..waiter }));
+        }
+        if file.locks.0.is_empty() && file.waiting.is_empty() {
+            self.files.remove(&lock.inode.get());
+        }
+        for (node, answer) in answers {
+            self.send(node, answer, out);
+        }
+    }
+
+    fn handle_reply(&mut self, message: PlockMessage, out: &mut Vec<Effect>) {
+        let Some(request) = self.pending.remove(&message.id) else { return };
+        let PendingRequest { client, number, is_cancelled, message: PlockMessage { kind, lock, .. } } =
+            request;
+        let is_done = message.kind == PlockKind::Done;
+        if is_done && kind != PlockKind::Test {
+            let key = (client, lock.inode.get());
+            let locks = self.local.entry(key).or_default();
+            locks.set(&lock, kind != PlockKind::Unlock);
+            if locks.0.is_empty() {
+                self.local.remove(&key);
+            }
+        }
+        let result = match message.kind {
+            PlockKind::Done => PlockResult::Done,
+            PlockKind::Busy if !is_cancelled => PlockResult::Busy {
+                start: message.lock.start.get(),
+                end: message.lock.end.get(),
+                is_exclusive: message.lock.exclusive == 1,
+                pid: if message.lock.node == self.me { message.lock.pid.get() } else { 0 },
+            },
+            _ => PlockResult::Cancelled,
+        };
+        match number {
+            Some(number) => out.push(Effect::PlockCompletion { client, number, result }),
+            // The client has disconnected, so release the lock at once.
+            None if is_done && matches!(kind, PlockKind::Try | PlockKind::Wait) => {
+                self.submit(client, None, PlockKind::Unlock, lock, out);
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The votes that a node or witness has given. Until a vote expires, the voter supports no view that excludes
+//! its holder.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_format::Member;
+use units::Instant;
+
+/// The expiry time of the vote given to each member.
+#[derive(Debug, Default)]
+pub(crate) struct VoteLeases {
+    until: BTreeMap<Member, Instant>,
+}
+
+impl VoteLeases {
+    /// Whether every unexpired vote is held by one of `members`.
+    pub fn are_within(&self, now: Instant, members: &[Member]) -> bool {
+        self.until.iter().all(|(holder, until)| *until <= now || members.contains(holder))
+    }
+
+    /// Records a vote for `to` that binds the voter for `duration`.
+    pub fn grant(&mut self, now: Instant, to: Member, duration: Duration) {
+        self.until.retain(|_, until| *until > now);
+        self.until.insert(to, now + duration);
+    }
+
+    /// Cancels the vote of a member that was fenced or left cleanly.
+    pub fn release(&mut self, gone: Member) {
+        self.until.remove(&gone);
+    }
+
+    /// When the next unexpired vote expires.
+    pub fn next_expiry(&self, now: Instant) -> Option<Instant> {
+        self.until.values().copied().filter(|until| *until > now).min()
+    }
+}

@@ -1,0 +1,63 @@
+//! The membership heartbeat. Each one carries the sender's complete state, so any of them may be lost.
+
+use crate::{Member, ViewHistory, ViewId};
+
+/// The membership state of one node, with a [`PeerEntry`] for each member that it knows about.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Heartbeat {
+    /// The sending node and its incarnation.
+    pub from: Member,
+    /// The send time on the sender's clock, in nanoseconds.
+    pub sent_ns: u64,
+    /// The view that the sender has installed.
+    pub view: ViewId,
+    /// A proposed view that the sender has accepted. Accepting a view ends the sender's part in the previous
+    /// one.
+    pub accepted: Option<ViewId>,
+    /// The latest views in which, to the sender's knowledge, a member held a write lease.
+    pub write_history: ViewHistory,
+    /// The sender is shutting down cleanly and has stopped writing.
+    pub is_leaving: bool,
+    /// The sender may vote: it has met the `wait_for_all` condition, or that option is off.
+    pub is_admitted: bool,
+    /// No unexpired vote lease binds the sender to a node outside its view.
+    pub is_unbound: bool,
+    /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
+    /// preferred.
+    pub weight: u32,
+    /// The sender's knowledge of each member, sorted by member.
+    pub entries: Vec<PeerEntry>,
+}
+
+/// What the sender of a heartbeat knows about one member, which may be the sender itself.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct PeerEntry {
+    /// The member that this entry describes.
+    pub member: Member,
+    /// The sender receives this member's heartbeats.
+    pub is_reachable: bool,
+    /// The sender wants this member in the next view.
+    pub is_proposed: bool,
+    /// The member belongs to the sender's installed view.
+    pub is_in_view: bool,
+    /// The member was fenced or left cleanly, so it no longer writes.
+    pub is_gone: bool,
+    /// Set if the sender votes for this member: the `sent_ns` of the member's latest heartbeat that the vote
+    /// answers.
+    pub granted_ns: Option<u64>,
+}
+
+impl Heartbeat {
+    /// The members whose entries satisfy `predicate`.
+    pub fn members<'a>(
+        &'a self,
+        predicate: impl Fn(&PeerEntry) -> bool + 'a,
+    ) -> impl Iterator<Item = Member> + 'a {
+        self.entries.iter().filter(move |entry| predicate(entry)).map(|entry| entry.member)
+    }
+
+    /// Looks up the entry for `member`. Relies on the entries being sorted.
+    pub fn entry(&self, member: Member) -> Option<&PeerEntry> {
+        self.entries.binary_search_by_key(&member, |entry| entry.member).ok().map(|at| &self.entries[at])
+    }
+}

@@ -1,0 +1,42 @@
+//! Lockspaces as `lockstep status` shows them.
+
+use cluster_engine::dlm::Manager;
+use cluster_engine::dlm::status::LockspaceStatus;
+use observe::text::count;
+use observe::{Kind, Subject, condition, metric};
+
+use super::DlmService;
+
+impl DlmService {
+    /// A status subject for each lockspace, with its member and lock counts.
+    pub fn report(&self) -> Vec<Subject> {
+        let manager = &self.state().manager;
+        let counted = |space: &LockspaceStatus| {
+            let (mut subject, (locks, waiting)) =
+                (describe(space), manager.lock_counts(&space.name).unwrap_or_default());
+            subject.measure(&metric::LOCKSPACE_MEMBERS, space.report.members.len() as u64);
+            subject.measure(&metric::LOCKSPACE_LOCKS, locks as u64);
+            subject.measure(&metric::LOCKSPACE_WAITING_LOCKS, waiting as u64);
+            subject
+        };
+        manager.status().iter().map(counted).collect()
+    }
+}
+
+/// Publishes the state of all lockspaces, which emits an event for each change.
+pub fn publish(manager: &Manager) {
+    observe::publish_all(Kind::Lockspace, manager.status().iter().map(describe).collect());
+}
+
+fn describe(space: &LockspaceStatus) -> Subject {
+    let members: Vec<String> = space.report.members.iter().map(ToString::to_string).collect();
+    let mut subject = Subject::new(Kind::Lockspace, &space.name, count(members.len() as u64, "member"));
+    subject.set("members", members.join(" "));
+    if !space.is_running {
+        subject.raise(
+            &condition::LOCKSPACE_RECOVERING,
+            "no locks are granted until recovery from the membership change completes",
+        );
+    }
+    subject
+}

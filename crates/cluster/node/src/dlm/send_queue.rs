@@ -1,0 +1,122 @@
+//! Ordered writes to a socket that never block the caller.
+
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use rustix::net::{SendFlags, Shutdown, send, shutdown};
+
+/// [`SendQueue::wait_for_space`] blocks while the backlog is larger than this.
+const BACKLOG_BYTES_MAX: usize = 1 << 20;
+
+/// The sending side of a socket. Data that does not fit into the socket buffer is written by a background
+/// thread.
+#[derive(Clone)]
+pub struct SendQueue(Arc<Shared>);
+
+struct Shared {
+    socket: Arc<OwnedFd>,
+    backlog: Mutex<Backlog>,
+    /// Signalled when the writer thread takes the backlog.
+    drained: Condvar,
+}
+
+#[derive(Default)]
+struct Backlog {
+    bytes: Vec<u8>,
+    /// A writer thread is running, so new data must go behind the backlog.
+    has_writer: bool,
+}
+
+impl SendQueue {
+    pub fn new(socket: Arc<OwnedFd>) -> Self {
+        Self(Arc::new(Shared { socket, backlog: Mutex::default(), drained: Condvar::new() }))
+    }
+
+    /// Writes or queues `bytes` without blocking. Errors are ignored, because the socket's reader notices a
+    /// closed connection.
+    pub fn send(&self, bytes: &[u8]) {
+        let mut backlog = self.0.backlog();
+        let mut sent = 0;
+        if !backlog.has_writer {
+            let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+            sent = match send(&*self.0.socket, bytes, flags) {
+                Ok(sent) => sent,
+                Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => 0,
+                Err(_) => return,
+            };
+        }
+        if sent == bytes.len() {
+            return;
+        }
+        backlog.bytes.extend_from_slice(&bytes[sent..]);
+        if !std::mem::replace(&mut backlog.has_writer, true) {
+            let shared = Arc::clone(&self.0);
+            std::thread::spawn(move || shared.write_backlog());
+        }
+    }
+
+    /// Blocks until the backlog is below its limit, to slow down a client that does not read.
+    pub fn wait_for_space(&self) {
+        let is_full = |backlog: &mut Backlog| backlog.bytes.len() > BACKLOG_BYTES_MAX;
+        drop(self.0.drained.wait_while(self.0.backlog(), is_full));
+    }
+
+    /// Shuts down both directions of the socket, which also ends its reader thread.
+    pub fn shutdown(&self) {
+        let _ = shutdown(&*self.0.socket, Shutdown::Both);
+    }
+}
+
+impl Shared {
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write_backlog(&self) {
+        loop {
+            let mut backlog = self.backlog();
+            let bytes = std::mem::take(&mut backlog.bytes);
+            backlog.has_writer = !bytes.is_empty();
+            self.drained.notify_all();
+            if bytes.is_empty() {
+                return;
+            }
+            drop(backlog);
+            let mut left = &bytes[..];
+            while !left.is_empty() {
+                match send(&*self.socket, left, SendFlags::NOSIGNAL) {
+                    Ok(sent) => left = &left[sent..],
+                    Err(rustix::io::Errno::INTR) => {}
+                    Err(_) => break,
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn sending_to_a_slow_reader_neither_blocks_nor_loses_data() {
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        let queue = SendQueue::new(Arc::new(ours.into()));
+        let sent: Vec<u8> = (0..3_000_000_u32).map(|byte| byte as u8).collect();
+        sent.chunks(1000).for_each(|chunk| queue.send(chunk));
+        let reader = std::thread::spawn(move || {
+            let mut got = Vec::new();
+            theirs.read_to_end(&mut got).map(|_| got)
+        });
+        queue.wait_for_space();
+        queue.send(b"end");
+        while queue.0.backlog().has_writer {
+            std::thread::yield_now();
+        }
+        queue.shutdown();
+        assert!(reader.join().unwrap().unwrap() == [&sent[..], b"end"].concat());
+    }
+}

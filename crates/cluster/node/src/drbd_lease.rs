@@ -1,0 +1,63 @@
+//! Passes the node's write lease to the DRBD daemon. DRBD stops writing when the lease expires, so another
+//! node can take over without fencing.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use control::{Client, run_directory};
+use drbd_engine::admin::{Command, Response, SOCKET};
+use drbd_engine::status::ResourceStatus;
+
+use crate::node::Node;
+
+/// The DRBD daemon replies at once or not at all, so a short timeout suffices.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Attempts to lift the limit at shutdown. The DRBD daemon's worker may be restarting.
+const LAST_ATTEMPTS: usize = 5;
+
+/// Sends the write lease to the DRBD daemon at every heartbeat interval. After a clean shutdown it lifts the
+/// limit, so that DRBD can be used without the cluster.
+pub fn renew(node: &Node, shutdown: &AtomicBool) {
+    let (mut daemon, mut is_limited) = (None, false);
+    while !shutdown.load(Relaxed) {
+        // Send an expired lease too: a new resource or a restarted worker does not know it.
+        let until_ns: Option<u64> = node.write_lease_deadline_ns();
+        if until_ns.is_some() || is_limited {
+            send_lease(&mut daemon, until_ns);
+        }
+        is_limited = until_ns.is_some();
+        std::thread::sleep(node.heartbeat_interval());
+    }
+    // After an unannounced exit, the other nodes rely on the lease expiring.
+    if is_limited && !node.is_silent() {
+        (0..LAST_ATTEMPTS).any(|_| send_lease(&mut daemon, None));
+    }
+}
+
+/// Sends a lease deadline, or `None` to lift the limit. Returns whether the DRBD daemon replied.
+fn send_lease(daemon: &mut Option<Client>, until_ns: Option<u64>) -> bool {
+    call(daemon, &Command::Permit { until_ns }).is_some()
+}
+
+/// The status of a local DRBD resource, or `None` if Lockstep's DRBD daemon does not have it or does not
+/// reply.
+pub fn status(daemon: &mut Option<Client>, resource: &str) -> Option<ResourceStatus> {
+    match call(daemon, &Command::Status { resource: Some(resource.to_owned()) })? {
+        Response::Status(mut found) => found.pop(),
+        _ => None,
+    }
+}
+
+fn call(daemon: &mut Option<Client>, command: &Command) -> Option<Response> {
+    let mut client: Client = daemon.take().or_else(|| {
+        // This node may not use DRBD at all.
+        let mut client = Client::connect(&run_directory().join(SOCKET), REPLY_TIMEOUT).ok()?;
+        client.set_answer_timeout(Some(REPLY_TIMEOUT)).ok()?;
+        Some(client)
+    })?;
+    let response: Response = client.call(command).ok()?;
+    *daemon = Some(client);
+    Some(response)
+}

@@ -1,0 +1,133 @@
+//! One interface over the two sources of membership: Lockstep's own heartbeats, or a local Corosync.
+
+use cluster_engine::{Action, Event, Membership, View, WITNESS, WriteLease, corosync};
+use cluster_format::{Member, NodeId, ViewId};
+use units::Instant;
+
+/// The state machine that decides this node's view and write lease.
+pub enum MembershipBackend {
+    /// Lockstep's heartbeat protocol, with vote leases.
+    Builtin(Box<Membership>),
+    /// Membership and quorum from a local Corosync.
+    Corosync(corosync::Membership),
+}
+
+impl MembershipBackend {
+    /// The currently installed view.
+    pub fn view(&self) -> &View {
+        match self {
+            Self::Builtin(builtin) => builtin.view(),
+            Self::Corosync(theirs) => theirs.view(),
+        }
+    }
+
+    /// The view that must be saved before its write lease takes effect. `None` with Corosync, which needs no
+    /// saved views.
+    pub fn last_write_view(&self) -> Option<ViewId> {
+        match self {
+            Self::Builtin(builtin) => Some(builtin.last_write_view()),
+            Self::Corosync(_) => None,
+        }
+    }
+
+    /// Whether all members have recorded a write lease in the current view. Always true with Corosync.
+    pub fn is_agreed(&self) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.is_agreed(),
+            Self::Corosync(_) => true,
+        }
+    }
+
+    /// The view number that tools show as the `Ring ID`.
+    pub fn ring(&self) -> u64 {
+        match self {
+            Self::Builtin(builtin) => builtin.view().id.number,
+            Self::Corosync(theirs) => theirs.ring(),
+        }
+    }
+
+    /// Whether heartbeats arrive from `node`. With Corosync, whether it is a member.
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.is_reachable(node),
+            Self::Corosync(theirs) => theirs.view().members.iter().any(|member| member.node == node),
+        }
+    }
+
+    /// Whether this node holds the witness's vote. Always false with Corosync, which counts its quorum device
+    /// itself.
+    pub fn has_witness(&self, now: Instant) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.has_vote(now, WITNESS),
+            Self::Corosync(_) => false,
+        }
+    }
+
+    /// Whether `member` has left cleanly or was fenced.
+    pub fn is_gone(&self, member: Member) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.is_gone(member),
+            Self::Corosync(theirs) => theirs.is_fenced(member.node),
+        }
+    }
+
+    /// Whether this node's partition is entitled to fence other nodes.
+    pub fn may_fence(&self) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.may_fence(),
+            Self::Corosync(theirs) => theirs.is_quorate(),
+        }
+    }
+
+    /// Whether a lost node must be fenced before any node gets a write lease again.
+    pub fn waits_for_fencing(&self) -> bool {
+        match self {
+            Self::Builtin(builtin) => builtin.is_pair(),
+            Self::Corosync(_) => true,
+        }
+    }
+
+    /// Whether the other nodes may continue without this one, given its current write lease.
+    pub fn is_cut_off(&self, now: Instant, lease: &WriteLease) -> bool {
+        match self {
+            Self::Builtin(builtin) => !builtin.is_pair() && !is_lease_valid(builtin.view(), now, lease),
+            Self::Corosync(theirs) => !theirs.is_quorate(),
+        }
+    }
+
+    /// The latest known incarnation of `node`. With Corosync, it is always the unknown incarnation 0.
+    pub fn last_incarnation(&self, node: NodeId) -> Option<Member> {
+        match self {
+            Self::Builtin(builtin) => builtin.last_incarnation(node),
+            Self::Corosync(_) => Some(Member { node, incarnation: 0 }),
+        }
+    }
+
+    /// The tie-breaking weight that this node announces. Always 0 with Corosync.
+    pub fn weight(&self) -> u32 {
+        match self {
+            Self::Builtin(builtin) => builtin.weight(),
+            Self::Corosync(_) => 0,
+        }
+    }
+
+    /// Sets the cost of moving this node's resources, which the witness uses to break ties.
+    pub fn set_weight(&mut self, weight: u32) {
+        if let Self::Builtin(builtin) = self {
+            builtin.set_weight(weight);
+        }
+    }
+
+    /// Tells the state machine that `member` was fenced.
+    pub fn mark_fenced(&mut self, now: Instant, member: Member, out: &mut Vec<Action>) {
+        match self {
+            Self::Builtin(builtin) => builtin.handle(now, Event::Fenced(member), out),
+            Self::Corosync(theirs) => theirs.handle(now, corosync::CorosyncEvent::Fenced(member.node), out),
+        }
+    }
+}
+
+/// Whether a write lease belongs to `view` and has not expired.
+pub fn is_lease_valid(view: &View, now: Instant, lease: &WriteLease) -> bool {
+    lease.view == view.id && lease.until > now
+}

@@ -1,0 +1,174 @@
+//! Leaving the cluster in order: resources move away, GFS2 is unmounted, and only then the others are told.
+
+use std::path::Path;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use cluster_engine::dlm::status::{Reply, Request};
+use cluster_resources::{Condition, Operation, Primitive, Role};
+use control::readiness;
+
+use super::unmounting::Dependents;
+use super::{Executor, State};
+
+/// What the coordinator has not begun to stop by then, this node stops by itself.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Beyond two tokens without a permit: nothing will be moved or unmounted in order any more.
+const LEASE_GRACE: Duration = Duration::from_secs(10);
+
+/// An ordinary unmount takes less than this, and is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Agents of what a GFS2 that the cluster does not manage may be mounted from.
+const STORAGE_AGENTS: &[&str] =
+    &["LVM", "LVM-activate", "Raid1", "clvm", "crypt", "drbd", "iscsi", "lvmlockd", "mdraid"];
+
+/// What has to be gone.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Users {
+    /// The GFS2 mounts that no agent will unmount.
+    UnmanagedMounts,
+    /// Everything that uses the lock manager.
+    All,
+}
+
+impl Executor {
+    /// Has everything moved away, or stopped, before the node leaves. Unmanaged resources keep running, and in
+    /// maintenance that is all of them: the next daemon, or another cluster manager, finds them.
+    pub fn leave(self: &Arc<Self>) {
+        self.state().is_stopping = true;
+        loop {
+            let is_detaching: bool = self.state().configuration.is_in_maintenance;
+            if !is_detaching {
+                self.evacuate();
+            }
+            if !self.release(Users::All) {
+                tracing::error!(
+                    "stopping with DLM lockspaces in use; the other nodes will treat this node as failed. Reboot it"
+                );
+                return self.node.suppress_leave();
+            }
+            // Maintenance may have ended while a mount was busy, and another mount may have been made since.
+            let is_done: bool = !is_detaching || self.state().configuration.is_in_maintenance;
+            if is_done && matches!(self.dlm.handle_request(Request::Stop), Reply::Done) {
+                return;
+            }
+        }
+    }
+
+    fn evacuate(self: &Arc<Self>) {
+        let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
+        let mut state = self.state();
+        (state.is_evacuating, state.is_leaving) = (true, true);
+        state.queue_report();
+        self.changed.notify_all();
+        // Each operation has a timeout of its own.
+        while state.report.values().any(|instance| instance.running.is_some())
+            || began.elapsed() < LEAVE_TIMEOUT
+                && self.had_recent_lease(&mut last_lease)
+                && state.awaits_commands()
+        {
+            state = self.wait(state, POLL);
+        }
+        drop(state);
+        self.release(Users::UnmanagedMounts);
+        self.halt("the node is leaving", &|_| true, &|_| false);
+        if self.is_halting() {
+            tracing::error!(
+                "stopping with a resource that failed to stop; the other nodes will treat this node as failed. Stop the resource by hand, or reboot"
+            );
+            self.node.suppress_leave();
+        }
+    }
+
+    /// While the daemon stops, the lock manager and storage wait for GFS2: a failed stop would get the node fenced.
+    pub(super) fn release_before(&self, primitive: &Primitive, operation: Operation) {
+        if !matches!(operation, Operation::Stop | Operation::Demote) || !self.state().is_stopping {
+            return;
+        }
+        if primitive.is_lock_manager() {
+            self.release(Users::All);
+        } else if primitive.class == "ocf" && STORAGE_AGENTS.contains(&primitive.agent.as_str()) {
+            self.release(Users::UnmanagedMounts);
+        }
+    }
+
+    /// Unmounts, and waits for as long as a mount is busy. False if the node has lost its permit instead.
+    fn release(&self, users: Users) -> bool {
+        let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
+        loop {
+            let dependents: Dependents = self.dependents();
+            self.unmounter.lock().unwrap_or_else(PoisonError::into_inner).advance(&dependents);
+            let lockspaces: Vec<String> = self.dlm.used_lockspaces();
+            if lockspaces.is_empty() || users == Users::UnmanagedMounts && dependents.is_empty() {
+                return true;
+            }
+            if !self.had_recent_lease(&mut last_lease) {
+                return false;
+            }
+            if began.elapsed() >= REPORT_AFTER {
+                self.report_busy(match dependents.points() {
+                    [] => format!("lockspace {}", lockspaces.join(", ")),
+                    points => points.join(", "),
+                });
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn dependents(&self) -> Dependents {
+        let managed: Vec<String> = self.state().managed_directories();
+        let managed: Vec<&Path> = managed.iter().map(Path::new).collect();
+        Dependents::find(&self.dlm.client_pids(), &managed)
+    }
+
+    fn report_busy(&self, busy: String) {
+        // systemd would otherwise give the unit up while the node is still a member.
+        readiness::notify(&format!("STATUS=Not stopping while in use: {busy}\nEXTEND_TIMEOUT_USEC=60000000"));
+        let mut state = self.state();
+        if state.reported_busy != busy {
+            tracing::warn!(
+                busy,
+                "the node stays in the cluster until GFS2 can be unmounted; end the processes that use it (`fuser -vm DIRECTORY`)"
+            );
+            state.reported_busy = busy;
+        }
+    }
+
+    /// Whether the node has had a permit lately. `latest` is when it was last seen to have one.
+    fn had_recent_lease(&self, latest: &mut Instant) -> bool {
+        if self.node.membership().has_write_lease {
+            *latest = Instant::now();
+        }
+        latest.elapsed() < self.node.token() * 2 + LEASE_GRACE
+    }
+}
+
+impl State {
+    /// Whether the coordinator has yet to stop something here.
+    fn awaits_commands(&self) -> bool {
+        let mut running = self.report.iter().filter(|(_, instance)| instance.role > Role::Stopped);
+        self.session.is_some()
+            && running.any(|(id, instance)| {
+                instance.condition == Condition::Good
+                    && self.configuration.is_managed(id, self.node.own_name())
+            })
+    }
+
+    /// The mount points that an agent is going to unmount.
+    fn managed_directories(&self) -> Vec<String> {
+        let will_stop = |id: &str| {
+            let is_up = self.report.get(id).is_none_or(|instance| {
+                instance.at_most() > Role::Stopped && instance.condition != Condition::Stuck
+            });
+            is_up && self.configuration.is_managed(id, self.node.own_name())
+        };
+        let primitives = self.configuration.primitives.iter();
+        let mounts =
+            primitives.filter(|primitive| primitive.agent == "Filesystem" && will_stop(&primitive.id));
+        mounts.filter_map(|primitive| primitive.parameters.get("directory").cloned()).collect()
+    }
+}

@@ -1,0 +1,87 @@
+//! The view ids that a daemon must remember across a restart, like Corosync's ring id file.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use cluster_format::{Member, ViewId};
+
+/// The first line of the file, which names the format and its version.
+const MAGIC: &str = "lockstep-views 1";
+
+/// A text file with one line for each view: its number, and its coordinator's node id and incarnation.
+pub struct ViewStore(PathBuf);
+
+impl ViewStore {
+    /// The store in /var/lib/corosync below `root`. `role` is `node` or `witness`.
+    pub fn new(root: &Path, role: &str) -> Self {
+        Self(root.join("var/lib/corosync").join(format!("lockstep-{role}")))
+    }
+
+    /// Reads exactly `COUNT` views. If the file does not exist yet, they are all the default id.
+    ///
+    /// # Errors
+    /// If the file cannot be read or has another format.
+    pub fn read<const COUNT: usize>(&self) -> Result<[ViewId; COUNT], String> {
+        match fs::read_to_string(&self.0) {
+            Ok(text) => parse(&text).ok_or_else(|| {
+                format!("{}: expected `{MAGIC}` with {COUNT} views; the daemon cannot start safely without this state", self.0.display())
+            }),
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok([ViewId::default(); COUNT]),
+            Err(why) => Err(format!("{}: {why}", self.0.display())),
+        }
+    }
+
+    /// Atomically replaces the stored views. They are durable when this returns.
+    ///
+    /// # Errors
+    /// If the file cannot be written. The previous contents then remain.
+    pub fn write(&self, views: &[ViewId]) -> io::Result<()> {
+        let directory = self.0.parent().expect("the path has a parent");
+        fs::create_dir_all(directory)?;
+        let new = self.0.with_extension("new");
+        let mut file = File::create(&new)?;
+        writeln!(file, "{MAGIC}")?;
+        for ViewId { number, coordinator: Member { node, incarnation } } in views {
+            writeln!(file, "{number} {node} {incarnation}")?;
+        }
+        file.sync_all()?;
+        fs::rename(&new, &self.0)?;
+        File::open(directory)?.sync_all()
+    }
+}
+
+fn parse<const COUNT: usize>(text: &str) -> Option<[ViewId; COUNT]> {
+    let mut lines = text.lines();
+    if lines.next() != Some(MAGIC) {
+        return None;
+    }
+    let views = lines.map(|line| {
+        let mut words = line.split(' ');
+        let number = words.next()?.parse().ok()?;
+        let coordinator =
+            Member { node: words.next()?.parse().ok()?, incarnation: words.next()?.parse().ok()? };
+        words.next().is_none().then_some(ViewId { number, coordinator })
+    });
+    views.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn views_round_trip_and_other_files_are_rejected() {
+        let root = std::env::temp_dir().join(format!("lockstep-memory-{}", std::process::id()));
+        let store = ViewStore::new(&root, "node");
+        assert_eq!(store.read::<2>(), Ok([ViewId::default(); 2]));
+        let views =
+            [3, 4].map(|number| ViewId { number, coordinator: Member { node: 2, incarnation: u64::MAX } });
+        store.write(&views).unwrap();
+        assert_eq!(store.read::<2>(), Ok(views));
+        assert!(store.read::<1>().is_err());
+        fs::write(&store.0, "lockstep-views 2\n").unwrap();
+        assert!(store.read::<0>().is_err());
+        fs::remove_dir_all(root).unwrap();
+    }
+}

@@ -1,0 +1,245 @@
+//! State that the supervisor keeps for the next worker: resource configurations and the descriptors of
+//! frontends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use drbd_engine::admin::{
+    Command, Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, ResourceOptions,
+};
+use front::holder::{HandoverRecord, Supervisor};
+use serde::{Deserialize, Serialize};
+
+use crate::device_names::{DEV, DeviceNames};
+
+/// Format version of [`ResourceRecord`].
+const VERSION: u32 = 2;
+
+/// Stores hand-over records with the supervisor. Without a supervisor, every method does nothing.
+#[derive(Debug)]
+pub struct HandoverStore {
+    supervisor: Mutex<Option<Supervisor>>,
+}
+
+/// The hand-over record of a resource: the configuration that the administrator has set.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct ResourceRecord {
+    /// Always "lockstep drbd resource".
+    pub magic: String,
+    /// Format version of this record.
+    pub version: u32,
+    pub name: String,
+    #[serde(default)]
+    pub options: ResourceOptions,
+    /// For each minor, its volume number and the `Attach` command of its disk, if one is attached.
+    pub minors: BTreeMap<u32, (u16, Option<Command>)>,
+    /// Minors of an implicit volume, whose by-res link is the resource's name without a volume number.
+    #[serde(default)]
+    pub implicit: BTreeSet<u32>,
+    /// File names from `device /dev/drbd_NAME`, by minor.
+    #[serde(default)]
+    pub aliases: BTreeMap<u32, String>,
+    /// The most recent backing device of each minor. Its by-disk link remains after a detach.
+    #[serde(default)]
+    pub last_disks: BTreeMap<u32, PathBuf>,
+    /// The `Connect` command, if a peer is configured.
+    pub connect: Option<Command>,
+    /// Minors that are Primary.
+    pub primaries: BTreeSet<u32>,
+}
+
+const MAGIC: &str = "lockstep drbd resource";
+
+impl ResourceRecord {
+    /// The record of a resource without minors or a peer.
+    pub fn new(name: &str) -> Self {
+        Self {
+            magic: MAGIC.to_owned(),
+            version: VERSION,
+            name: name.to_owned(),
+            options: ResourceOptions::default(),
+            minors: BTreeMap::new(),
+            implicit: BTreeSet::new(),
+            aliases: BTreeMap::new(),
+            last_disks: BTreeMap::new(),
+            connect: None,
+            primaries: BTreeSet::new(),
+        }
+    }
+
+    /// Converts the record to the form that `drbdsetup show` receives.
+    pub fn configuration(&self) -> Configuration {
+        let disk = |attach: &Command| match attach {
+            Command::Attach { disk, meta_disk, meta_index, options, .. } => Some(ConfiguredDisk {
+                disk: disk.clone(),
+                meta_disk: meta_disk.clone(),
+                meta_index: *meta_index,
+                options: options.clone(),
+            }),
+            _ => None,
+        };
+        let minors = self.minors.iter().map(|(&minor, (volume, attach))| ConfiguredMinor {
+            minor,
+            volume: *volume,
+            disk: attach.as_ref().and_then(disk),
+        });
+        let connection = match &self.connect {
+            Some(Command::Connect { local, peer, options, .. }) => {
+                Some(ConfiguredConnection { local: *local, peer: *peer, options: options.clone() })
+            }
+            _ => None,
+        };
+        Configuration {
+            name: self.name.clone(),
+            options: self.options.clone(),
+            minors: minors.collect(),
+            connection,
+        }
+    }
+
+    /// The device node and symlinks of a minor under /dev.
+    pub fn names(&self, minor: u32) -> DeviceNames {
+        let volume: Option<u16> = self.minors.get(&minor).map(|&(volume, _)| volume);
+        DeviceNames::new(Path::new(DEV), minor)
+            .by_resource(&self.name, volume.filter(|_| !self.implicit.contains(&minor)))
+            .by_disk(self.last_disks.get(&minor).map(PathBuf::as_path))
+            .by_alias(self.aliases.get(&minor).map(String::as_str))
+    }
+
+    pub fn remove_minor(&mut self, minor: u32) {
+        self.minors.remove(&minor);
+        self.implicit.remove(&minor);
+        self.aliases.remove(&minor);
+        self.last_disks.remove(&minor);
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let record: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        if record.magic != MAGIC || record.version != VERSION {
+            return Err(format!(
+                "unsupported hand-over record `{}` version {}",
+                record.magic, record.version
+            ));
+        }
+        Ok(record)
+    }
+}
+
+/// The inherited descriptors of one minor's frontends, each with the record needed to resume it.
+#[derive(Debug)]
+pub struct InheritedFrontends {
+    /// The FUSE session.
+    pub fuse: (Vec<u8>, OwnedFd),
+    pub device: (Vec<u8>, OwnedFd),
+    /// The listening NBD socket.
+    pub nbd: Option<(Vec<u8>, OwnedFd)>,
+}
+
+impl InheritedFrontends {
+    /// Closes the descriptors. `forget` must make the supervisor close its copies; it runs before the loop
+    /// device is closed, because the FUSE session has to end first.
+    pub fn abandon(self, forget: impl FnOnce()) {
+        drop(self.fuse);
+        forget();
+    }
+}
+
+/// Everything that the previous worker stored with the supervisor.
+#[derive(Debug, Default)]
+pub struct InheritedState {
+    pub resources: Vec<ResourceRecord>,
+    /// The frontends of each Primary minor.
+    pub frontends: BTreeMap<u32, InheritedFrontends>,
+    /// Names of the resources that may write only while they hold the cluster's write lease.
+    pub leased_resources: BTreeSet<String>,
+    /// The listening control socket.
+    pub control: Option<OwnedFd>,
+}
+
+impl HandoverStore {
+    pub fn new(supervisor: Option<Supervisor>) -> Self {
+        Self { supervisor: Mutex::new(supervisor) }
+    }
+
+    fn with_supervisor(&self, act: impl FnOnce(&mut Supervisor) -> std::io::Result<()>) {
+        let mut supervisor = self.supervisor.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if let Some(supervisor) = supervisor.as_mut()
+            && let Err(error) = act(supervisor)
+        {
+            tracing::error!(%error, "cannot exchange hand-over state with the supervisor; a restarted worker will lack this state");
+        }
+    }
+
+    /// Stores data and descriptors under `name`, replacing any earlier record.
+    pub fn store(&self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) {
+        self.with_supervisor(|supervisor| supervisor.store(name, data, fds));
+    }
+
+    /// Removes the record `name` and closes the supervisor's copies of its descriptors.
+    pub fn remove(&self, name: &str) {
+        self.with_supervisor(|supervisor| supervisor.remove(name));
+    }
+
+    /// Notifies the supervisor that the worker keeps running despite a stop request.
+    pub fn cancel_stop(&self) {
+        self.with_supervisor(Supervisor::cancel_stop);
+    }
+
+    /// Stores a resource's configuration for the next worker.
+    pub fn store_resource(&self, resource: &ResourceRecord) {
+        match serde_json::to_vec(resource) {
+            Ok(bytes) => self.store(&format!("resource/{}", resource.name), &bytes, &[]),
+            Err(error) => {
+                tracing::error!(%error, "cannot serialize a resource's configuration for the next worker")
+            }
+        }
+    }
+
+    /// Records whether a resource's writes depend on the cluster's write lease.
+    pub fn store_lease_required(&self, resource: &str, is_limited: bool) {
+        let name = format!("permit/{resource}");
+        if is_limited { self.store(&name, &[], &[]) } else { self.remove(&name) }
+    }
+
+    /// Fetches and decodes the records that the previous worker stored. Unreadable records are logged and
+    /// skipped.
+    pub fn inherit(&self) -> InheritedState {
+        let mut all = Vec::new();
+        self.with_supervisor(|supervisor| {
+            all = supervisor.restore()?;
+            Ok(())
+        });
+        let mut inherited = InheritedState::default();
+        let mut parts: BTreeMap<u32, BTreeMap<String, (Vec<u8>, OwnedFd)>> = BTreeMap::new();
+        for HandoverRecord { name, data, mut fds } in all {
+            match name.split_once('/') {
+                Some(("resource", _)) => match ResourceRecord::decode(&data) {
+                    Ok(resource) => inherited.resources.push(resource),
+                    Err(why) => tracing::error!(
+                        name,
+                        why,
+                        "cannot decode a resource's configuration from the previous worker; bring the resource up again"
+                    ),
+                },
+                Some(("permit", resource)) => drop(inherited.leased_resources.insert(resource.to_owned())),
+                Some((kind, minor)) => {
+                    if let (Ok(minor), Some(fd)) = (minor.parse(), fds.pop()) {
+                        parts.entry(minor).or_default().insert(kind.to_owned(), (data, fd));
+                    }
+                }
+                None if name == "control" => inherited.control = fds.pop(),
+                None => {}
+            }
+        }
+        for (minor, mut kinds) in parts {
+            if let (Some(fuse), Some(device)) = (kinds.remove("fuse"), kinds.remove("loop")) {
+                inherited
+                    .frontends
+                    .insert(minor, InheritedFrontends { fuse, device, nbd: kinds.remove("nbd") });
+            }
+        }
+        inherited
+    }
+}

@@ -1,0 +1,104 @@
+//! Disk transfers through io_uring. The ring also polls the epoll instance, so the thread waits in one place.
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
+
+use io_uring::{IoUring, opcode, squeue, types};
+
+use super::CallResult;
+use super::disk::Transfer;
+
+/// Size of the submission queue. Further operations wait in the backlog.
+const ENTRIES: u32 = 256;
+
+/// `user_data` of the poll for the epoll instance.
+const WATCH: u64 = u64::MAX;
+
+/// An io_uring that only its creating thread may submit to.
+pub struct Uring {
+    uring: IoUring,
+    backlog: VecDeque<squeue::Entry>,
+    is_watching: bool,
+}
+
+impl Uring {
+    /// Creates the ring.
+    ///
+    /// # Errors
+    /// If the kernel is older than 6.1 or io_uring is disabled.
+    pub fn new() -> io::Result<Self> {
+        let uring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?;
+        // A system call filter may allow io_uring_setup(2) and refuse io_uring_enter(2).
+        uring.submit()?;
+        Ok(Self { uring, backlog: VecDeque::new(), is_watching: false })
+    }
+
+    /// Queues a transfer. `file` must stay open until `wait` returns the result under `index`.
+    pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer) {
+        let fd = types::Fd(file.as_raw_fd());
+        let sqe: squeue::Entry = match call {
+            Transfer::Read { into, len, offset } => {
+                opcode::Read::new(fd, into, len as u32).offset(offset).build()
+            }
+            Transfer::Write { from, len, offset, flags } => {
+                opcode::Write::new(fd, from, len as u32).offset(offset).rw_flags(flags).build()
+            }
+            Transfer::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
+        };
+        self.backlog.push_back(sqe.user_data(index as u64));
+    }
+
+    fn refill(&mut self) {
+        let mut submission = self.uring.submission();
+        // SAFETY: the reactor keeps the buffers and the descriptor of a call until it has the result.
+        while self.backlog.front().is_some_and(|sqe| unsafe { submission.push(sqe) }.is_ok()) {
+            self.backlog.pop_front();
+        }
+    }
+
+    /// Submits the queued transfers and waits for a completion, for `epoll` to become readable, or for the
+    /// timeout. Returns whether `epoll` is readable.
+    ///
+    /// # Errors
+    /// From io_uring_enter(2), except for interruptions and timeouts.
+    pub fn wait(
+        &mut self,
+        epoll: BorrowedFd<'_>,
+        timeout: Option<Duration>,
+        finished: &mut Vec<CallResult>,
+    ) -> io::Result<bool> {
+        if !std::mem::replace(&mut self.is_watching, true) {
+            let poll = opcode::PollAdd::new(types::Fd(epoll.as_raw_fd()), libc::POLLIN as u32);
+            self.backlog.push_back(poll.build().user_data(WATCH));
+        }
+        self.refill();
+        let immediately: bool = !self.backlog.is_empty() || !self.uring.completion().is_empty();
+        let timespec = timeout.map(types::Timespec::from);
+        let outcome = if immediately {
+            self.uring.submit()
+        } else if let Some(timespec) = &timespec {
+            let args = types::SubmitArgs::new().timespec(timespec);
+            self.uring.submitter().submit_with_args(1, &args)
+        } else {
+            self.uring.submit_and_wait(1)
+        };
+        if let Err(error) = outcome {
+            let expected = [Some(libc::ETIME), Some(libc::EINTR), Some(libc::EBUSY), Some(libc::EAGAIN)];
+            if !expected.contains(&error.raw_os_error()) {
+                return Err(error);
+            }
+        }
+        for cqe in self.uring.completion() {
+            if cqe.user_data() == WATCH {
+                self.is_watching = false;
+            } else {
+                let result =
+                    usize::try_from(cqe.result()).map_err(|_| io::Error::from_raw_os_error(-cqe.result()));
+                finished.push((cqe.user_data() as usize, result));
+            }
+        }
+        Ok(!self.is_watching)
+    }
+}

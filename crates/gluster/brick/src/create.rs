@@ -1,0 +1,312 @@
+//! CREATE, MKNOD, SYMLINK and MKDIR. A regular file is linked into its directory last, so no client sees it
+//! half initialized.
+
+use std::sync::Arc;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Create, Created, Linked, MkDir, MkNod, SymLink};
+use gluster_format::{Gfid, brick};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
+use rustix::io::{Errno, Result};
+
+use crate::attributes::{self, TimeScope};
+use crate::credentials::CredentialsGuard;
+use crate::disk::Fd;
+use crate::entry_ops::gfid_request;
+use crate::handle::Directory;
+use crate::object::Object;
+use crate::outcome::{Failure, Outcome};
+use crate::upcall::UP_TIMES;
+use crate::{Brick, Call, OpenedFile};
+
+/// This xdata key names an xattr of the parent directory. If the xattr differs from the value that the client
+/// sends, the client's DHT layout is stale.
+const PREOP_KEY: &str = "glusterfs.preop.parent.key";
+
+/// The open(2) flags that apply to the open file. All others affect only its creation.
+const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
+    .union(OFlags::DIRECT)
+    .union(OFlags::DSYNC)
+    .union(OFlags::SYNC)
+    .union(OFlags::NOATIME)
+    .union(OFlags::NONBLOCK);
+
+impl Brick {
+    /// Handles CREATE: creates and opens a file, or opens the existing file of that name.
+    pub(crate) fn create(&self, call: &Call<'_>, request: &Create<'_>) -> Outcome<Created> {
+        let directory = self.parent(&request.parent, &request.name)?;
+        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+        let flags = OFlags::from_bits_retain(request.flags);
+        let exists = directory.fd.stat(&request.name).is_ok();
+        let opened = if exists {
+            self.open_existing(call, &directory, request, flags)?
+        } else {
+            check_layout(&directory, &request.xdata)?;
+            let mode = self.creation_mode(&directory, request.mode, request.umask, false)?;
+            let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
+            let fd = self.new_file(
+                call,
+                &directory,
+                mode,
+                flags & OPEN_FILE_FLAGS,
+                gfid,
+                &request.xdata,
+                &request.name,
+            )?;
+            match fd {
+                Some(fd) => OpenedFile { fd, gfid },
+                // Another client created the name first.
+                None => self.open_existing(call, &directory, request, flags)?,
+            }
+        };
+        let OpenedFile { fd, gfid } = opened;
+        let attributes = self.touch(call, &Object::Open(Arc::clone(&fd)), gfid, TimeScope::Inode)?;
+        let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
+        self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
+        let fd = call.client.fd_table.add(gfid, fd, false, &self.open_inodes)?;
+        Ok(Created { attributes, fd, parent_pre, parent_post }.into())
+    }
+
+    fn open_existing(
+        &self,
+        call: &Call<'_>,
+        directory: &Directory,
+        request: &Create<'_>,
+        flags: OFlags,
+    ) -> Result<OpenedFile> {
+        if flags.contains(OFlags::EXCL) {
+            return Err(Errno::EXIST);
+        }
+        let (object, gfid) = self.tree.entry(directory, &request.name)?;
+        let gfid = gfid.ok_or(Errno::NODATA)?;
+        let pinned = object.pin()?;
+        let _credentials = CredentialsGuard::assume(call.caller);
+        Ok(OpenedFile { fd: pinned.open(flags.difference(OFlags::CREATE))?, gfid })
+    }
+
+    /// Creates a regular file. Returns `None` if the name exists. The file gets its xattrs and its gfid
+    /// handle before its name, so a crash leaves at most an unreferenced handle.
+    #[allow(clippy::too_many_arguments, reason = "all are properties of the new file")]
+    fn new_file(
+        &self,
+        call: &Call<'_>,
+        directory: &Directory,
+        mode: Mode,
+        flags: OFlags,
+        gfid: Gfid,
+        xdata: &Dict<'_>,
+        name: &[u8],
+    ) -> Result<Option<Fd>> {
+        let fd = {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            let flags = flags | OFlags::TMPFILE | OFlags::RDWR;
+            directory.fd.open(b".", flags, mode)?
+        };
+        let object = Object::Open(Arc::clone(&fd));
+        self.init_xattrs(call, &object, directory, name, gfid, xdata)?;
+        let file = object.pin()?;
+        self.tree.add_file(&gfid, &file)?;
+        match file.link(&directory.fd, name) {
+            Ok(()) => Ok(Some(fd)),
+            Err(error) => {
+                self.tree.remove(&gfid)?;
+                if error == Errno::EXIST { Ok(None) } else { Err(error) }
+            }
+        }
+    }
+
+    /// Sets a new inode's xattrs: times, gfid2path, those that the client sent, and the gfid.
+    fn init_xattrs(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        directory: &Directory,
+        name: &[u8],
+        gfid: Gfid,
+        xdata: &Dict<'_>,
+    ) -> Result<()> {
+        let stores_times = self.policy().stores_times;
+        if let Some(time) = call.caller.time.filter(|time| time.changes != 0 && stores_times) {
+            let times = attributes::times_at_creation((time.s as i64, time.nsec));
+            object.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())?;
+        }
+        // Self-heal sends AFR changelogs with the create.
+        self.index.before_xattrop(&gfid, xdata, &Dict::ABSENT)?;
+        set_name_xattrs(object, directory, name, xdata)?;
+        // The gfid comes last: a crash must not leave a valid inode without the changelog that marks it as
+        // empty.
+        object.set_xattr(brick::GFID, &gfid, XattrFlags::CREATE)
+    }
+
+    /// Computes a new inode's permissions. A default ACL on the parent replaces the umask (acl(5)).
+    fn creation_mode(
+        &self,
+        directory: &Directory,
+        mode: u32,
+        umask: u32,
+        is_directory: bool,
+    ) -> Result<Mode> {
+        let is_masked = mode & umask != 0 && directory.object().xattr("system.posix_acl_default")?.is_none();
+        let mode = if is_masked { mode & !umask } else { mode };
+        Ok(Mode::from_raw_mode(self.policy().modes(is_directory).apply(mode) & 0o7777))
+    }
+
+    /// Handles MKNOD for regular files, FIFOs, sockets and devices.
+    pub(crate) fn mknod(&self, call: &Call<'_>, request: &MkNod<'_>) -> Outcome<Linked> {
+        let directory = self.parent(&request.parent, &request.name)?;
+        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+        let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
+        // A link file for a gfid that already exists on this brick becomes a hard link to that inode. The
+        // closure runs again for the second attempt, because the replaced name may have been the inode's
+        // last.
+        let existing = || match request.xdata.contains("glusterfs-internal-fop") {
+            true => self.inode(&gfid).ok().or_else(|| self.open_inodes.any_object(&gfid)),
+            false => None,
+        };
+        let mode = self.creation_mode(&directory, request.mode, request.umask, false)?;
+        let kind = match FileType::from_raw_mode(request.mode) {
+            // mknod(2) treats type 0 as a regular file, and the shard translator relies on that.
+            FileType::Unknown => FileType::RegularFile,
+            kind => kind,
+        };
+        let make = || -> Result<bool> {
+            if let Some(object) = &existing() {
+                let is_linked = is_new_link(self.relink(object, &gfid, &directory, &request.name))?;
+                if is_linked {
+                    set_name_xattrs(object, &directory, &request.name, &request.xdata)?;
+                }
+                return Ok(is_linked);
+            }
+            if kind.is_file() {
+                let flags = OFlags::empty();
+                let made =
+                    self.new_file(call, &directory, mode, flags, gfid, &request.xdata, &request.name)?;
+                return Ok(made.is_some());
+            }
+            let _creation_guard = self.tree.lock_name(&directory, &request.name);
+            {
+                let _credentials = CredentialsGuard::assume(call.caller);
+                directory.fd.mknod(&request.name, kind, mode, request.dev)?;
+            }
+            self.finish_create(call, &directory, &request.name, gfid, &request.xdata)?;
+            Ok(true)
+        };
+        if !(make()? || self.replace_link_file(&directory, &request.name, &request.xdata)? && make()?) {
+            return Err(Errno::EXIST.into());
+        }
+        self.create_reply(call, &directory, parent_pre, gfid)
+    }
+
+    pub(crate) fn symlink(&self, call: &Call<'_>, request: &SymLink<'_>) -> Outcome<Linked> {
+        let directory = self.parent(&request.parent, &request.name)?;
+        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+        let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
+        let _creation_guard = self.tree.lock_name(&directory, &request.name);
+        {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            directory.fd.symlink(&request.name, &request.target)?;
+        }
+        self.finish_create(call, &directory, &request.name, gfid, &request.xdata)?;
+        self.create_reply(call, &directory, parent_pre, gfid)
+    }
+
+    pub(crate) fn mkdir(&self, call: &Call<'_>, request: &MkDir<'_>) -> Outcome<Linked> {
+        let directory = self.parent(&request.parent, &request.name)?;
+        let parent_pre = self.attributes(&directory.object(), directory.gfid)?;
+        let gfid = gfid_request(&request.xdata).ok_or(Errno::PERM)?;
+        check_layout(&directory, &request.xdata)?;
+        let mode = self.creation_mode(&directory, request.mode, request.umask, true)?;
+        let _creation_guard = self.tree.lock_name(&directory, &request.name);
+        {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            directory.fd.mkdir(&request.name, mode)?;
+        }
+        self.finish_create(call, &directory, &request.name, gfid, &request.xdata)?;
+        self.create_reply(call, &directory, parent_pre, gfid)
+    }
+
+    /// Adds the xattrs and the handle to an inode that had to be created with its name. Removes the name
+    /// again on failure.
+    fn finish_create(
+        &self,
+        call: &Call<'_>,
+        directory: &Directory,
+        name: &[u8],
+        gfid: Gfid,
+        xdata: &Dict<'_>,
+    ) -> Result<()> {
+        let object = Object::within(&directory.fd, name);
+        let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
+        let init_xattrs = || self.init_xattrs(call, &object, directory, name, gfid, xdata);
+        let finished = if is_directory {
+            // The handle comes first: self-heal would create a second copy of a directory that has a gfid but
+            // no handle.
+            self.tree.evict(&gfid);
+            self.tree.add_directory(&gfid, &directory.gfid, name).and_then(|()| init_xattrs())
+        } else {
+            init_xattrs().and_then(|()| self.tree.add_file(&gfid, &object.pin()?))
+        };
+        finished.inspect_err(|_| {
+            let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+            // Cleanup errors are ignored in favour of the original error.
+            let _ = directory.fd.unlink(name, flags);
+            if self.tree.points_to(&gfid, &directory.gfid, name) {
+                let _ = self.tree.remove(&gfid);
+            }
+        })
+    }
+
+    fn create_reply(
+        &self,
+        call: &Call<'_>,
+        directory: &Directory,
+        parent_pre: gluster_format::iatt::Iatt,
+        gfid: Gfid,
+    ) -> Outcome<Linked> {
+        let object = self.inode(&gfid)?;
+        let attributes = self.attributes(&object, gfid)?;
+        let parent_post = self.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
+        self.record_access(call.client.id, gfid);
+        self.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
+        Ok(Linked { attributes, parent_pre, parent_post }.into())
+    }
+}
+
+/// Sets the gfid2path xattr for a new name, and the xattrs that the client sent in xdata.
+fn set_name_xattrs(object: &Object, directory: &Directory, name: &[u8], xdata: &Dict<'_>) -> Result<()> {
+    if !FileType::from_raw_mode(object.stat()?.st_mode).is_dir() {
+        let (key, value) = brick::gfid2path(&directory.gfid, name);
+        object.set_xattr(&key, &value, XattrFlags::empty())?;
+    }
+    let preop_key = xdata.text(PREOP_KEY);
+    for (key, value) in &xdata.pairs {
+        let (Ok(name), Some(value)) = (std::str::from_utf8(key), value.as_bytes()) else { continue };
+        let is_storable =
+            ["trusted.", "user.", "security."].iter().any(|namespace| name.starts_with(namespace));
+        if is_storable && !brick::is_identity(name) && preop_key != Some(&**key) {
+            object.set_xattr(name, value, XattrFlags::empty())?;
+        }
+    }
+    Ok(())
+}
+
+fn is_new_link(outcome: Result<()>) -> Result<bool> {
+    match outcome {
+        Ok(()) => Ok(true),
+        Err(Errno::EXIST) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails with EIO if the client chose this brick by a stale DHT layout.
+fn check_layout(directory: &Directory, xdata: &Dict<'_>) -> std::result::Result<(), Failure> {
+    let Some(key) = xdata.text(PREOP_KEY).and_then(|key| std::str::from_utf8(key).ok()) else {
+        return Ok(());
+    };
+    let Some(expected) = xdata.get(key).and_then(Value::as_bytes) else { return Ok(()) };
+    if directory.object().xattr(key)?.as_deref() == Some(expected) {
+        return Ok(());
+    }
+    let xdata = Dict::from_iter([(&b"glusterfs.preop.check.failed"[..], Value::Int(1))]);
+    Err(Failure { errno: Errno::IO, xdata })
+}

@@ -1,0 +1,326 @@
+//! Operations on file data: open, read, write, truncate, allocate and sync.
+
+use std::sync::Arc;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Access, Attributes, Checksum, CopyFileRange, Discard, FStat, FTruncate, Fallocate, Fsync, Linked, Open,
+    OpenDir, OpenedFd, PrePost, RChecksum, Read, ReadLink, ReadReply, Seek, SeekOffset, Stat, Target,
+    Truncate, Write, ZeroFill,
+};
+use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
+use gluster_format::{Gfid, fop};
+use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
+use rustix::io::Errno;
+
+use crate::attributes::{self, TimeScope};
+use crate::credentials::CredentialsGuard;
+use crate::disk::{Fd, SyncScope};
+use crate::migration;
+use crate::object::Object;
+use crate::outcome::{Outcome, Success};
+use crate::upcall::UP_WRITE_FLAGS;
+use crate::{Brick, Call};
+
+/// The largest READ that is served. Upstream's clients ask for 128 KiB by default.
+const READ_BYTES_MAX: u32 = 4 << 20;
+
+/// The `op_errno` of a successful READ that reached the end of the file.
+const EOF_ERRNO: i32 = Errno::NOENT.raw_os_error();
+
+impl Brick {
+    pub(crate) fn stat(&self, request: &Stat<'_>) -> Outcome<Attributes> {
+        self.stat_reply(&self.inode(&request.gfid)?, request.gfid, &request.xdata)
+    }
+
+    pub(crate) fn fstat(&self, call: &Call<'_>, request: &FStat<'_>) -> Outcome<Attributes> {
+        self.stat_reply(&self.inode_of_fd(call, request.fd, &request.gfid)?, request.gfid, &request.xdata)
+    }
+
+    fn stat_reply(&self, object: &Object, gfid: Gfid, request_xdata: &Dict<'_>) -> Outcome<Attributes> {
+        let stat = object.stat()?;
+        let attributes = attributes::iatt(Some(gfid), &stat, self.times(object)?.as_ref());
+        Ok(Success::with_xdata(
+            Attributes { attributes },
+            self.xattr_fill(object, gfid, &stat, request_xdata),
+        ))
+    }
+
+    pub(crate) fn read_link(&self, call: &Call<'_>, request: &ReadLink<'_>) -> Outcome<Target<'static>> {
+        let object = self.inode(&request.gfid)?;
+        let Object::At(directory, path) = &object else { return Err(Errno::INVAL.into()) };
+        let mut target = directory.read_link(path)?;
+        target.truncate(request.size as usize);
+        let attributes = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
+        let length = target.len();
+        Ok(Success::from(Target { attributes, path: target.into() }).with_op_ret(length))
+    }
+
+    /// Handles ACCESS by running access(2) with the caller's credentials.
+    pub(crate) fn access(&self, call: &Call<'_>, request: &Access<'_>) -> Outcome<()> {
+        let inode = self.inode(&request.gfid)?.pin()?;
+        let access = rustix::fs::Access::from_bits_truncate(request.mask);
+        let _credentials = CredentialsGuard::assume(call.caller);
+        inode.fd().access(access)?;
+        Ok(().into())
+    }
+
+    pub(crate) fn open_file(&self, call: &Call<'_>, request: &Open<'_>) -> Outcome<OpenedFd> {
+        let flags = OFlags::from_bits_retain(request.flags) - (OFlags::CREATE | OFlags::EXCL);
+        let object = self.inode(&request.gfid)?;
+        let inode = object.pin()?;
+        let fd = {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            inode.open(flags)?
+        };
+        self.touch_on_open(call, &object, request.gfid)?;
+        let fd = call.client.fd_table.add(request.gfid, fd, false, &self.open_inodes)?;
+        Ok(OpenedFd { fd: fd as i64 }.into())
+    }
+
+    /// Updates the atime on open if the client asks for it (`ctime.noatime off`).
+    fn touch_on_open(&self, call: &Call<'_>, object: &Object, gfid: Gfid) -> rustix::io::Result<()> {
+        if call.caller.time.is_some_and(|time| time.changes != 0) {
+            self.touch(call, object, gfid, TimeScope::Inode)?;
+        }
+        Ok(())
+    }
+
+    /// Handles OPENDIR. Each open gets its own descriptor, and so its own position in the listing.
+    pub(crate) fn open_directory(&self, call: &Call<'_>, request: &OpenDir<'_>) -> Outcome<OpenedFd> {
+        let fd = match self.index.open_virtual_directory(&request.gfid)? {
+            Some(fd) => fd,
+            None => {
+                let object = self.directory(&request.gfid)?.object();
+                let directory = object.pin()?;
+                let fd = {
+                    let _credentials = CredentialsGuard::assume(call.caller);
+                    directory.open(OFlags::RDONLY | OFlags::DIRECTORY)?
+                };
+                self.touch_on_open(call, &object, request.gfid)?;
+                fd
+            }
+        };
+        let fd = call.client.fd_table.add(request.gfid, fd, true, &self.open_inodes)?;
+        Ok(OpenedFd { fd: fd as i64 }.into())
+    }
+
+    /// Returns the descriptor of a client's open file. For an anonymous descriptor, opens the inode for this
+    /// call only.
+    fn descriptor(&self, call: &Call<'_>, fd: i64, gfid: &Gfid, flags: OFlags) -> rustix::io::Result<Fd> {
+        if fd == fop::ANONYMOUS_FD {
+            return self.inode(gfid)?.pin()?.open(flags);
+        }
+        call.client.fd_table.get(fd).map(|file| Arc::clone(&file.fd))
+    }
+
+    /// Handles READ. Returns the reply and the data that follows it on the wire.
+    pub(crate) fn read(
+        &self,
+        call: &Call<'_>,
+        request: &Read<'_>,
+    ) -> rustix::io::Result<(ReadReply<'static>, Vec<u8>)> {
+        let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
+        let size = request.size.min(READ_BYTES_MAX) as usize;
+        let bytes = fd.read(request.offset, size)?;
+        let length = bytes.len();
+        let attributes = self.touch(call, &Object::Open(fd), request.gfid, TimeScope::Inode)?;
+        let is_end = request.offset + length as u64 >= attributes.size;
+        let reply = ReadReply {
+            result: length as i32,
+            errno: if is_end { EOF_ERRNO } else { 0 },
+            attributes,
+            size: length as u32,
+            xdata: Dict::ABSENT,
+        };
+        Ok((reply, bytes))
+    }
+
+    pub(crate) fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
+        let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
+        let object = Object::Open(Arc::clone(&fd));
+        let _write_guard = self.serialize_write(&request.gfid, &request.xdata);
+        migration::check_write_protection(&object, &request.xdata)?;
+        let pre = self.attributes(&object, request.gfid)?;
+        let mut written = 0;
+        while written < bytes.len() {
+            let (rest, offset) = (&bytes[written..], request.offset + written as u64);
+            written += match fd.write(offset, rest) {
+                Ok(0) => return Err(Errno::IO.into()),
+                Err(error) if written == 0 => return Err(error.into()),
+                Err(_) => break,
+                Ok(length) => length,
+            };
+        }
+        let mut xdata = Dict::default();
+        for (key, _) in &request.xdata.pairs {
+            match &**key {
+                b"glusterfs.write-is-append" => {
+                    xdata.push(key.to_vec(), Value::Uint(u64::from(pre.size == request.offset)));
+                }
+                b"glusterfs.open-active-fd-count" | b"glusterfs.open-fd-count" => {
+                    xdata.push(key.to_vec(), Value::Uint(self.open_inodes.count(&request.gfid) as u64));
+                }
+                _ => {}
+            }
+        }
+        let post = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
+        self.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
+        Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))
+    }
+
+    /// Takes the inode's write lock if the client relies on exact pre-op and post-op attributes (to detect an
+    /// append, or to track a sharded file's size), or if the write belongs to a migration.
+    fn serialize_write(
+        &self,
+        gfid: &Gfid,
+        request_xdata: &Dict<'_>,
+    ) -> Option<std::sync::MutexGuard<'_, ()>> {
+        let keys = [
+            "glusterfs.write-is-append",
+            "glusterfs.write-update-atomic",
+            gluster_format::brick::PROTECT_WRITES,
+            migration::AVOID_OVERWRITE,
+        ];
+        keys.iter().any(|key| request_xdata.contains(key)).then(|| self.write_locks.lock(gfid))
+    }
+
+    /// Runs `change`, updates the inode's times, notifies other clients and returns the pre-op and post-op
+    /// attributes.
+    fn with_pre_post(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        change: impl FnOnce() -> rustix::io::Result<()>,
+    ) -> Outcome<PrePost> {
+        let pre = self.attributes(object, gfid)?;
+        change()?;
+        let post = self.touch(call, object, gfid, TimeScope::Inode)?;
+        self.invalidate_others(call.client.id, gfid, UP_WRITE_FLAGS, &post, &[]);
+        Ok(PrePost { pre, post }.into())
+    }
+
+    pub(crate) fn truncate(&self, call: &Call<'_>, request: &Truncate<'_>) -> Outcome<PrePost> {
+        let object = self.inode(&request.gfid)?;
+        let inode = object.pin()?;
+        self.with_pre_post(call, &object, request.gfid, || {
+            let _credentials = CredentialsGuard::assume(call.caller);
+            inode.open(OFlags::WRONLY)?.truncate(request.offset)
+        })
+    }
+
+    pub(crate) fn ftruncate(&self, call: &Call<'_>, request: &FTruncate<'_>) -> Outcome<PrePost> {
+        let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
+        self.with_pre_post(call, &Object::Open(Arc::clone(&fd)), request.gfid, || fd.truncate(request.offset))
+    }
+
+    /// Handles both FSYNC and FSYNCDIR.
+    pub(crate) fn fsync(&self, call: &Call<'_>, request: &fop::Fsync<'_>) -> Outcome<PrePost> {
+        let Fsync { gfid, fd, data_only, .. } = request;
+        let fd = self.descriptor(call, *fd, gfid, OFlags::RDONLY)?;
+        self.with_pre_post(call, &Object::Open(Arc::clone(&fd)), *gfid, || match data_only {
+            0 => fd.sync(SyncScope::Inode),
+            _ => fd.sync(SyncScope::Data),
+        })
+    }
+
+    pub(crate) fn fallocate(&self, call: &Call<'_>, request: &Fallocate<'_>) -> Outcome<PrePost> {
+        let flags = FallocateFlags::from_bits_retain(request.flags);
+        self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
+    }
+
+    /// Handles DISCARD by punching a hole. The file size stays the same.
+    pub(crate) fn discard(&self, call: &Call<'_>, request: &Discard<'_>) -> Outcome<PrePost> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
+    }
+
+    pub(crate) fn zero_fill(&self, call: &Call<'_>, request: &ZeroFill<'_>) -> Outcome<PrePost> {
+        let flags = FallocateFlags::ZERO_RANGE;
+        self.allocate(call, request.fd, request.gfid, flags, request.offset, request.size, &request.xdata)
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "shared by FALLOCATE, DISCARD and ZEROFILL")]
+    fn allocate(
+        &self,
+        call: &Call<'_>,
+        fd: i64,
+        gfid: Gfid,
+        flags: FallocateFlags,
+        offset: u64,
+        size: u64,
+        request_xdata: &Dict<'_>,
+    ) -> Outcome<PrePost> {
+        let fd = self.descriptor(call, fd, &gfid, OFlags::RDWR)?;
+        let object = Object::Open(Arc::clone(&fd));
+        let _write_guard = self.serialize_write(&gfid, request_xdata);
+        self.with_pre_post(call, &object, gfid, || fd.allocate(flags, offset, size))
+    }
+
+    /// Handles COPY_FILE_RANGE. The reply holds the source's attributes, then the target's pre-op and post-op
+    /// attributes.
+    pub(crate) fn copy_file_range(&self, call: &Call<'_>, request: &CopyFileRange<'_>) -> Outcome<Linked> {
+        let from = call.client.fd_table.get(request.fd)?;
+        let to = self.descriptor(call, request.to_fd, &request.to_gfid, OFlags::WRONLY)?;
+        let object = Object::Open(Arc::clone(&to));
+        let pre = self.attributes(&object, request.to_gfid)?;
+        let length = from.fd.copy(request.offset, &*to, request.to_offset, request.size as usize)?;
+        // The source gets only a new atime, and the target only a new mtime and ctime.
+        let touched = |object: &Object, gfid, changes: u32| {
+            let time = call.caller.time.map(|time| CallTime { changes: time.changes & changes, ..time });
+            self.touch_at(time, object, gfid, TimeScope::Inode)
+        };
+        let body = Linked {
+            attributes: touched(&from.object(), request.gfid, ATIME)?,
+            parent_pre: pre,
+            parent_post: touched(&object, request.to_gfid, CTIME | MTIME)?,
+        };
+        self.invalidate_others(call.client.id, request.to_gfid, UP_WRITE_FLAGS, &body.parent_post, &[]);
+        Ok(Success::from(body).with_op_ret(length))
+    }
+
+    /// Handles SEEK: finds the next data or the next hole at or after an offset.
+    pub(crate) fn seek(&self, call: &Call<'_>, request: &Seek<'_>) -> Outcome<SeekOffset> {
+        let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
+        let whence = match request.what {
+            0 => SeekFrom::Data(request.offset),
+            1 => SeekFrom::Hole(request.offset),
+            _ => return Err(Errno::INVAL.into()),
+        };
+        Ok(SeekOffset { offset: fd.seek(whence)? }.into())
+    }
+
+    /// Handles RCHECKSUM, which data self-heal uses to skip ranges that are equal on two bricks.
+    pub(crate) fn rchecksum(&self, call: &Call<'_>, request: &RChecksum<'_>) -> Outcome<Checksum<'static>> {
+        let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::RDONLY)?;
+        let bytes = fd.read(request.offset, request.size.min(READ_BYTES_MAX) as usize)?;
+        let mut xdata = Dict::default();
+        if request.xdata.contains("check-zero-filled") {
+            let is_zero = bytes.iter().all(|&byte| byte == 0);
+            xdata.push(&b"buf-has-zeroes"[..], Value::Uint(u64::from(is_zero)));
+        }
+        xdata.push(&b"fips-mode-rchecksum"[..], Value::Int(1));
+        let strong = <sha2::Sha256 as sha2::Digest>::digest(&bytes).to_vec();
+        Ok(Success::with_xdata(
+            Checksum { flags: 0, weak: weak_checksum(&bytes), strong: strong.into() },
+            xdata,
+        ))
+    }
+}
+
+/// `gf_rsync_weak_checksum`: Adler-32 (RFC 1950) with an initial value of 0.
+fn weak_checksum(bytes: &[u8]) -> u32 {
+    const MODULO: u32 = 65_521;
+    let (mut a, mut b) = (0, 0);
+    // 5552 is the most bytes that can be summed before a `u32` overflows.
+    for chunk in bytes.chunks(5552) {
+        for &byte in chunk {
+            a += u32::from(byte);
+            b += a;
+        }
+        a %= MODULO;
+        b %= MODULO;
+    }
+    b << 16 | a
+}

@@ -1,0 +1,211 @@
+//! Open files: a descriptor table per client, and a brick-wide index by gfid.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use gluster_format::Gfid;
+use rustix::io::{Errno, Result};
+
+use crate::disk::Fd;
+use crate::object::Object;
+use crate::parked::ParkedLink;
+
+/// A file or directory that a client has open.
+#[derive(Debug)]
+pub struct OpenFile {
+    pub gfid: Gfid,
+    /// The brick's descriptor, as opposed to the number that the client uses.
+    pub fd: Fd,
+    pub is_directory: bool,
+    /// Serializes listings, which move the descriptor's position.
+    pub listing: Mutex<()>,
+}
+
+impl OpenFile {
+    pub fn object(&self) -> Object {
+        Object::Open(Arc::clone(&self.fd))
+    }
+}
+
+/// The open inodes of all clients, by gfid. An unlinked inode has no handle and can be reached only through
+/// this table.
+#[derive(Debug, Default)]
+pub struct OpenInodes(Mutex<OpenInodesState>);
+
+#[derive(Debug, Default)]
+struct OpenInodesState {
+    by_gfid: HashMap<Gfid, Vec<Arc<OpenFile>>>,
+    parked: HashMap<Gfid, ParkedLink>,
+    files: OpenFileCount,
+}
+
+/// Counts open files, excluding directories.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenFileCount {
+    /// The current count.
+    pub current: u64,
+    /// The highest count since the statistics were last cleared.
+    pub peak: u64,
+    /// When the highest count was reached.
+    pub peak_at: SystemTime,
+}
+
+impl Default for OpenFileCount {
+    fn default() -> Self {
+        Self { current: 0, peak: 0, peak_at: SystemTime::UNIX_EPOCH }
+    }
+}
+
+impl OpenInodes {
+    fn state(&self) -> MutexGuard<'_, OpenInodesState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, file: &Arc<OpenFile>) {
+        let mut all = self.state();
+        all.by_gfid.entry(file.gfid).or_default().push(Arc::clone(file));
+        if !file.is_directory {
+            all.files.current += 1;
+            if all.files.current > all.files.peak {
+                (all.files.peak, all.files.peak_at) = (all.files.current, SystemTime::now());
+            }
+        }
+    }
+
+    fn remove(&self, file: &Arc<OpenFile>) {
+        let mut all = self.state();
+        all.files.current -= u64::from(!file.is_directory);
+        if let Some(files) = all.by_gfid.get_mut(&file.gfid) {
+            files.retain(|other| !Arc::ptr_eq(other, file));
+            if files.is_empty() {
+                all.by_gfid.remove(&file.gfid);
+                all.parked.remove(&file.gfid);
+            }
+        }
+    }
+
+    /// The number of open descriptors on an inode, across all clients.
+    pub fn count(&self, gfid: &Gfid) -> usize {
+        self.state().by_gfid.get(gfid).map_or(0, Vec::len)
+    }
+
+    pub fn file_count(&self) -> OpenFileCount {
+        self.state().files
+    }
+
+    /// Resets the high-water mark of open files.
+    pub fn reset_peak(&self) {
+        let mut all = self.state();
+        all.files = OpenFileCount { current: all.files.current, ..OpenFileCount::default() };
+    }
+
+    /// Keeps the link in `.glusterfs/unlink` until the inode's last descriptor is closed.
+    pub fn park(&self, gfid: Gfid, parked: ParkedLink) {
+        let mut all = self.state();
+        if all.by_gfid.contains_key(&gfid) {
+            all.parked.insert(gfid, parked);
+        }
+    }
+
+    /// Removes the link in `.glusterfs/unlink` after the inode has got a name again.
+    pub fn unpark(&self, gfid: &Gfid) {
+        self.state().parked.remove(gfid);
+    }
+
+    /// Returns an open file's inode, unless it is parked: a client must look for a parked file on other
+    /// bricks. Never returns a directory, because self-heal may recreate a removed one.
+    pub fn object(&self, gfid: &Gfid) -> Option<Object> {
+        self.any_object(gfid).filter(|_| !self.state().parked.contains_key(gfid))
+    }
+
+    /// Returns an open file's inode, even if it is parked.
+    pub fn any_object(&self, gfid: &Gfid) -> Option<Object> {
+        self.state()
+            .by_gfid
+            .get(gfid)
+            .and_then(|files| files.first())
+            .filter(|file| !file.is_directory)
+            .map(|file| file.object())
+    }
+}
+
+/// The maximum number of open files per client. The brick process has about a million descriptors in total.
+const FILES_MAX: usize = 64 << 10;
+
+/// One client's open files, indexed by the descriptor numbers used on the wire.
+#[derive(Debug, Default)]
+pub struct FdTable {
+    all: Mutex<Vec<Option<Arc<OpenFile>>>>,
+    /// Maps the numbers that the client chose for deferred OPENs to the result of each OPEN.
+    aliases: Mutex<HashMap<i64, Result<i64>>>,
+}
+
+impl FdTable {
+    fn all(&self) -> MutexGuard<'_, Vec<Option<Arc<OpenFile>>>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn aliases(&self) -> MutexGuard<'_, HashMap<i64, Result<i64>>> {
+        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Binds a client-chosen number to the result of a deferred OPEN. If the OPEN failed, every use of the
+    /// number returns its error.
+    pub fn alias(&self, chosen: i64, opened: Result<i64>) -> Result<()> {
+        let mut aliases = self.aliases();
+        if aliases.len() >= 2 * FILES_MAX {
+            return Err(Errno::MFILE);
+        }
+        aliases.insert(chosen, opened);
+        Ok(())
+    }
+
+    /// Registers an open file under the lowest free number. Fails with EMFILE at the client's limit.
+    pub fn add(&self, gfid: Gfid, fd: Fd, is_directory: bool, opened: &OpenInodes) -> Result<u64> {
+        let file = Arc::new(OpenFile { gfid, fd, is_directory, listing: Mutex::new(()) });
+        let mut all = self.all();
+        let free = all.iter().position(Option::is_none).unwrap_or(all.len());
+        if free == FILES_MAX {
+            return Err(Errno::MFILE);
+        }
+        if free == all.len() {
+            all.push(None);
+        }
+        opened.add(&file);
+        all[free] = Some(file);
+        Ok(free as u64)
+    }
+
+    /// Looks up a descriptor number or alias. Fails with EBADF if it is not open.
+    pub fn get(&self, number: i64) -> Result<Arc<OpenFile>> {
+        let number = self.aliases().get(&number).copied().unwrap_or(Ok(number))?;
+        let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
+        self.all().get(number).cloned().flatten().ok_or(Errno::BADF)
+    }
+
+    /// Closes a descriptor number or alias and returns its file.
+    pub fn remove(&self, number: i64, opened: &OpenInodes) -> Result<Arc<OpenFile>> {
+        let number = self.aliases().remove(&number).unwrap_or(Ok(number))?;
+        let number = usize::try_from(number).map_err(|_| Errno::BADF)?;
+        let file = self.all().get_mut(number).and_then(Option::take).ok_or(Errno::BADF)?;
+        opened.remove(&file);
+        Ok(file)
+    }
+
+    /// Transfers the selected files to another client's table and returns their number.
+    pub fn transfer(&self, to: &Self, is_selected: impl Fn(&OpenFile) -> bool) -> usize {
+        let moved: Vec<_> =
+            self.all().iter_mut().filter_map(|file| file.take_if(|file| is_selected(file))).collect();
+        let count = moved.len();
+        to.all().extend(moved.into_iter().map(Some));
+        count
+    }
+
+    /// Closes all files of a disconnected client.
+    pub fn clear(&self, opened: &OpenInodes) {
+        for file in std::mem::take(&mut *self.all()).into_iter().flatten() {
+            opened.remove(&file);
+        }
+    }
+}

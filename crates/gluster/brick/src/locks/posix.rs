@@ -1,0 +1,186 @@
+//! Applications' POSIX locks (fcntl(2)). An owner has at most one lock type per byte, and a new lock replaces
+//! the owner's earlier ones in its range.
+
+use std::collections::VecDeque;
+
+use gluster_format::fop::LockKind;
+use rustix::io::Errno;
+
+use super::range::Range;
+use super::{ClientId, LockResult, Owner, PendingReply};
+
+/// A granted or requested POSIX lock.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct PosixLock {
+    pub owner: Owner,
+    pub range: Range,
+    /// Read or write. In a request it can also be `Unlock`.
+    pub kind: LockKind,
+    /// The pid that F_GETLK reports.
+    pub pid: u32,
+    /// The client's descriptor through which the lock was requested.
+    pub fd: i64,
+    /// The mount that the owner's connection belongs to, if the client has identified it.
+    pub mount: Option<u64>,
+}
+
+impl PosixLock {
+    fn has_same_owner(&self, other: &Self) -> bool {
+        let is_same_mount = self.mount.is_some() && self.mount == other.mount;
+        self.owner.name == other.owner.name && (is_same_mount || self.owner.client == other.owner.client)
+    }
+
+    fn conflicts(&self, other: &Self) -> bool {
+        !self.has_same_owner(other)
+            && self.range.overlaps(other.range)
+            && (self.kind == LockKind::Write || other.kind == LockKind::Write)
+    }
+}
+
+/// The granted and blocked POSIX locks of one inode.
+#[derive(Debug, Default)]
+pub struct PosixLocks {
+    held: Vec<PosixLock>,
+    waiting: VecDeque<(PosixLock, PendingReply)>,
+}
+
+impl PosixLocks {
+    /// Iterates over granted locks (with `true`), then blocked ones (with `false`).
+    pub fn all(&self) -> impl Iterator<Item = (&PosixLock, bool)> {
+        let waiting = self.waiting.iter().map(|(lock, _)| (lock, false));
+        self.held.iter().map(|lock| (lock, true)).chain(waiting)
+    }
+
+    /// The first granted lock that conflicts with `requested`.
+    pub fn conflicting(&self, requested: &PosixLock) -> Option<&PosixLock> {
+        self.held.iter().find(|held| requested.kind != LockKind::Unlock && requested.conflicts(held))
+    }
+
+    /// Acquires, converts or releases a lock. On a conflict, queues the request if `waits` is set and fails
+    /// with EAGAIN otherwise.
+    pub fn set(
+        &mut self,
+        requested: PosixLock,
+        waits: bool,
+        pending_reply: PendingReply,
+    ) -> Result<LockResult, Errno> {
+        if self.conflicting(&requested).is_some() {
+            if !waits {
+                return Err(Errno::AGAIN);
+            }
+            self.waiting.push_back((requested, pending_reply));
+            return Ok(LockResult::Blocked(Vec::new()));
+        }
+        self.replace(requested);
+        Ok(LockResult::Done(self.grant_blocked()))
+    }
+
+    /// Applies `new` to its owner's overlapping locks: merges those of the same type and trims the others.
+    fn replace(&mut self, mut new: PosixLock) {
+        let mut kept = Vec::with_capacity(self.held.len() + 2);
+        for old in std::mem::take(&mut self.held) {
+            if !old.has_same_owner(&new) || !old.range.overlaps(new.range) {
+                kept.push(old);
+                continue;
+            }
+            if old.kind == new.kind {
+                new.range = new.range.joined(old.range);
+                continue;
+            }
+            if old.range.first < new.range.first {
+                let range = Range { first: old.range.first, last: new.range.first - 1 };
+                kept.push(PosixLock { range, ..old.clone() });
+            }
+            if old.range.last > new.range.last {
+                let range = Range { first: new.range.last + 1, last: old.range.last };
+                kept.push(PosixLock { range, ..old });
+            }
+        }
+        if new.kind != LockKind::Unlock {
+            kept.push(new);
+        }
+        self.held = kept;
+    }
+
+    /// Drops the selected locks, granted or blocked, and returns the replies that this unblocks.
+    pub fn remove(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
+        self.waiting.retain(|(lock, _)| !is_selected(lock));
+        self.release(is_selected)
+    }
+
+    /// Drops the selected granted locks, leaving blocked requests queued. Returns the replies that this
+    /// unblocks.
+    pub fn release(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
+        self.held.retain(|lock| !is_selected(lock));
+        self.grant_blocked()
+    }
+
+    /// Transfers a client's granted locks to another client and returns their number.
+    pub fn transfer(&mut self, from: ClientId, to: ClientId) -> usize {
+        let mut count = 0;
+        for lock in self.held.iter_mut().filter(|lock| lock.owner.client == from) {
+            lock.owner.client = to;
+            count += 1;
+        }
+        count
+    }
+
+    /// Removes the selected blocked requests and returns their pending replies.
+    pub fn interrupt(&mut self, is_selected: impl Fn(&PosixLock) -> bool) -> Vec<PendingReply> {
+        let (selected, waiting) =
+            std::mem::take(&mut self.waiting).into_iter().partition(|(lock, _)| is_selected(lock));
+        self.waiting = waiting;
+        let selected: VecDeque<(PosixLock, PendingReply)> = selected;
+        selected.into_iter().map(|(_, pending_reply)| pending_reply).collect()
+    }
+
+    fn grant_blocked(&mut self) -> Vec<PendingReply> {
+        let mut unblocked = Vec::new();
+        let mut at = 0;
+        while let Some((requested, _)) = self.waiting.get(at) {
+            if self.conflicting(requested).is_none() {
+                let (requested, pending_reply) = self.waiting.remove(at).expect("the index was just checked");
+                self.replace(requested);
+                unblocked.push(pending_reply);
+            } else {
+                at += 1;
+            }
+        }
+        unblocked
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lock(kind: LockKind, first: u64, last: u64, fd: i64) -> PosixLock {
+        let owner = Owner { client: ClientId(1), name: vec![7] };
+        PosixLock { owner, range: Range { first, last }, kind, pid: 9, fd, mount: None }
+    }
+
+    fn held(locks: &PosixLocks) -> Vec<(u64, u64)> {
+        let mut held: Vec<_> = locks.held.iter().map(|lock| (lock.range.first, lock.range.last)).collect();
+        held.sort_unstable();
+        held
+    }
+
+    #[test]
+    fn an_owners_locks_of_one_kind_join_where_they_overlap() {
+        let mut locks = PosixLocks::default();
+        let pending_reply = || PendingReply { client: ClientId(1), xid: 1, reply: Vec::new() };
+        for (kind, first, last) in [
+            (LockKind::Write, 0, 99),
+            (LockKind::Write, 200, 299),
+            (LockKind::Write, 50, 249),
+            (LockKind::Unlock, 120, 129),
+            (LockKind::Read, 150, 159),
+        ] {
+            assert_eq!(
+                locks.set(lock(kind, first, last, 3), false, pending_reply()),
+                Ok(LockResult::Done(Vec::new()))
+            );
+        }
+        assert_eq!(held(&locks), [(0, 119), (130, 149), (150, 159), (160, 299)]);
+    }
+}

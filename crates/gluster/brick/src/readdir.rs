@@ -1,0 +1,141 @@
+//! Directory listings: READDIR and READDIRP.
+
+use std::ops::ControlFlow;
+use std::sync::PoisonError;
+
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Entry, EntryPlus, Listing, ReadDir};
+use gluster_format::{ROOT, brick};
+use rustix::fs::FileType;
+use rustix::io::Errno;
+
+use crate::attributes;
+use crate::fd_table::OpenFile;
+use crate::index::Index;
+use crate::object::Object;
+use crate::outcome::{Outcome, Success};
+use crate::{Brick, Call};
+
+/// The size that upstream charges per entry, besides its name, against the client's buffer (`gf_dirent_t`).
+pub const ENTRY_BYTES: usize = 256;
+
+/// The `op_errno` of a successful reply that reached the end of the directory.
+pub const EOF_ERRNO: i32 = Errno::NOENT.raw_os_error();
+
+/// The entries for one reply, and whether they end the directory.
+struct Batch {
+    entries: Vec<Entry<'static>>,
+    is_end: bool,
+}
+
+impl Batch {
+    fn errno(&self) -> i32 {
+        if self.is_end { EOF_ERRNO } else { 0 }
+    }
+}
+
+impl Brick {
+    pub(crate) fn read_dir(
+        &self,
+        call: &Call<'_>,
+        request: &ReadDir<'_>,
+    ) -> Outcome<Listing<Entry<'static>>> {
+        let file = call.client.fd_table.get(request.fd)?;
+        let mut batch = entries(&file, request.offset, request.size as usize)?;
+        let errno = batch.errno();
+        let count = batch.entries.len();
+        // A self-heal daemon that reads the index wants the type of the inode that each gfid names.
+        if request.xdata.contains("get-gfid-type") {
+            for entry in &mut batch.entries {
+                entry.kind = self.kind_of_gfid(&entry.name);
+            }
+        }
+        Ok(Success { errno, ..Success::from(Listing(batch.entries)).with_op_ret(count) })
+    }
+
+    /// Handles READDIRP: lists entries with their attributes and the xattrs requested in xdata.
+    pub(crate) fn read_dir_plus(
+        &self,
+        call: &Call<'_>,
+        request: &ReadDir<'_>,
+    ) -> Outcome<Listing<EntryPlus<'static>>> {
+        let file = call.client.fd_table.get(request.fd)?;
+        let batch = entries(&file, request.offset, request.size as usize)?;
+        let errno = batch.errno();
+        let entries: Vec<_> = batch
+            .entries
+            .into_iter()
+            .map(|entry| self.with_attributes(&file, entry, &request.xdata))
+            .inspect(|entry| self.record_access(call.client.id, entry.attributes.gfid))
+            .collect();
+        let count = entries.len();
+        Ok(Success { errno, ..Success::from(Listing(entries)).with_op_ret(count) })
+    }
+
+    fn kind_of_gfid(&self, name: &[u8]) -> u32 {
+        let gfid = uuid::Uuid::try_parse_ascii(name).ok();
+        let stat = gfid.and_then(|gfid| self.inode(gfid.as_bytes()).and_then(|object| object.stat()).ok());
+        stat.map_or(0, |stat| FileType::from_raw_mode(stat.st_mode).as_raw_mode() >> 12)
+    }
+
+    /// Adds attributes and xattrs to an entry. An entry deleted in the meantime gets none, so the client
+    /// looks it up and sees that it is gone.
+    fn with_attributes(
+        &self,
+        file: &OpenFile,
+        entry: Entry<'static>,
+        request_xdata: &Dict<'_>,
+    ) -> EntryPlus<'static> {
+        let Entry { ino, offset, length, kind, name } = entry;
+        let bare = EntryPlus { ino, offset, length, kind, name, ..EntryPlus::default() };
+        if matches!(&*bare.name, b"." | b"..") {
+            return bare;
+        }
+        let details = (|| {
+            let object = Object::within(&file.fd, &bare.name);
+            let gfid = object.xattr(brick::GFID)?.and_then(|bytes| bytes.try_into().ok());
+            let stat = object.stat()?;
+            let attributes = attributes::iatt(gfid, &stat, self.times(&object)?.as_ref());
+            let values = self.xattr_fill(&object, gfid.unwrap_or_default(), &stat, request_xdata);
+            rustix::io::Result::Ok((attributes, values))
+        })();
+        match details {
+            Ok((attributes, values)) => EntryPlus { ino: attributes.ino, attributes, values, ..bare },
+            Err(_) => bare,
+        }
+    }
+}
+
+/// Reads the entries after `offset` that fit in `size` bytes. Hides `.glusterfs` and the index's base files.
+fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Batch> {
+    let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
+    let (mut entries, mut remaining, mut is_end) = (Vec::new(), size, true);
+    file.fd.list(offset, &mut |entry| {
+        let name = entry.name;
+        if (file.gfid == ROOT && name == brick::INTERNAL_DIR.as_bytes()) || Index::is_base(name) {
+            return ControlFlow::Continue(());
+        }
+        let bytes = ENTRY_BYTES + name.len() + 1;
+        if bytes > remaining {
+            is_end = false;
+            return ControlFlow::Break(());
+        }
+        remaining -= bytes;
+        let kind = match entry.kind {
+            FileType::Unknown => {
+                file.fd.stat(name).map_or(FileType::Unknown, |stat| FileType::from_raw_mode(stat.st_mode))
+            }
+            known => known,
+        };
+        entries.push(Entry {
+            ino: entry.ino,
+            offset: entry.next,
+            length: name.len() as u32,
+            // `d_type` is the file type bits of `st_mode`, shifted right (readdir(3)).
+            kind: kind.as_raw_mode() >> 12,
+            name: name.to_vec().into(),
+        });
+        ControlFlow::Continue(())
+    })?;
+    Ok(Batch { entries, is_end })
+}

@@ -1,0 +1,138 @@
+//! Cache invalidation (`features/upcall`). The brick tracks which clients have accessed each inode and
+//! notifies them of changes by other clients, so they can cache metadata for minutes.
+
+use std::num::NonZeroUsize;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gluster_format::Gfid;
+use gluster_format::handshake::CacheInvalidation;
+use gluster_format::iatt::{Iatt, OldIatt};
+use gluster_format::program::Callback;
+use lru::LruCache;
+use uuid::Uuid;
+
+use crate::callback::Upcall;
+use crate::{Brick, ClientId};
+
+/// The `UP_*` flags for a data change: size and times.
+pub const UP_WRITE_FLAGS: u32 = 0x18;
+/// The `UP_*` flags for a metadata change: mode, owner, size and times.
+pub const UP_ATTR_FLAGS: u32 = 0x5e;
+/// The `UP_*` flags for a directory that has a new entry.
+pub const UP_TIMES: u32 = 0x10;
+/// The `UP_*` flags for an added or removed name: link count, times and the parent's times.
+pub const UP_NLINK_FLAGS: u32 = 0x211;
+/// The `UP_*` flags for a rename, including both parents' times.
+pub const UP_RENAME_FLAGS: u32 = 0x280;
+/// The `UP_*` flag that invalidates all cached attributes of the inode.
+pub const UP_INVAL_ATTR: u32 = 0x2000;
+
+/// Tells a client that the brick no longer tracks the inode.
+const UP_FORGET: u32 = 0x100;
+
+/// The event type `GF_UPCALL_CACHE_INVALIDATION`.
+const CACHE_INVALIDATION_EVENT: u32 = 1;
+
+/// How many inodes are tracked. When one is evicted, its clients receive `UP_FORGET`.
+const INODES_MAX: NonZeroUsize = NonZeroUsize::new(64 << 10).expect("the constant is nonzero");
+
+/// A client and the time of its last access to an inode.
+type LastAccess = (ClientId, Instant);
+
+#[derive(Debug)]
+struct RegistryState {
+    accesses: LruCache<Gfid, Vec<LastAccess>>,
+    upcalls: Vec<Upcall>,
+}
+
+/// Tracks which clients may cache which inodes, and queues the invalidations for them.
+#[derive(Debug)]
+pub struct UpcallRegistry(Mutex<RegistryState>);
+
+impl Default for UpcallRegistry {
+    fn default() -> Self {
+        Self(Mutex::new(RegistryState { accesses: LruCache::sparse(INODES_MAX), upcalls: Vec::new() }))
+    }
+}
+
+impl UpcallRegistry {
+    fn state(&self) -> MutexGuard<'_, RegistryState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the queued invalidations, for the caller to send.
+    pub fn take_upcalls(&self) -> Vec<Upcall> {
+        std::mem::take(&mut self.state().upcalls)
+    }
+
+    fn record_access(&self, gfid: Gfid, client: ClientId, timeout: Duration) {
+        let (mut state, now) = (self.state(), Instant::now());
+        if let Some(seen) = state.accesses.get_mut(&gfid) {
+            seen.retain(|(other, accessed_at)| {
+                *other != client && now.duration_since(*accessed_at) < timeout
+            });
+            return seen.push((client, now));
+        }
+        if let Some((old, seen)) = state.accesses.push(gfid, vec![(client, now)]) {
+            let upcalls = seen
+                .into_iter()
+                .map(|(client, _)| invalidation(client, old, UP_FORGET, timeout, &Iatt::default(), &[]));
+            state.upcalls.extend(upcalls);
+        }
+    }
+}
+
+fn invalidation(
+    client: ClientId,
+    gfid: Gfid,
+    flags: u32,
+    timeout: Duration,
+    attributes: &Iatt,
+    parents: &[&Iatt],
+) -> Upcall {
+    let parent = |number| parents.get(number).map(|&parent| OldIatt::from(parent)).unwrap_or_default();
+    let gfid = Uuid::from_bytes(gfid).to_string().into_bytes();
+    let change = CacheInvalidation {
+        gfid: gfid.into(),
+        event: CACHE_INVALIDATION_EVENT,
+        flags,
+        expire_time_s: timeout.as_secs() as u32,
+        attributes: attributes.into(),
+        parent: parent(0),
+        old_parent: parent(1),
+        ..CacheInvalidation::default()
+    };
+    Upcall::new(client, Callback::CacheInvalidation, &change)
+}
+
+impl Brick {
+    /// Records that a client may now cache the inode's attributes.
+    pub(crate) fn record_access(&self, client: ClientId, gfid: Gfid) {
+        if let Some(timeout) = self.policy().invalidation_timeout {
+            self.upcall_registry.record_access(gfid, client, timeout);
+        }
+    }
+
+    /// Queues an invalidation for every other client that has accessed the inode recently. `parents` holds
+    /// the parent directory's attributes, then the old parent's for a rename.
+    pub(crate) fn invalidate_others(
+        &self,
+        client: ClientId,
+        gfid: Gfid,
+        flags: u32,
+        attributes: &Iatt,
+        parents: &[&Iatt],
+    ) {
+        let Some(timeout) = self.policy().invalidation_timeout else { return };
+        let (mut state, now) = (self.upcall_registry.state(), Instant::now());
+        let Some(seen) = state.accesses.peek(&gfid) else { return };
+        let others = seen
+            .iter()
+            .filter(|(other, accessed_at)| *other != client && now.duration_since(*accessed_at) < timeout);
+        let upcalls: Vec<Upcall> = others
+            .map(|(other, _)| invalidation(*other, gfid, flags, timeout, attributes, parents))
+            .collect();
+        state.upcalls.extend(upcalls);
+    }
+}

@@ -1,0 +1,115 @@
+//! XATTROP: atomic addition to arrays of counters in xattrs. AFR keeps its changelogs this way.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{FXattrOp, Values, XattrOp};
+use gluster_format::iatt::Iatt;
+use gluster_format::{Gfid, brick};
+use rustix::fs::{FileType, XattrFlags};
+use rustix::io::{Errno, Result};
+
+use crate::object::Object;
+use crate::outcome::{Outcome, Success};
+use crate::upcall::UP_INVAL_ATTR;
+use crate::{Brick, Call};
+
+/// Values of `gf_xattrop_flags_t`.
+const ADD_ARRAY: u32 = 0;
+const ADD_ARRAY64: u32 = 1;
+const GET_AND_SET: u32 = 4;
+
+/// `DHT_MODE_IN_XDATA_KEY`: requests the file's mode, from which a client detects a migration and repeats the
+/// xattrop on the destination.
+const WITH_MODE: &str = "dht-get-mode-in-xattr";
+
+impl Brick {
+    pub(crate) fn xattrop(&self, call: &Call<'_>, request: &XattrOp<'_>) -> Outcome<Values<'static>> {
+        let object = self.inode(&request.gfid)?;
+        self.apply_xattrop(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
+    }
+
+    pub(crate) fn fxattrop(&self, call: &Call<'_>, request: &FXattrOp<'_>) -> Outcome<Values<'static>> {
+        let object = self.inode_of_fd(call, request.fd, &request.gfid)?;
+        self.apply_xattrop(call, &object, request.gfid, request.flags, &request.values, &request.xdata)
+    }
+
+    fn apply_xattrop(
+        &self,
+        call: &Call<'_>,
+        object: &Object,
+        gfid: Gfid,
+        operation: u32,
+        changes: &Dict<'_>,
+        request_xdata: &Dict<'_>,
+    ) -> Outcome<Values<'static>> {
+        let guard = self.inode_locks.lock(&gfid);
+        let is_indexed = operation == ADD_ARRAY || operation == ADD_ARRAY64;
+        // Index first: a crash in between then leaves a stale entry instead of a missing one.
+        if is_indexed {
+            self.index.before_xattrop(&gfid, changes, request_xdata)?;
+        }
+        let mut values = Dict::default();
+        for (key, change) in &changes.pairs {
+            let name = std::str::from_utf8(key).map_err(|_| Errno::INVAL)?;
+            if !is_counter(name) {
+                return Err(Errno::PERM.into());
+            }
+            let change = change.as_bytes().ok_or(Errno::INVAL)?;
+            if let Some(value) = update_counter(object, name, change, operation)? {
+                values.push(key.to_vec(), Value::Binary(value.into()));
+            }
+        }
+        if is_indexed {
+            let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
+            self.index.after_xattrop(&gfid, is_directory, &values, request_xdata)?;
+            drop(guard);
+            if self.index.is_first_blame(changes, &values) {
+                // Only this brick has data that clients will be told is safe. If it lost the changelog in a
+                // power failure, the other brick's stale copy would look just as good.
+                self.tree.sync_inode(object)?;
+                self.invalidate_others(call.client.id, gfid, UP_INVAL_ATTR, &Iatt::default(), &[]);
+            }
+        }
+        let mut xdata = if request_xdata.is_absent { Dict::ABSENT } else { Dict::default() };
+        if request_xdata.contains(WITH_MODE) {
+            xdata.push(WITH_MODE.as_bytes(), Value::Int(object.stat()?.st_mode.into()));
+        }
+        Ok(Success::with_xdata(Values { values, ..Values::default() }, xdata))
+    }
+}
+
+/// Whether XATTROP may modify this xattr: any `trusted.*` xattr except those that identify the inode.
+fn is_counter(name: &str) -> bool {
+    name.starts_with("trusted.") && !brick::is_identity(name)
+}
+
+/// Applies an operation to one xattr and returns the new value (the old one for `GET_AND_SET`). A missing
+/// xattr counts as zero, and adding zero writes nothing.
+fn update_counter(object: &Object, name: &str, change: &[u8], operation: u32) -> Result<Option<Vec<u8>>> {
+    let old = object.xattr(name)?;
+    if operation == GET_AND_SET {
+        object.set_xattr(name, change, XattrFlags::empty())?;
+        return Ok(old);
+    }
+    let mut value = old.unwrap_or_default();
+    value.resize(change.len(), 0);
+    if change.iter().all(|&byte| byte == 0) {
+        return Ok(Some(value));
+    }
+    match operation {
+        ADD_ARRAY => add_words::<4>(&mut value, change, |a, b| {
+            u32::from_be_bytes(a).wrapping_add(u32::from_be_bytes(b)).to_be_bytes()
+        }),
+        ADD_ARRAY64 => add_words::<8>(&mut value, change, |a, b| {
+            u64::from_be_bytes(a).wrapping_add(u64::from_be_bytes(b)).to_be_bytes()
+        }),
+        _ => return Err(Errno::INVAL),
+    }
+    object.set_xattr(name, &value, XattrFlags::empty())?;
+    Ok(Some(value))
+}
+
+fn add_words<const N: usize>(value: &mut [u8], change: &[u8], add: impl Fn([u8; N], [u8; N]) -> [u8; N]) {
+    for (word, change) in value.as_chunks_mut().0.iter_mut().zip(change.as_chunks().0) {
+        *word = add(*word, *change);
+    }
+}

@@ -1,0 +1,48 @@
+//! Detects reconnects. Locks and file descriptors are valid only on the connection that obtained them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::brick_set::BrickSet;
+use crate::transport::Transport;
+
+/// The connections to a subvolume's bricks at one point in time.
+#[derive(Clone)]
+pub(crate) struct ConnectionSnapshot {
+    pub epoch: u64,
+    /// Each brick's connection number, by replica index; `None` if it was disconnected.
+    pub connections: Vec<Option<u32>>,
+    transport: Arc<dyn Transport>,
+    /// The transport's brick numbers, by replica index.
+    bricks: Arc<[usize]>,
+}
+
+impl ConnectionSnapshot {
+    pub fn now(transport: &Arc<dyn Transport>, bricks: Arc<[usize]>) -> Self {
+        // Read the epoch first: a disconnect during the snapshot then makes the snapshot look stale.
+        let epoch = transport.epoch();
+        Self {
+            epoch,
+            connections: bricks.iter().map(|brick| transport.connection(*brick)).collect(),
+            transport: Arc::clone(transport),
+            bricks,
+        }
+    }
+
+    /// Whether a brick was connected at the snapshot and still has that same connection.
+    pub fn is_still_connected(&self, replica: usize) -> bool {
+        self.connections[replica].is_some()
+            && self.connections[replica] == self.transport.connection(self.bricks[replica])
+    }
+
+    /// The bricks that still have the connection they had at the snapshot.
+    pub fn still_connected(&self) -> BrickSet {
+        (0..self.connections.len()).filter(|replica| self.is_still_connected(*replica)).collect()
+    }
+}
+
+impl fmt::Debug for ConnectionSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} in epoch {}", self.connections, self.epoch)
+    }
+}

@@ -1,0 +1,94 @@
+//! The options of `cluster/distribute`.
+
+use std::sync::Arc;
+
+use crate::graph::{Graph, Subvolume};
+use crate::hash::NameHash;
+
+/// The free space or inodes below which a subvolume gets no new files (`min-free-disk`, `min-free-inodes`).
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Reserve {
+    Percent(f64),
+    Bytes(u64),
+}
+
+impl Reserve {
+    /// Parses `10%`, `10` or `5GB`. A plain number below 100 is a percentage
+    /// (`gf_string2percent_or_bytesize`).
+    fn parse(text: &str) -> Option<Self> {
+        let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
+        let number: f64 = digits.trim().parse().ok()?;
+        match &*text[digits.len()..].trim().to_ascii_uppercase() {
+            "%" => Some(Self::Percent(number)),
+            "" if number < 100.0 => Some(Self::Percent(number)),
+            unit => {
+                let power = ["", "KB", "MB", "GB", "TB", "PB"].iter().position(|known| *known == unit)?;
+                Some(Self::Bytes((number * 1024_f64.powi(power as i32)) as u64))
+            }
+        }
+    }
+
+    /// The reserve as an absolute amount, for a file system of size `total`.
+    pub fn of(self, total: u64) -> u64 {
+        match self {
+            Self::Percent(percent) => (total as f64 * percent / 100.0) as u64,
+            Self::Bytes(bytes) => bytes,
+        }
+    }
+}
+
+/// The DHT options that control how names are spread over subvolumes.
+#[derive(Debug)]
+pub(crate) struct DhtOptions {
+    pub hash: Arc<NameHash>,
+    /// For each subvolume, whether `remove-brick` is draining it (`decommissioned-bricks`).
+    pub is_decommissioned: Vec<bool>,
+    /// `weighted-rebalance`: hash ranges are proportional to disk sizes.
+    pub is_weighted: bool,
+    /// `randomize-hash-range-by-gfid`: a directory's gfid, not its path, selects the subvolume with the first range.
+    pub rotates_by_gfid: bool,
+    /// `lookup-optimize`: new layouts carry the commit hash, so upstream's clients query only a name's hashed
+    /// subvolume.
+    pub optimizes_lookups: bool,
+    /// `directory-layout-spread`: the maximum number of subvolumes that get a hash range in one directory.
+    pub spread: usize,
+    pub min_free_disk: Reserve,
+    pub min_free_inodes: Reserve,
+}
+
+impl DhtOptions {
+    pub fn new(graph: &Graph) -> Self {
+        let option = |key| graph.distribute.get(key);
+        let is_on = |key, default| {
+            let words = ["on", "yes", "true", "enable", "1"];
+            option(key).map_or(default, |value| words.iter().any(|word| value.eq_ignore_ascii_case(word)))
+        };
+        let reserve =
+            |key, percent| option(key).and_then(Reserve::parse).unwrap_or(Reserve::Percent(percent));
+        let leaving = || option("decommissioned-bricks").unwrap_or_default().split([',', ' ']);
+        let is_leaving = |it: &Subvolume| leaving().any(|name| name == it.name || name == it.alias);
+        let spread = option("directory-layout-spread").and_then(|count| count.parse().ok());
+        Self {
+            hash: Arc::clone(&graph.hash),
+            is_decommissioned: graph.subvolumes.iter().map(is_leaving).collect(),
+            is_weighted: is_on("weighted-rebalance", true),
+            rotates_by_gfid: is_on("randomize-hash-range-by-gfid", false),
+            optimizes_lookups: is_on("lookup-optimize", true),
+            spread: spread.filter(|count| *count > 0).unwrap_or(usize::MAX),
+            min_free_disk: reserve("min-free-disk", 10.0),
+            min_free_inodes: reserve("min-free-inodes", 5.0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Reserve;
+
+    #[test]
+    fn a_reserve_is_a_percentage_or_a_size() {
+        let of_1000 = |text| Reserve::parse(text).map(|reserve| reserve.of(1000));
+        let parsed = ["10%", "12.5", "100", "2kb", "1.5MB", "much", "5XB"].map(of_1000);
+        assert_eq!(parsed, [Some(100), Some(125), Some(100), Some(2048), Some(3 << 19), None, None]);
+    }
+}

@@ -1,0 +1,259 @@
+//! The changes that a name heal makes on a sink. An inode that may be needed under another name is parked in
+//! the anonymous inode directory, in the brick's root.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Link, Lookup, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+};
+use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
+
+use super::names::holders;
+use super::{BrickCopy, HealJob, changelog_value};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
+use crate::replicate::{Loc, Replicate, TransactionType, is_link};
+
+pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+
+/// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
+#[derive(Clone, Debug)]
+pub(crate) struct AnonymousInodeDir {
+    pub name: String,
+    pub gfid: Gfid,
+}
+
+impl AnonymousInodeDir {
+    /// Derives the name and gfid from the volume's UUID, as upstream does.
+    pub fn of(volume: Uuid) -> Self {
+        let mut gfid = volume.into_bytes();
+        gfid[0] ^= 1;
+        Self { name: format!("{ANONYMOUS_INODE_DIR_PREFIX}{volume}"), gfid }
+    }
+}
+
+/// The name of a parked inode in the anonymous inode directory: its gfid as text.
+fn parked_name(inode: &BrickCopy) -> Vec<u8> {
+    Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
+}
+
+impl Replicate {
+    /// On a sink, removes the name from the `old` inode and gives it to the `new` one, which is given with
+    /// its source brick. Either may be absent.
+    pub(super) async fn replace_entry(
+        &self,
+        job: &HealJob,
+        sink: usize,
+        name: &[u8],
+        old: Option<&BrickCopy>,
+        new: Option<(usize, &BrickCopy)>,
+    ) -> Result<(), Errno> {
+        // Replace atomically if possible: an unblamed sink without the name would suggest that the name was
+        // removed.
+        if let (Some(anonymous_dir), Some(old), Some((source, new))) = (&self.anonymous_dir, old, new)
+            && old.kind() != DIRECTORY
+            && new.kind() != DIRECTORY
+        {
+            self.park(job, sink, old).await?;
+            self.create_anonymous_dir(sink, anonymous_dir).await?;
+            let (_guard, staged) = (self.lock_links(new).await, parked_name(new));
+            match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(errno) => return Err(errno),
+            }
+            return self.rename_on(job, sink, (anonymous_dir.gfid, &staged), (job.gfid, name)).await;
+        }
+        if let Some(old) = old {
+            let _guard = self.lock_links(old).await;
+            self.remove_entry(job, sink, name, old).await?;
+        }
+        let Some((source, new)) = new else { return Ok(()) };
+        let _guard = self.lock_links(new).await;
+        self.create_entry(job, sink, source, (job.gfid, name), new).await
+    }
+
+    pub(super) async fn rename_on(
+        &self,
+        job: &HealJob,
+        member: usize,
+        (old_parent, old_name): (Gfid, &[u8]),
+        (new_parent, new_name): (Gfid, &[u8]),
+    ) -> Result<(), Errno> {
+        let (old_name, new_name) = (old_name.into(), new_name.into());
+        let request = Rename { old_parent, new_parent, old_name, new_name, ..Rename::default() };
+        self.call_for_job(job, member, Request::Rename(request)).await.map(drop)
+    }
+
+    /// Waits until this healer is not creating or removing another name of the inode.
+    async fn lock_links(&self, inode: &BrickCopy) -> futures_util::lock::MutexGuard<'_, ()> {
+        let stripes = &self.self_heal.link_locks;
+        stripes[usize::from(inode.attributes.gfid[15]) % stripes.len()].lock().await
+    }
+
+    /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
+    /// file.
+    async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<(), Errno> {
+        let gfid = file.attributes.gfid;
+        let Some(anonymous_dir) = self.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default()) else {
+            return Ok(());
+        };
+        let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+        if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
+            return Ok(());
+        }
+        self.create_anonymous_dir(sink, anonymous_dir).await?;
+        // Use link, not rename: the file may be parked already, and rename(2) does nothing for two names of
+        // one file.
+        let request = Link {
+            gfid,
+            new_parent: anonymous_dir.gfid,
+            new_name: parked_name(file).into(),
+            ..Link::default()
+        };
+        match self.call_for_job(job, sink, Request::Link(request)).await {
+            Ok(_) | Err(Errno::EXIST) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Removes a name from a sink. The inode is parked if it may be needed under another name.
+    async fn remove_entry(
+        &self,
+        job: &HealJob,
+        sink: usize,
+        name: &[u8],
+        found: &BrickCopy,
+    ) -> Result<(), Errno> {
+        let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
+        if !is_directory {
+            self.park(job, sink, found).await?;
+        } else if let Some(anonymous_dir) = self.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default()) {
+            self.create_anonymous_dir(sink, anonymous_dir).await?;
+            return self
+                .rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked_name(found)))
+                .await;
+        }
+        let name = name.into();
+        let request = if is_directory {
+            Request::RmDir(RmDir {
+                parent,
+                flags: (gfid != Gfid::default()).into(),
+                name,
+                ..RmDir::default()
+            })
+        } else {
+            Request::Unlink(Unlink { parent, name, ..Unlink::default() })
+        };
+        self.call_for_job(job, sink, request).await.map(drop)
+    }
+
+    async fn create_anonymous_dir(
+        &self,
+        member: usize,
+        anonymous_dir: &AnonymousInodeDir,
+    ) -> Result<(), Errno> {
+        let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
+        let name = anonymous_dir.name.as_bytes().into();
+        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
+        match self.call_as_healer(member, Request::MkDir(request)).await {
+            // A crash may have left the directory without its gfid or handle. A lookup repairs that.
+            Err(Errno::EXIST) => {
+                let request = Lookup {
+                    parent: ROOT,
+                    name: anonymous_dir.name.as_bytes().into(),
+                    xdata,
+                    ..Lookup::default()
+                };
+                self.call_as_healer(member, Request::Lookup(request)).await.map(drop)
+            }
+            made => made.map(drop),
+        }
+    }
+
+    /// Prepares for creating an empty copy on a sink: the other `copies` blame the sink, and `xdata` gets the
+    /// new copy's initial changelog.
+    async fn blame_new_copy(
+        &self,
+        job: &HealJob,
+        sink: usize,
+        inode: &BrickCopy,
+        copies: &[Result<BrickCopy, Errno>],
+        xdata: &mut Dict<'static>,
+    ) -> Result<(), Errno> {
+        let (have, gfid) = (holders(copies, inode), inode.attributes.gfid);
+        self.check_connections(job)?;
+        if have.is_empty()
+            || self
+                .blame_for_new_inode(&self.healer_caller(), have, BrickSet::one(sink), gfid, inode.kind())
+                .await
+                != have
+        {
+            return Err(Errno::AGAIN);
+        }
+        // The new copy inherits the others' blame, because they may be down when that knowledge is needed.
+        for (replica, brick) in self.bricks.iter().enumerate() {
+            let is_blamed = |counter| {
+                replica == sink && self.transaction_types(inode.kind()).contains(&counter)
+                    || copies.iter().flatten().any(|copy| copy.blames(replica, counter))
+            };
+            let counts = [TransactionType::Data, TransactionType::Metadata, TransactionType::Entry]
+                .map(|counter| is_blamed(counter).into());
+            if counts != [0; 3] {
+                xdata.push(brick.pending_key.clone().into_bytes(), changelog_value(counts));
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a name on a sink for an inode of the source. Links or moves the inode if the sink already has
+    /// it.
+    async fn create_entry(
+        &self,
+        job: &HealJob,
+        sink: usize,
+        source: usize,
+        (parent, name): (Gfid, &[u8]),
+        wanted: &BrickCopy,
+    ) -> Result<(), Errno> {
+        let attributes = &wanted.attributes;
+        let (gfid, mode) = (attributes.gfid, attributes.mode);
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
+        let is_known = match copies[sink] {
+            Ok(_) => true,
+            Err(Errno::NOENT | Errno::STALE) => false,
+            Err(errno) => return Err(errno),
+        };
+        let mut xdata = Dict::from_iter([(b"gfid-req".to_vec(), Value::Gfid(gfid))]);
+        if !is_known {
+            self.blame_new_copy(job, sink, wanted, &copies, &mut xdata).await?;
+        } else if kind(mode) == DIRECTORY {
+            return Box::pin(self.move_directory_here(job, sink, gfid, name)).await;
+        }
+        let request = match kind(mode) {
+            DIRECTORY => Request::MkDir(MkDir { parent, mode, name: name.into(), xdata, ..MkDir::default() }),
+            // Use LINK: if the inode has lost its other names meanwhile, MKNOD would create an empty,
+            // unblamed file.
+            _ if is_known && !is_link(attributes) => {
+                Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
+            }
+            SYMBOLIC_LINK => {
+                let request = ReadLink { gfid, size: 4096, ..ReadLink::default() };
+                let answer = self.call_as_healer(source, Request::ReadLink(request)).await?;
+                let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
+                Request::SymLink(SymLink { parent, name: name.into(), target, xdata, ..SymLink::default() })
+            }
+            _ => {
+                xdata.push(&b"glusterfs-internal-fop"[..], Value::Int(1));
+                if let Some(link) = wanted.xattrs.get(crate::layout::LINK.as_bytes()) {
+                    // Without this xattr a link file would look like an empty data file until its metadata is
+                    // healed.
+                    xdata.push(crate::layout::LINK.as_bytes(), Value::Binary(link.clone().into()));
+                }
+                let dev = attributes.device_number().into();
+                Request::MkNod(MkNod { parent, dev, mode, name: name.into(), xdata, ..MkNod::default() })
+            }
+        };
+        self.call_for_job(job, sink, request).await.map(drop)
+    }
+}

@@ -1,0 +1,101 @@
+//! The replies of a replica set's bricks to one request.
+
+use gluster_format::Gfid;
+use gluster_format::fop::{Attributes, Reply};
+
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::transport::RawReply;
+
+/// Each brick's reply or error for one request, tagged with its replica index.
+#[derive(Debug, Default)]
+pub(crate) struct Replies {
+    pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
+    /// The bricks on which the transaction created its new inode.
+    pub created: BrickSet,
+    /// The connections on which the transaction ran.
+    pub connected: Option<ConnectionSnapshot>,
+}
+
+impl Replies {
+    pub fn succeeded(&self) -> BrickSet {
+        self.all.iter().filter(|(_, reply)| reply.is_ok()).map(|(replica, _)| *replica).collect()
+    }
+
+    pub fn errors(&self) -> impl Iterator<Item = Errno> {
+        self.all.iter().filter_map(|(_, reply)| reply.as_ref().err().copied())
+    }
+
+    /// The bricks that replied, with success or any error but ENOTCONN.
+    pub(super) fn replied(&self) -> BrickSet {
+        self.all
+            .iter()
+            .filter(|(_, reply)| !matches!(reply, Err(Errno::NOTCONN)))
+            .map(|(replica, _)| *replica)
+            .collect()
+    }
+
+    /// The bricks that were called but did not reply (ENOTCONN).
+    pub(super) fn unreachable(&self) -> BrickSet {
+        self.all.iter().map(|(replica, _)| *replica).collect::<BrickSet>().difference(self.replied())
+    }
+
+    /// The bricks that lack the name or inode (ENOENT or ESTALE).
+    pub(super) fn absent(&self) -> BrickSet {
+        self.failed_with(Errno::NOENT).union(self.failed_with(Errno::STALE))
+    }
+
+    pub(super) fn failed_with(&self, errno: Errno) -> BrickSet {
+        self.all
+            .iter()
+            .filter(|(_, reply)| reply.as_ref().err() == Some(&errno))
+            .map(|(replica, _)| *replica)
+            .collect()
+    }
+
+    /// The gfid that each successful brick acted on. Only for replies that start with the inode's attributes.
+    pub(super) fn inodes(&self) -> Vec<(usize, Gfid)> {
+        let gfid =
+            |reply: &RawReply| Some(reply.decode::<Reply<'_, Attributes>>().ok()?.0.body.attributes.gfid);
+        self.successes().map(|(replica, reply)| (replica, gfid(reply).unwrap_or_default())).collect()
+    }
+
+    /// Replaces the results of `members` with EIO.
+    pub(super) fn mark_failed(&mut self, members: BrickSet) {
+        self.all
+            .iter_mut()
+            .filter(|(replica, _)| members.contains(*replica))
+            .for_each(|(_, reply)| *reply = Err(Errno::IO));
+    }
+
+    /// Moves the replies of `members` to the front.
+    pub(super) fn prefer(&mut self, members: BrickSet) {
+        self.all.sort_by_key(|(replica, _)| !members.contains(*replica));
+    }
+
+    /// The most informative of the bricks' errors, or ENOTCONN if there is none.
+    pub fn error(&self) -> Errno {
+        self.errors().reduce(Errno::higher).unwrap_or(Errno::NOTCONN)
+    }
+
+    /// The error, if every brick failed with the same one, which proves that none applied the change. Never
+    /// ENOTCONN: a disconnected brick may have applied it.
+    pub(super) fn common_error(&self) -> Option<Errno> {
+        let first = self.errors().next().filter(|errno| *errno != Errno::NOTCONN)?;
+        (self.succeeded().is_empty() && self.errors().all(|errno| errno == first)).then_some(first)
+    }
+
+    /// Returns a successful reply, preferably from a `readable` brick, or the combined error.
+    pub fn into_best(self, readable: BrickSet) -> Result<RawReply, Errno> {
+        let error = self.error();
+        let succeeded = self.all.into_iter().filter_map(|(replica, reply)| Some((replica, reply.ok()?)));
+        let best = succeeded.min_by_key(|(replica, _)| !readable.contains(*replica));
+        best.map(|(_, reply)| reply).ok_or(error)
+    }
+
+    /// The successful replies, with their replica indices.
+    pub fn successes(&self) -> impl Iterator<Item = (usize, &RawReply)> {
+        self.all.iter().filter_map(|(replica, reply)| Some((*replica, reply.as_ref().ok()?)))
+    }
+}

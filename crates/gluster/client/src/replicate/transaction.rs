@@ -1,0 +1,351 @@
+//! Entry and metadata transactions. While all bricks are locked, the pre-op is skipped and only failures are
+//! recorded (`optimistic-change-log`).
+
+use std::collections::BTreeSet;
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Created, Fsync, LockKind, Release, Reply, Request, RmDir, Unlink, XattrOp,
+};
+use gluster_format::rpc::Caller;
+use uuid::Uuid;
+
+use super::changelog::ChangelogVerdict;
+use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::inode::SYMBOLIC_LINK;
+
+/// The xdata key that makes a brick add a name to its granular entry index (`GF_XATTROP_ENTRY_IN_KEY`).
+const ENTRY_INDEX_KEY: &str = "glusterfs.xattrop-entry-create";
+
+/// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
+/// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
+const BLAME_DOMAIN: &str = "lockstep.afr.blame";
+
+/// Internal error (`ERESTART`, which no brick returns): a create was undone because some bricks rejected the
+/// parent's layout, which was being rewritten or had reached only some of them.
+const LAYOUTS_DIFFER: Errno = Errno(85);
+
+/// Describes an entry or metadata transaction: what to lock, and which changelogs to update.
+#[derive(Clone, Debug)]
+pub(crate) struct Transaction<'a> {
+    pub kind: TransactionType,
+    /// The locks to take, in this order.
+    pub locks: Vec<Lock<'a>>,
+    /// The inodes whose changelogs record the change. For a directory, also the affected name.
+    pub targets: Vec<(Gfid, &'a [u8])>,
+    /// The gfid and file type of the inode that the transaction creates. A brick that misses the create is
+    /// blamed for the whole inode.
+    pub creates: Option<(Gfid, u32)>,
+}
+
+impl Replicate {
+    /// Locks, runs the transaction on the bricks and unlocks. Returns the bricks' replies if a quorum
+    /// succeeded.
+    pub async fn transact<'r>(
+        &self,
+        caller: &Caller<'_>,
+        transaction: Transaction<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        if self.bricks.len() == 1 {
+            return self.transact_single(self.snapshot_connections(), caller, request).await;
+        }
+        let mut is_first = true;
+        loop {
+            let held = self.lock(transaction.locks.clone()).await?;
+            let done = self.transact_locked(&held, caller, &transaction, &request).await;
+            self.unlock(held);
+            match done {
+                // Heal after unlocking, because a layout writer locks metadata before entries. If the heal
+                // fails, so does the retry.
+                Err(LAYOUTS_DIFFER) if is_first => {
+                    let _ = Box::pin(self.reconcile_metadata(transaction.targets[0].0)).await;
+                }
+                Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
+                done => return done,
+            }
+            is_first = false;
+        }
+    }
+
+    async fn transact_single<'r>(
+        &self,
+        connected: ConnectionSnapshot,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        let replies = self.call_on(&connected, self.all(), caller, &[], request).await;
+        if replies.succeeded().is_empty() {
+            Err(replies.error())
+        } else {
+            Ok(Replies { connected: Some(connected), ..replies })
+        }
+    }
+
+    /// Runs a transaction whose locks the caller already holds.
+    pub async fn transact_locked<'r>(
+        &self,
+        held: &HeldLocks<'_>,
+        caller: &Caller<'_>,
+        transaction: &Transaction<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        if self.bricks.len() == 1 {
+            return self.transact_single(held.connected.clone(), caller, request).await;
+        }
+        // A brick that has just reconnected may hold a different inode under the name, and the only good copy
+        // of that inode.
+        if held.members.iter().any(|brick| self.missed_recent_lookup(brick))
+            && matches!(request(0), Request::Rename(_) | Request::Unlink(_))
+        {
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
+        }
+        let marked = if held.members == self.all() {
+            None
+        } else {
+            Some(Box::pin(self.pre_op(held, transaction)).await?)
+        };
+        let bricks = marked.map_or(held.members, |verdict| verdict.replied);
+        let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
+        // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
+        let names_inode = transaction.creates.is_some() || matches!(request(0), Request::Rename(_));
+        let concluded = self.finish_transaction(held, transaction, marked, &mut replies, names_inode).await;
+        if concluded.is_err() {
+            if Box::pin(self.undo(held, transaction, &request(0), &replies)).await
+                && transaction.creates.is_some()
+            {
+                return Err(LAYOUTS_DIFFER);
+            }
+        } else if replies.succeeded() != self.all()
+            && let Request::Rename(rename) = request(0)
+        {
+            Box::pin(self.drop_old_name(held, replies.succeeded(), rename.old_parent, &rename.old_name))
+                .await?;
+        }
+        concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
+    }
+
+    /// Unlinks the old name where a rename left it behind. rename(2) does nothing on a stale brick that has
+    /// the file under both names; with the bricks that missed the rename, it would form a majority for the
+    /// old name.
+    async fn drop_old_name(
+        &self,
+        held: &HeldLocks<'_>,
+        done: BrickSet,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        let lookups = self.call_lookup(done, &held.owner, Loc::Name(parent, name)).await;
+        if lookups.succeeded() == done {
+            return Ok(());
+        }
+        let stale = if lookups.absent().is_empty() { BrickSet::NONE } else { lookups.succeeded() };
+        let removal = |_| Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() });
+        let removed = self.call_on(&held.connected, stale, &held.owner, &[], removal).await.succeeded();
+        if self.has_quorum(removed.union(lookups.absent())) { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Rolls back a failed create or link on the bricks where it succeeded. Bricks can disagree when it races
+    /// with a layout change, or with the removal of the link's source, because no lock orders those. Returns
+    /// whether the name is now absent from all bricks.
+    async fn undo(
+        &self,
+        held: &HeldLocks<'_>,
+        transaction: &Transaction<'_>,
+        request: &Request<'_>,
+        replies: &Replies,
+    ) -> bool {
+        if matches!(request, Request::Create(_)) {
+            self.close_created(held, replies);
+        }
+        let made = match (request, transaction.creates) {
+            (Request::Link(_), _) if !replies.absent().is_empty() => replies.succeeded(),
+            (_, Some((new, _))) if !replies.failed_with(Errno::IO).is_empty() => {
+                replies.inodes().into_iter().filter(|(_, gfid)| *gfid == new).map(|(at, _)| at).collect()
+            }
+            _ => return false,
+        };
+        let (parent, name) = transaction.targets[0];
+        let removal = |_| match request {
+            Request::MkDir(_) => Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() }),
+            _ => Request::Unlink(Unlink { parent, name: name.into(), ..Unlink::default() }),
+        };
+        // If a quorum may have the name, another client may already be using it.
+        if made.is_empty() || self.has_quorum(made.union(replies.unreachable())) {
+            return false;
+        }
+        let removed = self.call_on(&held.connected, made, &held.owner, &[], removal).await.succeeded();
+        let flush = |_| Request::FsyncDir(Fsync { gfid: parent, fd: ANONYMOUS_FD, ..Fsync::default() });
+        self.call_on(&held.connected, made, &held.owner, &[], flush).await;
+        removed == made && replies.unreachable().is_empty()
+    }
+
+    fn close_created(&self, held: &HeldLocks<'_>, replies: &Replies) {
+        for (member, answer) in
+            replies.successes().filter(|(member, _)| held.connected.is_still_connected(*member))
+        {
+            if let Ok((Reply { body: Created { attributes, fd, .. }, .. }, _)) = answer.decode() {
+                let request = |_| {
+                    Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() })
+                };
+                self.send(BrickSet::one(member), &held.owner, request);
+            }
+        }
+    }
+
+    /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
+    /// conflict with the good copy elsewhere.
+    async fn pre_op(
+        &self,
+        held: &HeldLocks<'_>,
+        transaction: &Transaction<'_>,
+    ) -> Result<ChangelogVerdict, Errno> {
+        let verdict = self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE).await;
+        if !self.has_quorum(verdict.replied) || verdict.sources.is_empty() {
+            self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE).await;
+            return Err(if self.has_quorum(verdict.replied) { Errno::IO } else { Errno::NOTCONN });
+        }
+        Ok(verdict)
+    }
+
+    async fn finish_transaction(
+        &self,
+        held: &HeldLocks<'_>,
+        transaction: &Transaction<'_>,
+        marked: Option<ChangelogVerdict>,
+        replies: &mut Replies,
+        names_inode: bool,
+    ) -> Result<(), Errno> {
+        if let Some(errno) = replies.common_error() {
+            if let Some(verdict) = marked {
+                Box::pin(self.update_changelogs(held, verdict.replied, transaction, -1, BrickSet::NONE))
+                    .await;
+            }
+            return Err(errno);
+        }
+        let inodes = if names_inode { replies.inodes() } else { Vec::new() };
+        let with = |gfid: Gfid| -> BrickSet {
+            inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
+        };
+        if replies.succeeded() != self.all() || inodes.iter().any(|(_, gfid)| with(*gfid) != self.all()) {
+            // On an error the dirty mark stays, and self-heal resolves the inode.
+            let verdict = match marked {
+                Some(verdict) => verdict,
+                None => {
+                    Box::pin(self.update_changelogs(held, held.members, transaction, 1, BrickSet::NONE)).await
+                }
+            };
+            let groups = inodes
+                .iter()
+                .rev()
+                .filter(|(at, _)| verdict.sources.contains(*at))
+                .map(|(_, gfid)| with(*gfid));
+            if let Some(right) = groups.max_by_key(|group| group.len()) {
+                replies.mark_failed(replies.succeeded().difference(right));
+            }
+            replies.prefer(verdict.sources);
+            Box::pin(self.post_op(held, transaction, verdict, replies)).await.map_err(|_| replies.error())?;
+        }
+        replies.created = transaction
+            .creates
+            .map_or(BrickSet::NONE, |(gfid, _)| with(gfid).intersection(replies.succeeded()));
+        Ok(())
+    }
+
+    /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the
+    /// pre-op.
+    async fn post_op(
+        &self,
+        held: &HeldLocks<'_>,
+        transaction: &Transaction<'_>,
+        mut verdict: ChangelogVerdict,
+        replies: &Replies,
+    ) -> Result<(), Errno> {
+        let (done, missed) =
+            (replies.succeeded().intersection(verdict.replied), self.all().difference(replies.succeeded()));
+        let mut guard = None;
+        if transaction.kind == TransactionType::Entry
+            && self.has_quorum(done)
+            && !missed.difference(verdict.blamed_by_all).is_empty()
+        {
+            let directories: BTreeSet<Gfid> = transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
+            let lock =
+                |gfid| Lock::Inode { domain: BLAME_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
+            guard = Some(self.lock(directories.into_iter().map(lock).collect()).await?);
+            verdict = self.update_changelogs(held, verdict.replied, transaction, 0, BrickSet::NONE).await;
+        }
+        let mut recorded = BrickSet::NONE;
+        if self.has_quorum(done.intersection(verdict.replied))
+            && !done.intersection(verdict.sources).is_empty()
+        {
+            for (gfid, name) in &transaction.targets {
+                let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
+                let (missed, why) = (self.describe_bricks(missed), replies.error());
+                tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
+            }
+            // A symbolic link is healed completely with its name. Blaming it would make the healer look for
+            // file data.
+            if let Some((gfid, kind)) = transaction.creates.filter(|(_, kind)| *kind != SYMBOLIC_LINK) {
+                // A brick that did not reply, or that has the name, may have the inode, and other clients may
+                // have written to it there.
+                let lacking =
+                    missed.difference(replies.unreachable()).difference(replies.failed_with(Errno::EXIST));
+                self.blame_for_new_inode(
+                    &held.owner,
+                    done.intersection(held.connected.still_connected()),
+                    lacking,
+                    gfid,
+                    kind,
+                )
+                .await;
+            }
+            recorded = self.update_changelogs(held, done, transaction, -1, missed).await.replied;
+            self.invalidate_readable(missed);
+        }
+        guard.into_iter().for_each(|guard| self.unlock(guard));
+        if self.has_quorum(recorded) { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    /// Updates the changelogs on the bricks `on`: adds `dirty` to the dirty mark, and 1 to the pending count
+    /// of each brick in `missed`. The verdict is the intersection over all of the transaction's inodes.
+    async fn update_changelogs(
+        &self,
+        held: &HeldLocks<'_>,
+        on: BrickSet,
+        transaction: &Transaction<'_>,
+        dirty: i32,
+        missed: BrickSet,
+    ) -> ChangelogVerdict {
+        let values = self.changelog_delta(&[transaction.kind], dirty, 1, missed);
+        let mut all = ChangelogVerdict { replied: on, sources: on, blamed_by_all: self.all() };
+        for (gfid, name) in &transaction.targets {
+            let mut xdata = Dict::default();
+            if self.has_granular_entry_heal && !name.is_empty() {
+                xdata.push(ENTRY_INDEX_KEY.as_bytes(), Value::text(name));
+            }
+            let request = |_| {
+                let (values, xdata) = (values.clone(), xdata.clone());
+                Request::XattrOp(XattrOp { gfid: *gfid, values, xdata, ..XattrOp::default() })
+            };
+            let one = self.verdict(
+                &self.call_on(&held.connected, on, &held.owner, &[], request).await,
+                transaction.kind,
+            );
+            all = ChangelogVerdict {
+                replied: all.replied.intersection(one.replied),
+                sources: all.sources.intersection(one.sources),
+                blamed_by_all: all.blamed_by_all.intersection(one.blamed_by_all),
+            };
+        }
+        all
+    }
+
+    /// The changelog keys of `members`, as a list for log messages.
+    fn describe_bricks(&self, members: BrickSet) -> String {
+        members.iter().map(|place| self.bricks[place].pending_key.as_str()).collect::<Vec<_>>().join(", ")
+    }
+}

@@ -1,0 +1,112 @@
+//! The client's interface to its environment.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use gluster_format::Gfid;
+use gluster_format::fop::Request;
+use gluster_format::lease::Survey;
+use gluster_format::rpc::Caller;
+use gluster_format::xdr::{Reader, Xdr};
+
+use crate::{Errno, Session};
+
+/// A background task for [`Transport::spawn`].
+pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Provides the client with RPC to bricks, time, task spawning and unique identifiers. The mount implements
+/// it on sockets, the simulation in memory. Bricks are identified by number.
+pub trait Transport: Send + Sync {
+    /// Sends a request and its `payload` to a brick immediately. The receiver is cancelled if the brick is
+    /// disconnected, or disconnects before it replies.
+    fn call(
+        &self,
+        brick: usize,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<RawReply>;
+
+    /// Calls the closure with a brick's lease session and the session's clock. Does nothing if leases were
+    /// not negotiated with the brick.
+    fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
+
+    /// Fetches a page of a directory, with leases, into a brick's session cache.
+    fn prefetch_directory(
+        &self,
+        _brick: usize,
+        _caller: &Caller<'_>,
+        _survey: &Survey,
+    ) -> oneshot::Receiver<RawReply> {
+        oneshot::channel().1
+    }
+
+    /// The number of the current connection to a brick, which changes on every reconnect. `None` while
+    /// disconnected.
+    fn connection(&self, brick: usize) -> Option<u32>;
+
+    /// Whether a brick is connected and its server is not suspected to be dead.
+    fn is_responsive(&self, brick: usize) -> bool {
+        self.connection(brick).is_some()
+    }
+
+    /// Whether a brick runs on this machine (`choose-local`).
+    fn is_local(&self, _brick: usize) -> bool {
+        false
+    }
+
+    /// The unit of `data-self-heal-window-size`, which a simulation scales down. A file up to this size is healed under a single lock,
+    /// together with its metadata.
+    fn heal_unit_bytes(&self) -> u64 {
+        128 << 10
+    }
+
+    /// A counter that changes whenever any brick connects or disconnects.
+    fn epoch(&self) -> u64;
+
+    /// The wall-clock time, as seconds and nanoseconds since the Unix epoch.
+    fn now(&self) -> (u64, u32);
+
+    /// Returns a receiver that completes after `duration`.
+    fn sleep(&self, duration: Duration) -> oneshot::Receiver<()>;
+
+    /// Runs `task` in the background.
+    fn spawn(&self, task: Task);
+
+    /// Generates a globally unique gfid for a new inode.
+    fn new_gfid(&self) -> Gfid;
+
+    /// Generates a lock owner that this client has not used before. Bricks tell its transactions apart by
+    /// lock owner.
+    fn new_lock_owner(&self) -> u64;
+}
+
+/// A brick's undecoded reply to one call.
+#[derive(Debug)]
+pub struct RawReply {
+    /// The whole RPC record, including the header.
+    pub record: Vec<u8>,
+    /// Offset in `record` at which the results start.
+    pub results: usize,
+}
+
+impl RawReply {
+    /// Decodes `op_ret` and `op_errno`, with which every reply starts.
+    pub(crate) fn status(&self) -> Result<(), Errno> {
+        let mut from = Reader::new(&self.record[self.results..]);
+        let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
+        let (result, errno) = (next()?, next()?);
+        // Some operations return a positive count on success.
+        if result < 0 { Err(Errno(errno)) } else { Ok(()) }
+    }
+
+    /// Decodes the results, and returns them with the payload that follows.
+    pub(crate) fn decode<'a, T: Xdr<'a>>(&'a self) -> Result<(T, &'a [u8]), Errno> {
+        let mut from = Reader::new(&self.record[self.results..]);
+        // A correct brick never sends a malformed reply.
+        let results = T::read(&mut from).map_err(|_| Errno::IO)?;
+        Ok((results, from.rest()))
+    }
+}

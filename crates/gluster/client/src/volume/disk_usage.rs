@@ -1,0 +1,100 @@
+//! Free space on subvolumes, which weights layouts and diverts new files from a full subvolume
+//! (`dht-diskusage.c`).
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::future::join_all;
+use gluster_format::ROOT;
+use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
+use gluster_format::rpc::Caller;
+
+use super::Volume;
+use crate::layout::Layout;
+
+/// The assumed worst-case fill rate. A measurement is cached until a subvolume that fills this fast would
+/// reach its reserve.
+const FILL_BYTES_PER_S: u64 = 256 << 20;
+const FILL_INODES_PER_S: u64 = 10_000;
+const CACHE_MIN_S: u64 = 1;
+const CACHE_MAX_S: u64 = 60;
+
+/// A subvolume's capacity and free space, taken from its fullest data brick.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    /// Free space above `min-free-disk`. `spare_inodes` is the same for `min-free-inodes`.
+    spare_bytes: u64,
+    spare_inodes: u64,
+}
+
+impl Usage {
+    /// Whether a file of this size leaves the reserves untouched.
+    pub const fn fits(&self, bytes: u64) -> bool {
+        self.spare_bytes > bytes && self.spare_inodes > 0
+    }
+
+    fn lifetime_s(&self) -> u64 {
+        (self.spare_bytes / FILL_BYTES_PER_S).min(self.spare_inodes / FILL_INODES_PER_S)
+    }
+}
+
+/// Each subvolume's usage; `None` for one that did not reply.
+pub(super) type Usages = Arc<[Option<Usage>]>;
+
+/// The last measurement, and the period in which it is valid, in seconds since the Unix epoch.
+#[derive(Debug, Default)]
+pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
+
+impl Volume {
+    /// The usage of all subvolumes, from the cache or measured again if that has expired.
+    pub(super) async fn usages(&self) -> Usages {
+        let cache = || self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.transport.now().0;
+        let (cached, valid) = cache().clone();
+        if valid.contains(&now) {
+            return cached;
+        }
+        let usages: Usages = join_all((0..self.subvolumes.len()).map(|at| self.measure(at))).await.into();
+        let lifetime = usages.iter().map(|usage| usage.map_or(0, |usage| usage.lifetime_s())).min();
+        *cache() = (Arc::clone(&usages), now..now + lifetime.unwrap_or(0).clamp(CACHE_MIN_S, CACHE_MAX_S));
+        usages
+    }
+
+    pub(super) async fn measure(&self, at: usize) -> Option<Usage> {
+        let subvolume = &self.subvolumes[at];
+        let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, ..StatFsOf::default() });
+        let replies = subvolume.call(subvolume.data_bricks(), &Caller::default(), &[], request).await;
+        let bricks = replies.successes().filter_map(|(_, answer)| {
+            let StatFs { frsize, blocks, bavail, files, ffree, .. } =
+                answer.decode::<Reply<'_, StatFs>>().ok()?.0.body;
+            let (total_bytes, free_bytes) = (blocks.saturating_mul(frsize), bavail.saturating_mul(frsize));
+            let spare_bytes = free_bytes.saturating_sub(self.options.min_free_disk.of(total_bytes));
+            let spare_inodes = match files {
+                // btrfs has no fixed number of inodes.
+                0 => u64::MAX,
+                _ => ffree.saturating_sub(self.options.min_free_inodes.of(files)),
+            };
+            Some(Usage { total_bytes, free_bytes, spare_bytes, spare_inodes })
+        });
+        bricks.min_by_key(|usage| usage.free_bytes)
+    }
+
+    /// Chooses the subvolume for a file of `bytes` bytes (`dht_free_disk_available_subvol`). That is
+    /// `hashed`, unless it is full or decommissioned and another one has space.
+    pub(super) async fn placement(&self, layout: &Layout, hashed: usize, bytes: u64) -> usize {
+        if !self.is_distributed() {
+            return hashed;
+        }
+        let usages = self.usages().await;
+        let stays = |at: usize| !self.options.is_decommissioned[at];
+        if stays(hashed) && usages[hashed].is_none_or(|usage| usage.fits(bytes)) {
+            return hashed;
+        }
+        let is_usable =
+            |at: &usize| stays(*at) && layout.ranges[*at].is_some() && self.subvolumes[*at].is_connected();
+        let usable = (0..usages.len()).filter(is_usable).filter_map(|at| Some((at, usages[at]?)));
+        let roomy = usable.filter(|(_, usage)| usage.fits(bytes) || !stays(hashed));
+        roomy.max_by_key(|(_, usage)| (usage.fits(bytes), usage.free_bytes)).map_or(hashed, |(at, _)| at)
+    }
+}

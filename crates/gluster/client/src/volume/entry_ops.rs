@@ -1,0 +1,394 @@
+//! Entry operations on non-directories: create, mknod, symlink, link and unlink.
+
+use std::sync::Arc;
+
+use futures_util::future::join;
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Reply, Request, SymLink, Unlink,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::file_io::O_TRUNC;
+use super::lookup::ATTEMPTS_MAX;
+use super::rename::HashedEntry;
+use super::reopen::CREATION_FLAGS;
+use super::subvolume_inode::{ONLY_LINK_FILE, optional};
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
+use crate::layout::{LAYOUT, LINK, Layout};
+use crate::replicate::{Lock, Replies, Transaction, TransactionType};
+
+/// The xdata key that carries the gfid for a new inode.
+const GFID_REQUEST_KEY: &str = "gfid-req";
+/// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
+/// they differ.
+const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
+/// The xdata key that marks a request as internal rather than an application's.
+pub(super) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
+/// The xdata key that lets a brick replace an existing link file.
+pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
+
+const O_EXCL: u32 = 0o200;
+
+/// The mode of a link file: `S_IFREG | S_ISVTX`.
+pub(super) const LINK_MODE: u32 = 0o101_000;
+
+impl Volume {
+    /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
+    /// requests carry only the gfid, because the brick would store the range as an xattr of the new inode.
+    pub(super) fn create_xdata(layout: &Layout, at: usize, gfid: Gfid) -> Dict<'static> {
+        let mut xdata = gfid_xdata(gfid);
+        if let Some(part) = layout.ranges.get(at).copied().flatten() {
+            xdata.push(PARENT_CHECK_KEY.as_bytes(), Value::text(LAYOUT));
+            xdata.push(LAYOUT.as_bytes(), Value::Binary(part.encode().to_vec().into()));
+        }
+        xdata
+    }
+
+    /// Describes an AFR entry transaction on one name.
+    pub(super) fn entry_transaction<'a>(
+        &'a self,
+        at: usize,
+        parent: Gfid,
+        name: &'a [u8],
+    ) -> Transaction<'a> {
+        let domain = &*self.subvolumes[at].name;
+        Transaction {
+            kind: TransactionType::Entry,
+            locks: vec![Lock::Entry { domain, directory: parent, name }],
+            targets: vec![(parent, name)],
+            creates: None,
+        }
+    }
+
+    /// Creates and opens a regular file. Without `O_EXCL`, opens an existing one. `mode` is the mode and the
+    /// umask.
+    ///
+    /// # Errors
+    /// EEXIST with `O_EXCL` if the name exists, or the bricks' error.
+    pub async fn create(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+        mode: (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.create_new(caller, parent, name, flags, mode).await {
+                Err(Errno::EXIST) if flags & O_EXCL == 0 => {}
+                created => return created,
+            }
+            if let Some(opened) = optional(Box::pin(self.open_existing(caller, parent, name, flags)).await)? {
+                return Ok(opened);
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Opens a file that another client created after the kernel's lookup.
+    async fn open_existing(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
+        if flags & O_TRUNC != 0 {
+            attributes = self.truncate(caller, &inode, 0).await?;
+        }
+        Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
+    }
+
+    /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
+    /// truncate it outside any data transaction.
+    async fn create_new(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        flags: u32,
+        (mode, umask): (u32, u32),
+    ) -> Result<(Arc<Handle>, Iatt), Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let (at, replies) = self
+            .create_entry(caller, parent, (name, FILE), true, |xdata| {
+                let (parent, name) = (parent.gfid, name.into());
+                Request::Create(Create {
+                    parent,
+                    flags: flags | O_EXCL,
+                    mode,
+                    umask,
+                    name,
+                    xdata: xdata.clone(),
+                })
+            })
+            .await?;
+        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()];
+        for (member, answer) in replies.successes() {
+            fds[member] = answer.decode::<Reply<'_, Created>>()?.0.body.fd as i64;
+        }
+        let (made, connected) = (replies.created, replies.connected.clone().ok_or(Errno::NOTCONN)?);
+        let best = replies.into_best(BrickSet::NONE)?;
+        let attributes = best.decode::<Reply<'_, Created>>()?.0.body.attributes;
+        let inode = self.register_new_inode(at, &attributes, made);
+        Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
+    }
+
+    /// Creates a FIFO, socket, device or regular file without opening it.
+    ///
+    /// # Errors
+    /// EEXIST if the name exists, or the bricks' error.
+    pub async fn mknod(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        dev: u64,
+        (mode, umask): (u32, u32),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let request = |xdata: &Dict<'static>| {
+            let (parent, name) = (parent.gfid, name.into());
+            Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
+        };
+        let made = self.create_entry(caller, parent, (name, kind(mode)), false, request).await?;
+        self.register_created(made)
+    }
+
+    /// Creates a symbolic link to `target`.
+    ///
+    /// # Errors
+    /// EEXIST if the name exists, or the bricks' error.
+    pub async fn symlink(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        target: &[u8],
+        umask: u32,
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let request = |xdata: &Dict<'static>| {
+            let (parent, name, target) = (parent.gfid, name.into(), target.into());
+            Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
+        };
+        let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, request).await?;
+        self.register_created(made)
+    }
+
+    fn register_created(&self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let made = replies.created;
+        let answer = replies.into_best(BrickSet::NONE)?;
+        let attributes = answer.decode::<Reply<'_, Linked>>()?.0.body.attributes;
+        Ok((self.register_new_inode(at, &attributes, made), attributes))
+    }
+
+    /// Creates a non-directory on the subvolume that the layout and free space select. If the request
+    /// `is_checked`, the brick refuses an outdated layout; the layout is then reread and the create retried.
+    async fn create_entry<'r>(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        (name, kind): (&[u8], u32),
+        is_checked: bool,
+        request: impl Fn(&Dict<'static>) -> Request<'r>,
+    ) -> Result<(usize, Replies), Errno> {
+        let mut layout = self.layout(caller, parent).await?;
+        loop {
+            let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+            let at = if kind == FILE { self.placement(&layout, hashed, 0).await } else { hashed };
+            let gfid = self.transport.new_gfid();
+            let xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
+            let change =
+                Transaction { creates: Some((gfid, kind)), ..self.entry_transaction(at, parent.gfid, name) };
+            let create = self.subvolumes[at].transact(caller, change, |_| request(&xdata));
+            match self.create_at((parent.gfid, name), &layout, gfid, (hashed, at), is_checked, create).await {
+                Ok(replies) => return Ok((at, replies)),
+                Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
+                Err(errno) => return Err(errno),
+            }
+        }
+    }
+
+    /// Creates a link file on the first of the two subvolumes that points to the second.
+    pub(super) async fn create_link_file(
+        &self,
+        caller: &Caller<'_>,
+        (hashed, cached): (usize, usize),
+        gfid: Gfid,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<(), Errno> {
+        let xdata = Dict::from_iter(
+            [
+                (GFID_REQUEST_KEY, Value::Gfid(gfid)),
+                (INTERNAL_FOP_KEY, Value::text("yes")),
+                (FORCE_REPLACE_KEY, Value::text("yes")),
+                (LINK, Value::text(&self.subvolumes[cached].name)),
+            ]
+            .map(|(key, value)| (key.as_bytes(), value)),
+        );
+        // The caller owns the link file, so that the caller can rename it in a sticky directory.
+        let caller = self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let request = |_| {
+            let (name, xdata) = (name.into(), xdata.clone());
+            Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
+        };
+        let change =
+            Transaction { creates: Some((gfid, FILE)), ..self.entry_transaction(hashed, parent, name) };
+        match self.subvolumes[hashed].transact(&caller, change, request).await {
+            Err(Errno::EXIST) if self.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
+            made => made.map(drop),
+        }
+    }
+
+    /// Creates a hard link to `inode`, and a link file if the new name hashes to another subvolume.
+    ///
+    /// # Errors
+    /// EEXIST if the name exists, or the bricks' error.
+    pub async fn link(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Arc<Inode>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<Iatt, Errno> {
+        let mut layout = self.layout(caller, parent).await?;
+        loop {
+            let hashed = layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+            let pinned = if self.is_distributed() { Some(self.pin(inode).await?) } else { None };
+            let (cached, xdata) = (inode.subvolume(), Dict::default());
+            let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
+            let linked =
+                self.create_at((parent.gfid, name), &layout, inode.gfid, (hashed, cached), false, link).await;
+            self.unpin(pinned);
+            match linked {
+                Err(Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
+                linked => return linked,
+            }
+        }
+    }
+
+    pub(super) async fn link_on(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        gfid: Gfid,
+        new_parent: Gfid,
+        name: &[u8],
+        xdata: &Dict<'static>,
+    ) -> Result<Iatt, Errno> {
+        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let request = |_| {
+            let (new_name, xdata) = (name.into(), xdata.clone());
+            Request::Link(Link { gfid, new_parent, new_name, xdata })
+        };
+        let replies = self.subvolumes[at]
+            .transact(&caller, self.entry_transaction(at, new_parent, name), request)
+            .await?;
+        let answer = replies.into_best(BrickSet::NONE)?;
+        Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
+    }
+
+    /// Removes the name of a non-directory, and its link file if it has one.
+    ///
+    /// # Errors
+    /// ENOENT, EISDIR, or the bricks' error.
+    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (inode, found) = self.lookup(caller, parent, name).await?;
+            if inode.is_directory() {
+                return Err(Errno::ISDIR);
+            }
+            let layout = self.layout(caller, parent).await?;
+            // Upstream's bricks delay an UNLINK while another client has the inode locked
+            // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
+            // same order.
+            let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
+            let mut pinned = None;
+            if may_wait || layout.is_migrating() {
+                pinned = super::subvolume_inode::optional(Box::pin(self.pin(&inode)).await)?;
+                if pinned.is_none() {
+                    continue;
+                }
+            }
+            let removed =
+                self.unlink_found(caller, &inode, (parent.gfid, name), layout.hashed_subvolume(name)).await;
+            self.unpin(pinned);
+            if removed == Err(Errno::AGAIN) {
+                self.newer_layout(caller, parent, &layout).await?;
+            } else if removed? {
+                inode.note_unlink(found.nlink);
+                return Ok(());
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Unlinks `inode` under the namespace lock, which keeps it from interleaving with a multi-step rename.
+    /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
+    /// elsewhere.
+    async fn unlink_found(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        (parent, name): (Gfid, &[u8]),
+        hashed: Option<usize>,
+    ) -> Result<bool, Errno> {
+        self.keep_open(caller, inode).await?;
+        let cached = inode.subvolume();
+        let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
+        let Some(hashed) = hashed.filter(|_| self.is_distributed()) else {
+            return remove.await.map(|()| true);
+        };
+        self.with_namespace_lock(hashed, (parent, name), async {
+            let (entry, file) = (HashedEntry { parent, name, hashed }, self.inode_on(cached, inode.gfid));
+            let (is_current, has_name) = join(self.confirm_layout(&entry), file.has_name(parent, name)).await;
+            if !is_current.and(has_name)? {
+                return Ok(false);
+            }
+            remove.await?;
+            if hashed != cached {
+                // If this fails, the next lookup removes it.
+                let _ = self.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+            }
+            Ok(true)
+        })
+        .await
+    }
+
+    pub(super) async fn unlink_on(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        parent: Gfid,
+        name: &[u8],
+        xdata: Dict<'static>,
+    ) -> Result<(), Errno> {
+        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let request = |_| {
+            let (name, xdata) = (name.into(), xdata.clone());
+            Request::Unlink(Unlink { parent, name, flags: 0, xdata })
+        };
+        self.subvolumes[at]
+            .transact(&caller, self.entry_transaction(at, parent, name), request)
+            .await
+            .map(drop)
+    }
+}
+
+/// The xdata that asks a brick to give a new inode this gfid.
+pub(super) fn gfid_xdata(gfid: Gfid) -> Dict<'static> {
+    Dict::from_iter([(GFID_REQUEST_KEY.as_bytes(), Value::Gfid(gfid))])
+}
+
+pub(super) fn is_directory(attributes: &Iatt) -> bool {
+    kind(attributes.mode) == DIRECTORY
+}

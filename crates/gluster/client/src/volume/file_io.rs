@@ -1,0 +1,318 @@
+//! Operations on file data: open, read, write, fsync, fallocate and close.
+
+use std::sync::Arc;
+
+use gluster_format::fop::{
+    ANONYMOUS_FD, Discard, FTruncate, Fallocate, Flush, Fsync, Open, OpenedFd, Read, ReadLink, ReadReply,
+    Release, Reply, Request, Seek, SeekOffset, Target, Write, ZeroFill,
+};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::{CTIME, MTIME, Volume};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{Fds, Handle, Inode};
+use crate::replicate::TransactionType;
+use crate::transport::RawReply;
+
+/// The mask of the access mode in open flags. Its bits are zero for a read-only open.
+const O_ACCMODE: u32 = 3;
+pub(super) const O_TRUNC: u32 = 0o1000;
+
+/// The data of a read, kept in the reply's buffer to avoid a copy.
+#[derive(Debug)]
+pub struct ReadBytes {
+    reply: RawReply,
+    start: usize,
+    length: usize,
+}
+
+impl ReadBytes {
+    pub fn bytes(&self) -> &[u8] {
+        &self.reply.record[self.start..][..self.length]
+    }
+}
+
+/// The modes of fallocate(2).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Allocation {
+    /// Allocate disk space for the range.
+    Allocate {
+        /// `FALLOC_FL_KEEP_SIZE`: do not extend the file.
+        keeps_size: bool,
+    },
+    /// Deallocate the range (`FALLOC_FL_PUNCH_HOLE`).
+    PunchHole,
+    /// Fill the range with zeros (`FALLOC_FL_ZERO_RANGE`).
+    ZeroRange {
+        /// `FALLOC_FL_KEEP_SIZE`: stop at the end of the file.
+        keeps_size: bool,
+    },
+}
+
+impl Volume {
+    /// Reads the target of a symbolic link.
+    ///
+    /// # Errors
+    /// EINVAL if the inode is not a symbolic link, or the bricks' error.
+    pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>, Errno> {
+        let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
+        let read = async |at: usize| {
+            let answer = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;
+            Ok((answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned(), None))
+        };
+        self.on_cached_subvolume(inode, read).await
+    }
+
+    /// Opens a file. A read-only open calls no brick: it uses anonymous descriptors, or a deferred OPEN if
+    /// there are leases.
+    ///
+    /// # Errors
+    /// EIO in split-brain, or the bricks' error.
+    pub async fn open(
+        &self,
+        caller: &Caller<'_>,
+        inode: Arc<Inode>,
+        flags: u32,
+    ) -> Result<Arc<Handle>, Errno> {
+        let open = async |at: usize| {
+            if flags & O_TRUNC != 0 || self.subvolumes[at].split_brain_choice(&inode.gfid).is_none() {
+                self.subvolumes[at].refuse_split_brain(&inode).await?;
+            }
+            let connected = self.subvolumes[at].snapshot_connections();
+            let fds = if flags & (O_ACCMODE | O_TRUNC) != 0 {
+                self.open_on_all(caller, at, &inode, flags).await?
+            } else if self.subvolumes[at].has_leases() {
+                // A deferred OPEN costs no call, and keeps the file readable if another client unlinks it.
+                // Open as root, like an anonymous descriptor, because the caller may have only execute
+                // permission.
+                self.open_on_all(&Caller::default(), at, &inode, flags).await?
+            } else {
+                vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()]
+            };
+            Ok(((Fds::new(at, fds), connected), None))
+        };
+        let (fds, connected) = self.on_cached_subvolume(&inode, open).await?;
+        Ok(Handle::new(inode, flags, fds, connected))
+    }
+
+    pub(super) async fn open_on_all(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        inode: &Inode,
+        flags: u32,
+    ) -> Result<Vec<i64>, Errno> {
+        let replicate = &self.subvolumes[at];
+        let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
+        let mut fds = vec![ANONYMOUS_FD; replicate.replica_count()];
+        let connected = replicate.snapshot_connections();
+        let replies = replicate.call(connected.still_connected(), caller, &[], request).await;
+        for (member, answer) in replies.successes() {
+            fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        }
+        if replicate.has_quorum(replies.succeeded()) {
+            return Ok(fds);
+        }
+        Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
+        Err(replies.error())
+    }
+
+    /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the
+    /// file's unlink.
+    pub(super) async fn keep_open(&self, caller: &Caller<'_>, inode: &Inode) -> Result<(), Errno> {
+        for handle in inode.handles() {
+            // Follow the file if it has migrated. A lost lock is reported at the handle's next use.
+            let _ = self.current_fds(&handle).await;
+            let _guard = handle.reopen_lock.lock().await;
+            let known = handle.fds();
+            if !known.is_open() && !handle.is_closed() {
+                let connected = self.subvolumes[known.subvolume].snapshot_connections();
+                let fds = self.open_on_all(caller, known.subvolume, inode, handle.flags).await?;
+                handle.set_fds(known.subvolume, fds, connected);
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases the eager lock taken through an open file, and closes its descriptors on the bricks.
+    pub async fn release(&self, handle: &Handle) {
+        // Keep a concurrent reconnect from reopening the file.
+        let _guard = handle.reopen_lock.lock().await;
+        let fds = handle.fds();
+        self.close_file(&handle.inode, &fds).await;
+        handle.close();
+    }
+
+    pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {
+        let (gfid, replicate) = (inode.gfid, &self.subvolumes[fds.subvolume]);
+        replicate.release_before_close(inode, fds).await;
+        let members: BrickSet = (0..fds.len()).filter(|member| fds[*member] != ANONYMOUS_FD).collect();
+        let request =
+            |member: usize| Request::Release(Release { gfid, fd: fds[member], ..Release::default() });
+        replicate.send(members, &Caller::default(), request);
+    }
+
+    /// Reads `size` bytes at `offset`, or fewer at the end of the file.
+    ///
+    /// # Errors
+    /// EIO in split-brain, EBADFD after a lost lock, or the brick's error.
+    pub async fn read(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        size: u32,
+    ) -> Result<ReadBytes, Errno> {
+        let inode = &handle.inode;
+        let read = async |_| {
+            let fds = self.current_fds(handle).await?;
+            let request = |member: usize| {
+                Request::Read(Read { gfid: inode.gfid, fd: fds[member], offset, size, ..Read::default() })
+            };
+            let answer =
+                self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
+            let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
+            let (start, length) =
+                (answer.record.len() - payload.len(), payload.len().min(reply.size as usize));
+            let seen = reply.attributes;
+            Ok((ReadBytes { start, length: length.min(size as usize), reply: answer }, Some(seen)))
+        };
+        self.on_cached_subvolume(inode, read).await
+    }
+
+    async fn modify_open_file<'r>(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        payload: &[u8],
+        request: impl Fn(usize, i64) -> Request<'r>,
+    ) -> Result<Iatt, Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME);
+        self.modify_data(caller, (&handle.inode, Some(handle)), payload, request).await
+    }
+
+    /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
+    ///
+    /// # Errors
+    /// The bricks' error, or ENOTCONN without quorum.
+    pub async fn write(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<Iatt, Errno> {
+        let (gfid, flags, size) = (handle.inode.gfid, handle.flags, bytes.len() as u32);
+        let request = |at: usize, fd| {
+            let xdata = self.subvolumes[at].write_xdata();
+            Request::Write(Write { gfid, fd, offset, size, flags, xdata })
+        };
+        self.modify_open_file(caller, handle, bytes, request).await
+    }
+
+    /// Sets the size of an open file, and returns the new attributes.
+    ///
+    /// # Errors
+    /// The bricks' error, or ENOTCONN without quorum.
+    pub async fn truncate_open(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        size: u64,
+    ) -> Result<Iatt, Errno> {
+        let gfid = handle.inode.gfid;
+        let request =
+            |_, fd| Request::FTruncate(FTruncate { gfid, fd, offset: size, ..FTruncate::default() });
+        self.modify_open_file(caller, handle, &[], request).await
+    }
+
+    /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
+    ///
+    /// # Errors
+    /// The bricks' error, or ENOTCONN without quorum.
+    pub async fn allocate(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        what: Allocation,
+        (offset, mut size): (u64, u64),
+    ) -> Result<(), Errno> {
+        if what == (Allocation::ZeroRange { keeps_size: true }) {
+            let end = self.attributes(caller, &handle.inode).await?.size;
+            size = size.min(end.saturating_sub(offset));
+            if size == 0 {
+                return Ok(());
+            }
+        }
+        let gfid = handle.inode.gfid;
+        let request = |_, fd| match what {
+            Allocation::Allocate { keeps_size } => {
+                let flags = keeps_size.into();
+                Request::Fallocate(Fallocate { gfid, fd, flags, offset, size, ..Fallocate::default() })
+            }
+            Allocation::PunchHole => {
+                Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
+            }
+            Allocation::ZeroRange { .. } => {
+                Request::ZeroFill(ZeroFill { gfid, fd, offset, size, ..ZeroFill::default() })
+            }
+        };
+        self.modify_open_file(caller, handle, &[], request).await.map(drop)
+    }
+
+    /// Makes a file's completed writes durable, as fsync(2) or fdatasync(2) does.
+    ///
+    /// # Errors
+    /// The bricks' error. Earlier writes may then be lost.
+    pub async fn fsync(&self, caller: &Caller<'_>, handle: &Handle, data_only: bool) -> Result<(), Errno> {
+        let request = |at: usize, fd| {
+            let (gfid, xdata) = (handle.inode.gfid, self.subvolumes[at].write_xdata());
+            Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
+        };
+        self.modify_data(caller, (&handle.inode, Some(handle)), &[], request).await.map(drop)
+    }
+
+    /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
+    ///
+    /// # Errors
+    /// The bricks' error, or ENOTCONN without quorum.
+    pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<(), Errno> {
+        let (gfid, fds) = (handle.inode.gfid, handle.fds());
+        let replicate = &self.subvolumes[fds.subvolume];
+        replicate.release_eager_lock(&handle.inode).await;
+        // POSIX: closing any descriptor releases all of the owner's locks on the file.
+        let forget = |handle: Arc<Handle>| handle.forget_locks(&caller.lock_owner);
+        if handle.inode.handles().into_iter().map(forget).filter(|had_locks| *had_locks).count() == 0 {
+            return Ok(());
+        }
+        let request = |member: usize| Request::Flush(Flush { gfid, fd: fds[member], ..Flush::default() });
+        replicate.call_quorum(caller, request).await.map(drop)
+    }
+
+    /// Finds the next data or hole at or after `offset` (`SEEK_DATA`, `SEEK_HOLE`).
+    ///
+    /// # Errors
+    /// ENXIO beyond the end of the file, or the brick's error.
+    pub async fn seek(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        offset: u64,
+        finds_hole: bool,
+    ) -> Result<u64, Errno> {
+        let inode = &handle.inode;
+        let seek = async |_| {
+            let fds = self.current_fds(handle).await?;
+            let request = |member: usize| {
+                let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
+                Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
+            };
+            let answer =
+                self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
+            Ok((answer.decode::<Reply<'_, SeekOffset>>()?.0.body.offset, None))
+        };
+        self.on_cached_subvolume(inode, seek).await
+    }
+}

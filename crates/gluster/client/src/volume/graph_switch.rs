@@ -1,0 +1,79 @@
+//! Graph switch: carries inodes and open files over from the [`Volume`] of the previous volfile.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::fop::ANONYMOUS_FD;
+use gluster_format::rpc::Caller;
+
+use super::Volume;
+use crate::Errno;
+use crate::inode::{Fds, Handle, Inode};
+use crate::replicate::Loc;
+
+impl Volume {
+    /// The subvolume that shares a brick with subvolume `at` of the previous graph.
+    fn successor(&self, before: &Self, at: usize) -> Option<usize> {
+        let old = before.subvolumes[at].brick_numbers();
+        self.subvolumes.iter().position(|now| now.brick_numbers().iter().any(|brick| old.contains(brick)))
+    }
+
+    /// Carries an inode over from the previous graph. Returns `None` if its subvolume was removed; it must
+    /// then be looked up.
+    pub fn adopt(&self, before: &Self, inode: &Inode) -> Option<Arc<Inode>> {
+        let at = if inode.is_directory() { 0 } else { self.successor(before, inode.subvolume())? };
+        Some(self.inodes.adopt(inode, at))
+    }
+
+    /// Carries an open file over from the previous graph, with its POSIX locks.
+    ///
+    /// # Errors
+    /// ESTALE if the file no longer exists, or the bricks' error.
+    pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>, Errno> {
+        let Some(inode) = self.adopt(before, &old.inode) else { return self.open_migrated(old).await };
+        let at = inode.subvolume();
+        let (fds, known) = (old.fds(), old.connected());
+        let numbers = before.subvolumes[fds.subvolume].brick_numbers();
+        let places: Vec<Option<usize>> = self.subvolumes[at]
+            .brick_numbers()
+            .iter()
+            .map(|brick| numbers.iter().position(|other| other == brick))
+            .collect();
+        let fds = places.iter().map(|place| place.map_or(ANONYMOUS_FD, |place| (*fds)[place])).collect();
+        let mut connected = self.subvolumes[at].snapshot_connections();
+        connected.connections =
+            places.iter().map(|place| place.and_then(|place| known.connections[place])).collect();
+        // Mark the snapshot stale, so that the next use opens the file on any new bricks.
+        connected.epoch = 0;
+        Ok(old.moved(inode, Fds::new(at, fds), connected))
+    }
+
+    /// Releases this graph's eager lock on an open file once its writes have finished, so that the next graph
+    /// can write to it.
+    pub async fn release_eager_lock(&self, handle: &Handle) {
+        self.subvolumes[handle.fds().subvolume].release_eager_lock(&handle.inode).await;
+    }
+
+    /// Reopens a file whose subvolume was removed, on the subvolume that it was migrated to.
+    async fn open_migrated(&self, old: &Handle) -> Result<Arc<Handle>, Errno> {
+        self.reclaim(self.resolve(old.inode.gfid).await?, old.flags, &old.locks()).await
+    }
+
+    /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
+    pub(super) async fn heal_directory_path(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(), Errno> {
+        let mut path = Vec::new();
+        let mut at = self.inodes.find(&gfid);
+        while let Some(directory) = at {
+            let Some((parent, name)) = directory.name() else { break };
+            path.push((parent, name, directory.gfid));
+            at = self.inodes.find(&parent);
+        }
+        for (parent, name, gfid) in path.into_iter().rev() {
+            // The name may belong to another directory by now.
+            self.lookup_directory(caller, Loc::Name(parent, &name), gfid)
+                .await
+                .map_err(|errno| if errno == Errno::AGAIN { Errno::STALE } else { errno })?;
+        }
+        Ok(())
+    }
+}

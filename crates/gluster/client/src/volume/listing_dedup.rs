@@ -1,0 +1,65 @@
+//! Keeps a directory listing free of duplicates and omissions while files migrate.
+//!
+//! Subvolumes are listed in turn. A file that moves to a later one appears twice, and one that moves to an
+//! earlier one is missed. A rebalance moves each file once, so a second pass finds everything that the first
+//! missed.
+//!
+//! A rename that replaces a file can also move its name to an earlier subvolume. The listing then sees only
+//! its link file.
+
+use std::collections::BTreeSet;
+
+use crate::layout::Layout;
+
+/// The number of names to remember while no rebalance is known, in case one starts during the listing.
+const IDLE_NAMES_MAX: usize = 16 << 10;
+
+/// The names that one listing has returned, and whether it needs a second pass.
+#[derive(Debug, Default)]
+pub(super) struct ListingDedup {
+    names: BTreeSet<Box<[u8]>>,
+    /// The names of link files whose data file has not been seen.
+    unresolved: BTreeSet<Box<[u8]>>,
+    /// Some names were not remembered, so a second pass would return duplicates.
+    has_overflowed: bool,
+    first_layout: Option<Layout>,
+    is_disturbed: bool,
+    is_second_pass: bool,
+}
+
+impl ListingDedup {
+    /// Records the directory's current layout. A changed or migrating layout calls for a second pass.
+    pub fn observe(&mut self, layout: &Layout) {
+        self.is_disturbed |=
+            layout.is_migrating() || self.first_layout.get_or_insert_with(|| layout.clone()) != layout;
+    }
+
+    /// Whether another name can be remembered.
+    pub fn has_room(&self) -> bool {
+        !self.has_overflowed && (self.is_disturbed || self.names.len() < IDLE_NAMES_MAX)
+    }
+
+    /// Records a name. Returns false if it has been listed before.
+    pub fn admit(&mut self, name: &[u8]) -> bool {
+        self.unresolved.remove(name);
+        self.has_overflowed = !self.has_room();
+        if self.has_overflowed { !self.names.contains(name) } else { self.names.insert(name.into()) }
+    }
+
+    /// Records a link file, whose data file should appear on another subvolume.
+    pub fn note_link_file(&mut self, name: &[u8]) {
+        if !self.has_overflowed && self.unresolved.len() < IDLE_NAMES_MAX && !self.names.contains(name) {
+            self.unresolved.insert(name.into());
+        }
+    }
+
+    /// After the last pass, takes a name that was seen only as a link file.
+    pub fn next_unresolved(&mut self) -> Option<Box<[u8]>> {
+        self.unresolved.pop_first()
+    }
+
+    /// After the last subvolume, whether to start a second pass. Returns true at most once.
+    pub fn start_second_pass(&mut self) -> bool {
+        self.is_disturbed && !self.has_overflowed && !std::mem::replace(&mut self.is_second_pass, true)
+    }
+}

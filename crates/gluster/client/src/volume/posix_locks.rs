@@ -1,0 +1,210 @@
+//! Applications' locks (fcntl(2), flock(2)). Each is held on every brick of the file's subvolume.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
+use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Reply, Request};
+use gluster_format::rpc::Caller;
+
+use super::Volume;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{Fds, Handle};
+use crate::transport::RawReply;
+
+/// A cancellation may overtake the lock request, so it is repeated at this interval.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Volume {
+    /// Takes, tests or releases a POSIX lock. A test returns the conflicting lock, if any.
+    ///
+    /// # Errors
+    /// EAGAIN if another owner holds a conflicting lock; ENOTCONN without quorum.
+    pub async fn lock(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        command: LockCommand,
+        range: &LockRange<'static>,
+    ) -> Result<LockRange<'static>, Errno> {
+        let is_unlock = range.kind == LockKind::Unlock as u32;
+        if is_unlock {
+            // Forget the lock first, so that a reconnect cannot reacquire it even if the unlock fails.
+            record(handle, range);
+        }
+        let ask = async |_| {
+            if !handle.fds().is_open() {
+                // Bricks tie a lock to a descriptor, and an anonymous one ends with the call.
+                self.keep_open(&Caller::default(), &handle.inode).await?;
+            }
+            let fds = self.current_fds(handle).await?;
+            let answer = self.lock_in_turn(caller, (handle, &fds), command, range).await?;
+            Ok((answer, self.locked_file(&handle.inode, fds.subvolume).await))
+        };
+        let answer = self.on_cached_subvolume(&handle.inode, ask).await?;
+        let found = answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body;
+        if command != LockCommand::Get && !is_unlock {
+            record(handle, range);
+        }
+        Ok(LockRange { owner: found.owner.into_owned().into(), ..found })
+    }
+
+    /// Sends a lock request to one brick after the other. All clients use the same order, so they cannot
+    /// deadlock. Unlocks go in reverse, so a client that gets the first brick finds the others free.
+    async fn lock_in_turn(
+        &self,
+        caller: &Caller<'_>,
+        (handle, fds): (&Handle, &Fds),
+        command: LockCommand,
+        range: &LockRange<'static>,
+    ) -> Result<RawReply, Errno> {
+        let replicate = &self.subvolumes[fds.subvolume];
+        let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
+            let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
+            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
+        };
+        let is_unlock = range.kind == LockKind::Unlock as u32;
+        let (mut granted, mut outcome) = (BrickSet::NONE, Err(Errno::NOTCONN));
+        for turn in 0..fds.len() {
+            let one = BrickSet::one(if is_unlock { fds.len() - 1 - turn } else { turn });
+            match replicate.call(one, caller, &[], |at| request(at, command, range)).await.into_best(one) {
+                Ok(answer) => (granted, outcome) = (granted.union(one), Ok(answer)),
+                Err(errno @ (Errno::AGAIN | Errno::INTR)) => {
+                    outcome = Err(errno);
+                    break;
+                }
+                // This brick is down or lacks the file: the quorum decides.
+                Err(errno) => outcome = outcome.map_err(|earlier| earlier.higher(errno)),
+            }
+        }
+        if outcome.is_ok() && !replicate.has_quorum(granted) {
+            outcome = Err(Errno::NOTCONN);
+        }
+        if outcome.is_err() && !is_unlock && command != LockCommand::Get {
+            let held: Vec<_> = handle.inode.handles().iter().flat_map(|handle| handle.locks()).collect();
+            for step in rollback(&held, range) {
+                replicate.call(granted, caller, &[], |at| request(at, LockCommand::Set, &step)).await;
+            }
+        }
+        outcome
+    }
+
+    /// Releases the locks held through a handle. Closing it is not enough: a brick keeps a descriptor while a call refers to it.
+    pub async fn unlock_all(&self, handle: &Handle) {
+        for lock in handle.locks() {
+            let caller = Caller { lock_owner: lock.owner.clone(), ..Caller::default() };
+            let unlock = LockRange { kind: LockKind::Unlock as u32, ..lock };
+            // A brick that cannot be reached drops them with the connection.
+            let _ = self.lock(&caller, handle, LockCommand::Set, &unlock).await;
+        }
+    }
+
+    /// Blocks until a lock is granted or `interrupt` completes.
+    ///
+    /// # Errors
+    /// EINTR if interrupted before the grant; otherwise the errors of [`Self::lock`].
+    pub async fn wait_for_lock(
+        &self,
+        caller: &Caller<'_>,
+        handle: &Handle,
+        range: &LockRange<'static>,
+        mut interrupt: oneshot::Receiver<()>,
+    ) -> Result<(), Errno> {
+        loop {
+            let mut lock = pin!(self.lock(caller, handle, LockCommand::SetWait, range));
+            match select(&mut lock, &mut interrupt).await {
+                // A cancellation also hits other threads that wait for the same range.
+                Either::Left((Err(Errno::INTR), _)) => continue,
+                Either::Left((outcome, _)) => return outcome.map(drop),
+                Either::Right(_) => {}
+            }
+            loop {
+                self.cancel_wait(caller, handle, range);
+                if let Either::Left((outcome, _)) =
+                    select(&mut lock, self.transport.sleep(CANCEL_INTERVAL)).await
+                {
+                    return outcome.map(drop);
+                }
+            }
+        }
+    }
+
+    fn cancel_wait(&self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
+        let (gfid, fds) = (handle.inode.gfid, handle.fds());
+        let name = format!("{INTERRUPT_LOCK}{},{}-{}", range.whence, range.start, range.length);
+        let request = |at: usize| {
+            let (name_bytes, name) = (name.len() as u32, name.as_bytes().into());
+            Request::FGetXattr(FGetXattr { gfid, fd: fds[at], name_bytes, name, ..FGetXattr::default() })
+        };
+        self.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
+    }
+}
+
+/// Updates the client's record of locks: `range` replaces what its owner held there through any open file.
+fn record(handle: &Handle, range: &LockRange<'static>) {
+    for other in handle.inode.handles() {
+        other.change_locks(|locks| {
+            *locks = subtract(locks, range);
+            if std::ptr::eq(&*other, handle) && range.kind != LockKind::Unlock as u32 {
+                locks.push(range.clone());
+            }
+        });
+    }
+}
+
+/// The offset after a range's last byte.
+fn end(range: &LockRange<'_>) -> u64 {
+    if range.length == 0 { u64::MAX } else { range.start.saturating_add(range.length) }
+}
+
+/// The part of `lock` within `from..to`, if any.
+fn clip(lock: &LockRange<'static>, from: u64, to: u64) -> Option<LockRange<'static>> {
+    let (start, end) = (lock.start.max(from), end(lock).min(to));
+    (start < end).then(|| LockRange {
+        start,
+        length: if end == u64::MAX { 0 } else { end - start },
+        ..lock.clone()
+    })
+}
+
+/// Removes `range` from its owner's locks in `locks`, splitting them where necessary.
+fn subtract(locks: &[LockRange<'static>], range: &LockRange<'_>) -> Vec<LockRange<'static>> {
+    let rest = |lock: &LockRange<'static>| match lock.owner == range.owner {
+        true => [clip(lock, 0, range.start), clip(lock, end(range), u64::MAX)],
+        false => [Some(lock.clone()), None],
+    };
+    locks.iter().flat_map(rest).flatten().collect()
+}
+
+/// The requests that undo `range` on a brick without releasing anything that was `held` before.
+fn rollback(held: &[LockRange<'static>], range: &LockRange<'static>) -> Vec<LockRange<'static>> {
+    let own = held.iter().filter(|lock| lock.owner == range.owner);
+    let before: Vec<_> = own.filter_map(|lock| clip(lock, range.start, end(range))).collect();
+    let all = vec![LockRange { kind: LockKind::Unlock as u32, ..range.clone() }];
+    let gaps = before.iter().fold(all, |gaps, lock| subtract(&gaps, lock));
+    [before, gaps].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use LockKind::{Read, Unlock, Write};
+
+    fn lock(owner: u8, kind: LockKind, start: u64, length: u64) -> LockRange<'static> {
+        LockRange { kind: kind as u32, start, length, owner: vec![owner].into(), ..LockRange::default() }
+    }
+
+    #[test]
+    fn an_unlock_splits_only_its_owners_locks() {
+        let left = subtract(&[lock(1, Read, 0, 0), lock(2, Read, 0, 0)], &lock(1, Unlock, 10, 5));
+        assert_eq!(left, [lock(1, Read, 0, 10), lock(1, Read, 15, 0), lock(2, Read, 0, 0)]);
+    }
+
+    #[test]
+    fn a_failed_upgrade_keeps_the_read_lock() {
+        let steps = rollback(&[lock(1, Read, 0, 10), lock(2, Read, 50, 1)], &lock(1, Write, 5, 0));
+        assert_eq!(steps, [lock(1, Read, 5, 5), lock(1, Unlock, 10, 0)]);
+    }
+}

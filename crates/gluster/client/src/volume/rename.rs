@@ -1,0 +1,382 @@
+//! rename(2), and the locking that it shares with other multi-subvolume operations.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Rename, Request};
+use gluster_format::rpc::Caller;
+
+use super::directories::ENTRY_SYNC_DOMAIN;
+use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
+use super::lookup::ATTEMPTS_MAX;
+use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
+use super::{CTIME, PARENT_TIMES, Volume};
+use crate::Errno;
+use crate::inode::Inode;
+use crate::replicate::{HeldLocks, Loc, Lock, Transaction, TransactionType};
+
+/// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
+pub(super) const FILE_MIGRATE_DOMAIN: &str = "dht.file.migrate";
+
+/// A directory entry together with its hashed subvolume.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct HashedEntry<'a> {
+    pub parent: Gfid,
+    pub name: &'a [u8],
+    pub hashed: usize,
+}
+
+impl<'a> HashedEntry<'a> {
+    pub const fn parent_and_name(&self) -> (Gfid, &'a [u8]) {
+        (self.parent, self.name)
+    }
+}
+
+impl Volume {
+    /// Renames `old` to `new`, each a parent and a name, replacing any existing target.
+    ///
+    /// # Errors
+    /// ENOENT, ENOTEMPTY, EISDIR, ENOTDIR, or the bricks' error.
+    pub async fn rename(
+        &self,
+        caller: &Caller<'_>,
+        old: (&Inode, &[u8]),
+        new: (&Inode, &[u8]),
+    ) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.try_to_rename(caller, old, new).await {
+                Err(Errno::AGAIN) => {
+                    for parent in [old.0.gfid, new.0.gfid] {
+                        Box::pin(self.lookup_directory(caller, Loc::Inode(parent), parent)).await?;
+                    }
+                }
+                done => return done,
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// One attempt at a rename. Fails with EAGAIN if either name changed before it was locked.
+    async fn try_to_rename(
+        &self,
+        caller: &Caller<'_>,
+        (from, old): (&Inode, &[u8]),
+        (to, new): (&Inode, &[u8]),
+    ) -> Result<(), Errno> {
+        let (source, _) = self.lookup(caller, from, old).await?;
+        let target = match self.lookup(caller, to, new).await {
+            Ok(target) => Some(target),
+            Err(Errno::NOENT) => None,
+            Err(errno) => return Err(errno),
+        };
+        let (target, names) = target.map_or((None, 0), |(target, found)| (Some(target), found.nlink));
+        match &target {
+            Some(target) if target.gfid == source.gfid => return Ok(()),
+            Some(target) if target.is_directory() && !source.is_directory() => return Err(Errno::ISDIR),
+            Some(target) if !target.is_directory() && source.is_directory() => return Err(Errno::NOTDIR),
+            _ => {}
+        }
+        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
+        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        if source.is_directory() {
+            if let Some(target) = &target {
+                self.remove_stale_link_files(caller, target).await?;
+            }
+            if to.layout().is_some_and(|layout| layout.ranges.contains(&None)) {
+                // A newly added subvolume may not have the new parent yet.
+                Box::pin(self.heal_directory_path(caller, to.gfid)).await?;
+            }
+            let names = self.protect_both(&old, &new).await?;
+            let done = Box::pin(self.rename_directory(caller, &source, &old, &new, target.as_deref())).await;
+            self.release_names(names);
+            if done.is_ok() {
+                source.set_name(new.parent, new.name);
+            } else if target.is_some() {
+                // This lookup, or a later one, recreates the target on the subvolumes where it was already
+                // removed.
+                let _ = Box::pin(self.lookup(caller, to, new.name)).await;
+            }
+            return done;
+        }
+        if let Some(target) = &target {
+            self.keep_open(caller, target).await?;
+        }
+        let files = self.pin_files(&source, target.as_ref()).await?;
+        let done = match self.protect_both(&old, &new).await {
+            Ok(names) => {
+                let done = self.rename_file(caller, &source, target.as_deref(), &old, &new).await;
+                self.release_names(names);
+                done
+            }
+            Err(errno) => Err(errno),
+        };
+        files.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+        done?;
+        if let Some(target) = target {
+            target.note_unlink(names);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn entry<'a>(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &'a [u8],
+    ) -> Result<HashedEntry<'a>, Errno> {
+        let hashed = self.layout(caller, parent).await?.hashed_subvolume(name).ok_or(Errno::IO)?;
+        Ok(HashedEntry { parent: parent.gfid, name, hashed })
+    }
+
+    /// Locks the source and target of a rename against migration.
+    async fn pin_files(
+        &self,
+        source: &Arc<Inode>,
+        target: Option<&Arc<Inode>>,
+    ) -> Result<Vec<(usize, HeldLocks<'static>)>, Errno> {
+        let mut files: Vec<_> =
+            std::iter::once(source).chain(target).map(|file| (file.subvolume(), file)).collect();
+        // All clients lock in this order, which changes when a file migrates.
+        files.sort_by_key(|(at, file)| (&self.subvolumes[*at].name, file.gfid));
+        let mut all = Vec::new();
+        for (at, file) in files {
+            match self.pin_on(file, Some(at)).await {
+                Ok(pinned) => all.push(pinned),
+                // The target has disappeared, which is no obstacle.
+                Err(Errno::NOENT | Errno::STALE) if file.gfid != source.gfid => {}
+                Err(errno) => {
+                    all.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+                    return Err(errno);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
+    pub(super) async fn protect_both<'a>(
+        &self,
+        old: &HashedEntry<'a>,
+        new: &HashedEntry<'a>,
+    ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
+        let order = |entry: &HashedEntry<'a>| (&self.subvolumes[entry.hashed].name, entry.parent, entry.name);
+        let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
+        let guard = self.protect_namespace(first.hashed, first.parent, first.name).await?;
+        let other = if (first.hashed, first.parent) == (second.hashed, second.parent) {
+            // A second read lock on the layout would queue behind a writer that waits for the first.
+            let lock = Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: second.parent, name: second.name };
+            self.subvolumes[second.hashed].lock(vec![lock]).await
+        } else {
+            self.protect_namespace(second.hashed, second.parent, second.name).await
+        };
+        match other {
+            Ok(other) => Ok(vec![(first.hashed, guard), (second.hashed, other)]),
+            Err(errno) => {
+                self.subvolumes[first.hashed].unlock(guard);
+                Err(errno)
+            }
+        }
+    }
+
+    pub(super) fn release_names(&self, names: Vec<(usize, HeldLocks<'_>)>) {
+        names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+    }
+
+    /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is
+    /// `None`.
+    pub(super) async fn confirm_entry(
+        &self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        expected: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        let holds = match expected {
+            _ if !self.is_distributed() => true,
+            Some(inode) => {
+                self.inode_on(inode.subvolume(), inode.gfid).has_name(entry.parent, entry.name).await?
+            }
+            None => self.is_name_free(caller, entry.parent, entry.name).await?,
+        };
+        if holds { Ok(()) } else { Err(Errno::AGAIN) }
+    }
+
+    /// Fails with EAGAIN if the name now hashes to another subvolume, where other clients would lock and
+    /// create it.
+    pub(super) async fn confirm_layout(&self, entry: &HashedEntry<'_>) -> Result<(), Errno> {
+        if !self.is_distributed() {
+            return Ok(());
+        }
+        let mut layout = self.empty_layout();
+        layout.ranges[entry.hashed] = self.inode_on(entry.hashed, entry.parent).lookup().await?.range;
+        layout.hashed_subvolume(entry.name).map(drop).ok_or(Errno::AGAIN)
+    }
+
+    pub(super) async fn rename_at(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        old: (Gfid, &[u8]),
+        new: (Gfid, &[u8]),
+        target: Option<&Inode>,
+    ) -> Result<(), Errno> {
+        let domain = &*self.subvolumes[at].name;
+        let mut names = vec![old, new];
+        names.extend(target.filter(|target| target.is_directory()).map(|target| (target.gfid, &[][..])));
+        names.sort_unstable();
+        names.dedup();
+        let locks = names.iter().map(|(directory, name)| Lock::Entry { domain, directory: *directory, name });
+        let change = Transaction {
+            kind: TransactionType::Entry,
+            locks: locks.collect(),
+            targets: vec![old, new],
+            creates: None,
+        };
+        let request = |_| {
+            Request::Rename(Rename {
+                old_parent: old.0,
+                new_parent: new.0,
+                old_name: old.1.into(),
+                new_name: new.1.into(),
+                xdata: Dict::default(),
+            })
+        };
+        self.subvolumes[at].transact(caller, change, request).await.map(drop)
+    }
+
+    /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a
+    /// link file if necessary. The new name appears before the old one disappears.
+    async fn rename_file(
+        &self,
+        caller: &Caller<'_>,
+        source: &Arc<Inode>,
+        target: Option<&Inode>,
+        old: &HashedEntry<'_>,
+        new: &HashedEntry<'_>,
+    ) -> Result<(), Errno> {
+        self.confirm_entry(caller, old, Some(source)).await?;
+        self.confirm_entry(caller, new, target).await?;
+        self.confirm_layout(new).await?;
+        let (source_subvolume, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
+        // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link
+        // files may belong to root. The kernel has already checked the sticky bit.
+        let root = &Caller { time: caller.time, ..Caller::default() };
+        let rename = async |at| match self
+            .rename_at(caller, at, old.parent_and_name(), new.parent_and_name(), target)
+            .await
+        {
+            Err(Errno::PERM) if self.is_distributed() => {
+                Box::pin(self.rename_at(root, at, old.parent_and_name(), new.parent_and_name(), target)).await
+            }
+            done => done,
+        };
+        if source_subvolume == new.hashed || target_subvolume == Some(source_subvolume) {
+            rename(source_subvolume).await?;
+            if source_subvolume != new.hashed {
+                self.replace_link_file(caller, new, source_subvolume, source.gfid).await?;
+            }
+        } else if target.is_none() {
+            // The link file claims the name first, because a create takes no lock and would make a second
+            // file with that name.
+            match self.replace_link_file(caller, new, source_subvolume, source.gfid).await {
+                Err(Errno::BUSY | Errno::EXIST) => return Err(Errno::AGAIN),
+                claimed => claimed?,
+            }
+            let renamed = rename(source_subvolume).await;
+            // Upstream's lookups remove a dangling link file without taking a lock.
+            if renamed.is_err()
+                || self.inode_on(new.hashed, source.gfid).has_name(new.parent, new.name).await == Ok(false)
+            {
+                // If this fails, the next lookup repairs it.
+                let _ = Box::pin(self.repair_link_file_locked(new.parent, new.name, new.hashed)).await;
+            }
+            renamed?;
+        } else {
+            // Renaming a link file replaces the target atomically.
+            if new.hashed != old.hashed
+                || !self.inode_on(old.hashed, source.gfid).has_name(old.parent, old.name).await?
+            {
+                self.create_link_file(
+                    caller,
+                    (new.hashed, source_subvolume),
+                    source.gfid,
+                    old.parent,
+                    old.name,
+                )
+                .await?;
+            }
+            let xdata = [INTERNAL_FOP_KEY, FORCE_REPLACE_KEY]
+                .into_iter()
+                .map(|key| (key.as_bytes(), Value::text("yes")))
+                .collect();
+            let link = async || match self
+                .link_on(caller, source_subvolume, source.gfid, new.parent, new.name, &xdata)
+                .await
+            {
+                Err(Errno::PERM) => {
+                    Box::pin(self.link_on(root, source_subvolume, source.gfid, new.parent, new.name, &xdata))
+                        .await
+                }
+                linked => linked,
+            };
+            match link().await {
+                // An interrupted rename has left a file there, hidden by the target.
+                Err(Errno::EXIST) => {
+                    self.unlink_on(caller, source_subvolume, new.parent, new.name, Dict::default()).await?;
+                    link().await?
+                }
+                linked => linked?,
+            };
+            if let Err(errno) = rename(new.hashed).await {
+                // After these errors some replicas may have replaced the target.
+                if ![Errno::NOTCONN, Errno::IO, Errno::NOENT, Errno::STALE].contains(&errno) {
+                    self.inode_on(source_subvolume, source.gfid).unlink(new.parent, new.name, &[]).await?;
+                }
+                return Err(errno);
+            }
+            optional(
+                self.unlink_on(&Caller::default(), source_subvolume, old.parent, old.name, internal_xdata())
+                    .await,
+            )?;
+        }
+        if let Some(target_subvolume) = target_subvolume.filter(|target_subvolume| {
+            *target_subvolume != new.hashed && *target_subvolume != source_subvolume
+        }) {
+            optional(
+                self.unlink_on(&Caller::default(), target_subvolume, new.parent, new.name, internal_xdata())
+                    .await,
+            )?;
+        }
+        if old.hashed != source_subvolume {
+            // If this fails, the next lookup removes it.
+            let _ =
+                self.inode_on(old.hashed, source.gfid).unlink(old.parent, old.name, &[ONLY_LINK_FILE]).await;
+        }
+        Ok(())
+    }
+
+    /// Creates a name's link file, replacing that of the name's previous file. Upstream's bricks do not
+    /// always honour `force-replace`.
+    pub(super) async fn replace_link_file(
+        &self,
+        caller: &Caller<'_>,
+        entry: &HashedEntry<'_>,
+        source_subvolume: usize,
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let make = || {
+            self.create_link_file(caller, (entry.hashed, source_subvolume), gfid, entry.parent, entry.name)
+        };
+        match make().await {
+            Err(Errno::EXIST) => {
+                let mut xdata = internal_xdata();
+                xdata.push(ONLY_LINK_FILE.as_bytes(), Value::Int(1));
+                optional(
+                    self.unlink_on(&Caller::default(), entry.hashed, entry.parent, entry.name, xdata).await,
+                )?;
+                make().await
+            }
+            made => made,
+        }
+    }
+}

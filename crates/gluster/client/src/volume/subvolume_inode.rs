@@ -1,0 +1,303 @@
+//! DHT's internal operations on one subvolume's copy of an inode. They run as root and leave the visible
+//! timestamps unchanged.
+
+use std::collections::BTreeMap;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{
+    Fsync, GetXattr, Lookup, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request,
+    SetAttr, SetXattr, Unlink, Values,
+};
+use gluster_format::iatt::{Iatt, Times};
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, brick};
+
+use super::Volume;
+use super::attributes::SetAttributes;
+use super::entry_ops::{INTERNAL_FOP_KEY, LINK_MODE, gfid_xdata};
+use super::xattrs::is_internal;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::FILE;
+use crate::layout::LINK;
+use crate::replicate::{Loc, LookupResult, Replicate, Replies, Transaction};
+
+/// The pid `GF_CLIENT_PID_DEFRAG`. Bricks exempt it from root squashing, and show it the xattr with the
+/// stored timestamps.
+const REBALANCE_PID: i32 = -3;
+
+/// The xdata key that makes UNLINK fail with EBUSY unless the file is a link file
+/// (`DHT_SKIP_NON_LINKTO_UNLINK`). `ONLY_CLOSED` requires that it is not open (`DHT_SKIP_OPEN_FD_UNLINK`).
+pub(super) const ONLY_LINK_FILE: &str = "unlink-only-if-dht-linkto-file";
+pub(super) const ONLY_CLOSED: &str = "dont-unlink-for-open-fd";
+
+/// The xattr in which bricks store a client's SELinux label.
+const SELINUX_LABEL: &str = "trusted.glusterfs.selinux";
+
+pub(super) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) fn dht_caller() -> Caller<'static> {
+    Caller { pid: REBALANCE_PID, ..Caller::default() }
+}
+
+/// Turns ENOENT and ESTALE into `Ok(None)`.
+pub(super) fn optional<T>(outcome: Result<T, Errno>) -> Result<Option<T>, Errno> {
+    match outcome {
+        Err(Errno::NOENT | Errno::STALE) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// The copy of inode `gfid` on subvolume `at`, as the target of internal operations.
+#[derive(Clone, Copy)]
+pub(super) struct SubvolumeInode<'a> {
+    pub volume: &'a Volume,
+    pub at: usize,
+    pub gfid: Gfid,
+    /// A change fails unless every brick applies it, not just a quorum.
+    pub is_strict: bool,
+    /// The caller already holds AFR's metadata lock on the inode.
+    pub is_locked: bool,
+}
+
+impl Volume {
+    pub(super) const fn inode_on(&self, at: usize, gfid: Gfid) -> SubvolumeInode<'_> {
+        SubvolumeInode { volume: self, at, gfid, is_strict: false, is_locked: false }
+    }
+}
+
+impl<'a> SubvolumeInode<'a> {
+    pub const fn strict(self) -> Self {
+        Self { is_strict: true, ..self }
+    }
+
+    pub fn subvolume(self) -> &'a Replicate {
+        &self.volume.subvolumes[self.at]
+    }
+
+    pub fn members(self) -> BrickSet {
+        BrickSet::first(self.subvolume().replica_count())
+    }
+
+    /// Calls `members` directly, outside any AFR transaction. Fails unless all succeed.
+    pub async fn call<'r>(
+        self,
+        members: BrickSet,
+        payload: &[u8],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        let replies = self.subvolume().call(members, &dht_caller(), payload, request).await;
+        if replies.succeeded() == members { Ok(replies) } else { Err(replies.error()) }
+    }
+
+    pub async fn transact(self, change: Transaction<'_>, request: Request<'_>) -> Result<Replies, Errno> {
+        let replies = self.subvolume().transact(&dht_caller(), change, |_| request.clone()).await?;
+        if self.is_strict && replies.succeeded() != self.members() {
+            Err(replies.error())
+        } else {
+            Ok(replies)
+        }
+    }
+
+    async fn change_metadata(self, request: Request<'_>) -> Result<Replies, Errno> {
+        let mut change = self.volume.metadata_transaction(self.at, self.gfid, None);
+        if self.is_locked {
+            change.locks.clear();
+        }
+        self.transact(change, request).await
+    }
+
+    pub async fn lookup(self) -> Result<LookupResult, Errno> {
+        self.subvolume().lookup(&dht_caller(), Loc::Inode(self.gfid)).await
+    }
+
+    /// Whether `name` in `parent` refers to this inode on this subvolume.
+    pub async fn has_name(self, parent: Gfid, name: &[u8]) -> Result<bool, Errno> {
+        let found = optional(self.subvolume().lookup(&dht_caller(), Loc::Name(parent, name)).await)?;
+        Ok(found.is_some_and(|found| found.attributes.gfid == self.gfid))
+    }
+
+    /// The attributes, and the xattrs that match `patterns`, from each brick that has the inode. Fails unless
+    /// every brick replies.
+    pub async fn replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        self.replicas_on(self.members(), patterns).await
+    }
+
+    /// Like [`Self::replicas`], but queries only the connected bricks, which must be a quorum.
+    pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        let members: BrickSet = self.subvolume().snapshot_connections().still_connected();
+        if !self.subvolume().has_quorum(members) {
+            return Err(Errno::NOTCONN);
+        }
+        self.replicas_on(members, patterns).await
+    }
+
+    async fn replicas_on(self, members: BrickSet, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
+        let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
+        let request =
+            |_| Request::Lookup(Lookup { gfid: self.gfid, xdata: xdata.clone(), ..Lookup::default() });
+        let answers = self.subvolume().call(members, &dht_caller(), &[], request).await;
+        for errno in answers.errors() {
+            optional::<()>(Err(errno))?;
+        }
+        let replies = answers.successes().map(|(_, answer)| answer.decode::<Reply<'_, PrePost>>());
+        replies.map(|reply| reply.map(|(reply, _)| (reply.body.pre, to_xattrs(&reply.xdata)))).collect()
+    }
+
+    async fn set_on_each(self, changes: SetAttributes) -> Result<Replies, Errno> {
+        let (attributes, valid) = changes.request();
+        let request = SetAttr { gfid: self.gfid, attributes, valid, ..SetAttr::default() };
+        self.change_metadata(Request::SetAttr(request)).await
+    }
+
+    pub async fn set(self, changes: SetAttributes) -> Result<(), Errno> {
+        self.set_on_each(changes).await.map(drop)
+    }
+
+    /// Changes the mode, and returns the previous attributes from a brick with good metadata.
+    pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
+        let current = self.lookup().await?.readable.metadata;
+        let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
+        let answer = self.set_on_each(changes).await?.into_best(current)?;
+        Ok(answer.decode::<Reply<'_, PrePost>>()?.0.body.pre)
+    }
+
+    pub async fn chmod(self, mode: u32) -> Result<(), Errno> {
+        self.set(SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() }).await
+    }
+
+    pub async fn chown(self, like: &Iatt) -> Result<(), Errno> {
+        self.set(SetAttributes { uid: Some(like.uid), gid: Some(like.gid), ..SetAttributes::default() }).await
+    }
+
+    pub async fn set_times(self, like: &Iatt) -> Result<(), Errno> {
+        let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
+        self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
+    }
+
+    /// Raises each stored timestamp to the one in `times`, if that is later (`CTIME_MDATA_XDATA_KEY`).
+    pub async fn advance_times(self, times: &Times) -> Result<(), Errno> {
+        let values = Dict::from_iter([(&b"set-ctime-mdata"[..], Value::Times(times.clone().into()))]);
+        let request = SetXattr { gfid: self.gfid, values, ..SetXattr::default() };
+        self.change_metadata(Request::SetXattr(request)).await.map(drop)
+    }
+
+    /// The xattrs that must move with the file: applications' xattrs, the SELinux label and the stored
+    /// timestamps.
+    pub async fn xattrs(self) -> Result<Xattrs, Errno> {
+        self.xattrs_on(self.lookup().await?.readable.metadata.iter().next().ok_or(Errno::IO)?).await
+    }
+
+    async fn xattrs_on(self, member: usize) -> Result<Xattrs, Errno> {
+        let member = BrickSet::one(member);
+        let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
+        let answer = self.call(member, &[], request).await?.into_best(member)?;
+        let mut xattrs = to_xattrs(&answer.decode::<Reply<'_, Values<'_>>>()?.0.body.values);
+        xattrs.retain(|key, _| {
+            !is_internal(key) || key == brick::MDATA.as_bytes() || key == SELINUX_LABEL.as_bytes()
+        });
+        Ok(xattrs)
+    }
+
+    /// Makes [`Self::xattrs`] equal to `wanted`. Checks every good brick, because an earlier attempt may have
+    /// reached only some without leaving a mark.
+    pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
+        let current = self.lookup().await?.readable.metadata;
+        if current.is_empty() {
+            return Err(Errno::IO);
+        }
+        for member in current.iter() {
+            let present = self.xattrs_on(member).await?;
+            for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_internal(key)) {
+                self.remove_xattrs(&[key]).await?;
+            }
+            for (key, value) in wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)) {
+                self.set_xattr(key, value).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn set_xattr(self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<(), Errno> {
+        let values = Dict::from_iter([(key.as_ref(), Value::Binary(value.into()))]);
+        let request = SetXattr { gfid: self.gfid, values, xdata: internal_xdata(), ..SetXattr::default() };
+        self.change_metadata(Request::SetXattr(request)).await.map(drop)
+    }
+
+    /// Sets the inode's `linkto` xattr to the subvolume `to`.
+    pub async fn set_link_to(self, to: usize) -> Result<(), Errno> {
+        self.set_xattr(LINK, &[self.volume.subvolumes[to].name.as_bytes(), b"\0"].concat()).await
+    }
+
+    /// Removes xattrs with REMOVEXATTR's bulk form, which ignores missing ones.
+    pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<(), Errno> {
+        let xdata = keys.iter().map(|key| (key.as_ref(), Value::Uint(0))).collect();
+        let request = RemoveXattr { gfid: self.gfid, xdata, ..RemoveXattr::default() };
+        self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
+    }
+
+    /// Creates a link file with this gfid that points to subvolume `to`. If the inode exists already, it gets
+    /// another name.
+    pub async fn create_link_file(self, parent: Gfid, name: &[u8], to: usize) -> Result<(), Errno> {
+        let mut xdata = gfid_xdata(self.gfid);
+        xdata.pairs.extend(internal_xdata().pairs);
+        xdata.push(LINK.as_bytes(), Value::text(&self.volume.subvolumes[to].name));
+        let request = MkNod { parent, mode: LINK_MODE, name: name.into(), xdata, ..MkNod::default() };
+        self.create(parent, name, FILE, Request::MkNod(request)).await
+    }
+
+    pub async fn create(
+        self,
+        parent: Gfid,
+        name: &[u8],
+        kind: u32,
+        request: Request<'_>,
+    ) -> Result<(), Errno> {
+        let change = Transaction {
+            creates: Some((self.gfid, kind)),
+            ..self.volume.entry_transaction(self.at, parent, name)
+        };
+        self.transact(change, request).await.map(drop)
+    }
+
+    /// Removes a name if it still refers to this inode and the brick finds the `conditions` met.
+    pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<(), Errno> {
+        if !self.has_name(parent, name).await? {
+            return Ok(());
+        }
+        let mut xdata = internal_xdata();
+        conditions.iter().for_each(|key| xdata.push(key.as_bytes(), Value::Int(1)));
+        let request = Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata });
+        optional(self.transact(self.volume.entry_transaction(self.at, parent, name), request).await).map(drop)
+    }
+
+    /// Fsyncs the directory `gfid` on every brick of this subvolume.
+    pub async fn sync_directory(self, gfid: Gfid) -> Result<(), Errno> {
+        self.sync_directory_on_each(gfid).await.into_iter().collect()
+    }
+
+    /// Fsyncs the directory `gfid` on every brick of this subvolume, and returns each brick's result.
+    pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<(), Errno>> {
+        let sync = async |member: usize| {
+            let one = BrickSet::one(member);
+            let opened =
+                self.call(one, &[], |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
+            let fd = opened.into_best(one)?.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+            let synced =
+                self.call(one, &[], |_| Request::FsyncDir(Fsync { gfid, fd, ..Fsync::default() })).await;
+            self.subvolume().send(one, &dht_caller(), |_| {
+                Request::ReleaseDir(Release { gfid, fd, ..Release::default() })
+            });
+            synced.map(drop)
+        };
+        futures_util::future::join_all(self.members().iter().map(&sync)).await
+    }
+}
+
+pub(super) fn internal_xdata() -> Dict<'static> {
+    Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))])
+}
+
+fn to_xattrs(values: &Dict<'_>) -> Xattrs {
+    values.pairs.iter().filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect()
+}

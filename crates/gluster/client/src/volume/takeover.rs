@@ -1,0 +1,250 @@
+//! Takes over from a client process that died: restores its inodes and open files, and completes its
+//! interrupted operations.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{
+    LockCommand, LockRange, Lookup, PrePost, Read, ReadReply, Rename, Reply, Request, Write,
+};
+use gluster_format::rpc::Caller;
+
+use super::entry_ops::is_directory;
+use super::rename::HashedEntry;
+use super::reopen::CREATION_FLAGS;
+use super::subvolume_inode::optional;
+use super::{CTIME, MTIME, PARENT_TIMES, Volume};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{Handle, Inode};
+use crate::replicate::{Loc, Lock, LookupResult, Replicate};
+
+/// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
+/// process's connection is closed.
+const RECLAIM_ATTEMPTS: u32 = 10;
+const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
+
+/// How far past the expected offset to search for an interrupted append, since other clients may have
+/// appended first.
+const APPENDED_BYTES_MAX: usize = 64 << 20;
+const SEARCH_READ_BYTES: u32 = 1 << 20;
+
+impl Volume {
+    /// Finds an inode by gfid, on any subvolume.
+    ///
+    /// # Errors
+    /// ESTALE if it no longer exists; ENOTCONN without quorum; EIO in split-brain.
+    pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>, Errno> {
+        let found = self.search(&Caller::default(), Loc::Inode(gfid)).await;
+        let (inode, attributes) =
+            found.map_err(|errno| if errno == Errno::NOENT { Errno::STALE } else { errno })?;
+        if attributes.nlink == 0 {
+            inode.note_unlink(0);
+        }
+        Ok(inode)
+    }
+
+    /// Reopens a file and reclaims its POSIX locks. If another client has taken one, the handle fails with
+    /// EBADFD from then on.
+    ///
+    /// # Errors
+    /// The bricks' error.
+    pub async fn reclaim(
+        &self,
+        inode: Arc<Inode>,
+        flags: u32,
+        locks: &[LockRange<'static>],
+    ) -> Result<Arc<Handle>, Errno> {
+        let handle = self.open(&Caller::default(), inode, flags & !CREATION_FLAGS).await?;
+        let mut outcome = Ok(());
+        if handle.inode.is_unlinked() {
+            outcome = self.keep_open(&Caller::default(), &handle.inode).await;
+        }
+        for range in locks {
+            if outcome.is_ok() {
+                outcome = self.reclaim_lock(&handle, range).await;
+            }
+        }
+        match outcome {
+            Ok(()) => {}
+            Err(Errno::AGAIN) => handle.lose_locks(),
+            Err(errno) => {
+                self.release(&handle).await;
+                return Err(errno);
+            }
+        }
+        Ok(handle)
+    }
+
+    async fn reclaim_lock(&self, handle: &Handle, range: &LockRange<'static>) -> Result<(), Errno> {
+        let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
+        for _ in 0..RECLAIM_ATTEMPTS {
+            match self.lock(&owner, handle, LockCommand::Set, range).await {
+                Err(Errno::AGAIN) => drop(self.transport.sleep(RECLAIM_PAUSE).await),
+                outcome => return outcome.map(drop),
+            }
+        }
+        Err(Errno::AGAIN)
+    }
+
+    /// Completes an append that reached only some replicas. Returns false if it reached none. `offset` is the
+    /// file size that the writer saw.
+    ///
+    /// # Errors
+    /// The bricks' error.
+    pub async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool, Errno> {
+        let fds = self.current_fds(handle).await?;
+        let (gfid, replicate) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
+        let sources = replicate.readable(&handle.inode).await?.data;
+        let mut reached = BrickSet::NONE;
+        for member in sources.iter() {
+            if self.has_appended((fds.subvolume, member), gfid, offset, bytes).await? {
+                reached = reached.union(BrickSet::one(member));
+            }
+        }
+        if reached.is_empty() {
+            return Ok(false);
+        }
+        let (size, flags, missed) = (bytes.len() as u32, handle.flags, sources.difference(reached));
+        let request =
+            |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
+        let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
+        let replies = replicate.call(missed, &caller, bytes, request).await;
+        if replies.succeeded() == missed { Ok(true) } else { Err(replies.error()) }
+    }
+
+    /// Whether one brick's copy contains `bytes` at or after `start`.
+    async fn has_appended(
+        &self,
+        (at, member): (usize, usize),
+        gfid: Gfid,
+        start: u64,
+        bytes: &[u8],
+    ) -> Result<bool, Errno> {
+        let (one, mut tail) = (BrickSet::one(member), Vec::new());
+        while tail.len() < APPENDED_BYTES_MAX {
+            // The handle itself may be write-only.
+            let (fd, offset) = (gluster_format::fop::ANONYMOUS_FD, start + tail.len() as u64);
+            let request =
+                |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
+            let answer =
+                self.subvolumes[at].call(one, &Caller::default(), &[], request).await.into_best(one)?;
+            let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
+            let read = &payload[..payload.len().min(reply.size as usize)];
+            tail.extend_from_slice(read);
+            if read.len() < SEARCH_READ_BYTES as usize {
+                break;
+            }
+        }
+        Ok(tail.windows(bytes.len().max(1)).any(|window| window == bytes))
+    }
+
+    /// Completes a rename that has taken effect on some subvolume. Returns false if it has on none.
+    /// `is_known` says whether an inode may be the source, as opposed to one that another client has put
+    /// there since.
+    ///
+    /// # Errors
+    /// The bricks' error.
+    pub async fn finish_rename(
+        &self,
+        (from, old): (&Inode, &[u8]),
+        (to, new): (&Inode, &[u8]),
+        is_known: impl Fn(&Gfid) -> bool,
+    ) -> Result<bool, Errno> {
+        let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
+        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
+        for replicate in self.subvolumes.iter().filter(|replicate| replicate.replica_count() > 1) {
+            rename_on_laggards(replicate, caller, &old, &new).await?;
+        }
+        let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
+        let is_source =
+            |(_, found): &&(usize, LookupResult)| !found.is_link_file() && is_known(&found.attributes.gfid);
+        // Once the old name is gone, the new name's hashed subvolume identifies the inode, unless its link
+        // file is dangling.
+        let named = news.iter().find(|(at, _)| *at == new.hashed).map(|(_, found)| found.attributes.gfid);
+        let moved = || {
+            news.iter()
+                .filter(|(_, found)| !found.is_link_file())
+                .min_by_key(|(_, found)| Some(found.attributes.gfid) != named)
+        };
+        let Some((_, source)) = olds.iter().find(is_source).or_else(moved) else { return Ok(false) };
+        let gfid = source.attributes.gfid;
+        let is_same = |(_, found): &&(usize, LookupResult)| found.attributes.gfid == gfid;
+        let Some((has, _)) = news.iter().filter(is_same).find(is_source) else { return Ok(false) };
+        if is_directory(&source.attributes) {
+            for (at, _) in olds.iter().filter(is_same) {
+                optional(
+                    self.rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None).await,
+                )?;
+            }
+            return Ok(true);
+        }
+        for (at, _) in news.iter().filter(|copy| !is_same(copy)) {
+            optional(self.unlink_on(caller, *at, new.parent, new.name, Dict::default()).await)?;
+        }
+        if *has != new.hashed {
+            self.replace_link_file(caller, &new, *has, gfid).await?;
+        }
+        for (at, _) in olds.iter().filter(is_same) {
+            optional(self.unlink_on(caller, *at, old.parent, old.name, Dict::default()).await)?;
+        }
+        Ok(true)
+    }
+
+    /// Looks up a name on each subvolume, without DHT's repairs.
+    async fn copies(&self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>, Errno> {
+        let (caller, place) = (Caller::default(), Loc::Name(entry.parent, entry.name));
+        let all = join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(&caller, place))).await;
+        let there = all
+            .into_iter()
+            .enumerate()
+            .filter(|(_, found)| !matches!(found, Err(Errno::NOENT | Errno::STALE)));
+        there.map(|(at, found)| Ok((at, found?))).collect()
+    }
+}
+
+/// Repeats a rename on the replicas that it has not reached. Self-heal would keep both names, or find a
+/// split-brain at the new one.
+async fn rename_on_laggards(
+    replicate: &Replicate,
+    caller: &Caller<'_>,
+    old: &HashedEntry<'_>,
+    new: &HashedEntry<'_>,
+) -> Result<(), Errno> {
+    let mut names = [(old.parent, old.name), (new.parent, new.name)];
+    names.sort_unstable();
+    let locks = names.map(|(directory, name)| Lock::Entry { domain: &replicate.name, directory, name });
+    let Some(held) = optional(replicate.lock(locks.into()).await)? else { return Ok(()) };
+    let gfids = async |entry: &HashedEntry<'_>| -> Vec<(usize, Gfid)> {
+        let request = |_| {
+            Request::Lookup(Lookup { parent: entry.parent, name: entry.name.into(), ..Lookup::default() })
+        };
+        let replies = replicate.call(held.members, caller, &[], request).await;
+        replies
+            .successes()
+            .filter_map(|(at, answer)| {
+                Some((at, answer.decode::<Reply<'_, PrePost>>().ok()?.0.body.pre.gfid))
+            })
+            .collect()
+    };
+    let (olds, news) = (gfids(old).await, gfids(new).await);
+    let is_renamed = |gfid: Gfid| news.iter().any(|copy| copy.1 == gfid && !olds.contains(copy));
+    let laggards: BrickSet =
+        olds.iter().filter(|copy| is_renamed(copy.1) && !news.contains(copy)).map(|(at, _)| *at).collect();
+    let request = |_| {
+        let (old_name, new_name) = (old.name.into(), new.name.into());
+        Request::Rename(Rename {
+            old_parent: old.parent,
+            new_parent: new.parent,
+            old_name,
+            new_name,
+            ..Rename::default()
+        })
+    };
+    let replies = replicate.call(laggards, caller, &[], request).await;
+    replicate.unlock(held);
+    if replies.succeeded() == laggards { Ok(()) } else { Err(replies.error()) }
+}

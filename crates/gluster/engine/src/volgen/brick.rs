@@ -1,0 +1,134 @@
+//! Generates a brick's volfile.
+
+use super::{Graph, set, set_tls};
+use crate::options;
+use crate::pool::{Brick, Volume};
+
+/// The server-specific inputs of a brick's volfile.
+#[derive(Clone, Copy, Debug)]
+pub struct BrickContext<'a> {
+    /// The `working-directory` of `glusterd`.
+    pub directory: &'a str,
+    /// The number of bricks on the same file system (`shared-brick-count`).
+    pub shared_bricks: usize,
+    /// The bind address configured for `glusterd`, if any.
+    pub bind_address: Option<&'a str>,
+    /// The brick was adopted from GlusterFS 11, whose running process must keep `features/simple-quota` in
+    /// its graph.
+    pub has_simple_quota: bool,
+}
+
+/// Generates the volfile for one brick of a volume.
+pub fn brick(volume: &Volume, brick: &Brick, context: &BrickContext<'_>) -> String {
+    graph(volume, brick, context).text()
+}
+
+pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContext<'_>) -> Graph<'a> {
+    let set_options = &volume.options;
+    let is_on = |key: &str| options::is_on(set_options, key);
+    let (path, id) = (brick.path.as_str(), volume.id.to_string());
+    let index = volume.bricks.iter().position(|other| other.id == brick.id).unwrap_or_default();
+    let mut graph = Graph::new(volume);
+
+    let posix = graph.add("storage/posix", &[("directory", path), ("volume-id", &id)]);
+    if is_on("features.quota") || is_on("features.trash") {
+        set(posix, "update-link-count-parent", "on");
+    }
+    set(posix, "fips-mode-rchecksum", "on");
+    set(posix, "shared-brick-count", context.shared_bricks.to_string());
+    if volume.is_arbiter(index) {
+        graph.add("features/arbiter", &[]);
+    }
+    graph.add(
+        "features/trash",
+        &[("trash-dir", ".trashcan"), ("brick-path", path), ("trash-internal-op", "off")],
+    );
+    let changelogs = format!("{path}/.glusterfs/changelogs");
+    graph.add(
+        "features/changelog",
+        &[("changelog-brick", path), ("changelog-dir", &changelogs), ("changelog-notification", "off")],
+    );
+    let bitrot = options::value(set_options, "features.bitrot").unwrap_or("disable");
+    graph.add("features/bitrot-stub", &[("export", path), ("bitrot", bitrot)]);
+    if is_on("features.acl") {
+        graph.add("features/access-control", &[]);
+    }
+    graph.add("features/locks", &[]);
+    if context.has_simple_quota {
+        let node = graph.add("features/simple-quota", &[]);
+        if volume.subvolume_count() == 1 {
+            set(node, "no-distribute", "true");
+        }
+        set(node, "pass-through", "true");
+        set(node, "use-backend", "false");
+    }
+    graph.add("features/worm", &[]);
+    graph.add("features/read-only", &[("read-only", "off")]);
+    graph.add("features/leases", &[]);
+    graph.add("features/upcall", &[]);
+    graph.add("performance/io-threads", &[]);
+    graph.add("features/selinux", &[]);
+    let stamp = format!("{}/vols/{}/marker.tstamp", context.directory, volume.name);
+    let quota_version: &str = volume.preserved_field("quota-version").unwrap_or("0");
+    graph.add(
+        "features/marker",
+        &[("volume-uuid", &id), ("timestamp-file", &stamp), ("quota-version", quota_version)],
+    );
+    graph.add("features/barrier", &[]);
+    let (indices, pending) = (format!("{path}/.glusterfs/indices"), format!("trusted.afr.{}-", volume.name));
+    graph.add(
+        "features/index",
+        &[
+            ("index-base", &indices),
+            ("xattrop-dirty-watchlist", "trusted.afr.dirty"),
+            ("xattrop-pending-watchlist", &pending),
+        ],
+    );
+    let quota = options::value(set_options, "features.quota").unwrap_or("off");
+    graph.add("features/quota", &[("volume-uuid", &volume.name), ("server-quota", quota)]);
+    if is_on("network.compression") {
+        graph.add("features/cdc", &[("mode", "server")]);
+    }
+    if is_on("features.tag-namespaces") {
+        graph.add("features/namespace", &[]);
+    }
+    if is_on("features.sdfs") {
+        graph.add("features/sdfs", &[("pass-through", "false")]);
+    }
+    graph.add_as("debug/io-stats", path, &[("unique-id", path), ("volume-id", &id)]);
+    graph.server(brick, context);
+    graph.apply_io_stats_options(set_options, "brick");
+    graph.apply_options(set_options, |_| None);
+    graph
+}
+
+impl Graph<'_> {
+    /// Adds `protocol/server` with the brick's access rules.
+    fn server(&mut self, brick: &Brick, context: &BrickContext<'_>) {
+        let volume = self.volume;
+        let path = &brick.path;
+        let value = |key: &str| options::value(&volume.options, key);
+        let node = self.add("protocol/server", &[("transport-type", "tcp")]);
+        if context.bind_address.is_some() {
+            set(node, "transport.socket.bind-address", &brick.host);
+        }
+        set_tls(node, volume);
+        if let Some(family) = value("transport.address-family") {
+            set(node, "transport.address-family", family);
+        }
+        set(node, &format!("auth.login.{path}.allow"), &volume.user);
+        set(node, &format!("auth.login.{}.password", volume.user), &volume.password);
+        set(node, "auth-path", path);
+        if volume.name == "gluster_shared_storage" {
+            set(node, "strict-auth-accept", "true");
+        }
+        if let Some((_, names)) = volume.options.iter().find(|(key, _)| key == "auth.ssl-allow") {
+            set(node, &format!("auth.login.{path}.ssl-allow"), names);
+        }
+        for word in ["allow", "reject"] {
+            if let Some(addresses) = value(&format!("auth.{word}")) {
+                set(node, &format!("auth.addr.{path}.{word}"), addresses);
+            }
+        }
+    }
+}

@@ -1,0 +1,423 @@
+//! The connections to a volume's bricks. The reactor does their I/O; one thread per brick connects and
+//! reconnects.
+
+mod connection;
+mod leasing;
+mod liveness;
+mod report;
+mod times;
+
+use std::io;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures_channel::oneshot;
+use gluster_client::{self as client, CompoundPurpose, RawReply, Session, Task, Transport};
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::Request;
+use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
+use gluster_format::lease::{FEATURE_KEY, Survey};
+use gluster_format::program::{FOP, HANDSHAKE, Handshake};
+use gluster_format::rpc::Caller;
+use gluster_format::volfile::{Volume, boolean};
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::client::{call, protocol_error};
+use mount_options::glusterfs::Family;
+
+use crate::management::{brick_port, connect, connect_privileged};
+use crate::nodes::locked;
+use crate::reactor::Reactor;
+use connection::Connection;
+pub use connection::uptime;
+use leasing::Leasing;
+use liveness::{Liveness, PeerState};
+pub use times::TimestampMode;
+
+/// How long a graph switch waits for newly added bricks, which `glusterd` announces before they listen.
+const BRICK_START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The default delay between attempts to connect to a brick.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// The real [`Transport`]: connections to all bricks of a volume, and the reactor that runs tasks and timers.
+/// It outlives graph switches, so a brick that stays in the volume keeps its connection and number.
+pub struct BrickConnections {
+    /// The bricks, indexed by transport number. Entries are never removed, so numbers stay valid across graph
+    /// switches.
+    links: RwLock<Vec<Arc<BrickLink>>>,
+    pub reactor: Arc<Reactor>,
+    /// Set if connections negotiate leases.
+    leasing: OnceLock<Arc<Leasing>>,
+    /// The directory to request with `subdir-mount`, which the bricks then present as the root.
+    pub subdirectory: OnceLock<String>,
+    /// Overrides [`RETRY`], the delay between connection attempts.
+    pub retry: OnceLock<Duration>,
+    /// A [`TimestampMode`] as a number.
+    times: AtomicU8,
+    /// The volume's name, sent as `volfile-key`.
+    name: String,
+    /// The prefix of the `process-uuid` that identifies this process to all bricks.
+    identity: String,
+    /// The current graph, which is told to reopen files when a brick reconnects.
+    volume: Mutex<Weak<client::Volume>>,
+    /// The epoch: the number of times that any brick has connected or disconnected.
+    epoch: AtomicU64,
+    owners: AtomicU64,
+}
+
+/// One brick, and its current connection if there is one.
+struct BrickLink {
+    /// The brick's `protocol/client` translator.
+    translator: Volume,
+    liveness: Liveness,
+    was_tried: AtomicBool,
+    /// The brick is on this machine.
+    is_local: AtomicBool,
+    /// The reason for the last failure to connect, or the last disconnect.
+    last_error: Mutex<String>,
+    /// The brick has left the graph: do not reconnect.
+    is_removed: AtomicBool,
+    current: Mutex<Option<Arc<Connection>>>,
+    /// The number of connects and disconnects so far. It is odd while connected.
+    changes: AtomicU32,
+}
+
+impl BrickLink {
+    fn connection(&self) -> Option<u32> {
+        let changes = self.changes.load(Acquire);
+        (changes % 2 == 1).then_some(changes)
+    }
+
+    /// The brick's host and path.
+    fn host_and_path(&self) -> (Option<&str>, Option<&str>) {
+        place(&self.translator)
+    }
+
+    /// The brick's name in the form `HOST:PATH`.
+    fn brick(&self) -> String {
+        let (host, path) = self.host_and_path();
+        format!("{}:{}", host.unwrap_or_default(), path.unwrap_or_default())
+    }
+
+    fn remove(&self) {
+        self.is_removed.store(true, Release);
+        self.liveness.close();
+    }
+}
+
+fn place(brick: &Volume) -> (Option<&str>, Option<&str>) {
+    (brick.get("remote-host"), brick.get("remote-subvolume"))
+}
+
+impl Drop for BrickConnections {
+    fn drop(&mut self) {
+        self.reactor.shutdown();
+    }
+}
+
+impl BrickConnections {
+    /// Starts the reactor and the liveness monitor for the volume `name`, with no bricks yet.
+    ///
+    /// # Errors
+    /// If a thread or descriptor cannot be created.
+    pub fn new(name: &str) -> io::Result<Arc<Self>> {
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
+        let links = Arc::new(Self {
+            links: RwLock::default(),
+            reactor: Reactor::start()?,
+            leasing: OnceLock::new(),
+            subdirectory: OnceLock::new(),
+            retry: OnceLock::new(),
+            times: AtomicU8::new(TimestampMode::OfChanges as u8),
+            name: name.to_owned(),
+            identity: format!("CTX_ID:{context}-GRAPH_ID:0-PID:{process}-HOST:{host}-PC_NAME:"),
+            volume: Mutex::default(),
+            epoch: AtomicU64::new(0),
+            owners: AtomicU64::new(1),
+        });
+        liveness::monitor(Arc::downgrade(&links))?;
+        Ok(links)
+    }
+
+    fn link(&self, brick: usize) -> Arc<BrickLink> {
+        Arc::clone(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick])
+    }
+
+    fn current(&self, brick: usize) -> Option<Arc<Connection>> {
+        locked(&self.links.read().unwrap_or_else(PoisonError::into_inner)[brick].current).clone()
+    }
+
+    fn open_connections(&self) -> Vec<Arc<Connection>> {
+        self.all().iter().filter_map(|link| locked(&link.current).clone()).collect()
+    }
+
+    /// The number of calls made on the current connections.
+    pub fn calls(&self) -> u64 {
+        self.open_connections().iter().map(|connection| connection.calls()).sum()
+    }
+
+    fn send(
+        &self,
+        brick: usize,
+        caller: &Caller<'_>,
+        purpose: CompoundPurpose<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<RawReply> {
+        let stamped: Option<Caller<'_>> = self.restamp(caller, purpose);
+        let caller: &Caller<'_> = stamped.as_ref().unwrap_or(caller);
+        self.current(brick).map_or_else(|| oneshot::channel().1, |to| to.call(caller, purpose, payload))
+    }
+
+    fn all(&self) -> Vec<Arc<BrickLink>> {
+        self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Starts connecting to those `bricks` that are new, and waits until each has been tried once. Returns
+    /// the bricks' transport numbers.
+    ///
+    /// # Errors
+    /// If a thread cannot be started or a socket option cannot be set.
+    pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Vec<usize>> {
+        let mut numbers = Vec::with_capacity(bricks.len());
+        let (known, begun) = (self.all().len(), Instant::now());
+        for brick in bricks {
+            let all = self.all();
+            let is_known = |link: &Arc<BrickLink>| {
+                link.host_and_path() == place(brick) && !link.is_removed.load(Acquire)
+            };
+            let number = all.iter().position(is_known);
+            numbers.push(number.unwrap_or(all.len()));
+            if let Some(number) = number {
+                all[number].liveness.configure(brick)?;
+            } else {
+                let link = Arc::new(BrickLink {
+                    translator: brick.clone(),
+                    liveness: Liveness::default(),
+                    was_tried: AtomicBool::new(false),
+                    is_local: AtomicBool::new(false),
+                    last_error: Mutex::default(),
+                    is_removed: AtomicBool::new(false),
+                    current: Mutex::default(),
+                    changes: AtomicU32::new(0),
+                });
+                link.liveness.configure(brick)?;
+                self.links.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&link));
+                let links = Arc::clone(self);
+                let thread = std::thread::Builder::new().name(format!("brick/{}", all.len()));
+                thread.spawn(move || links.maintain(&link))?;
+            }
+        }
+        let is_starting = |number| {
+            known > 0
+                && number >= known
+                && self.connection(number).is_none()
+                && begun.elapsed() < BRICK_START_TIMEOUT
+        };
+        while numbers.iter().any(|&number| !self.link(number).was_tried.load(Acquire) || is_starting(number))
+        {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(numbers)
+    }
+
+    /// Registers the current graph, for reopening files and for failover decisions.
+    pub fn set_volume(&self, volume: &Arc<client::Volume>) {
+        *locked(&self.volume) = Arc::downgrade(volume);
+    }
+
+    /// Permanently closes the connections to all bricks except `bricks`.
+    pub fn disconnect_all_except(&self, bricks: &[usize]) {
+        let others = self.all().into_iter().enumerate().filter(|(number, _)| !bricks.contains(number));
+        others.for_each(|(_, link)| link.remove());
+    }
+
+    /// A brick's thread: connects, maintains the connection and reconnects, until the brick leaves the graph.
+    fn maintain(&self, link: &BrickLink) {
+        let mut count = 0;
+        while !link.is_removed.load(Acquire) {
+            let connected = self.handshake(link, count);
+            count += 1;
+            let why = match connected {
+                Ok(connection) => {
+                    *locked(&link.current) = Some(Arc::clone(&connection));
+                    if link.is_removed.load(Acquire) {
+                        link.remove();
+                    }
+                    self.note_connection_change(link);
+                    link.was_tried.store(true, Release);
+                    tracing::info!("connected to {}", link.translator.name);
+                    let above = locked(&self.volume).upgrade();
+                    if let Some(volume) = above {
+                        self.spawn(Box::pin(async move { volume.reopen().await }));
+                    }
+                    observe::refresh();
+                    let ended = connection.run_timers(&link.liveness);
+                    self.note_connection_change(link);
+                    link.liveness.close();
+                    *locked(&link.current) = None;
+                    // Cancel waiting calls only now, so that their callers see the new epoch.
+                    connection.close();
+                    ended.to_string()
+                }
+                Err(why) => why.to_string(),
+            };
+            let previous_or_reply = std::mem::replace(&mut *locked(&link.last_error), why.clone());
+            if why != previous_or_reply && !link.is_removed.load(Acquire) {
+                tracing::warn!("no connection to {}: {why}", link.translator.name);
+            }
+            link.was_tried.store(true, Release);
+            observe::refresh();
+            std::thread::sleep(*self.retry.get().unwrap_or(&RETRY));
+        }
+    }
+
+    /// Lists the disconnected bricks with their last errors, for messages.
+    pub fn describe_disconnected(&self) -> String {
+        let missing = self
+            .all()
+            .into_iter()
+            .filter(|link| link.connection().is_none() && !link.is_removed.load(Acquire));
+        let tell = |link: Arc<BrickLink>| format!("{}: {}", link.brick(), locked(&link.last_error));
+        missing.map(tell).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Whether a disconnected brick has refused to authenticate this client.
+    pub fn is_refused(&self) -> bool {
+        self.describe_disconnected().contains("Authentication failed")
+    }
+
+    /// Records that a brick has connected or disconnected, which starts a new epoch.
+    fn note_connection_change(&self, link: &BrickLink) {
+        link.changes.fetch_add(1, AcqRel);
+        self.epoch.fetch_add(1, AcqRel);
+        self.divide_cache();
+    }
+
+    /// Connects to a brick and performs the SETVOLUME handshake.
+    fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
+        let get = |key: &str| link.translator.get(key).unwrap_or_default();
+        let (host, path) = (get("remote-host"), get("remote-subvolume"));
+        let family: Option<Family> = Family::named(get("transport.address-family"));
+        let port = match get("remote-port").parse() {
+            Ok(port) => port,
+            Err(_) => brick_port(host, path, family)?,
+        };
+        let mut stream = match boolean(get("client-bind-insecure")) {
+            Some(false) => connect_privileged(host, port, family)?,
+            _ => connect(host, port, family)?,
+        };
+        let peer = stream.peer_addr()?.ip();
+        link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
+        let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.translator.name);
+        let mut dict = Dict::from_iter(
+            [
+                ("process-uuid", Value::text(identity)),
+                ("process-name", Value::text("fuse")),
+                ("volfile-key", Value::text(&self.name)),
+                ("fops-version", Value::Int(i64::from(FOP.0))),
+                ("clnt-lk-version", Value::Int(1)),
+                ("client-version", Value::text("10.3")),
+                ("opversion", Value::Int(100_000)),
+            ]
+            .map(|(key, value)| (key.as_bytes().to_vec(), value)),
+        );
+        crate::identity::add_mount_id(&mut dict);
+        // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
+        // password.
+        for (key, value) in &link.translator.options {
+            dict.set(key.clone().into_bytes(), Value::text(value));
+        }
+        if let Some(path) = self.subdirectory.get() {
+            dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
+        }
+        if self.leasing.get().is_some() {
+            dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
+        }
+        let mut arguments = Vec::new();
+        SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
+        let answer =
+            call(&mut stream, 1, (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32), &arguments)?;
+        let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
+        let previous_or_reply = Dict::deserialize(&reply.dict).map_err(protocol_error)?;
+        if reply.result < 0 {
+            let why =
+                String::from_utf8_lossy(previous_or_reply.text("ERROR").unwrap_or(b"no reason")).into_owned();
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                format!("the brick refused this client: {why}"),
+            ));
+        }
+        link.liveness.attach(&stream)?;
+        Connection::start(
+            stream,
+            &self.reactor,
+            self.leasing.get().filter(|_| previous_or_reply.contains(FEATURE_KEY)).cloned(),
+        )
+    }
+}
+
+impl Transport for BrickConnections {
+    fn call(
+        &self,
+        brick: usize,
+        caller: &Caller<'_>,
+        request: &Request<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<RawReply> {
+        self.send(brick, caller, CompoundPurpose::Request(request), payload)
+    }
+
+    fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {
+        self.current(brick).and_then(|connection| connection.with_session(|session| look(session, uptime())));
+    }
+
+    fn prefetch_directory(
+        &self,
+        brick: usize,
+        caller: &Caller<'_>,
+        survey: &Survey,
+    ) -> oneshot::Receiver<RawReply> {
+        self.send(brick, caller, CompoundPurpose::Survey(survey), &[])
+    }
+
+    fn connection(&self, brick: usize) -> Option<u32> {
+        self.link(brick).connection()
+    }
+
+    fn is_responsive(&self, brick: usize) -> bool {
+        self.link(brick).liveness.peer() == Some(PeerState::Responsive)
+    }
+
+    fn is_local(&self, brick: usize) -> bool {
+        self.link(brick).is_local.load(Relaxed)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.epoch.load(Acquire)
+    }
+
+    fn now(&self) -> (u64, u32) {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        (since.as_secs(), since.subsec_nanos())
+    }
+
+    fn sleep(&self, duration: Duration) -> oneshot::Receiver<()> {
+        self.reactor.after(duration)
+    }
+
+    fn spawn(&self, task: Task) {
+        self.reactor.spawn(task);
+    }
+
+    fn new_gfid(&self) -> Gfid {
+        crate::identity::new_gfid()
+    }
+
+    fn new_lock_owner(&self) -> u64 {
+        self.owners.fetch_add(1, Relaxed)
+    }
+}

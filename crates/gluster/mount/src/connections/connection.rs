@@ -1,0 +1,294 @@
+//! One connection to a brick, from SETVOLUME until it closes. It sends calls and receives replies and lease
+//! recalls, on a non-blocking socket.
+
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_channel::oneshot;
+use gluster_client::{CompoundPurpose, InFlightCall, RawReply, Session};
+use gluster_format::Gfid;
+use gluster_format::lease::COMPOUND;
+use gluster_format::program::{CALLBACK, Callback, DUMP, Dump, FOP};
+use gluster_format::rpc::{Call, Caller, Message};
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::client::protocol_error;
+use gluster_rpc::{Inbox, Outbox};
+use rustc_hash::FxHashMap;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::Leasing;
+use super::liveness::Liveness;
+use crate::nodes::locked;
+use crate::reactor::{Reactor, Source, Start};
+
+/// A brick is pinged when a reply is outstanding and it has been silent for this long.
+const PING_AFTER: Duration = Duration::from_secs(1);
+
+/// A payload up to this size is copied to the send queue, to be batched with other calls.
+const BATCHED_BYTES_MAX: usize = 16 << 10;
+
+/// The clock for lease terms: monotonic, and running during suspend (`CLOCK_BOOTTIME`).
+pub fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+/// An established connection to a brick. The reactor does its I/O, and the brick's thread runs its timers in
+/// [`Self::run_timers`].
+pub struct Connection {
+    socket: TcpStream,
+    reactor: Arc<Reactor>,
+    leasing: Option<Arc<Leasing>>,
+    state: Mutex<State>,
+    /// Wakes the thread in [`Self::run_timers`].
+    wakeup: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    session: Option<Session>,
+    inbox: Inbox,
+    outbox: Outbox,
+    /// The socket's send buffer is full, so the reactor watches it for writability.
+    is_congested: bool,
+    waiting: FxHashMap<u32, (oneshot::Sender<RawReply>, Option<InFlightCall>)>,
+    xid: u32,
+    /// The number of calls that have carried a request, deferred or not.
+    calls: u64,
+    has_received: bool,
+    /// Deferred requests are waiting, and the timer thread will send them unless another call carries them
+    /// first.
+    is_lingering: bool,
+    failure: Option<io::Error>,
+    has_ended: bool,
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl Connection {
+    /// Registers a connected socket with the reactor. Pass `leasing` only if the brick has negotiated leases.
+    pub fn start(
+        socket: TcpStream,
+        reactor: &Arc<Reactor>,
+        leasing: Option<Arc<Leasing>>,
+    ) -> io::Result<Arc<Self>> {
+        let state =
+            Mutex::new(State { session: leasing.as_ref().map(|_| Session::default()), ..State::default() });
+        let connection =
+            Arc::new(Self { socket, reactor: Arc::clone(reactor), leasing, state, wakeup: Condvar::new() });
+        reactor.watch(Arc::clone(&connection) as _)?;
+        Ok(connection)
+    }
+
+    pub fn has_leases(&self) -> bool {
+        self.leasing.is_some()
+    }
+
+    /// Calls `look` with the lease session. Returns `None` if leases were not negotiated or the connection
+    /// has failed.
+    pub fn with_session<T>(&self, look: impl FnOnce(&mut Session) -> T) -> Option<T> {
+        locked(&self.state).session.as_mut().map(look)
+    }
+
+    /// The number of calls made, excluding pings and empty renewals.
+    pub fn calls(&self) -> u64 {
+        locked(&self.state).calls
+    }
+
+    /// Sends a call, unless the lease session can answer it. The receiver is cancelled if the connection
+    /// closes first.
+    pub fn call(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        purpose: CompoundPurpose<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<RawReply> {
+        let state = &mut *locked(&self.state);
+        if let (Some(session), CompoundPurpose::Request(request)) = (&mut state.session, purpose)
+            && let Some(answer) = session.try_reply_locally(uptime(), caller, request)
+        {
+            if session.has_prelude() && !std::mem::replace(&mut state.is_lingering, true) {
+                self.wakeup.notify_one();
+            }
+            let (sender, receiver) = oneshot::channel();
+            let _ = sender.send(answer);
+            return receiver;
+        }
+        self.send(state, caller, purpose, payload)
+    }
+
+    fn send(
+        self: &Arc<Self>,
+        state: &mut State,
+        caller: &Caller<'_>,
+        purpose: CompoundPurpose<'_>,
+        payload: &[u8],
+    ) -> oneshot::Receiver<RawReply> {
+        let (sender, receiver) = oneshot::channel();
+        let xid = state.xid.wrapping_add(1).max(1);
+        let header = |procedure| Call { xid, procedure, caller: Some(caller.clone()) };
+        let mut bytes = Vec::with_capacity(1024);
+        let is_bare = matches!(purpose, CompoundPurpose::Renewal)
+            && !state.session.as_ref().is_some_and(Session::has_prelude);
+        let sent = match (&mut state.session, purpose) {
+            (Some(session), purpose) => {
+                header(COMPOUND).write(&mut bytes);
+                Some(session.send(uptime(), caller, purpose, &mut bytes))
+            }
+            (None, CompoundPurpose::Request(request)) if !state.has_ended => {
+                header((FOP.0, FOP.1, request.procedure() as u32)).write(&mut bytes);
+                request.write(&mut bytes);
+                None
+            }
+            (None, _) => return receiver,
+        };
+        (state.xid, state.calls) = (xid, state.calls + u64::from(!is_bare));
+        state.waiting.insert(xid, (sender, sent));
+        self.write(state, &bytes, payload);
+        receiver
+    }
+
+    fn write(self: &Arc<Self>, state: &mut State, bytes: &[u8], payload: &[u8]) {
+        let was_empty = state.outbox.is_empty();
+        if payload.len() <= BATCHED_BYTES_MAX {
+            state.outbox.queue(&[bytes, payload]);
+        } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload]) {
+            return self.fail(state, why.into());
+        }
+        if was_empty && !state.outbox.is_empty() {
+            self.reactor.flush_soon(Arc::clone(self) as _);
+        }
+    }
+
+    fn drain(&self, state: &mut State) {
+        if let Err(why) = state.outbox.flush(&self.socket) {
+            self.fail(state, why.into());
+        } else if state.is_congested == state.outbox.is_empty() {
+            state.is_congested = !state.is_congested;
+            self.reactor.watch_writable(self, state.is_congested);
+        }
+    }
+
+    /// Marks the connection as failed and drops its leases, which the brick may have revoked already. Waiting
+    /// calls are cancelled later by [`Self::close`], after the epoch has changed.
+    fn fail(&self, state: &mut State, why: io::Error) {
+        state.session = None;
+        state.failure.get_or_insert(why);
+        let _ = self.socket.shutdown(Shutdown::Both);
+        self.reactor.unwatch(self);
+        self.wakeup.notify_one();
+    }
+
+    /// Reads from the socket, delivers replies to their callers, and collects the inodes whose leases are
+    /// recalled.
+    fn read(&self, state: &mut State, recalled: &mut Vec<Gfid>) -> io::Result<()> {
+        state.inbox.receive(&self.socket)?;
+        state.has_received = true;
+        while let Some(record) = state.inbox.take_record(&mut Vec::new()).map_err(protocol_error)? {
+            let mut reader = Reader::new(&record);
+            match (Message::read(&mut reader).map_err(protocol_error)?, &mut state.session) {
+                (Message::Reply(reply), session) => {
+                    let Some((waiter, sent)) = state.waiting.remove(&reply.xid) else { continue };
+                    let mut answer = RawReply { results: record.len() - reader.rest().len(), record };
+                    if let Some((session, sent)) = session.as_mut().zip(sent) {
+                        answer = session.receive(uptime(), sent, answer).map_err(protocol_error)?;
+                    }
+                    // An RPC-level rejection cancels the call, like a lost reply.
+                    if reply.outcome.is_ok() {
+                        let _ = waiter.send(answer);
+                    }
+                }
+                (Message::Call(call), Some(session))
+                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::RecallLease as u32) =>
+                {
+                    let gfid = Gfid::read(&mut reader).map_err(protocol_error)?;
+                    recalled.extend(session.recall(gfid).then_some(gfid));
+                }
+                (Message::Call(_), _) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn return_lease(self: &Arc<Self>, gfid: Gfid) {
+        self.with_session(|session| session.return_lease(gfid));
+        drop(self.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
+    }
+
+    /// Until the connection fails, renews leases, sends deferred requests that no call has carried, and pings
+    /// a silent brick. Returns the failure.
+    pub fn run_timers(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
+        let mut state = locked(&self.state);
+        let [mut renewed_at, mut received_at] = [Instant::now(); 2];
+        loop {
+            let (xid, was_lingering) = (state.xid, state.is_lingering);
+            let pause = if was_lingering { Session::LINGER } else { PING_AFTER };
+            let is_calm = |state: &mut State| state.failure.is_none() && state.is_lingering == was_lingering;
+            state = self
+                .wakeup
+                .wait_timeout_while(state, pause, is_calm)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
+            if std::mem::take(&mut state.has_received) || state.waiting.is_empty() {
+                received_at = Instant::now();
+            } else if liveness.ping_timeout().is_some_and(|time| received_at.elapsed() > PING_AFTER + time) {
+                self.fail(&mut state, io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"));
+            } else if received_at.elapsed() >= PING_AFTER && state.outbox.is_empty() {
+                let mut ping = Vec::new();
+                Call { xid: 0, procedure: (DUMP.0, DUMP.1, Dump::Ping as u32), caller: None }
+                    .write(&mut ping);
+                self.write(&mut state, &ping, &[]);
+            }
+            if let Some(why) = state.failure.take() {
+                return why;
+            }
+            let is_left = was_lingering && state.xid == xid;
+            state.is_lingering &= !is_left;
+            let is_due = renewed_at.elapsed() >= Session::RENEWAL_INTERVAL;
+            if state
+                .session
+                .as_ref()
+                .is_some_and(|session| is_left && session.has_prelude() || is_due && !session.is_idle())
+            {
+                drop(self.send(&mut state, &Caller::default(), CompoundPurpose::Renewal, &[]));
+                renewed_at = Instant::now();
+            }
+        }
+    }
+
+    /// Cancels all waiting calls, and invalidates what the kernel has cached under leases.
+    pub fn close(&self) {
+        let ended =
+            std::mem::replace(&mut *locked(&self.state), State { has_ended: true, ..State::default() });
+        drop(ended);
+        self.leasing.iter().for_each(|leasing| leasing.invalidate(None, || {}));
+    }
+}
+
+impl Source for Connection {
+    fn ready(self: Arc<Self>, _start: Start<'_>) {
+        let (mut state, mut recalled) = (locked(&self.state), Vec::new());
+        if state.is_congested {
+            self.drain(&mut state);
+        }
+        if let Err(why) = self.read(&mut state, &mut recalled) {
+            self.fail(&mut state, why);
+        }
+        drop(state);
+        let Some(leasing) = &self.leasing else { return };
+        for gfid in recalled {
+            let connection = Arc::clone(&self);
+            leasing.invalidate(Some(gfid), move || connection.return_lease(gfid));
+        }
+    }
+
+    fn flush(&self) {
+        self.drain(&mut locked(&self.state));
+    }
+}

@@ -1,0 +1,94 @@
+//! A mount's leases, combined across all its bricks.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{join_all, select};
+use gluster_client::{CompoundPurpose, LeaseCoverage, LogicalTime};
+use gluster_format::Gfid;
+use gluster_format::rpc::Caller;
+
+use super::BrickConnections;
+use crate::kernel_cache::KernelCache;
+use crate::nodes::locked;
+
+/// How long an exiting daemon waits for the bricks to accept its deferred requests.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state that a mount's lease sessions share.
+pub struct Leasing {
+    /// The memory limit for cached names and attributes, summed over all bricks.
+    cache_bytes: usize,
+    /// The kernel cache to invalidate on a recall. Set before the first request is served.
+    kernel: OnceLock<Arc<KernelCache>>,
+    /// When a brick last connected or disconnected.
+    changed: Mutex<LogicalTime>,
+}
+
+impl Leasing {
+    /// Calls [`KernelCache::invalidate`], or just `then` if the volume is not mounted yet.
+    pub(super) fn invalidate(&self, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
+        match self.kernel.get() {
+            Some(kernel) => kernel.invalidate(gfid, then),
+            None => then(),
+        }
+    }
+}
+
+impl BrickConnections {
+    /// Makes future connections negotiate leases, with a total cache of `cache_bytes`.
+    pub fn enable_leases(&self, cache_bytes: usize) {
+        let _ = self.leasing.set(Arc::new(Leasing {
+            cache_bytes,
+            kernel: OnceLock::new(),
+            changed: Mutex::default(),
+        }));
+    }
+
+    /// Sets the kernel cache that must be invalidated before a lease is returned.
+    pub fn set_kernel_cache(&self, kernel: &Arc<KernelCache>) {
+        self.leasing.get().map(|leasing| leasing.kernel.set(Arc::clone(kernel)));
+    }
+
+    /// Whether all connected bricks grant leases.
+    pub fn has_leases(&self) -> bool {
+        self.leased_until(&gluster_format::ROOT, LogicalTime::default()).is_some()
+    }
+
+    /// Divides the cache limit among the connections, after a brick has connected or disconnected.
+    pub(super) fn divide_cache(&self) {
+        let Some(leasing) = self.leasing.get() else { return };
+        *locked(&leasing.changed) = LogicalTime::now();
+        let all = self.open_connections();
+        for connection in &all {
+            connection.with_session(|session| session.set_cache_limit(leasing.cache_bytes / all.len()));
+        }
+    }
+
+    /// The [`super::uptime`] until which leases guarantee all results about an inode obtained since `since`,
+    /// unless they are recalled. `None` if a brick grants no leases.
+    pub fn leased_until(&self, gfid: &Gfid, since: LogicalTime) -> Option<Duration> {
+        let leasing = self.leasing.get()?;
+        let mut earliest = None;
+        for link in &*self.links.read().unwrap_or_else(PoisonError::into_inner) {
+            let Some(connection) = &*locked(&link.current) else { continue };
+            connection.has_leases().then_some(())?;
+            let until = match connection.with_session(|session| session.coverage(gfid, since)) {
+                Some(LeaseCoverage::NotInvolved) => continue,
+                Some(LeaseCoverage::Until(until)) => until,
+                Some(LeaseCoverage::Uncovered) | None => Duration::ZERO,
+            };
+            earliest = Some(until.min(earliest.unwrap_or(until)));
+        }
+        Some(earliest.filter(|_| *locked(&leasing.changed) < since).unwrap_or_default())
+    }
+
+    /// Sends all deferred requests and waits for the replies. A lost post-op would leave its file marked for
+    /// healing.
+    pub async fn flush_deferred(&self) {
+        let all = self.open_connections();
+        let calls =
+            all.iter().map(|connection| connection.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
+        select(join_all(calls), self.reactor.after(FLUSH_TIMEOUT)).await;
+    }
+}

@@ -1,0 +1,151 @@
+//! Failover from a dead server long before `ping-timeout`.
+//!
+//! A slow brick and a dead server look alike to RPC, but not to TCP: the kernel of a live server acknowledges segments
+//! however busy the brick is. A connection whose segments go unacknowledged is closed early, provided that the other
+//! replicas can serve. Otherwise closing it would only turn a pause into errors, so it gets the full `ping-timeout`.
+//! (`TCP_USER_TIMEOUT` cannot make that exception, and also fires on the zero window of a slow brick.)
+
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Mutex, Weak};
+use std::time::Duration;
+
+use gluster_format::volfile::Volume;
+use rustix::net::sockopt;
+
+use super::{BrickConnections, locked};
+
+/// The default of `network.ping-timeout`, in seconds.
+const PING_TIMEOUT_S: u32 = 42;
+
+/// The interval between keepalive probes on an idle connection. This is the kernel's minimum.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+
+/// The kernel's limit on the number of keepalive probes (`MAX_TCP_KEEPCNT`).
+const PROBES_MAX: u32 = 127;
+
+/// Retransmissions or probes in a row after which a server is dead. Retransmissions back off from the round-trip time,
+/// so distant servers get longer; on a LAN the third is sent after 1.4 s.
+const DEAD_ATTEMPTS: u8 = 3;
+
+/// Silence after which an unacknowledged attempt is suspect: longer than `KEEPALIVE`, shorter than `DEAD_ATTEMPTS` take.
+/// When the client's own network fails, all servers are therefore suspect before the first is dead.
+const SUSPECT_MS: u32 = 1250;
+
+/// Shorter than the time from suspect to dead.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The state of a brick's server, judged from TCP's retransmission counters.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum PeerState {
+    Responsive,
+    Suspect,
+    Dead,
+}
+
+/// Detects a dead server on one brick's connection.
+#[derive(Default)]
+pub(super) struct Liveness {
+    /// A duplicate of the connection's socket.
+    socket: Mutex<Option<TcpStream>>,
+    ping_timeout_s: AtomicU32,
+    /// The other replicas were unreachable too during this silence. When the network returns, connections recover one by
+    /// one as their backoff expires, and closing the later ones would make live bricks miss writes.
+    shares_outage: AtomicBool,
+}
+
+impl Liveness {
+    /// Reads `ping-timeout` from a `protocol/client` translator, and applies it to the current connection
+    /// too.
+    pub fn configure(&self, brick: &Volume) -> io::Result<()> {
+        let seconds = brick.get("ping-timeout").and_then(|seconds| seconds.parse().ok());
+        self.ping_timeout_s.store(seconds.unwrap_or(PING_TIMEOUT_S), Relaxed);
+        locked(&self.socket).as_ref().map_or(Ok(()), |socket| self.set_timeouts(socket))
+    }
+
+    /// The `ping-timeout`; `None` if it is 0, which means waiting for the brick without limit.
+    pub fn ping_timeout(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.ping_timeout_s.load(Relaxed).into())).filter(|time| !time.is_zero())
+    }
+
+    /// Monitors a new connection.
+    pub fn attach(&self, stream: &TcpStream) -> io::Result<()> {
+        self.set_timeouts(locked(&self.socket).insert(stream.try_clone()?))
+    }
+
+    /// Closes the connection, which the reactor then notices.
+    pub fn close(&self) {
+        if let Some(socket) = locked(&self.socket).take() {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+
+    fn set_timeouts(&self, socket: &TcpStream) -> io::Result<()> {
+        let seconds = self.ping_timeout_s.load(Relaxed);
+        sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
+        sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
+        sockopt::set_tcp_keepcnt(socket, seconds.clamp(DEAD_ATTEMPTS.into(), PROBES_MAX))?;
+        Ok(sockopt::set_socket_keepalive(socket, seconds != 0)?)
+    }
+
+    /// The server's state according to TCP; `None` without a connection.
+    pub fn peer(&self) -> Option<PeerState> {
+        let info = tcp_info(locked(&self.socket).as_ref()?)?;
+        let attempts = info.tcpi_retransmits.max(info.tcpi_probes);
+        let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+        Some(if attempts == 0 || silence_ms < SUSPECT_MS {
+            PeerState::Responsive
+        } else if attempts < DEAD_ATTEMPTS {
+            PeerState::Suspect
+        } else {
+            PeerState::Dead
+        })
+    }
+}
+
+fn tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
+    let mut bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: `tcp_info` consists of integers, so zero is valid; the kernel writes at most `bytes` of it.
+    unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let to = (&raw mut info).cast();
+        (libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, to, &raw mut bytes) == 0)
+            .then_some(info)
+    }
+}
+
+/// Starts the thread that closes connections to dead servers. It ends with `links`.
+pub(super) fn monitor(connections: Weak<BrickConnections>) -> io::Result<()> {
+    let run = move || {
+        while connections.upgrade().inspect(|connections| fail_over(connections)).is_some() {
+            std::thread::sleep(CHECK_INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name("liveness".into()).spawn(run).map(drop)
+}
+
+fn fail_over(connections: &BrickConnections) {
+    let Some(volume) = locked(&connections.volume).upgrade() else { return };
+    for (brick, link) in connections.all().iter().enumerate() {
+        let liveness = &link.liveness;
+        let Some(peer @ (PeerState::Suspect | PeerState::Dead)) = liveness.peer() else {
+            liveness.shares_outage.store(false, Relaxed);
+            continue;
+        };
+        if !volume.can_spare(brick) {
+            liveness.shares_outage.store(true, Relaxed);
+        } else if peer == PeerState::Dead
+            && !liveness.shares_outage.load(Relaxed)
+            && liveness.ping_timeout().is_some()
+        {
+            tracing::warn!(
+                "the server of {} has stopped acknowledging TCP segments; failing over to the other replicas",
+                link.translator.name
+            );
+            liveness.close();
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! A mount's connections as `lockstep status` shows them.
+
+use std::sync::atomic::Ordering::Acquire;
+
+use observe::{Subject, condition, metric};
+
+use super::liveness::PeerState;
+use super::{BrickConnections, locked};
+
+impl BrickConnections {
+    /// Adds the state of the connections to a mount's subject. No brick is called.
+    pub fn describe(&self, mut subject: Subject) -> Subject {
+        let (mut links, mut connected) = (self.all(), 0);
+        links.retain(|link| link.was_tried.load(Acquire) && !link.is_removed.load(Acquire));
+        for link in &links {
+            let (brick, peer) = (link.brick(), link.liveness.peer());
+            let is_connected = peer == Some(PeerState::Responsive);
+            subject.measure_with(&metric::FILESYSTEM_BRICK_CONNECTED, &[("brick", &brick)], is_connected);
+            if is_connected {
+                connected += 1;
+            } else {
+                let why = peer
+                    .map_or_else(|| locked(&link.last_error).clone(), |_| "its server is silent".to_owned());
+                subject.raise_for(
+                    &condition::FILESYSTEM_BRICK_DISCONNECTED,
+                    &brick,
+                    format!("{brick}: {why}"),
+                );
+            }
+        }
+        subject.state += &format!(", {connected} of {} bricks connected", links.len());
+        let volume = locked(&self.volume).upgrade();
+        for name in volume.iter().flat_map(|volume| volume.unavailable_subvolumes()) {
+            subject.raise_for(
+                &condition::FILESYSTEM_UNAVAILABLE,
+                name,
+                format!("too few bricks of {name} are connected"),
+            );
+        }
+        subject
+    }
+}

@@ -1,0 +1,49 @@
+//! The timestamps that a mount's calls carry (`features/utime`).
+//!
+//! Bricks store these timestamps, and report them instead of their file system's. A file that has them keeps
+//! its mtime when a client that sends none writes to it, so all clients of a volume must agree.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use gluster_client::{CompoundPurpose, Transport};
+use gluster_format::fop::Request;
+use gluster_format::rpc::{CallTime, Caller};
+
+use super::BrickConnections;
+
+/// The bit that makes a call update the inode's atime (`MDATA_ATIME`).
+const ATIME: u32 = 4;
+
+/// Which calls carry the client's timestamp.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum TimestampMode {
+    /// No call does: `features.ctime` is off, or the pool's op-version is below 5.0.
+    None,
+    OfChanges,
+    /// Changes and reads do: `ctime.noatime` is off.
+    OfChangesAndReads,
+}
+
+impl BrickConnections {
+    pub fn set_timestamp_mode(&self, times: TimestampMode) {
+        self.times.store(times as u8, Relaxed);
+    }
+
+    /// Adjusts a call's credentials to the timestamp mode. Returns `None` if they can be sent unchanged.
+    pub(super) fn restamp<'a>(
+        &self,
+        caller: &Caller<'a>,
+        purpose: CompoundPurpose<'_>,
+    ) -> Option<Caller<'a>> {
+        let sends = |times: TimestampMode| self.times.load(Relaxed) == times as u8;
+        if sends(TimestampMode::None) {
+            return Some(Caller { time: None, ..caller.clone() });
+        }
+        // Self-heal's reads, which have negative pids, must not update the atime.
+        let is_read: bool = matches!(purpose, CompoundPurpose::Request(Request::Read(_))) && caller.pid >= 0;
+        (is_read && sends(TimestampMode::OfChangesAndReads)).then(|| {
+            let (s, nsec) = self.now();
+            Caller { time: Some(CallTime { s, nsec, changes: ATIME }), ..caller.clone() }
+        })
+    }
+}

@@ -1,0 +1,239 @@
+//! Tracks what the kernel caches under leases, and invalidates it on a recall (docs/gluster-leases.md).
+//!
+//! *Invariant:* a lease is returned only after the kernel has dropped what it cached under it, or that has
+//! timed out. Timeouts are short for two reasons: a notification may block on a directory or page lock whose
+//! holder waits, through a brick, for this very lease; and a stopped daemon sends no notifications.
+
+use std::collections::{HashSet, VecDeque};
+use std::ffi::OsStr;
+use std::os::fd::AsRawFd;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use fuse::abi::InitFlags;
+use fuse::{Device, Notifier, Server};
+use futures_channel::oneshot;
+use gluster_client::LogicalTime;
+use gluster_format::Gfid;
+use gluster_format::lease::KERNEL_CACHE_MAX;
+
+use crate::connections::{BrickConnections, uptime};
+use crate::nodes::{Nodes, locked};
+
+/// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
+/// process runs again, which cannot be observed; an earlier notification would be lost.
+const REPLY_GRACE: Duration = Duration::from_millis(20);
+
+/// Brackets the handling of one request, for lease checks. The reply counts as sent when this is dropped.
+pub struct PendingReply {
+    since: LogicalTime,
+    answered_at: Arc<OnceLock<Duration>>,
+}
+
+impl PendingReply {
+    /// Starts the bracket. Call it before consulting bricks or lease caches.
+    pub fn new() -> Self {
+        Self { since: LogicalTime::now(), answered_at: Arc::default() }
+    }
+}
+
+impl Drop for PendingReply {
+    fn drop(&mut self) {
+        let _ = self.answered_at.set(uptime());
+    }
+}
+
+/// An inode's attributes, or a name in a directory, that the kernel was allowed to cache.
+#[derive(Clone)]
+struct CachedEntry {
+    gfid: Gfid,
+    node: u64,
+    name: Option<Box<OsStr>>,
+    answered_at: Arc<OnceLock<Duration>>,
+}
+
+impl CachedEntry {
+    fn has_expired(&self, now: Duration) -> bool {
+        self.answered_at.get().is_some_and(|at| now > *at + KERNEL_CACHE_MAX + REPLY_GRACE)
+    }
+}
+
+/// The kernel's attribute, dentry and page caches for one mount.
+pub struct KernelCache {
+    notifier: Notifier<Arc<Device>>,
+    /// The number of the FUSE descriptor that the notifier uses.
+    device: u32,
+    can_expire: bool,
+    nodes: Arc<Nodes>,
+    /// The entries handed out in about the last second, oldest first.
+    cached: Mutex<VecDeque<CachedEntry>>,
+}
+
+impl KernelCache {
+    pub fn new(server: &Server, nodes: Arc<Nodes>) -> Self {
+        let can_expire = server.negotiated().flags.contains(InitFlags::HAS_EXPIRE_ONLY);
+        let device = server.descriptors().next().expect("a session has a descriptor").as_raw_fd() as u32;
+        Self { notifier: server.notifier(), device, can_expire, nodes, cached: Mutex::default() }
+    }
+
+    /// The cache timeout that leases allow for a node's attributes, or for `name` in it. Records the entry
+    /// for invalidation. Returns `None` if not all bricks grant leases.
+    pub fn timeout(
+        &self,
+        connections: &BrickConnections,
+        pending: &PendingReply,
+        node: u64,
+        name: Option<&OsStr>,
+    ) -> Option<Duration> {
+        let gfid = self.nodes.gfid(node)?;
+        // A recall either precedes this lock, and ends the coverage, or finds the entry recorded under it.
+        let mut cached = locked(&self.cached);
+        let now = uptime();
+        let timeout =
+            connections.leased_until(&gfid, pending.since)?.saturating_sub(now).min(KERNEL_CACHE_MAX);
+        while cached.pop_front_if(|oldest| oldest.has_expired(now)).is_some() {}
+        if !timeout.is_zero() {
+            cached.push_back(CachedEntry {
+                gfid,
+                node,
+                name: name.map(Into::into),
+                answered_at: Arc::clone(&pending.answered_at),
+            });
+        }
+        Some(timeout)
+    }
+
+    /// The remaining lease time on a node; `None` if not all bricks grant leases.
+    pub fn lease_left(
+        &self,
+        connections: &BrickConnections,
+        pending: &PendingReply,
+        node: u64,
+    ) -> Option<Duration> {
+        Some(connections.leased_until(&self.nodes.gfid(node)?, pending.since)?.saturating_sub(uptime()))
+    }
+
+    /// Invalidates a node's cached attributes. Never blocks.
+    pub fn invalidate_attributes(&self, node: u64) {
+        let _ = self.notifier.invalidate_inode(node, -1, 0);
+    }
+
+    /// Drops a file's cached pages in the background, and tells the kernel its size. The receiver completes
+    /// when that is done.
+    pub fn drop_pages(self: &Arc<Self>, node: u64, size: u64) -> oneshot::Receiver<()> {
+        let (kernel, (dropped, completion)) = (Arc::clone(self), oneshot::channel());
+        // A second thread waits for the result, because a notifying thread has no descriptor with which to
+        // wake the reactor.
+        in_background(move || {
+            let (done, wait) = channel();
+            kernel.spawn_notifier(move |kernel| {
+                // The kernel ignores the size in a reply that a notification has overtaken.
+                let _ = kernel.notifier.extend(node, size);
+                let _ = done.send(kernel.notifier.invalidate_inode(node, 0, 0));
+            });
+            let _ = wait.recv();
+            let _ = dropped.send(());
+        });
+        completion
+    }
+
+    /// Expires a renamed dentry if its new name is not leased. A rename moves the dentry with the timeout
+    /// that it had.
+    pub fn renamed(
+        self: &Arc<Self>,
+        connections: &BrickConnections,
+        pending: &PendingReply,
+        old: (u64, &OsStr),
+        (node, name): (u64, &OsStr),
+    ) {
+        let is_old = |cached: &CachedEntry| cached.node == old.0 && cached.name.as_deref() == Some(old.1);
+        if self.timeout(connections, pending, node, Some(name)) == Some(Duration::ZERO)
+            && locked(&self.cached).iter().any(is_old)
+        {
+            let name = name.to_owned();
+            self.spawn_notifier(move |kernel| _ = kernel.expire(node, &name));
+        }
+    }
+
+    /// Invalidates the attributes and pages of all inodes, as needed when a predecessor's leases have ended.
+    /// Dentries are left to time out, because expiring all at once would unmount whatever is mounted on them.
+    pub fn invalidate_all_inodes(self: &Arc<Self>) {
+        let nodes = self.nodes.ids();
+        nodes.iter().for_each(|node| drop(self.notifier.invalidate_inode(*node, -1, 0)));
+        self.spawn_notifier(move |kernel| {
+            nodes.iter().for_each(|node| drop(kernel.notifier.invalidate_inode(*node, 0, 0)))
+        });
+    }
+
+    /// Runs `work` on a thread that has only the notifier's descriptor. A notification may block unkillably
+    /// on a request. If the daemon then dies, only its successor can answer that request, and it needs locks
+    /// that the bricks keep for as long as the old sockets are open.
+    fn spawn_notifier(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+        let kernel = Arc::clone(self);
+        in_background(move || {
+            for (first, last) in [(kernel.device + 1, u32::MAX), (3, kernel.device - 1)] {
+                // SAFETY: this closes copies in a table of this thread's own, which uses none of them. The kernel lives as long as
+                // the process, so the thread drops no owner of a descriptor either.
+                unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
+            }
+            work(&kernel);
+        });
+    }
+
+    /// Expires a dentry. Returns false on kernels before 6.2, whose only way to drop a dentry unmounts what
+    /// is mounted below it.
+    fn expire(&self, directory: u64, name: &OsStr) -> bool {
+        self.can_expire && self.notifier.expire_entry(directory, name).is_ok()
+    }
+
+    /// Invalidates an inode's attributes, pages and dentries in the background, then calls `then`. Without a
+    /// gfid, invalidates all attributes and dentries.
+    pub fn invalidate(self: &Arc<Self>, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
+        let now = uptime();
+        let is_meant =
+            |cached: &&CachedEntry| gfid.is_none_or(|gfid| cached.gfid == gfid) && !cached.has_expired(now);
+        let cached: Vec<CachedEntry> = locked(&self.cached).iter().filter(is_meant).cloned().collect();
+        let with_pages = gfid.and_then(|gfid| self.nodes.find(&gfid));
+        if cached.is_empty() && with_pages.is_none() {
+            return then();
+        }
+        let kernel = Arc::clone(self);
+        in_background(move || {
+            let settled_at = cached
+                .iter()
+                .map(|cached| *cached.answered_at.wait() + REPLY_GRACE)
+                .max()
+                .unwrap_or_default();
+            std::thread::sleep(settled_at.saturating_sub(uptime()));
+            let (done, wait) = channel();
+            kernel.spawn_notifier(move |kernel| {
+                if kernel.notify(&cached, with_pages) {
+                    let _ = done.send(());
+                }
+            });
+            if wait.recv_timeout(KERNEL_CACHE_MAX) == Err(RecvTimeoutError::Disconnected) {
+                std::thread::sleep((settled_at + KERNEL_CACHE_MAX).saturating_sub(uptime()));
+            }
+            then();
+        });
+    }
+
+    /// Sends the invalidations. Returns whether the kernel accepted all of them.
+    fn notify(&self, cached: &[CachedEntry], with_pages: Option<u64>) -> bool {
+        let nodes: HashSet<u64> = cached.iter().map(|cached| cached.node).collect();
+        let names: HashSet<_> =
+            cached.iter().filter_map(|cached| Some((cached.node, cached.name.as_deref()?))).collect();
+        nodes.into_iter().all(|node| self.notifier.invalidate_inode(node, -1, 0).is_ok())
+            && with_pages.is_none_or(|node| self.notifier.invalidate_inode(node, 0, 0).is_ok())
+            && names.into_iter().all(|(directory, name)| self.expire(directory, name))
+    }
+}
+
+/// Runs `work` on a new thread. If that cannot be started, the lease is not returned and the brick closes the
+/// connection.
+fn in_background(work: impl FnOnce() + Send + 'static) {
+    if let Err(why) = std::thread::Builder::new().name("recall".to_owned()).spawn(work) {
+        tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache");
+    }
+}

@@ -1,0 +1,143 @@
+//! Management requests from `glusterd` (`GD_BRICK_PROGRAM`), accepted only on the brick's Unix socket.
+
+use std::time::SystemTime;
+
+use gluster_brick::TopOp;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::management::{BrickOp, BrickOpReply, InfoOp, STATUS_CLIENTS};
+use gluster_format::program::Brick;
+use gluster_format::rpc::AcceptError;
+use gluster_format::xdr::{Reader, Xdr};
+use jiff::Timestamp;
+use rustix::io::Errno;
+
+use super::{BrickService, encode, throughput};
+use gluster_rpc::Outcome;
+
+impl BrickService {
+    /// Handles a brick op: detaches a brick, or reports its clients or its statistics.
+    pub(super) fn serve_brick_op(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
+        let Some(operation @ (Brick::Terminate | Brick::XlatorInfo | Brick::Status)) = Brick::of(procedure)
+        else {
+            return Outcome::Rejected(AcceptError::Procedure);
+        };
+        let request = match BrickOp::read(&mut from) {
+            Ok(request) => request,
+            Err(error) => return Outcome::ProtocolViolation(error.to_string()),
+        };
+        let number = self.bricks.iter().position(|entry| entry.export.name.as_bytes() == &*request.name);
+        let outcome = match (number, operation) {
+            (None, _) => Err((Errno::NOENT, "this process does not serve that brick")),
+            (Some(number), Brick::Terminate) => {
+                self.detach(number);
+                Ok(Dict::default())
+            }
+            (Some(number), _) => {
+                let input = Dict::deserialize(&request.input).unwrap_or_default();
+                match (input.number("cmd"), self.bricks[number].brick()) {
+                    (_, None) => Err((Errno::NOENT, "the brick is offline")),
+                    (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
+                    (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
+                    _ => Err((Errno::OPNOTSUPP, "only the status of clients is supported")),
+                }
+            }
+        };
+        let reply = match &outcome {
+            Ok(output) => BrickOpReply { output: output.serialize().into(), ..BrickOpReply::default() },
+            Err((errno, error)) => BrickOpReply {
+                result: -1,
+                errno: errno.raw_os_error(),
+                error: error.as_bytes().into(),
+                ..BrickOpReply::default()
+            },
+        };
+        Outcome::Reply(encode(&reply), Vec::new())
+    }
+
+    /// Lists a brick's clients with the keys of upstream's `server_priv_to_dict`.
+    fn clients(&self, number: usize) -> Dict<'static> {
+        let mut clients = Dict::default();
+        let mut count = 0_i64;
+        for connection in self.connections_to(number) {
+            let (read, sent) = connection.bytes();
+            let address = connection
+                .peer
+                .map(|peer| std::net::SocketAddr::new(peer.ip().to_canonical(), peer.port()).to_string());
+            let op_version = connection.session().op_version.get().copied().unwrap_or_default();
+            for (what, value) in [
+                ("hostname", Value::text(address.unwrap_or_default())),
+                ("bytesread", Value::Uint(read)),
+                ("byteswrite", Value::Uint(sent)),
+                ("opversion", Value::Int(op_version)),
+            ] {
+                clients.push(format!("client{count}.{what}").into_bytes(), value);
+            }
+            count += 1;
+        }
+        clients.push(&b"clientcount"[..], Value::Int(count));
+        clients
+    }
+}
+
+/// Answers `volume profile` and `volume top` with the keys of upstream's io-stats.
+fn statistics(
+    brick: &gluster_brick::Brick,
+    input: &Dict<'_>,
+) -> Result<Dict<'static>, (Errno, &'static str)> {
+    let is_cleared = || Dict::from_iter([(&b"stats-cleared"[..], Value::Int(1))]);
+    let is_set = |key: &str| input.number(key).is_some_and(|number| number != 0);
+    if is_set("clear-stats") {
+        brick.clear_top();
+        return Ok(is_cleared());
+    }
+    let mut output = Dict::default();
+    if let Some(number) = input.number("top-op") {
+        let ranking = TopOp::from_number(number).ok_or((Errno::INVAL, "unknown top operation"))?;
+        if let (TopOp::ReadSpeed | TopOp::WriteSpeed, Some(size), Some(count)) =
+            (ranking, input.number("blk-size"), input.number("blk-cnt"))
+        {
+            let speed = throughput::measure(brick.root_path(), size, count, ranking == TopOp::ReadSpeed);
+            let speed = speed.map_err(|_| (Errno::IO, "cannot write the file for the throughput test"))?;
+            output.push(&b"throughput"[..], Value::Double(speed.megabytes_per_second));
+            output.push(&b"time"[..], Value::Double(speed.microseconds));
+        }
+        if ranking == TopOp::Open {
+            let open = brick.open_files();
+            let most_at = Timestamp::try_from(open.peak_at).unwrap_or_default();
+            let most_at = match open.peak {
+                0 => "N/A".to_owned(),
+                _ => most_at.strftime("%F %T.%6f +0000").to_string(),
+            };
+            output.push(&b"current-open"[..], Value::Uint(open.current));
+            output.push(&b"max-open"[..], Value::Uint(open.peak));
+            output.push(&b"max-openfd-time"[..], Value::text(most_at));
+        }
+        output.push(&b"top-op"[..], Value::Int(number));
+        let files_max = usize::try_from(input.number("list-cnt").unwrap_or(0)).unwrap_or(0);
+        let files = brick.top_files(ranking, files_max);
+        output.push(&b"members"[..], Value::Int(files.len() as i64));
+        for (rank, (score, path)) in (1..).zip(files) {
+            output.push(format!("filename-{rank}").into_bytes(), Value::text(path));
+            output.push(format!("value-{rank}").into_bytes(), Value::Uint(score.value));
+            let at = score.at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            output.push(format!("time-sec-{rank}").into_bytes(), Value::Int(at.as_secs() as i64));
+            output.push(format!("time-usec-{rank}").into_bytes(), Value::Int(at.subsec_micros().into()));
+        }
+        return Ok(output);
+    }
+    let what = InfoOp::of(input.number("info-op"));
+    output.push(&b"info-op"[..], Value::Int(what as i64));
+    if what == InfoOp::Clear {
+        brick.clear_profile();
+        output.push(&b"stats-cleared"[..], Value::Int(1));
+        return Ok(output);
+    }
+    let [cumulative, interval] = brick.profile(what != InfoOp::Cumulative && !is_set("peek"));
+    if what != InfoOp::Incremental {
+        cumulative.write(&mut output);
+    }
+    if what != InfoOp::Cumulative {
+        interval.write(&mut output);
+    }
+    Ok(output)
+}

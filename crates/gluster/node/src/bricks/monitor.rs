@@ -1,0 +1,90 @@
+//! Background threads of each brick: lease expiry, the disk reserve, landfill cleanup and the health check. A
+//! brick whose disk fails is detached, so that clients continue with the other replicas instead of hanging.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use gluster_brick::Brick;
+use jiff::Timestamp;
+
+use super::BrickService;
+use gluster_rpc::Server;
+
+/// The interval between checks of the free space and the landfill.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl BrickService {
+    /// Starts the monitor threads of every brick. They exit when their brick is detached or the server is
+    /// dropped.
+    pub fn start_monitors(server: &Arc<Server<Self>>) {
+        for number in 0..server.service.bricks.len() {
+            let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
+            let leases = Arc::downgrade(server);
+            std::thread::spawn(move || run_lease_clock(&leases, number));
+            std::thread::spawn(move || monitor_space(&space, number));
+            std::thread::spawn(move || monitor_health(&health, number));
+        }
+    }
+}
+
+fn brick(server: &Weak<Server<BrickService>>, number: usize) -> Option<Arc<Brick>> {
+    server.upgrade()?.service.bricks[number].brick()
+}
+
+fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
+    loop {
+        std::thread::sleep(gluster_brick::TICK);
+        let (Some(brick), Some(server)) = (brick(server, number), server.upgrade()) else { return };
+        let (upcalls, overdue) = brick.tick();
+        server.service.send_upcalls(upcalls);
+        for connection in overdue.into_iter().filter_map(|client| server.connection(client.0)) {
+            tracing::warn!(
+                "disconnecting client {} at {:?}: it did not return a recalled lease in time",
+                connection.id,
+                connection.peer
+            );
+            connection.close();
+        }
+    }
+}
+
+fn monitor_space(server: &Weak<Server<BrickService>>, number: usize) {
+    while let Some(brick) = brick(server, number) {
+        brick.check_reserve();
+        if let Err(error) = brick.clear_landfill() {
+            tracing::warn!("brick {number}: cannot empty .glusterfs/landfill: {error}");
+        }
+        drop(brick);
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+}
+
+fn monitor_health(server: &Weak<Server<BrickService>>, number: usize) {
+    while let Some(policy) = brick(server, number).map(|brick| brick.policy()) {
+        std::thread::sleep(policy.health_interval.unwrap_or(CHECK_INTERVAL));
+        let Some(checked) = brick(server, number).filter(|_| policy.health_interval.is_some()) else {
+            continue;
+        };
+        // A hung disk blocks the thread that accesses it, so the check runs on its own thread.
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            let now = Timestamp::now().strftime("%F %T").to_string();
+            let _ = sender.send(checked.check_health(now.as_bytes()));
+        });
+        let reason = match receiver.recv_timeout(policy.health_timeout) {
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(RecvTimeoutError::Timeout) => format!("timed out after {:?}", policy.health_timeout),
+            Err(RecvTimeoutError::Disconnected) => continue,
+        };
+        let Some(server) = server.upgrade() else { return };
+        let name = &server.service.bricks[number].export.name;
+        tracing::error!("brick {name} failed its disk health check and is now offline: {reason}");
+        server.service.detach(number);
+        if server.is_shutting_down() {
+            // Threads that are blocked on the disk would prevent a normal exit.
+            std::process::exit(1);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Validates a local directory as a brick and marks it with the volume id, like upstream's
+//! `glusterd_validate_and_create_brickpath`.
+
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::Path;
+
+use gluster_engine::Refusal;
+use gluster_engine::pool::Volume;
+use gluster_format::brick::{GFID, VOLUME_ID};
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
+use uuid::Uuid;
+
+/// Creates the directory if needed, validates it, and sets its volume id.
+///
+/// # Errors
+/// If the directory is unsuitable. A directory that this call created is removed again.
+pub fn prepare(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refusal> {
+    let is_new = match std::fs::DirBuilder::new().mode(0o755).create(path) {
+        Ok(()) => true,
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => false,
+        Err(error) => {
+            return Refusal::new(format!(
+                "Failed to create brick directory for brick {host}:{path}. Reason : {} ",
+                reason(&error)
+            ));
+        }
+    };
+    let outcome = check(path, host, force).and_then(|()| mark(path, host, volume_id, force));
+    if outcome.is_err() && is_new {
+        let _ = std::fs::remove_dir(path);
+    }
+    outcome
+}
+
+/// The strerror(3) text of an error, without the number that Rust appends.
+fn reason(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_owned())
+}
+
+fn check(path: &str, host: &str, force: bool) -> Result<(), Refusal> {
+    let lstat = |path: &str| {
+        std::fs::symlink_metadata(path)
+            .map_err(|error| Refusal(format!("lstat failed on {path}. Reason : {}", reason(&error))))
+    };
+    let brick = lstat(path)?;
+    if !brick.is_dir() {
+        return Refusal::new(format!(
+            "The provided path {path} which is already present, is not a directory"
+        ));
+    }
+    let (above, root) = (lstat(&format!("{path}/.."))?, lstat("/")?);
+    if force {
+        return Ok(());
+    }
+    if brick.dev() != above.dev() {
+        return Refusal::new(format!(
+            "The brick {host}:{path} is a mount point. Please create a sub-directory under the mount point and use that as the \
+             brick directory. Or use 'force' at the end of the command if you want to override this behavior."
+        ));
+    }
+    if above.dev() == root.dev() {
+        return Refusal::new(format!(
+            "The brick {host}:{path} is being created in the root partition. It is recommended that you don't use the system's \
+             root partition for storage backend. Or use 'force' at the end of the command if you want to override this behavior."
+        ));
+    }
+    Ok(())
+}
+
+fn has_xattr(path: &Path, name: &str) -> bool {
+    let mut value = [0; 64];
+    rustix::fs::lgetxattr(path, name, &mut value).is_ok()
+}
+
+fn mark(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refusal> {
+    const TEST: &str = "trusted.glusterfs.test";
+    rustix::fs::lsetxattr(path, TEST, b"working\0", XattrFlags::empty()).map_err(|error| {
+        Refusal(format!(
+            "Glusterfs is not supported on brick: {host}:{path}.\nSetting extended attributes failed, reason: {}.",
+            reason(&error.into())
+        ))
+    })?;
+    let _ = rustix::fs::lremovexattr(path, TEST);
+    if !force {
+        for directory in Path::new(path).ancestors() {
+            if has_xattr(directory, VOLUME_ID) || has_xattr(directory, GFID) {
+                let is_itself = directory == Path::new(path);
+                return Refusal::new(if is_itself {
+                    format!("{path} is already part of a volume")
+                } else {
+                    format!("parent directory {} is already part of a volume", directory.display())
+                });
+            }
+        }
+    }
+    rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty()).map_err(|error| {
+        Refusal(format!("Failed to set extended attributes {VOLUME_ID}, reason: {}", reason(&error.into())))
+    })
+}
+
+/// Undoes [`prepare`] by removing the volume id, if it is this volume's.
+pub fn unmark(path: &str, volume_id: Uuid) {
+    if volume_id_of(path) == Ok(volume_id) {
+        let _ = rustix::fs::lremovexattr(path, VOLUME_ID);
+    }
+}
+
+/// Whether a directory has the id of this volume.
+pub fn is_marked(path: &str, volume_id: Uuid) -> bool {
+    volume_id_of(path) == Ok(volume_id)
+}
+
+/// Requires a brick's directory to have a volume id, because without one it may be the mount point of a
+/// missing disk. With `force`, sets the id instead.
+///
+/// # Errors
+/// If the id is missing and is not set.
+pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<()> {
+    if volume_id_of(path) == Err(Errno::NODATA) {
+        anyhow::ensure!(
+            force,
+            "its directory has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
+        );
+        rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty())?;
+    }
+    Ok(())
+}
+
+fn volume_id_of(path: &str) -> Result<Uuid, Errno> {
+    let mut value = [0; 16];
+    match rustix::fs::lgetxattr(path, VOLUME_ID, &mut value)? {
+        16 => Ok(Uuid::from_bytes(value)),
+        _ => Err(Errno::NODATA),
+    }
+}
+
+/// Checks that each of `server`'s bricks of the volume exists and has the volume's id.
+///
+/// # Errors
+/// For the first brick that fails the check.
+pub fn check_marks(volume: &Volume, server: Uuid) -> Result<(), Refusal> {
+    for brick in volume.bricks.iter().filter(|brick| brick.server == server) {
+        let path = &brick.path;
+        if let Err(error) = std::fs::metadata(path) {
+            return Refusal::new(format!(
+                "Failed to find brick directory {path} for volume {}. Reason : {}",
+                volume.name,
+                reason(&error)
+            ));
+        }
+        match volume_id_of(path) {
+            Ok(id) if id == volume.id => {}
+            Ok(id) => {
+                return Refusal::new(format!(
+                    "Volume id mismatch for brick {brick}. Expected volume id {}, volume id {id} found",
+                    volume.id
+                ));
+            }
+            Err(error) => {
+                return Refusal::new(format!(
+                    "Failed to get extended attribute {VOLUME_ID} for brick dir {path}. Reason : {}",
+                    reason(&error.into())
+                ));
+            }
+        }
+    }
+    Ok(())
+}

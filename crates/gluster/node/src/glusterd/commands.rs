@@ -1,0 +1,356 @@
+//! Executes the requests of the `gluster` CLI.
+
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus, Request, Response};
+use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool, Volume, VolumeState};
+use uuid::Uuid;
+
+use super::peers::{PeerReply, PeerRequest};
+use super::replicas::DataLoss;
+use super::resolve;
+use super::server::Glusterd;
+use super::signals::BrickSignal;
+
+/// How long a command waits for bricks to start or stop, or for the reconciler.
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The interval at which a command polls the bricks' status.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Selects the wording of an error from another server. Upstream has two generations of its transaction
+/// protocol, each with its own.
+#[derive(Clone, Copy, Debug)]
+pub enum Phase {
+    /// "Staging failed", as in `gd_stage_op_phase`.
+    Staging,
+    /// "Pre Validation failed", as in `glusterd_mgmt_v3_pre_validate`.
+    PreValidation,
+}
+
+impl Glusterd {
+    /// Executes a CLI request. Logs every request that needs more than the view role.
+    pub fn handle_command(&self, request: Request) -> Response {
+        if super::roles::required(&request) > control::Role::View {
+            tracing::info!("{request:?}");
+        }
+        let outcome = self.execute(request, DataLoss::Refused);
+        outcome.unwrap_or_else(|refusal| {
+            tracing::info!("refused: {refusal}");
+            Response::Refused(refusal)
+        })
+    }
+
+    fn execute(&self, request: Request, loss: DataLoss) -> Result<Response, Refusal> {
+        let pool = self.pool();
+        self.check_no_rebalance(&pool, &request)?;
+        super::holding::check_not_held(&pool, &request)?;
+        match request {
+            Request::AcceptingLoss(request) => return self.execute(*request, DataLoss::Accepted),
+            Request::Sync { host, volume } => self.sync(&host, volume.as_deref())?,
+            Request::Probe { host } => return self.probe(&host).map(|remark| Response::Done { remark }),
+            Request::Detach { host, force } => self.detach(&host, force)?,
+            Request::Adopt { force } => return self.adopt(force).map(|remark| Response::Done { remark }),
+            Request::HandBack => self.hand_back()?,
+            Request::SwitchBrick { brick, maker: implementation, force } => {
+                self.switch_brick(&pool, &brick, implementation, force)?
+            }
+            Request::Peers => return Ok(Response::Peers(self.peers())),
+            Request::Volumes => {
+                let mut volumes = pool.volumes.clone();
+                // Users with the view role get this response, and no tool needs the bricks' credentials.
+                for volume in &mut volumes {
+                    volume.user.clear();
+                    volume.password.clear();
+                }
+                volumes.sort_by(|a, b| a.name.cmp(&b.name));
+                return Ok(Response::Volumes(volumes));
+            }
+            Request::WorkingDirectory => {
+                return Ok(Response::Done { remark: Some(self.settings.directory.display().to_string()) });
+            }
+            Request::Volfile { volume } => {
+                let text = self.client_volfile(&pool, &volume, true);
+                let text = text.ok_or_else(|| Refusal(format!("Volume {volume} does not exist")))?;
+                return Ok(Response::Done { remark: Some(text) });
+            }
+            Request::Crawls { volume } => return self.crawls(&pool, &volume).map(Response::Crawls),
+            Request::Options => return Ok(Response::Options(pool.options.clone())),
+            Request::Status { volume, in_depth } => {
+                return self.status(&pool, &volume, in_depth).map(Response::Status);
+            }
+            Request::Statistics { volume, brick, wanted: query } => {
+                return self.statistics(&pool, &volume, brick.as_ref(), query).map(Response::Statistics);
+            }
+            Request::GetState { directory, file } => {
+                let path = self.write_state(&pool, directory.as_deref().map(Path::new), file.as_deref())?;
+                return Ok(Response::Done { remark: Some(path.display().to_string()) });
+            }
+            Request::Create { volume, replicas, has_arbiter, bricks, force } => {
+                self.create(&pool, volume, replicas, has_arbiter, &bricks, force)?;
+            }
+            Request::Start { volume, force } => self.start(&pool, volume, force)?,
+            Request::Stop { volume, force } => self.stop(&pool, volume, force)?,
+            Request::Delete { volume } => {
+                pool.volume(&volume)?;
+                // An unreachable server would keep serving its bricks, with no command left to stop them.
+                if self.peers().iter().any(|peer| !peer.is_connected) {
+                    return Refusal::new("Some of the peers are down");
+                }
+                self.propose(&pool, Change::Delete { volume })?;
+            }
+            Request::Set { volume, options } => return self.set_options(&pool, volume, options),
+            Request::Reset { volume, key } => return self.reset_option(&pool, volume, key),
+            Request::Profile { volume, is_on } => self.propose(&pool, Change::Profile { volume, is_on })?,
+            Request::RotateLogs { volume, brick } => {
+                let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                self.signal(&pool, &volume, brick.as_ref(), BrickSignal::NewLog(now.as_secs()))?;
+            }
+            Request::Statedump { volume } => self.signal(&pool, &volume, None, BrickSignal::Statedump)?,
+            Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
+                let before: &Volume = pool.volume(&volume)?;
+                let bricks = self.resolve(&pool, &bricks)?;
+                let name = volume.clone();
+                let change =
+                    Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
+                if replicas.is_some_and(|replicas| replicas > before.replicas) {
+                    Pool::clone(&pool).apply(&change)?;
+                    self.check_unused(before, &bricks, loss)?;
+                    self.check_sources(before, loss)?;
+                }
+                self.propose_with_brick_paths(&pool, change, &bricks, before.id, force)?;
+                self.wait_for_new(&name, &bricks);
+            }
+            Request::Heal { volume, is_full } => self.heal(&pool, &volume, is_full)?,
+            Request::SetHealing { volume, what, is_on } => {
+                self.propose(&pool, Change::SetHealing { volume, what, is_on })?;
+            }
+            Request::RemoveBricks { volume, bricks, replicas, step } => {
+                return self.remove_bricks(&pool, &volume, &bricks, replicas, step, loss);
+            }
+            Request::StartRebalance { volume, mode } => return self.start_rebalance(&pool, &volume, mode),
+            Request::RebalanceStatus { volume, stops } => {
+                return self.rebalance_status(&pool, &volume, stops);
+            }
+            Request::Task { volume } => return self.task_report(&volume).map(Response::Task),
+            Request::ReplaceBrick { volume, old, new } => {
+                self.replace_brick(&pool, volume, &old, new, loss)?
+            }
+            Request::ResetBrick { volume, brick } => self.reset_brick(&pool, &volume, &brick, loss)?,
+            Request::CommitBrick { volume, old, new, force } => {
+                self.commit_brick(&pool, volume, &old, new, force, loss)?;
+            }
+        }
+        Ok(Response::Done { remark: None })
+    }
+
+    /// Commits a change after a trial on the current configuration, so that an invalid change fails even
+    /// without quorum.
+    pub(super) fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
+        pool.clone().apply(&change)?;
+        self.commit(change)
+    }
+
+    /// Commits a change, then waits until this server's reconciler has applied it and notified its clients.
+    pub(super) fn commit(&self, change: Change) -> Result<(), Refusal> {
+        self.consensus().propose(change)?;
+        self.progress.wait(SETTLE_TIMEOUT);
+        Ok(())
+    }
+
+    pub(super) fn resolve(&self, pool: &Pool, specs: &[BrickSpec]) -> Result<Vec<NewBrick>, Refusal> {
+        let resolve_one = |place: &BrickSpec| {
+            let server = resolve::peer_id(pool, self.id, &place.host)?;
+            Ok(NewBrick { server, host: place.host.clone(), path: place.path.clone() })
+        };
+        specs.iter().map(resolve_one).collect()
+    }
+
+    /// Sends a request to a server and converts a refusal or a connection failure into upstream's error
+    /// message.
+    pub(super) fn require(
+        &self,
+        server: Uuid,
+        host: &str,
+        request: PeerRequest,
+        step: Phase,
+    ) -> Result<(), Refusal> {
+        match self.request(server, request) {
+            Ok(PeerReply::Refused(refusal)) if server != self.id => Refusal::new(match step {
+                Phase::Staging => format!("Staging failed on {host}. Error: {refusal}"),
+                Phase::PreValidation => format!("Pre Validation failed on {host}. {refusal}"),
+            }),
+            Ok(PeerReply::Refused(refusal)) => Err(refusal),
+            Ok(_) => Ok(()),
+            Err(error) => {
+                tracing::info!("{host}: {error}");
+                Refusal::new(format!("Host {host} not connected"))
+            }
+        }
+    }
+
+    fn create(
+        &self,
+        pool: &Pool,
+        name: String,
+        replicas: u32,
+        has_arbiter: bool,
+        bricks: &[BrickSpec],
+        force: bool,
+    ) -> Result<(), Refusal> {
+        if pool.volume(&name).is_ok() {
+            return Refusal::new(format!("Volume {name} already exists"));
+        }
+        let bricks = self.resolve(pool, bricks)?;
+        let id = Uuid::new_v4();
+        let new = NewVolume {
+            name,
+            id,
+            replicas,
+            has_arbiter,
+            bricks: bricks.clone(),
+            user: Uuid::new_v4().to_string(),
+            password: Uuid::new_v4().to_string(),
+            force,
+        };
+        self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)
+    }
+
+    /// Prepares the bricks' directories on their servers and commits the change. Undoes the preparation on
+    /// failure.
+    pub(super) fn propose_with_brick_paths(
+        &self,
+        pool: &Pool,
+        change: Change,
+        bricks: &[NewBrick],
+        volume_id: Uuid,
+        force: bool,
+    ) -> Result<(), Refusal> {
+        pool.clone().apply(&change)?;
+        let step = if matches!(change, Change::Create(_)) { Phase::Staging } else { Phase::PreValidation };
+        self.with_brick_paths(bricks, volume_id, force, step, || self.commit(change))
+    }
+
+    /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on
+    /// failure.
+    pub(super) fn with_brick_paths(
+        &self,
+        bricks: &[NewBrick],
+        volume_id: Uuid,
+        force: bool,
+        step: Phase,
+        commit: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut prepared = 0;
+        let outcome = bricks.iter().try_for_each(|brick| {
+            let (path, host) = (brick.path.clone(), brick.host.clone());
+            let request = PeerRequest::PrepareBrick { path, host, volume_id, force };
+            self.require(brick.server, &brick.host, request, step)?;
+            prepared += 1;
+            Ok(())
+        });
+        let outcome = outcome.and_then(|()| commit());
+        if outcome.is_err() {
+            for brick in &bricks[..prepared] {
+                let _ = self
+                    .request(brick.server, PeerRequest::ForgetBrick { path: brick.path.clone(), volume_id });
+            }
+        }
+        outcome
+    }
+
+    /// `volume start`: succeeds once the bricks of all reachable servers are listening.
+    fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
+        let change = Change::Start { volume: name.clone(), force };
+        pool.clone().apply(&change)?;
+        if !force {
+            let volume = pool.volume(&name)?;
+            for (server, host) in volume.bricks.iter().map(|brick| (brick.server, &brick.host)) {
+                let request = PeerRequest::CheckBricks { volume: name.clone() };
+                self.require(server, host, request, Phase::PreValidation)?;
+            }
+        }
+        self.commit(change)?;
+        self.wait_for(&name, |process| process.pid.is_some());
+        let processes: Vec<ProcessStatus> = self.processes_of(self.pool().volume(&name)?, false);
+        let down = processes.iter().filter_map(|process| match &process.role {
+            ProcessRole::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
+            _ => None,
+        });
+        match down.collect::<Vec<String>>().join(", ") {
+            down if down.is_empty() => Ok(()),
+            down => Refusal::new(format!(
+                "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
+            )),
+        }
+    }
+
+    /// `volume stop`: returns once the bricks of all reachable servers have exited.
+    fn stop(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
+        self.propose(pool, Change::Stop { volume: name.clone(), force })?;
+        self.wait_for(&name, |process| process.pid.is_none());
+        Ok(())
+    }
+
+    /// Waits until `is_done` holds for every brick on the reachable servers, or until `SETTLE_TIMEOUT`.
+    pub(super) fn wait_for(&self, name: &str, is_done: impl Fn(&ProcessStatus) -> bool) {
+        let until = Instant::now() + SETTLE_TIMEOUT;
+        while Instant::now() < until {
+            let Ok(processes) = self.pool().volume(name).map(|volume| self.processes_of(volume, false))
+            else {
+                return;
+            };
+            if processes.iter().all(|process| process.role == ProcessRole::SelfHeal || is_done(process)) {
+                return;
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// `volume status`: the bricks in volume order, then the self-heal daemons, this server's first.
+    pub(super) fn status(
+        &self,
+        pool: &Pool,
+        name: &str,
+        in_depth: bool,
+    ) -> Result<Vec<ProcessStatus>, Refusal> {
+        let volume = pool.volume(name)?;
+        if volume.state != VolumeState::Started {
+            return Refusal::new(format!("Volume {name} is not started"));
+        }
+        let mut all = self.processes_of(volume, in_depth);
+        let place = |process: &ProcessStatus| match &process.role {
+            ProcessRole::Brick(place) => {
+                let place = place.to_string();
+                volume.bricks.iter().position(|brick| brick.to_string() == place).unwrap_or(usize::MAX - 1)
+            }
+            ProcessRole::SelfHeal => usize::MAX,
+        };
+        all.sort_by_key(place);
+        for process in &mut all {
+            if process.server == self.id {
+                process.host = "localhost".into();
+            }
+        }
+        Ok(all)
+    }
+
+    /// Collects a volume's processes from all reachable servers.
+    pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
+        let mut servers: Vec<Uuid> = vec![self.id];
+        for brick in &volume.bricks {
+            if !servers.contains(&brick.server) {
+                servers.push(brick.server);
+            }
+        }
+        let request = |_| PeerRequest::Status { volume: volume.name.clone(), in_depth };
+        let replies = self.request_all(servers.into_iter(), request);
+        let processes = replies.into_iter().filter_map(|(_, reply)| match reply {
+            Ok(PeerReply::Status(processes)) => Some(processes),
+            _ => None,
+        });
+        processes.flatten().collect()
+    }
+}

@@ -1,0 +1,335 @@
+//! The Raft log on disk: one small file, replaced atomically on every change.
+//!
+//! The file starts with a magic number and a version. Raft's hard state, the snapshot and the entries after
+//! it follow, each as a length-prefixed protobuf message. A CRC-32C of all preceding bytes ends the file.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use gluster_engine::pool::{Peer, Pool};
+use protobuf::Message;
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+use uuid::Uuid;
+
+use super::{Proposal, raft_id};
+
+const MAGIC: &[u8; 8] = b"LKSTpool";
+
+/// The file format version. The previous release must be able to read the file.
+const VERSION: u32 = 1;
+
+/// The log is compacted into a new snapshot when it has more entries than this.
+const ENTRIES_MAX: usize = 64;
+
+/// Raft's persistent state, together with the configuration that results from the applied entries.
+#[derive(Debug)]
+pub struct RaftStorage {
+    path: PathBuf,
+    /// This server's Raft id.
+    pub(super) raft_id: u64,
+    pub(super) hard_state: HardState,
+    /// Its data is the configuration at the snapshot's index, as JSON.
+    snapshot: Snapshot,
+    entries: Vec<Entry>,
+    /// The configuration after all applied entries.
+    pub(super) pool: Arc<Pool>,
+    pub(super) members: ConfState,
+    /// The index and term of the last applied entry.
+    applied: (u64, u64),
+}
+
+fn corrupt(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
+}
+
+/// Encodes a Raft protobuf message.
+pub(super) fn encoded(message: &impl Message) -> Vec<u8> {
+    message.write_to_bytes().expect("Raft messages have no required fields")
+}
+
+/// Builds a snapshot of the configuration at the given index and term.
+fn snapshot(pool: &Pool, members: &ConfState, (index, term): (u64, u64)) -> Snapshot {
+    let mut metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
+    metadata.set_conf_state(members.clone());
+    let mut snapshot = Snapshot::default();
+    snapshot.set_data(serde_json::to_vec(pool).expect("a pool always serializes").into());
+    snapshot.set_metadata(metadata);
+    snapshot
+}
+
+impl RaftStorage {
+    /// Creates the log of a new pool that has only this server and no volumes.
+    pub fn alone(path: &Path, id: Uuid) -> Self {
+        let peers = vec![Peer { id, names: Vec::new() }];
+        Self::founded(path, id, Pool { peers, ..Pool::default() })
+    }
+
+    /// Creates a log that starts with `pool` and has this server as its only voter.
+    pub fn founded(path: &Path, id: Uuid, pool: Pool) -> Self {
+        Self::from_pool(path, raft_id(id), pool)
+    }
+
+    /// Creates a new log from this one's configuration, including uncommitted entries, with this server as
+    /// the only voter (`--force-new-pool`). Other servers rejoin by a probe.
+    pub fn into_new_pool(self) -> Self {
+        let mut pool = (*self.pool).clone();
+        for entry in &self.entries {
+            if let Some(proposal) = Proposal::decode(entry) {
+                let _ = pool.apply(&proposal.change);
+            }
+        }
+        Self::from_pool(&self.path, self.raft_id, pool)
+    }
+
+    /// Creates an empty log for a server that is not a voter yet. The server serves `pool` until a leader
+    /// sends it a snapshot.
+    pub fn non_voter(path: &Path, id: Uuid, pool: Pool) -> Self {
+        Self { pool: Arc::new(pool), ..Self::empty(path, raft_id(id)) }
+    }
+
+    fn empty(path: &Path, raft_id: u64) -> Self {
+        Self {
+            path: path.to_owned(),
+            raft_id,
+            hard_state: HardState::default(),
+            snapshot: Snapshot::default(),
+            entries: Vec::new(),
+            pool: Arc::default(),
+            members: ConfState::default(),
+            applied: (0, 0),
+        }
+    }
+
+    fn from_pool(path: &Path, number: u64, pool: Pool) -> Self {
+        let members = ConfState { voters: vec![number], ..ConfState::default() };
+        // The log starts at index 1, so every server that joins later receives a snapshot.
+        Self {
+            hard_state: HardState { term: 1, commit: 1, ..HardState::default() },
+            snapshot: snapshot(&pool, &members, (1, 1)),
+            pool: Arc::new(pool),
+            members,
+            applied: (1, 1),
+            ..Self::empty(path, number)
+        }
+    }
+
+    /// Reads the log file. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// If the file cannot be read or is corrupt.
+    pub fn read(path: &Path, id: Uuid) -> io::Result<Option<Self>> {
+        match std::fs::read(path) {
+            Ok(bytes) => Self::decode(path, id, &bytes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Decodes the bytes of a log file. Later writes go to `path`.
+    pub(super) fn decode(path: &Path, id: Uuid, bytes: &[u8]) -> io::Result<Self> {
+        let Some((rest, sum)) = bytes.split_last_chunk::<4>() else {
+            return Err(corrupt("the Raft log is too short"));
+        };
+        if crc32c::crc32c(rest) != u32::from_le_bytes(*sum) {
+            return Err(corrupt("the Raft log has a wrong checksum"));
+        }
+        let body = rest.strip_prefix(MAGIC).ok_or_else(|| corrupt("the file is not a pool's Raft log"))?;
+        let (version, body) = body.split_first_chunk().ok_or_else(|| corrupt("the Raft log is too short"))?;
+        if u32::from_le_bytes(*version) != VERSION {
+            return Err(corrupt(format!(
+                "the Raft log has version {}, but this release reads only version 1",
+                u32::from_le_bytes(*version)
+            )));
+        }
+        let mut parts = Records(body);
+        let hard_state = HardState::parse_from_bytes(parts.next()?).map_err(corrupt)?;
+        let snapshot = Snapshot::parse_from_bytes(parts.next()?).map_err(corrupt)?;
+        let mut entries = Vec::new();
+        while !parts.0.is_empty() {
+            entries.push(Entry::parse_from_bytes(parts.next()?).map_err(corrupt)?);
+        }
+        let mut storage = Self { hard_state, entries, ..Self::empty(path, raft_id(id)) };
+        storage.restore(snapshot).map_err(corrupt)?;
+        Ok(storage)
+    }
+
+    /// Replaces the log file atomically and durably.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn write(&self) -> io::Result<()> {
+        write_atomically(&self.path, &self.encode(&self.snapshot), 0o600)
+    }
+
+    /// Encodes the log as if it had just been compacted.
+    pub(super) fn compacted(&self) -> Vec<u8> {
+        self.encode(&self.current_snapshot())
+    }
+
+    fn encode(&self, snapshot: &Snapshot) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        bytes.extend(VERSION.to_le_bytes());
+        let entries = self.entries.iter().filter(|entry| entry.index > snapshot.get_metadata().index);
+        for part in [encoded(&self.hard_state), encoded(snapshot)].into_iter().chain(entries.map(encoded)) {
+            bytes.extend((part.len() as u32).to_le_bytes());
+            bytes.extend(part);
+        }
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        bytes
+    }
+
+    /// The term and index of the last entry, by which Raft compares logs.
+    pub(super) fn last_term_and_index(&self) -> (u64, u64) {
+        let (index, term) =
+            self.entries.last().map_or(self.snapshot_position(), |entry| (entry.index, entry.term));
+        (term, index)
+    }
+
+    /// Restores the configuration, the voters and the applied index from a snapshot.
+    fn restore(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
+        let metadata = snapshot.get_metadata();
+        if metadata.index > 0 {
+            self.pool = Arc::new(serde_json::from_slice(&snapshot.data)?);
+        }
+        self.members = metadata.get_conf_state().clone();
+        self.applied = (metadata.index, metadata.term);
+        self.snapshot = snapshot;
+        Ok(())
+    }
+
+    /// Replaces the whole log with a snapshot from the leader.
+    pub(super) fn install_snapshot(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
+        self.restore(snapshot)?;
+        self.entries.clear();
+        self.hard_state.commit = self.hard_state.commit.max(self.applied.0);
+        self.hard_state.term = self.hard_state.term.max(self.applied.1);
+        Ok(())
+    }
+
+    /// Appends entries, first dropping any uncommitted entries that they supersede.
+    pub(super) fn append(&mut self, entries: &[Entry]) {
+        if let Some(first) = entries.first() {
+            self.entries.retain(|entry| entry.index < first.index);
+            self.entries.extend_from_slice(entries);
+        }
+    }
+
+    /// Records the last applied entry. Compacts a long log, and also one that was handed back, so that a
+    /// reader of the file sees the hand-back without replaying it.
+    pub(super) fn applied_to(&mut self, index: u64, term: u64) {
+        self.applied = (index, term);
+        if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back {
+            self.snapshot = self.current_snapshot();
+            self.entries.retain(|entry| entry.index > index);
+        }
+    }
+
+    fn current_snapshot(&self) -> Snapshot {
+        snapshot(&self.pool, &self.members, self.applied)
+    }
+
+    pub(super) const fn applied(&self) -> u64 {
+        self.applied.0
+    }
+
+    /// The Raft ids of the voting servers.
+    pub(super) fn voters(&self) -> &[u64] {
+        &self.members.voters
+    }
+
+    /// Whether this server is the only voter.
+    pub(super) fn is_alone(&self) -> bool {
+        self.members.voters == [self.raft_id]
+    }
+
+    /// Whether this server is a voter.
+    pub fn is_member(&self) -> bool {
+        self.members.voters.contains(&self.raft_id)
+    }
+
+    /// Whether the pool was handed back to GlusterFS's `glusterd`, which may have changed the store since.
+    pub fn is_handed_back(&self) -> bool {
+        self.pool.is_handed_back
+    }
+
+    fn snapshot_position(&self) -> (u64, u64) {
+        let metadata = self.snapshot.get_metadata();
+        (metadata.index, metadata.term)
+    }
+}
+
+/// Replaces a file atomically. The new content is durable when this returns.
+pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&new, path)?;
+    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+}
+
+/// A cursor over length-prefixed records.
+struct Records<'a>(&'a [u8]);
+
+impl<'a> Records<'a> {
+    fn next(&mut self) -> io::Result<&'a [u8]> {
+        let cut = || corrupt("the Raft log ends in the middle of a record");
+        let (length, rest) = self.0.split_first_chunk().ok_or_else(cut)?;
+        let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or_else(cut)?;
+        self.0 = rest;
+        Ok(part)
+    }
+}
+
+impl Storage for RaftStorage {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        Ok(RaftState::new(self.hard_state.clone(), self.members.clone()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_size: impl Into<Option<u64>>,
+        _context: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        if low <= self.snapshot_position().0 {
+            return Err(StorageError::Compacted.into());
+        }
+        let in_range = self.entries.iter().filter(|entry| (low..high).contains(&entry.index));
+        let mut entries: Vec<Entry> = in_range.cloned().collect();
+        raft::util::limit_size(&mut entries, max_size.into());
+        Ok(entries)
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        let (base, term) = self.snapshot_position();
+        if index == base {
+            return Ok(term);
+        }
+        if index < base {
+            return Err(StorageError::Compacted.into());
+        }
+        let entry = self.entries.iter().find(|entry| entry.index == index);
+        entry.map(|entry| entry.term).ok_or_else(|| StorageError::Unavailable.into())
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.snapshot_position().0 + 1)
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.entries.last().map_or(self.snapshot_position().0, |entry| entry.index))
+    }
+
+    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
+        if self.applied.0 < request_index {
+            return Err(StorageError::SnapshotTemporarilyUnavailable.into());
+        }
+        Ok(self.current_snapshot())
+    }
+}

@@ -1,0 +1,178 @@
+//! Brings an empty brick into a replica set. Before clients can read from it, the other replicas must blame
+//! it for everything (`glusterd_handle_replicate_brick_ops`). Otherwise its empty root would look as valid as
+//! theirs.
+
+mod starter;
+
+use std::io::Write;
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context, ensure};
+use gluster_engine::pool::{Brick, Change, Volume};
+use gluster_engine::volgen;
+use rustix::fs::XattrFlags;
+
+use super::replicas::{self, Replica, blames, changelog_key, is_blank};
+use super::server::Glusterd;
+pub use starter::BrickStarter;
+
+/// A `trusted.afr.dirty` value with the entry counter set.
+const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+
+/// A changelog value with the metadata and entry counters set.
+const UNFILLED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1];
+
+/// The bricks that have joined an existing replica set, or were reset.
+fn new_replicas<'a>(
+    before: &Volume,
+    volume: &'a Volume,
+    changes: &[Change],
+) -> impl Iterator<Item = &'a Brick> {
+    let mut found = Vec::new();
+    let is_reset = |brick: &Brick| {
+        changes.iter().any(|change| match change {
+            Change::ReplaceBrick { volume: name, old, .. } => {
+                *name == volume.name && *old == brick.to_string()
+            }
+            _ => false,
+        })
+    };
+    let is_old = |brick: &Brick| {
+        before.bricks.iter().any(|old| (old.server, &old.path) == (brick.server, &brick.path))
+            && !is_reset(brick)
+    };
+    for set in volume.bricks.chunks(volume.replicas.max(1) as usize) {
+        if set.iter().any(is_old) {
+            found.extend(set.iter().filter(|brick| !is_old(brick)));
+        }
+    }
+    found.into_iter()
+}
+
+impl Glusterd {
+    /// Marks this server's new replicas for healing, before they are started.
+    ///
+    /// # Errors
+    /// If the other replicas have not recorded the pending heal. The brick must not be served then.
+    pub(super) fn mark_new_replicas(
+        &self,
+        before: &Volume,
+        volume: &Volume,
+        changes: &[Change],
+    ) -> anyhow::Result<()> {
+        for brick in new_replicas(before, volume, changes) {
+            if brick.server == self.id && self.processes.brick(&volume.name, brick).is_none() {
+                let is_unfilled: bool = is_blank(Path::new(&brick.path))
+                    && !self.siblings(volume, brick).iter().all(Replica::is_empty);
+                self.mark_for_heal(volume, brick, is_unfilled).with_context(|| format!("brick {brick}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Inspects the other bricks of a brick's replica set.
+    fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
+        let sets = replicas::sets(volume).filter(|set| set.contains(brick));
+        sets.flat_map(|set| self.inspect(volume, set)).filter(|other| other.brick != brick).collect()
+    }
+
+    /// Marks a brick for healing if it has become empty without a command, as on a reinstalled server.
+    ///
+    /// # Errors
+    /// If the brick is empty and the other replicas have not recorded that. It must not be served then.
+    pub(super) fn mark_if_empty(&self, volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
+        let root = Path::new(&brick.path);
+        if !volume.is_replicated() || !root.is_dir() || !is_blank(root) || blames(root, &brick.id) == Ok(true)
+        {
+            return Ok(());
+        }
+        let siblings: Vec<Replica<'_>> = self.siblings(volume, brick);
+        if siblings.iter().all(Replica::is_empty) {
+            return Ok(());
+        }
+        let running = || siblings.iter().filter_map(Replica::inspection).filter(|found| found.is_running);
+        // Before `gluster adopt` no peer replies, so `glfsheal` has to ask the bricks directly.
+        let is_unknown: bool =
+            running().count() == 0 && siblings.iter().any(|other| other.inspection().is_none());
+        ensure!(
+            is_unknown || running().any(|found| !found.is_unfilled),
+            "no replica that has the files is running"
+        );
+        self.mark_for_heal(volume, brick, true)
+    }
+
+    /// Has `glfsheal` record a pending heal for the brick on its replicas. With `is_unfilled` the brick also
+    /// blames itself, so that it is no heal source even while those replicas are down.
+    fn mark_for_heal(&self, volume: &Volume, brick: &Brick, is_unfilled: bool) -> anyhow::Result<()> {
+        rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
+        let mut command = self.processes.subcommand("glfsheal");
+        command.args([&volume.name, "empty-brick", &brick.to_string(), "volfile-path", "/dev/stdin"]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let sent =
+            child.stdin.take().expect("stdin is piped").write_all(volgen::self_heal(volume).as_bytes());
+        let output = child.wait_with_output()?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        ensure!(
+            output.status.success(),
+            "the other replicas did not record that the brick is empty: {}",
+            stdout.trim_end()
+        );
+        sent?;
+        if is_unfilled {
+            rustix::fs::setxattr(&brick.path, changelog_key(&brick.id), &UNFILLED, XattrFlags::empty())?;
+        }
+        // The brick process will initialize the directory, and that must not survive a power failure without
+        // these marks.
+        Ok(std::fs::File::open(&brick.path)?.sync_all()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_engine::pool::NewBrick;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn volume(replicas: u32, paths: &[&str]) -> Volume {
+        let brick = |path: &&str| Brick {
+            server: Uuid::nil(),
+            host: "a".into(),
+            path: (*path).into(),
+            id: format!("v-client{path}"),
+        };
+        Volume {
+            name: "v".into(),
+            id: Uuid::nil(),
+            replicas,
+            has_arbiter: false,
+            bricks: paths.iter().map(brick).collect(),
+            options: Vec::new(),
+            user: String::new(),
+            password: String::new(),
+            task: None,
+            preserved: Vec::new(),
+            state: gluster_engine::pool::VolumeState::Started,
+            version: 1,
+        }
+    }
+
+    fn paths(before: &Volume, volume: &Volume, changes: &[Change]) -> Vec<String> {
+        new_replicas(before, volume, changes).map(|brick| brick.path.clone()).collect()
+    }
+
+    #[test]
+    fn only_bricks_that_join_an_existing_set_are_new() {
+        let two = volume(2, &["/a", "/b"]);
+        let replaced = paths(&two, &volume(2, &["/a", "/c"]), &[]);
+        assert_eq!(replaced, ["/c"]);
+        let third = paths(&two, &volume(3, &["/a", "/b", "/c"]), &[]);
+        assert_eq!(third, ["/c"]);
+        assert_eq!(paths(&two, &volume(2, &["/a", "/b", "/c", "/d"]), &[]), [""; 0], "a set of its own");
+        assert_eq!(paths(&two, &two, &[]), [""; 0]);
+        let new = NewBrick { server: Uuid::nil(), host: "a".into(), path: "/b".into() };
+        let reset = Change::ReplaceBrick { volume: "v".into(), old: "a:/b".into(), new };
+        assert_eq!(paths(&two, &two, &[reset]), ["/b"]);
+    }
+}

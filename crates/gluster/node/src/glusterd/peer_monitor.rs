@@ -1,0 +1,121 @@
+//! Tracks which peers and bricks are up. Peers are polled in the background, so that a status report never
+//! waits for the network.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use gluster_engine::pool::{Pool, Volume, VolumeState};
+use uuid::Uuid;
+
+use super::peers::{PeerReply, PeerRequest};
+use super::server::Glusterd;
+
+/// The interval at which each peer is polled.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A peer that takes longer to reply counts as down.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long processes may take to start after a change before they count as down.
+const START_GRACE: Duration = Duration::from_secs(30);
+
+/// The latest poll results for all peers.
+#[derive(Default)]
+pub struct PeerMonitor(Mutex<MonitorState>);
+
+#[derive(Default)]
+struct MonitorState {
+    peers: HashMap<Uuid, PeerPoll>,
+    /// The latest configuration that the reconciler has finished.
+    reconciled: Arc<Pool>,
+    changed: Option<Instant>,
+}
+
+#[derive(Default)]
+struct PeerPoll {
+    /// When the outstanding poll was sent.
+    sent_at: Option<Instant>,
+    has_failed: bool,
+    down_bricks: Vec<String>,
+}
+
+impl PeerMonitor {
+    fn lock(&self) -> MutexGuard<'_, MonitorState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the configuration has changed, which starts the grace period.
+    pub fn pool_changed(&self) {
+        self.lock().changed = Some(Instant::now());
+    }
+
+    /// Records that the reconciler has started this configuration's processes.
+    pub fn record_reconciled(&self, pool: &Arc<Pool>) {
+        self.lock().reconciled = Arc::clone(pool);
+    }
+
+    /// Whether a process should be running by now. `needs` tells whether a version of the volume requires the
+    /// process.
+    pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
+        let state = self.lock();
+        let is_late = state.changed.is_none_or(|at| at.elapsed() > START_GRACE);
+        needs(volume) && (is_late || state.reconciled.volume(&volume.name).is_ok_and(needs))
+    }
+
+    /// The bricks that a peer last reported as down, or `None` if the peer does not reply.
+    pub fn down_bricks(&self, server: Uuid) -> Option<Vec<String>> {
+        let mut state = self.lock();
+        let peer = state.peers.entry(server).or_default();
+        let is_down = peer.has_failed || peer.sent_at.is_some_and(|at| at.elapsed() > REPLY_TIMEOUT);
+        (!is_down).then(|| peer.down_bricks.clone())
+    }
+}
+
+/// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
+pub fn run(glusterd: &Glusterd) {
+    std::thread::scope(|scope| {
+        loop {
+            let (pool, is_member) = (glusterd.pool(), glusterd.consensus().is_member());
+            let mut state = glusterd.peer_monitor.lock();
+            state.peers.retain(|id, _| pool.peer(*id).is_some());
+            for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != glusterd.id) {
+                state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
+                    scope.spawn(move || poll(glusterd, id));
+                    Instant::now()
+                });
+            }
+            drop(state);
+            observe::refresh();
+            std::thread::sleep(INTERVAL);
+        }
+    });
+}
+
+fn poll(glusterd: &Glusterd, server: Uuid) {
+    let peer = match glusterd.request(server, PeerRequest::DownBricks) {
+        Ok(PeerReply::Bricks(down_bricks)) => PeerPoll { down_bricks, ..PeerPoll::default() },
+        _ => PeerPoll { has_failed: true, ..PeerPoll::default() },
+    };
+    let before = glusterd.peer_monitor.down_bricks(server);
+    glusterd.peer_monitor.lock().peers.insert(server, peer);
+    if glusterd.peer_monitor.down_bricks(server) != before {
+        observe::refresh();
+    }
+}
+
+impl Glusterd {
+    /// This server's bricks that should be running and are not.
+    pub(super) fn down_bricks(&self, pool: &Pool) -> Vec<String> {
+        let own = pool
+            .volumes
+            .iter()
+            .flat_map(|volume| self.local_bricks(volume).map(move |brick| (volume, brick)));
+        let down = own.filter(|(volume, brick)| {
+            self.peer_monitor.is_due(volume, |volume| {
+                volume.state == VolumeState::Started && volume.bricks.contains(brick)
+            }) && self.processes.brick(&volume.name, brick).is_none()
+        });
+        down.map(|(_, brick)| brick.to_string()).collect()
+    }
+}

@@ -1,0 +1,160 @@
+//! Handles the requests that servers of the pool, including this one, send to this server.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use gluster_engine::Refusal;
+use gluster_engine::admin::{ProcessRole, ProcessStatus};
+
+use super::peers::{PeerReply, PeerRequest};
+use super::server::Glusterd;
+use super::{brick_ops, brick_path, disks};
+
+/// How long to wait for this server to apply a change that the requesting server has already applied.
+const LAG_MAX: Duration = Duration::from_secs(3);
+
+const LAG_POLL: Duration = Duration::from_millis(20);
+
+/// Counts the entries in a brick's heal index, without the base files. `None` if the index cannot be read.
+fn pending_heals(brick: &str) -> Option<usize> {
+    let index = std::fs::read_dir(Path::new(brick).join(".glusterfs/indices/xattrop")).ok()?;
+    let names = index.filter_map(|entry| Some(entry.ok()?.file_name()));
+    Some(names.filter(|name| !name.as_encoded_bytes().starts_with(b"xattrop-")).count())
+}
+
+impl Glusterd {
+    /// A majority commits `volume create`, so the `volume start` after it can arrive here before the volume does.
+    fn await_volume(&self, name: &str) {
+        let deadline: Instant = Instant::now() + LAG_MAX;
+        while self.pool().volume(name).is_err() && Instant::now() < deadline {
+            std::thread::sleep(LAG_POLL);
+        }
+    }
+
+    /// The status of this server's processes for a volume.
+    fn local_status(&self, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
+        let pool = self.pool();
+        let volume = pool.volume(name)?;
+        let host = pool.peer(self.id).map_or("", |peer| peer.name()).to_owned();
+        let own = volume.bricks.iter().filter(|brick| brick.server == self.id);
+        let mut processes: Vec<ProcessStatus> = own
+            .map(|brick| {
+                let running = self.processes.brick(name, brick);
+                let clients = if in_depth && running.is_some() {
+                    let socket = self.settings.brick_socket(name, brick);
+                    brick_ops::clients(&socket, &brick.path).unwrap_or_else(|error| {
+                        tracing::warn!("brick {brick}: {}: {error}", socket.display());
+                        Vec::new()
+                    })
+                } else {
+                    Vec::new()
+                };
+                ProcessStatus {
+                    role: ProcessRole::Brick(brick.into()),
+                    server: self.id,
+                    host: host.clone(),
+                    pid: running.map(|running| running.pid),
+                    port: running.map_or(0, |running| running.port),
+                    disk: disks::status(Path::new(&brick.path)),
+                    clients,
+                    pending_heals: if in_depth { pending_heals(&brick.path) } else { None },
+                }
+            })
+            .collect();
+        if volume.wants_self_heal() && !processes.is_empty() {
+            let pid = self.processes.self_heal_pid(volume);
+            processes.push(ProcessStatus {
+                role: ProcessRole::SelfHeal,
+                server: self.id,
+                host,
+                pid,
+                port: 0,
+                disk: None,
+                clients: Vec::new(),
+                pending_heals: None,
+            });
+        }
+        Ok(processes)
+    }
+
+    /// Executes a request from a peer, or from this server itself.
+    pub fn handle_peer_request(&self, request: PeerRequest) -> PeerReply {
+        let done =
+            |outcome: Result<(), Refusal>| outcome.map_or_else(PeerReply::Refused, |()| PeerReply::Done);
+        match request {
+            PeerRequest::Ping | PeerRequest::KnowsAllKeys => PeerReply::Done,
+            PeerRequest::DownBricks => PeerReply::Bricks(self.down_bricks(&self.pool())),
+            PeerRequest::PrepareBrick { path, host, volume_id, force } => {
+                let directory = self.settings.directory.to_string_lossy();
+                if Path::new(&path).starts_with(&*directory) {
+                    return PeerReply::Refused(Refusal(
+                        "Brick isn't allowed to be created inside glusterd's working directory.".into(),
+                    ));
+                }
+                done(brick_path::prepare(&path, &host, volume_id, force))
+            }
+            PeerRequest::ForgetBrick { path, volume_id } => {
+                brick_path::unmark(&path, volume_id);
+                PeerReply::Done
+            }
+            PeerRequest::CheckBricks { volume } => {
+                self.await_volume(&volume);
+                done(self.pool().volume(&volume).and_then(|volume| brick_path::check_marks(volume, self.id)))
+            }
+            PeerRequest::Status { volume, in_depth } => {
+                self.local_status(&volume, in_depth).map_or_else(PeerReply::Refused, PeerReply::Status)
+            }
+            PeerRequest::Statistics { volume, wanted: query } => {
+                self.local_statistics(&volume, &query).map_or_else(PeerReply::Refused, PeerReply::Statistics)
+            }
+            PeerRequest::Signal { volume, path, signal } => {
+                done(self.signal_local(&volume, path.as_deref(), signal))
+            }
+            PeerRequest::Heal { volume, sets, is_full } => done(self.heal_local(&volume, &sets, is_full)),
+            PeerRequest::Crawls { volume } => {
+                self.local_crawls(&volume).map_or_else(PeerReply::Refused, PeerReply::Crawls)
+            }
+            PeerRequest::NodeState { volume } => self
+                .pool()
+                .volume(&volume)
+                .map_or_else(PeerReply::Refused, |volume| PeerReply::NodeState(self.node_state(volume))),
+            PeerRequest::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
+            PeerRequest::InspectBrick { volume, volume_id, brick, set } => {
+                self.inspect_local(&volume, volume_id, &brick, &set)
+            }
+            PeerRequest::FenceBrick { volume, path } => done(self.set_fence(&volume, &path, true)),
+            PeerRequest::ResumeBrick { volume, path } => done(self.set_fence(&volume, &path, false)),
+            PeerRequest::Log => self.consensus().copy_log().map_or_else(
+                || PeerReply::Refused(Refusal("this server has no Raft log".into())),
+                PeerReply::Log,
+            ),
+            PeerRequest::StopBrick { volume, path } => {
+                let pool = self.pool();
+                let known = pool.volume(&volume).ok().and_then(|volume| {
+                    volume.bricks.iter().find(|brick| brick.server == self.id && brick.path == path)
+                });
+                if let Some(brick) = known {
+                    self.processes.stop_brick(&volume, brick);
+                }
+                PeerReply::Done
+            }
+            PeerRequest::SwitchBrick { volume, path, maker: implementation, force } => self
+                .switch_local_brick(&volume, &path, implementation, force)
+                .map_or_else(PeerReply::Refused, |()| PeerReply::Done),
+            PeerRequest::HandBack => {
+                let pool = self.pool();
+                match self.write_store(&pool, &pool) {
+                    Ok(()) if pool.is_handed_back => PeerReply::Done,
+                    Ok(()) => {
+                        PeerReply::Refused(Refusal("this server has not applied the hand-back yet".into()))
+                    }
+                    Err(error) => PeerReply::Refused(Refusal(error.to_string())),
+                }
+            }
+            PeerRequest::Leave => {
+                self.leave();
+                PeerReply::Done
+            }
+        }
+    }
+}

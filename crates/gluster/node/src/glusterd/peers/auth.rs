@@ -1,0 +1,153 @@
+//! Peer authentication with HMAC-SHA-256 and the pool's shared secret.
+
+use std::io;
+use std::path::Path;
+
+use hmac::{Hmac, KeyInit, Mac};
+use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+
+use crate::glusterd::consensus::write_atomically;
+
+/// The key that all servers of a pool share, and by which they authenticate each other.
+#[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Secret([u8; 32]);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret(…)")
+    }
+}
+
+/// Returns 32 cryptographically random bytes.
+pub fn random() -> [u8; 32] {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).expect("getrandom(2) failed");
+    bytes
+}
+
+impl Secret {
+    /// Generates the secret for a new pool.
+    pub fn new() -> Self {
+        Self(random())
+    }
+
+    /// Reads the secret's file. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// If the file cannot be read or has the wrong length.
+    pub fn read(path: &Path) -> io::Result<Option<Self>> {
+        match std::fs::read(path) {
+            Ok(bytes) => {
+                let bytes = <[u8; 32]>::try_from(bytes);
+                bytes.map(|bytes| Some(Self(bytes))).map_err(|_| {
+                    io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "the secret's file must be exactly 32 bytes long",
+                    )
+                })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A value that only a holder of the secret can compute, and that does not reveal the secret.
+    pub fn token(&self) -> Vec<u8> {
+        mac(&self.0, &[b"lockstep gluster application 1"]).finalize().into_bytes().to_vec()
+    }
+
+    /// Stores the secret durably, readable only by its owner.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        write_atomically(path, &self.0, 0o600)
+    }
+}
+
+fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length");
+    for part in parts {
+        mac.update(&(part.len() as u64).to_be_bytes());
+        mac.update(part);
+    }
+    mac
+}
+
+/// Authenticates the calls and replies of one connection. Each MAC covers a sequence number, which prevents
+/// replay. It does not encrypt.
+#[derive(Clone)]
+pub struct SessionMac {
+    key: [u8; 32],
+    calls: u64,
+}
+
+impl SessionMac {
+    /// Derives the session key from the secret and the nonces of both ends.
+    pub fn new(secret: &Secret, caller: &[u8], server: &[u8]) -> Self {
+        let key = mac(&secret.0, &[b"lockstep gluster peers 1", caller, server]).finalize();
+        Self { key: key.into_bytes().into(), calls: 0 }
+    }
+
+    /// The proof of the secret that the called server sends in its reply to HELLO.
+    pub fn proof(&self) -> Vec<u8> {
+        mac(&self.key, &[b"hello"]).finalize().into_bytes().to_vec()
+    }
+
+    /// Verifies the proof in the reply to HELLO.
+    pub fn verify_proof(&self, proof: &[u8]) -> bool {
+        mac(&self.key, &[b"hello"]).verify_slice(proof).is_ok()
+    }
+
+    fn call_mac(&self, procedure: u32, body: &[u8]) -> Hmac<Sha256> {
+        mac(&self.key, &[b"call", &self.calls.to_be_bytes(), &procedure.to_be_bytes(), body])
+    }
+
+    fn reply_mac(&self, body: &[u8]) -> Hmac<Sha256> {
+        mac(&self.key, &[b"answer", &self.calls.to_be_bytes(), body])
+    }
+
+    /// Advances the sequence number and computes the MAC of the next call.
+    pub fn sign_call(&mut self, procedure: u32, body: &[u8]) -> Vec<u8> {
+        self.calls += 1;
+        self.call_mac(procedure, body).finalize().into_bytes().to_vec()
+    }
+
+    /// Advances the sequence number and verifies the MAC of the next call.
+    pub fn verify_call(&mut self, procedure: u32, body: &[u8], tag: &[u8]) -> bool {
+        self.calls += 1;
+        self.call_mac(procedure, body).verify_slice(tag).is_ok()
+    }
+
+    /// Computes the MAC of the reply to the latest call.
+    pub fn sign_reply(&self, body: &[u8]) -> Vec<u8> {
+        self.reply_mac(body).finalize().into_bytes().to_vec()
+    }
+
+    /// Verifies the MAC of the reply to the latest call.
+    pub fn verify_reply(&self, body: &[u8], tag: &[u8]) -> bool {
+        self.reply_mac(body).verify_slice(tag).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Secret, SessionMac};
+
+    #[test]
+    fn calls_need_the_secret_and_cannot_be_replayed() {
+        let secret = Secret::new();
+        let (mut caller, mut server) =
+            (SessionMac::new(&secret, b"a", b"b"), SessionMac::new(&secret, b"a", b"b"));
+        assert!(caller.verify_proof(&server.proof()));
+        let tag = caller.sign_call(4, b"question");
+        let mut other = server.clone();
+        assert!(server.verify_call(4, b"question", &tag));
+        assert!(!server.verify_call(4, b"question", &tag), "a replayed call is rejected");
+        assert!(!other.verify_call(3, b"question", &tag), "the MAC covers the procedure number");
+        let mut stranger = SessionMac::new(&Secret::new(), b"a", b"b");
+        assert!(!stranger.verify_proof(&caller.proof()));
+        assert!(!stranger.verify_call(4, b"question", &tag));
+    }
+}

@@ -1,0 +1,117 @@
+//! This server's rebalance processes. Like bricks, they outlive `glusterd`. Unlike bricks, they are restarted
+//! until their work is done.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use gluster_engine::findings::Component;
+use gluster_engine::pool::{Volume, VolumeState};
+use gluster_engine::rebalance::{NodeState, Task, TaskStatus};
+use gluster_engine::{options, store, volgen};
+
+use super::processes::{find_process, reap, spawn_detached, terminate};
+use super::reconciler::write_if_changed;
+use super::server::Glusterd;
+use super::store_files;
+
+/// The interval at which dead rebalance processes are restarted.
+const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
+
+/// Restarts dead rebalance processes. Never returns.
+pub fn supervise(glusterd: &Glusterd) {
+    loop {
+        std::thread::sleep(SUPERVISION_PERIOD);
+        let pool = glusterd.pool();
+        for volume in
+            pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
+        {
+            if let Err(error) = glusterd.reconcile_rebalance(&volume.name) {
+                tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
+            }
+        }
+    }
+}
+
+/// The number of files to migrate concurrently (`cluster.rebal-throttle`).
+fn parallelism(volume: &Volume) -> usize {
+    match options::value(&volume.options, "cluster.rebal-throttle").unwrap_or_default() {
+        "lazy" => 1,
+        "aggressive" => 16,
+        other => other.parse().unwrap_or(4).clamp(1, 64),
+    }
+}
+
+impl Glusterd {
+    fn node_state_path(&self, volume: &Volume) -> PathBuf {
+        self.settings.volume_directory(&volume.name).join("node_state.info")
+    }
+
+    /// The pid file of the rebalance process, at upstream's path.
+    fn rebalance_pid_path(&self, volume: &Volume) -> PathBuf {
+        self.settings.volume_directory(&volume.name).join(format!("rebalance/{}.pid", self.id))
+    }
+
+    fn stored_node_state(&self, volume: &Volume) -> NodeState {
+        NodeState::read(&store_files::text(&self.node_state_path(volume)).unwrap_or_default())
+    }
+
+    /// This server's progress in the volume's current task.
+    pub(super) fn node_state(&self, volume: &Volume) -> NodeState {
+        NodeState::current(volume, self.id, self.stored_node_state(volume))
+    }
+
+    /// Starts or stops the rebalance process, and updates `node_state.info`, to match the volume's current
+    /// task.
+    pub(super) fn reconcile_rebalance(&self, name: &str) -> io::Result<()> {
+        let _guard = self.rebalance_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let pool = self.pool();
+        let Ok(volume) = pool.volume(name) else { return Ok(()) };
+        let active = volume
+            .task
+            .as_ref()
+            .filter(|task| !task.is_stopped && volume.state == VolumeState::Started && !pool.is_handed_back);
+        if let Some((pid, _)) = find_process(&self.rebalance_pid_path(volume), "rebalance") {
+            if active.is_some_and(|task| task.id == self.stored_node_state(volume).id) {
+                return Ok(());
+            }
+            terminate(pid);
+        }
+        // A stale pid file could later match an unrelated process.
+        let _ = fs::remove_file(self.rebalance_pid_path(volume));
+        let state = self.node_state(volume);
+        store_files::merge(&self.node_state_path(volume), store::FileKind::NodeState, &state.store())?;
+        match active {
+            Some(task) if state.status == TaskStatus::InProgress && !volume.is_held(Component::Clients) => {
+                self.spawn_rebalance(volume, task)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn spawn_rebalance(&self, volume: &Volume, task: &Task) -> io::Result<()> {
+        let (name, directory) = (&volume.name, self.settings.volume_directory(&volume.name));
+        let volfile = directory.join(format!("{name}-rebalance.vol"));
+        write_if_changed(&volfile, &volgen::rebalance(volume))?;
+        fs::create_dir_all(directory.join("rebalance"))?;
+        let log_path = self.settings.logs.join(format!("{name}-rebalance.log"));
+        fs::create_dir_all(&self.settings.logs)?;
+        let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
+        let mut command = Command::new(&self.processes.program);
+        command.arg0("lockstep").arg("gluster-rebalance").arg("--volfile").arg(volfile);
+        command.arg("--state-file").arg(self.node_state_path(volume)).arg("--log-file").arg(log_path);
+        command.arg(format!("--commit-hash={}", task.commit_hash()));
+        command.arg(format!("--parallelism={}", parallelism(volume)));
+        command.args(task.subvolumes_of(self.id).iter().map(usize::to_string));
+        let child =
+            spawn_detached(command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
+        let pid = child.id();
+        reap(child, format!("rebalance of {name}"));
+        fs::write(self.rebalance_pid_path(volume), format!("{pid}\n")).inspect_err(|_| terminate(pid))
+    }
+}

@@ -1,0 +1,256 @@
+//! Decides whether a replica set can lose or gain bricks without losing an acknowledged write.
+
+use gluster_engine::pool::Brick;
+use observe::text::count;
+
+use super::Inspection;
+
+/// The result of trying to inspect a brick.
+#[derive(Clone, Debug)]
+pub enum Presence {
+    /// The brick's server has replied.
+    Inspected(Inspection),
+    /// The server is up but `glusterd` is not, so the brick may still be serving clients.
+    Unmanaged,
+    /// The server is unreachable, or its disk cannot be read.
+    Lost,
+}
+
+/// One brick of a replica set, with the result of its inspection.
+#[derive(Clone, Debug)]
+pub struct Replica<'a> {
+    pub brick: &'a Brick,
+    /// The brick stores no file data.
+    pub is_arbiter: bool,
+    pub presence: Presence,
+}
+
+/// Why a replica set must not be changed now.
+#[derive(Debug, Eq, PartialEq)]
+pub struct Hazard {
+    /// The explanation for the administrator.
+    pub reason: String,
+    /// Self-heal can resolve the problem without another brick being started.
+    pub may_heal: bool,
+}
+
+impl Replica<'_> {
+    /// The inspection, if the brick's server replied.
+    pub const fn inspection(&self) -> Option<&Inspection> {
+        match &self.presence {
+            Presence::Inspected(inspection) => Some(inspection),
+            Presence::Unmanaged | Presence::Lost => None,
+        }
+    }
+
+    /// Whether the brick is known to have the volume id and no files.
+    pub fn is_empty(&self) -> bool {
+        self.inspection().is_some_and(|found| found.is_marked && !found.has_entries)
+    }
+
+    /// Why the brick cannot serve clients, or `None` if it can.
+    fn unavailability(&self, is_started: bool) -> Option<&'static str> {
+        match self.inspection() {
+            None => Some("cannot be reached"),
+            Some(found) if !found.is_marked => Some("has no volume id: its disk is missing or new"),
+            Some(found) if is_started && !found.is_running => Some("is not running"),
+            Some(_) => None,
+        }
+    }
+
+    /// Describes the changes that this brick lacks according to its set, and whether the brick that blames it
+    /// is running.
+    fn missing_changes(&self, set: &[Replica<'_>]) -> Option<(String, bool)> {
+        let witnesses = || set.iter().filter_map(|other| Some((other.brick, other.inspection()?)));
+        let blames =
+            witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
+        if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
+            let files: String = count(pending.count, "file");
+            let more = if pending.count > pending.examples.len() as u64 { ", ..." } else { "" };
+            let examples: String = match &pending.examples[..] {
+                [] => String::new(),
+                paths => format!(" ({}{more})", paths.join(", ")),
+            };
+            return Some((format!("lacks changes to {files}{examples} according to {by}"), found.is_running));
+        }
+        // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
+        // bricks that still have files.
+        let own: &Inspection = self.inspection().filter(|own| own.is_marked && !own.has_entries)?;
+        let (by, found) =
+            witnesses().find(|(by, found)| found.has_entries && !own.pending.contains_key(&by.id))?;
+        Some((format!("is empty while {by} is not"), found.is_running))
+    }
+
+    /// Why the brick is not an up-to-date, usable copy, or `None` if it is one.
+    fn defect(&self, set: &[Replica<'_>], is_started: bool) -> Option<Hazard> {
+        let (reason, may_heal) = match (self.unavailability(is_started), self.missing_changes(set)) {
+            (None, None) => return None,
+            (None, Some(lack)) => lack,
+            (Some(absence), None) => (absence.to_owned(), false),
+            (Some(absence), Some((lack, _))) => (format!("{absence}, and {lack}"), false),
+        };
+        Some(Hazard { reason: format!("{} {reason}", self.brick), may_heal })
+    }
+}
+
+/// Unless a majority of the set was inspected, an unmanaged brick can hold writes that no inspected brick
+/// knows of.
+fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Result<(), Hazard> {
+    let witnesses: usize = set.iter().filter_map(Replica::inspection).count();
+    let unmanaged = set.iter().find(|one| matches!(one.presence, Presence::Unmanaged) && matters(one.brick));
+    match unmanaged.filter(|_| 2 * witnesses <= set.len()) {
+        Some(Replica { brick, .. }) => Err(Hazard {
+            reason: format!(
+                "{brick} cannot be checked, because its server is up and glusterd does not run there"
+            ),
+            may_heal: false,
+        }),
+        None => Ok(()),
+    }
+}
+
+fn combine(hazards: &[Hazard]) -> Hazard {
+    let reasons: Vec<&str> = hazards.iter().map(|hazard| hazard.reason.as_str()).collect();
+    Hazard { reason: reasons.join("; "), may_heal: hazards.iter().any(|hazard| hazard.may_heal) }
+}
+
+/// Allows a removal if a data brick remains that is in service and that no brick blames.
+///
+/// # Errors
+/// The defect of each remaining brick.
+pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) -> Result<(), Hazard> {
+    if set.iter().all(Replica::is_empty) {
+        return Ok(());
+    }
+    check_witnesses(set, |brick| leaving.contains(&brick))?;
+    let staying = set.iter().filter(|one| !one.is_arbiter && !leaving.contains(&one.brick));
+    match staying.map(|one| one.defect(set, is_started)).collect::<Option<Vec<Hazard>>>() {
+        None => Ok(()),
+        Some(hazards) if hazards.is_empty() => {
+            Err(Hazard { reason: "its files have no replica".into(), may_heal: false })
+        }
+        Some(hazards) => Err(combine(&hazards)),
+    }
+}
+
+/// Allows new replicas if at least one brick is in service and all such bricks are up to date. Otherwise a
+/// stale brick and a new one could form a quorum that overrules the good copy.
+///
+/// # Errors
+/// The defects of the existing bricks.
+pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Hazard> {
+    if set.iter().all(Replica::is_empty) {
+        return Ok(());
+    }
+    check_witnesses(set, |_| true)?;
+    let is_any_serving: bool = set.iter().any(|one| one.unavailability(is_started).is_none());
+    let judged = set.iter().filter(|one| !is_any_serving || one.unavailability(is_started).is_none());
+    let hazards: Vec<Hazard> = judged.filter_map(|one| one.defect(set, is_started)).collect();
+    if hazards.is_empty() { Ok(()) } else { Err(combine(&hazards)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::inspection::PendingHeals;
+    use super::*;
+
+    fn bricks() -> [Brick; 3] {
+        ["a", "b", "c"].map(|name| Brick {
+            server: uuid::Uuid::nil(),
+            host: name.into(),
+            path: "/b".into(),
+            id: name.into(),
+        })
+    }
+
+    /// A running brick that has files and blames the given bricks.
+    fn up(blamed: &[&str]) -> Inspection {
+        let pending = |id: &&str| ((*id).to_owned(), PendingHeals { count: 2, examples: vec!["/f".into()] });
+        let pending = blamed.iter().map(pending).collect();
+        Inspection { is_running: true, is_marked: true, has_entries: true, is_unfilled: false, pending }
+    }
+
+    fn stopped(blamed: &[&str]) -> Inspection {
+        Inspection { is_running: false, ..up(blamed) }
+    }
+
+    fn set<'a>(bricks: &'a [Brick], found: &[Option<Inspection>], has_arbiter: bool) -> Vec<Replica<'a>> {
+        let replica = |(brick, found): (&'a Brick, &Option<Inspection>)| Replica {
+            brick,
+            is_arbiter: has_arbiter && brick.id == "c",
+            presence: found.clone().map_or(Presence::Lost, Presence::Inspected),
+        };
+        bricks.iter().zip(found).map(replica).collect()
+    }
+
+    /// The reason why the first brick of a started volume cannot be removed, if any.
+    fn first_leaves(found: &[Option<Inspection>], has_arbiter: bool) -> Option<String> {
+        let bricks = bricks();
+        check_removal(&set(&bricks, found, has_arbiter), &[&bricks[0]], true)
+            .err()
+            .map(|hazard| hazard.reason)
+    }
+
+    #[test]
+    fn a_brick_leaves_while_a_current_one_stays() {
+        assert_eq!(first_leaves(&[Some(up(&[])), Some(up(&[]))], false), None);
+        assert_eq!(first_leaves(&[None, Some(up(&["a"]))], false), None, "a dead one");
+        assert_eq!(first_leaves(&[Some(Inspection::default()), Some(up(&["a"]))], false), None, "a new disk");
+        assert_eq!(first_leaves(&[Some(up(&["b"])), None, Some(up(&["b"]))], false), None);
+    }
+
+    #[test]
+    fn the_only_current_copy_stays() {
+        let lacks = "b:/b lacks changes to 2 files (/f, ...) according to";
+        assert_eq!(
+            first_leaves(&[Some(stopped(&["b"])), Some(up(&[]))], false),
+            Some(format!("{lacks} a:/b"))
+        );
+        assert_eq!(
+            first_leaves(&[None, Some(up(&[])), Some(up(&["b"]))], true),
+            Some(format!("{lacks} c:/b"))
+        );
+        assert_eq!(
+            first_leaves(&[None, Some(up(&["b"]))], false),
+            Some(format!("{lacks} b:/b")),
+            "half healed"
+        );
+        assert!(first_leaves(&[Some(up(&["b"])), Some(up(&["a"]))], false).is_some(), "a split brain");
+        let beside_an_arbiter = first_leaves(&[Some(up(&[])), None, Some(up(&[]))], true);
+        assert_eq!(beside_an_arbiter.as_deref(), Some("b:/b cannot be reached"));
+        let wiped = Inspection { has_entries: false, ..up(&[]) };
+        assert_eq!(
+            first_leaves(&[Some(up(&[])), Some(wiped)], false).as_deref(),
+            Some("b:/b is empty while a:/b is not")
+        );
+        assert_eq!(first_leaves(&[Some(up(&[]))], false).as_deref(), Some("its files have no replica"));
+    }
+
+    #[test]
+    fn a_stopped_brick_counts_only_in_a_stopped_volume() {
+        let bricks = bricks();
+        let set = set(&bricks, &[Some(stopped(&[])), Some(stopped(&[]))], false);
+        assert_eq!(check_removal(&set, &[&bricks[0]], false), Ok(()));
+        check_removal(&set, &[&bricks[0]], true).expect_err("clients could not use what stays");
+    }
+
+    #[test]
+    fn a_brick_without_glusterd_needs_a_majority_of_witnesses() {
+        let bricks = bricks();
+        let mut set = set(&bricks, &[None, Some(up(&[])), Some(up(&[]))], false);
+        set[0].presence = Presence::Unmanaged;
+        assert_eq!(check_removal(&set, &[&bricks[0]], true), Ok(()));
+        check_removal(&set[..2], &[&bricks[0]], true).expect_err("only that brick would know");
+    }
+
+    #[test]
+    fn a_set_grows_only_from_current_bricks() {
+        let bricks = bricks();
+        let grows = |found: &[Option<Inspection>]| check_growth(&set(&bricks, found, false), true).is_ok();
+        assert!(grows(&[Some(up(&[])), Some(up(&[]))]) && grows(&[None, Some(up(&["a"]))]));
+        assert!(
+            !grows(&[Some(up(&["b"])), Some(up(&[]))]) && !grows(&[Some(stopped(&["b"])), Some(up(&[]))])
+        );
+        assert!(!grows(&[Some(stopped(&[]))]));
+    }
+}

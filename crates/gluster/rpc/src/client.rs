@@ -1,0 +1,63 @@
+//! A blocking RPC client with one call in flight at a time.
+
+use std::io::{self, Read, Write};
+
+use gluster_format::record::{self, MARK_BYTES};
+use gluster_format::rpc::{Call, Message};
+use gluster_format::xdr::Reader;
+
+/// Wraps a peer's protocol violation in an `InvalidData` error.
+pub fn protocol_error(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+}
+
+/// Calls `procedure` (program, version, number) without credentials, and returns the encoded results.
+///
+/// # Errors
+/// If I/O fails, the server rejects the call, or the next record is not its reply. The stream is unusable
+/// afterwards.
+pub fn call(
+    stream: &mut (impl Read + Write),
+    xid: u32,
+    procedure: (u32, u32, u32),
+    arguments: &[u8],
+) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; MARK_BYTES];
+    Call { xid, procedure, caller: None }.write(&mut bytes);
+    bytes.extend_from_slice(arguments);
+    let mark = record::mark(bytes.len() - MARK_BYTES);
+    bytes[..MARK_BYTES].copy_from_slice(&mark);
+    stream.write_all(&bytes)?;
+    let answer = receive(stream)?;
+    let mut from = Reader::new(&answer);
+    match Message::read(&mut from).map_err(protocol_error)? {
+        Message::Reply(reply) if reply.xid == xid => {
+            reply
+                .outcome
+                .map_err(|why| protocol_error(format!("the server does not serve this program: {why:?}")))?;
+        }
+        _ => return Err(protocol_error("the server's reply does not match the call")),
+    }
+    Ok(from.rest().to_vec())
+}
+
+/// Blocks until one complete record has arrived, and returns it without its marks.
+///
+/// # Errors
+/// If I/O fails or the record is too long.
+pub fn receive(stream: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    loop {
+        let mut mark = [0; MARK_BYTES];
+        stream.read_exact(&mut mark)?;
+        let (length, is_last) = record::decode_mark(mark, bytes.len()).map_err(protocol_error)?;
+        let there = bytes.len();
+        Read::take(&mut *stream, length as u64).read_to_end(&mut bytes)?;
+        if bytes.len() < there + length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if is_last {
+            return Ok(bytes);
+        }
+    }
+}

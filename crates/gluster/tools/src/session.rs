@@ -1,0 +1,123 @@
+//! Sends requests to `glusterd`, and asks the user for confirmation.
+
+use std::io::Write;
+use std::time::Duration;
+
+use control::Client;
+use gluster_engine::Refusal;
+use gluster_engine::admin::{Request, Response, control_socket};
+use gluster_engine::pool::Volume;
+
+use crate::command_line::Options;
+
+/// Why a command failed, and where its message goes.
+#[derive(Debug)]
+pub enum Failure {
+    /// The user declined the confirmation. The exit status is 0.
+    Cancelled,
+    /// A message for standard output, where upstream prints connection errors.
+    Stdout(String),
+    /// A message for standard error.
+    Refused(String),
+    /// A syntax error, with an optional explanation. The command's usage follows it.
+    Usage(String),
+    /// A message for standard output, with a specific exit status.
+    Exit(String, u8),
+}
+
+/// A syntax error without an explanation.
+pub const fn usage_error() -> Failure {
+    Failure::Usage(String::new())
+}
+
+/// The settings of one run of the CLI, and its access to `glusterd`.
+pub struct Cli {
+    pub options: Options,
+    /// Imitate the GlusterFS of 2013, which had other messages, no prompts and no `force`.
+    pub is_era_2013: bool,
+}
+
+impl Cli {
+    pub fn new(options: Options) -> Self {
+        Self { options, is_era_2013: crate::is_era_2013() }
+    }
+
+    /// Whether the checks on brick placement are skipped without `force`: with `--wignore`, and in 2013 mode.
+    pub fn forces_bricks(&self) -> bool {
+        self.options.is_forced || self.is_era_2013
+    }
+
+    /// Sends a request on a new connection and returns the response.
+    ///
+    /// # Errors
+    /// If `glusterd` is unreachable or does not respond in time.
+    pub fn request(&self, request: &Request) -> Result<Response, Failure> {
+        let path = control_socket(&self.options.socket);
+        let failed = |error: control::ControlError| match error {
+            control::ControlError::NotRunning { .. } => {
+                Failure::Stdout("Connection failed. Please check if gluster daemon is operational.\n".into())
+            }
+            control::ControlError::Timeout { .. } => Failure::Stdout("Error : Request timed out\n".into()),
+            other => Failure::Refused(other.to_string()),
+        };
+        let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(failed)?;
+        let _ = client.set_answer_timeout(Some(self.options.timeout));
+        if self.options.accepts_loss {
+            return client.call(&Request::AcceptingLoss(Box::new(request.clone()))).map_err(failed);
+        }
+        client.call(request).map_err(failed)
+    }
+
+    /// Sends a request that succeeds with an optional remark, or is refused.
+    ///
+    /// # Errors
+    /// If `glusterd` does not respond, or responds with something else.
+    pub fn execute(&self, request: &Request) -> Result<Result<Option<String>, Refusal>, Failure> {
+        match self.request(request)? {
+            Response::Done { remark } => Ok(Ok(remark)),
+            Response::Refused(refusal) => Ok(Err(refusal)),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    /// Fetches the configuration of all volumes.
+    ///
+    /// # Errors
+    /// If `glusterd` does not respond.
+    pub fn volumes(&self) -> Result<Vec<Volume>, Failure> {
+        match self.request(&Request::Volumes)? {
+            Response::Volumes(volumes) => Ok(volumes),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    /// Asks a yes-or-no question, except in script mode.
+    ///
+    /// # Errors
+    /// If the answer is not yes.
+    pub fn confirm(&self, question: &str) -> Result<(), Failure> {
+        if self.options.is_script || self.is_era_2013 {
+            return Ok(());
+        }
+        print!("{question} (y/n) ");
+        let _ = std::io::stdout().flush();
+        let mut line = String::new();
+        if !matches!(std::io::stdin().read_line(&mut line), Ok(length) if length > 0) {
+            println!("gluster cli read error\nInvalid input, please enter y/n");
+            return Err(Failure::Cancelled);
+        }
+        match line.trim_end_matches('\n').to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            "n" | "no" => Err(Failure::Cancelled),
+            _ => {
+                println!("Invalid input, please enter y/n");
+                Err(Failure::Cancelled)
+            }
+        }
+    }
+}
+
+/// The error for a response that does not match the request.
+pub fn unexpected_response() -> Failure {
+    Failure::Refused("unexpected response from glusterd: check that it runs the same release".into())
+}

@@ -1,0 +1,83 @@
+//! The `volume set` and `volume reset` commands.
+
+use gluster_engine::admin::Request;
+
+use super::{Messages, execute_and_format};
+use crate::session::{Cli, Failure, usage_error};
+
+/// The directory of the option groups for `volume set … group`.
+const GROUPS: &str = "/var/lib/glusterd/groups";
+
+/// Runs `volume set` with key and value pairs, or with a group.
+///
+/// # Errors
+/// If the arguments are invalid or `glusterd` refuses.
+pub fn set(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
+    let options = match words {
+        ["group", group] => read_group(group)?,
+        words => parse_pairs(words)?,
+    };
+    let words = Messages {
+        command: "volume set",
+        done: if gluster.is_era_2013 { "Set volume successful\n" } else { "volume set: success\n" },
+        element: Some("volSet"),
+        output: "Set volume successful",
+        refused: Some("Set volume unsuccessful"),
+    };
+    execute_and_format(gluster, &Request::Set { volume: name.to_owned(), options }, &words)
+}
+
+fn parse_pairs(words: &[&str]) -> Result<Vec<(String, String)>, Failure> {
+    if words.is_empty() || !words.len().is_multiple_of(2) {
+        return Err(usage_error());
+    }
+    let mut options = Vec::new();
+    for pair in words.chunks(2) {
+        let key = pair[0].to_owned();
+        // Only `user.*` values keep their white space.
+        let is_own = key.starts_with("user.");
+        let value: String = pair[1].chars().filter(|c| is_own || !c.is_whitespace()).collect();
+        if value.is_empty() || key == "group" {
+            return Err(usage_error());
+        }
+        options.push((key, value));
+    }
+    Ok(options)
+}
+
+fn read_group(group: &str) -> Result<Vec<(String, String)>, Failure> {
+    let path = format!("{GROUPS}/{}", group.trim());
+    let bytes: Vec<u8> = std::fs::read(&path).map_err(|error| {
+        let error = error.to_string();
+        let reason = error.split_once(" (os error").map_or(error.as_str(), |(words, _)| words);
+        Failure::Refused(format!("Unable to open file '{path}'. Error: {reason}"))
+    })?;
+    let text: String = conf::decode(&bytes);
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let options: Option<Vec<(String, String)>> = lines
+        .map(|line| {
+            line.split_once('=')
+                .filter(|_| !line.contains(conf::NOT_UTF8))
+                .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+        })
+        .collect();
+    options
+        .filter(|options| !options.is_empty())
+        .ok_or_else(|| Failure::Refused(format!("'{path}' file format not valid.")))
+}
+
+/// Runs `volume reset` for one option, or for all.
+///
+/// # Errors
+/// If `glusterd` refuses.
+pub fn reset(gluster: &Cli, name: &str, key: Option<&str>) -> Result<String, Failure> {
+    let key = key.filter(|key| *key != "all").map(str::to_owned);
+    let words = Messages {
+        command: "volume reset",
+        done: "volume reset: success: reset volume successful\n",
+        element: Some("volReset"),
+        output: "reset volume successful",
+        refused: None,
+    };
+    execute_and_format(gluster, &Request::Reset { volume: name.to_owned(), key }, &words)
+}

@@ -1,0 +1,206 @@
+//! The relay process, which forwards frames across all impaired links of a lab.
+
+use std::io::Write;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+
+use control::{Peer, Server};
+use rustix::buffer::spare_capacity;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use super::delay_queue::DelayQueue;
+use super::socket::{HEADER_BYTES, PacketSocket, index_of};
+use super::{LinkConfig, Reply};
+use crate::error::{Context, Error, Result};
+use crate::layout::{Lab, NETNS_ROOT};
+
+/// The number of frames to read from one socket before serving the others.
+const BATCH_FRAMES: usize = 64;
+
+/// The epoll token of the eventfd that signals a new configuration.
+const RECONFIGURE_TOKEN: u64 = u64::MAX;
+
+/// A new configuration, with the channel for the reply.
+type Reconfiguration = (Vec<LinkConfig>, Sender<Reply>);
+
+/// Runs the relay until it is killed. Prints `up` or an error as one line on stdout, and then closes stdout.
+pub fn run(lab: &Lab) -> Result<()> {
+    // Detach from the caller's terminal.
+    let _ = rustix::process::setsid();
+    let started = start(lab);
+    let line = started.as_ref().map_or_else(|error| error.to_string().replace('\n', "; "), |_| "up".into());
+    // The caller may have been interrupted.
+    let _ = writeln!(std::io::stdout(), "{line}");
+    if let Ok(null) = std::fs::File::options().write(true).open("/dev/null") {
+        let _ = rustix::stdio::dup2_stdout(&null);
+    }
+    let (server, waker, orders) = started?;
+    let handler = |_: Peer, configs: Vec<LinkConfig>| -> Reply {
+        let (reply, answered) = mpsc::channel();
+        let gone = |_| "the relay thread has exited".to_owned();
+        orders.send((configs, reply)).map_err(|_| "the relay thread has exited".to_owned())?;
+        rustix::io::write(&waker, &1_u64.to_ne_bytes()).map_err(|error| error.to_string())?;
+        answered.recv().map_err(gone)?
+    };
+    server.serve(handler).context(|| "serve the link relay's socket".into())
+}
+
+fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Reconfiguration>)> {
+    let server =
+        Server::bind(&lab.run_dir().join(super::SOCKET)).map_err(|e| Error::refused(e.to_string()))?;
+    let waker =
+        eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).context(|| "make an eventfd".into())?;
+    let woken = waker.try_clone().context(|| "duplicate an eventfd".into())?;
+    let (sender, receiver) = mpsc::channel();
+    let fabric = Path::new(NETNS_ROOT).join(lab.fabric());
+    let namespace = std::fs::File::open(&fabric).context(|| format!("open {}", fabric.display()))?;
+    std::thread::Builder::new()
+        .name("relay".into())
+        .spawn(move || {
+            let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
+            let ended = entered.map_err(Into::into).and_then(|()| Relay::new(woken, receiver)?.run());
+            // Exit, so that the control socket does not outlive the forwarding thread.
+            eprintln!("lockstep lab wires: {ended:?}");
+            std::process::exit(1);
+        })
+        .context(|| "start a thread".into())?;
+    Ok((server, waker, sender))
+}
+
+/// An impaired link: a frame received on one end is queued and then sent on the other.
+struct Link {
+    config: LinkConfig,
+    /// The sockets on the server's side and on the bridge's side.
+    ends: [PacketSocket; 2],
+    /// The queues for frames from the server and to the server.
+    queues: [DelayQueue; 2],
+}
+
+impl Link {
+    fn open(config: LinkConfig) -> std::io::Result<Option<Self>> {
+        let (Some(port), Some(bridge)) = (index_of(&config.port), index_of(&config.end)) else {
+            return Ok(None);
+        };
+        let ends = [PacketSocket::open(port)?, PacketSocket::open(bridge)?];
+        // Use different seeds, so that the two directions lose different frames.
+        let queues =
+            [DelayQueue::new(config.outbound, config.seed), DelayQueue::new(config.inbound, !config.seed)];
+        Ok(Some(Self { config, ends, queues }))
+    }
+
+    /// Whether the sockets are still bound to the configured interfaces. A reboot creates new ones.
+    fn matches(&self, config: &LinkConfig) -> bool {
+        self.config.port == config.port
+            && index_of(&config.port) == Some(self.ends[0].index())
+            && index_of(&config.end) == Some(self.ends[1].index())
+    }
+}
+
+struct Relay {
+    began: Instant,
+    woken: OwnedFd,
+    requests: Receiver<Reconfiguration>,
+    epoll: OwnedFd,
+    links: Vec<Link>,
+    scratch: Vec<u8>,
+}
+
+impl Relay {
+    fn new(woken: OwnedFd, requests: Receiver<Reconfiguration>) -> std::io::Result<Self> {
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        epoll::add(&epoll, &woken, EventData::new_u64(RECONFIGURE_TOKEN), EventFlags::IN)?;
+        let scratch = Vec::new();
+        Ok(Self { began: Instant::now(), woken, requests, epoll, links: Vec::new(), scratch })
+    }
+
+    fn run(mut self) -> std::io::Result<()> {
+        let mut events = Vec::with_capacity(64);
+        loop {
+            events.clear();
+            let timeout = self.time_left();
+            match epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref()) {
+                Err(rustix::io::Errno::INTR) => {}
+                ready => drop(ready?),
+            }
+            for event in &events {
+                match event.data.u64() {
+                    RECONFIGURE_TOKEN => self.handle_requests()?,
+                    which => self.receive(which as usize / 2, which as usize % 2),
+                }
+            }
+            self.deliver();
+        }
+    }
+
+    /// Returns the time until the next frame is due, or `None` if all queues are empty.
+    fn time_left(&self) -> Option<Timespec> {
+        let dues = self.links.iter().flat_map(|link| &link.queues).filter_map(DelayQueue::next_due);
+        let left = dues.min()?.saturating_sub(self.began.elapsed());
+        Some(Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() })
+    }
+
+    /// Reads a batch of frames from one end of a link into its queue.
+    fn receive(&mut self, link: usize, end: usize) {
+        // A reconfiguration may have removed the link since the event was reported.
+        let Some(link) = self.links.get_mut(link) else { return };
+        let now: Duration = self.began.elapsed();
+        for _ in 0..BATCH_FRAMES {
+            let Some(frame) = link.ends[end].receive(&mut self.scratch) else { break };
+            let wire_bytes = frame.len() - HEADER_BYTES;
+            link.queues[end].push(now, frame, wire_bytes);
+        }
+    }
+
+    /// Sends all frames that are due.
+    fn deliver(&mut self) {
+        let now = self.began.elapsed();
+        for link in &mut self.links {
+            for (queue, to) in link.queues.iter_mut().zip(link.ends.iter().rev()) {
+                while let Some(frame) = queue.pop(now) {
+                    to.send(&frame);
+                }
+            }
+        }
+    }
+
+    /// Applies pending configurations. Links that remain keep their queued frames.
+    fn handle_requests(&mut self) -> std::io::Result<()> {
+        let _ = rustix::io::read(&self.woken, &mut [0; 8]);
+        while let Ok((configs, reply)) = self.requests.try_recv() {
+            let done = self.reconfigure(configs);
+            // The client may have been interrupted.
+            let _ = reply.send(done.map_err(|error| error.to_string()));
+        }
+        Ok(())
+    }
+
+    fn reconfigure(&mut self, configs: Vec<LinkConfig>) -> std::io::Result<()> {
+        let mut before = std::mem::take(&mut self.links);
+        for config in configs {
+            let link = match before.iter().position(|link| link.matches(&config)) {
+                Some(index) => {
+                    let mut link = before.swap_remove(index);
+                    link.queues[0].set_quality(config.outbound);
+                    link.queues[1].set_quality(config.inbound);
+                    Some(link)
+                }
+                None => Link::open(config)?,
+            };
+            self.links.extend(link);
+        }
+        // Recreate the epoll set, because its tokens are indices into the old list.
+        self.epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        epoll::add(&self.epoll, &self.woken, EventData::new_u64(RECONFIGURE_TOKEN), EventFlags::IN)?;
+        for (number, link) in self.links.iter().enumerate() {
+            for (end, socket) in link.ends.iter().enumerate() {
+                let which = EventData::new_u64((number * 2 + end) as u64);
+                epoll::add(&self.epoll, socket.as_fd(), which, EventFlags::IN)?;
+            }
+        }
+        Ok(())
+    }
+}

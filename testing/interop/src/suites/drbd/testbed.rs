@@ -1,0 +1,212 @@
+//! The test bed: two node positions on one network segment, each of which runs the kernel's DRBD or Lockstep.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, bail, ensure};
+use tempfile::TempDir;
+
+use crate::drbd_node::DrbdNode;
+use crate::lockstep_node::LockstepNode;
+use crate::loop_device::LoopDevice;
+use crate::subprocess::{Finished, output};
+use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
+use crate::uml::{Node, Segment};
+
+/// The DRBD implementation that a node runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Implementation {
+    Kernel,
+    /// Lockstep's daemon.
+    Ours,
+}
+
+impl Implementation {
+    /// Returns the other implementation.
+    pub fn other(self) -> Self {
+        match self {
+            Self::Kernel => Self::Ours,
+            Self::Ours => Self::Kernel,
+        }
+    }
+}
+
+/// A running node of either implementation.
+pub enum PairNode {
+    Kernel(Node),
+    Ours(LockstepNode),
+}
+
+impl PairNode {
+    fn side(&mut self) -> &mut dyn DrbdNode {
+        match self {
+            Self::Kernel(node) => node,
+            Self::Ours(ours) => ours,
+        }
+    }
+}
+
+impl DrbdNode for PairNode {
+    fn seat(&self) -> Host {
+        match self {
+            Self::Kernel(node) => node.seat(),
+            Self::Ours(ours) => ours.seat(),
+        }
+    }
+
+    fn shared_dir(&self) -> &Path {
+        match self {
+            Self::Kernel(node) => node.shared_dir(),
+            Self::Ours(ours) => ours.shared_dir(),
+        }
+    }
+
+    fn shared_dir_inside(&self) -> String {
+        match self {
+            Self::Kernel(node) => node.shared_dir_inside(),
+            Self::Ours(ours) => ours.shared_dir_inside(),
+        }
+    }
+
+    fn limit_protocol(&mut self, version: Option<u32>) {
+        self.side().limit_protocol(version);
+    }
+
+    fn finish(&mut self, script: &str, limit: std::time::Duration) -> anyhow::Result<Finished> {
+        self.side().finish(script, limit)
+    }
+}
+
+/// The network, disk images and idle kernel nodes that the scenarios share.
+pub struct Testbed {
+    /// Kernel nodes that no scenario is using. They are kept because booting takes seconds.
+    idle: Vec<Node>,
+    /// Declared after `idle`, so that it is dropped after the nodes that use it.
+    segment: Segment,
+    scratch_dir: TempDir,
+}
+
+impl Testbed {
+    /// Creates a test bed without nodes.
+    pub fn new(segment: Segment) -> anyhow::Result<Self> {
+        Ok(Self { idle: Vec::new(), segment, scratch_dir: tempfile::tempdir()? })
+    }
+
+    /// Returns the network segment that connects the nodes.
+    pub fn segment(&self) -> &Segment {
+        &self.segment
+    }
+
+    /// Returns the path of the disk image for the node at `seat`.
+    pub fn disk(&self, seat: Host) -> PathBuf {
+        self.scratch_dir.path().join(format!("{}.img", seat.name()))
+    }
+
+    /// Returns the directory for files that outlive the node at `seat`.
+    pub fn shelf(&self, seat: Host) -> PathBuf {
+        self.scratch_dir.path().join(seat.name())
+    }
+
+    /// Starts a node at `seat` with an empty disk and the resource configured, but not up.
+    pub fn start_node(
+        &mut self,
+        seat: Host,
+        implementation: Implementation,
+        config: &ResourceConfig,
+    ) -> anyhow::Result<PairNode> {
+        let idle = self.idle.iter().position(|node| node.seat() == seat).map(|at| self.idle.swap_remove(at));
+        // Stop an idle node that cannot be reused before its disk goes to another node.
+        let empty = idle.filter(|_| implementation == Implementation::Kernel).and_then(emptied);
+        let mut party = match empty {
+            Some(node) => PairNode::Kernel(node),
+            None => {
+                File::create(self.disk(seat))?.set_len(DISK_BYTES)?;
+                self.take_over(seat, implementation)?
+            }
+        };
+        party.configure(config)?;
+        Ok(party)
+    }
+
+    /// Starts an unconfigured node at `seat`, with the disk as the previous node left it.
+    pub fn take_over(&mut self, seat: Host, implementation: Implementation) -> anyhow::Result<PairNode> {
+        self.idle.retain(|node| node.seat() != seat);
+        let (disk, folder) = (self.disk(seat), self.shelf(seat));
+        match implementation {
+            Implementation::Kernel => {
+                let mut node = Node::boot(&self.segment, seat, &folder, &disk)?;
+                node.run(&format!("ip -6 addr add {}/64 dev vec0 nodad", seat.address_v6()))?;
+                Ok(PairNode::Kernel(node))
+            }
+            Implementation::Ours => {
+                LockstepNode::start(&self.segment, seat, &folder, &disk).map(PairNode::Ours)
+            }
+        }
+    }
+
+    /// Ends a scenario: takes both nodes down, and checks that their disks have the same data and UUIDs.
+    pub fn finish(&mut self, nodes: [PairNode; 2]) -> anyhow::Result<()> {
+        self.shut_down(nodes)?;
+        self.compare_disks()?;
+        self.compare_generations()
+    }
+
+    /// Takes the resource down on both nodes, and keeps kernel nodes for the next scenario.
+    pub fn shut_down(&mut self, nodes: [PairNode; 2]) -> anyhow::Result<()> {
+        for mut party in nodes {
+            party.run("drbdadm down r0; sync")?;
+            if let PairNode::Kernel(node) = party {
+                self.idle.push(node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the user data on the disk at `seat`, without the metadata.
+    pub fn content(&self, seat: Host) -> anyhow::Result<Vec<u8>> {
+        let mut content = Vec::new();
+        File::open(self.disk(seat))?.take(USABLE_BYTES).read_to_end(&mut content)?;
+        ensure!(content.len() as u64 == USABLE_BYTES, "{}'s disk has {} bytes", seat.name(), content.len());
+        Ok(content)
+    }
+
+    /// Checks that both disks hold the same user data.
+    pub fn compare_disks(&self) -> anyhow::Result<()> {
+        let sides = [self.content(Host::First)?, self.content(Host::Second)?];
+        match (0..sides[0].len()).find(|&at| sides[0][at] != sides[1][at]) {
+            Some(at) => bail!("the disks differ from byte {at} (sector {}) on", at / 512),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the fields of `drbdmeta get-gi` for the disk at `seat`: the current, bitmap and two history
+    /// UUIDs, then the flags.
+    pub fn generations(&self, seat: Host) -> anyhow::Result<Vec<String>> {
+        let device = LoopDevice::bind(&self.disk(seat))?;
+        let args = ["--force", "0", "v08", device.path(), "internal", "get-gi"];
+        let line = output(Command::new("drbdmeta").args(args))?;
+        Ok(line.trim().split(':').map(str::to_owned).collect())
+    }
+
+    /// Checks with drbdmeta that both disks have the same current UUID and no bitmap UUID.
+    fn compare_generations(&self) -> anyhow::Result<()> {
+        let sides = [self.generations(Host::First)?, self.generations(Host::Second)?];
+        let without_role = |side: &[String]| -> anyhow::Result<u64> {
+            let text = side.first().context("an identifier")?;
+            // The lowest bit only records whether the node was Primary.
+            Ok(u64::from_str_radix(text.trim_start_matches("0x"), 16)? & !1)
+        };
+        ensure!(without_role(&sides[0])? == without_role(&sides[1])?, "generations {sides:?}");
+        let none = |text: &String| text.trim_start_matches("0x").chars().all(|digit| digit == '0');
+        ensure!(sides.iter().all(|side| side.get(1).is_some_and(none)), "bitmap generations {sides:?}");
+        Ok(())
+    }
+}
+
+/// Zeroes a kernel node's disk for reuse. Returns `None` if the disk is still busy.
+fn emptied(mut node: Node) -> Option<Node> {
+    let script = "for i in $(seq 20); do blkdiscard -z /dev/ubda 2>&1 && exit 0; sleep 0.1; done; exit 1";
+    node.run(script).is_ok().then_some(node)
+}

@@ -1,0 +1,189 @@
+//! The checks that must pass once faults and workload have stopped.
+
+use std::collections::BTreeMap;
+
+use gluster_client::{BrickPosition, Errno};
+
+use super::MS;
+use super::history::{Id, Key, NOTHING, View};
+use super::mount::{DIRECTORIES, FILES, Mount};
+use super::runner::{Runner, rebalance};
+use super::shape::{Phase, Rebalance};
+
+/// The most crawls that self-heal may need. A directory is healed in one round, and its contents in the next.
+const ROUNDS_MAX: u32 = 8;
+
+impl Runner {
+    pub fn check_at_rest(&mut self) {
+        self.heal_marked();
+        self.heal_unmarked();
+        if self.shape.rebalance.is_some() {
+            self.finish_rebalance();
+        }
+        // One reader has taken part in the workload and has warm caches; the other has never looked up a
+        // name.
+        let [first, second] = [0, self.shape.healer()].map(|client| {
+            let walked = self.run_job(client, "reading everything", Mount::walk);
+            walked.unwrap_or_else(|errno| panic!("c{client} gets {errno:?} at rest"))
+        });
+        let world = self.world.lock();
+        for (key, value) in &first {
+            let other = second.get(key);
+            let may_differ = matches!(key, Key::Block(..)) && world.history.is_exposed(*key);
+            assert!(
+                may_differ || other == Some(value),
+                "two readers at rest: {key:?} is {value} and {other:?}"
+            );
+        }
+        for survivor in world.history.survivors() {
+            // A power cut has undone its rename on its subvolume, and another subvolume has a new file of its old name.
+            let is_hidden = |name: &Key| {
+                world.history.is_exposed(*name) && first.get(name).is_some_and(|other| *other != NOTHING)
+            };
+            assert!(
+                first.contains_key(&Key::Mode(survivor))
+                    || world.is_parked(survivor) && world.history.may_be_crowded_out(survivor)
+                    || self.shape.subvolumes > 1 && world.file_names(survivor).iter().any(is_hidden),
+                "#{survivor} was never removed and has no name"
+            );
+        }
+    }
+
+    /// Resumes the rebalance, which must succeed. A decommissioned subvolume is then removed, and nothing may
+    /// be missing without it.
+    fn finish_rebalance(&mut self) {
+        let world = self.world.lock();
+        let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
+            && world.is_rebalanced
+            && world.is_drained(self.shape.subvolumes - 1);
+        drop(world);
+        // An administrator would commit now. Another run would hide what the first one missed.
+        if may_commit {
+            return self.remount(Phase::After);
+        }
+        let failures = self.run_job(self.shape.rebalancer(), "the rebalance", rebalance);
+        if failures == Ok(0) {
+            return self.remount(Phase::After);
+        }
+        // Rebalance leaves duplicate names and split-brains to the administrator.
+        let world = self.world.lock();
+        assert!(
+            failures.is_ok() && (world.history.may_have_doubles() || !world.unhealed().is_empty()),
+            "the rebalance ends with {failures:?}"
+        );
+    }
+
+    fn crawl(&mut self, brick: usize, is_full: bool) {
+        let place = BrickPosition {
+            subvolume: brick / self.shape.replicas(),
+            replica: brick % self.shape.replicas(),
+        };
+        let sweep = self.run_job(self.shape.healer(), "healing", async move |mount| {
+            mount.volume.heal(place, is_full).await
+        });
+        self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
+        self.wait(20 * MS);
+    }
+
+    /// Runs index crawls until no changelog is set. The indices must lead to every marked inode, and none may
+    /// be in split-brain.
+    fn heal_marked(&mut self) {
+        for round in 0.. {
+            let mut is_clean = true;
+            for brick in 0..self.shape.bricks() {
+                let marked = self.world.lock().marked(brick);
+                if !marked.is_empty() {
+                    let world = self.world.lock();
+                    if round >= ROUNDS_MAX {
+                        assert!(
+                            marked.iter().all(|inode| world.may_lack_source(*inode)),
+                            "{marked:?} on b{brick} is never healed"
+                        );
+                        continue;
+                    }
+                    // An inode may be waiting for a name that no changelog records.
+                    let is_full = round == ROUNDS_MAX / 2
+                        && world.differences().iter().any(|(key, _)| matches!(key, Key::Name(..)));
+                    drop(world);
+                    self.crawl(brick, is_full);
+                    is_clean = false;
+                }
+            }
+            if is_clean {
+                return;
+            }
+        }
+    }
+
+    /// Runs full crawls until the replicas agree. Entry and metadata transactions set no mark while all
+    /// bricks are up, so an unacknowledged one can leave replicas different, as can a power cut. Unsynced
+    /// blocks are exempt, because a full crawl does not read files that look equal.
+    fn heal_unmarked(&mut self) {
+        for round in 0.. {
+            let world = self.world.lock();
+            let (mut differences, unhealed) = (world.differences(), world.unhealed());
+            differences.retain(|(key, _)| !unhealed.contains(&key.inode()));
+            for (key, values) in &differences {
+                let is_data = matches!(key, Key::Block(..) | Key::Covers(..));
+                assert!(
+                    !is_data || world.history.is_exposed(*key),
+                    "replicas differ unmarked: {key:?} is {values:?}"
+                );
+                // One subvolume's value of a register need not be the volume's.
+                let mut possible = world.history.possible(*key, View::since(world.now));
+                possible.extend(world.may_be_half_healed(*key, View::since(world.now)).then_some(NOTHING));
+                // A file's changelog leads the healer to one of its names only.
+                let has_another_name = |file: &Id| world.file_names(*file).iter().any(|name| name != key);
+                let is_legal = self.shape.subvolumes > 1
+                    || matches!(key, Key::Name(..))
+                        && (world.had_power_cut || world.history.has_failed_write(*key))
+                        && possible.iter().any(has_another_name)
+                    || world.is_remnant(key.inode())
+                    || values.iter().all(|value| possible.contains(value));
+                assert!(is_legal, "replicas after healing: {key:?} is {values:?}, and can be {possible:?}");
+            }
+            drop(world);
+            differences.retain(|(key, _)| !matches!(key, Key::Block(..)));
+            if differences.is_empty() {
+                return;
+            }
+            assert!(round < 3 * self.shape.replicas(), "replicas differ after a full heal: {differences:?}");
+            for subvolume in 0..self.shape.subvolumes {
+                self.crawl(self.shape.bricks_of(subvolume).start + round % self.shape.replicas(), true);
+            }
+            self.heal_marked();
+        }
+    }
+}
+
+impl Mount {
+    /// Reads every register that can be reached from the root.
+    async fn walk(&self) -> Result<BTreeMap<Key, Id>, Errno> {
+        self.seen.take();
+        let mut directories = vec![self.look_up_root().await?];
+        while let Some(directory) = directories.pop() {
+            let mut names = Vec::new();
+            for name in FILES.into_iter().chain(DIRECTORIES) {
+                if !self.world().history.is_written(Key::Name(directory.id(), name)) {
+                    continue;
+                }
+                let Some(found) = self.lookup(&directory, name).await? else { continue };
+                names.push((name, found.id()));
+                match self.stat(&found).await {
+                    Err(Errno::IO) if self.world().may_lack_source(found.id()) => continue,
+                    done => done?,
+                }
+                if found.inode.is_directory() { directories.push(found) } else { self.cat(&found).await? }
+            }
+            let mut listed = self.list(&directory).await?;
+            listed.sort_unstable();
+            let is_same = listed.len() == names.len()
+                && listed
+                    .iter()
+                    .zip(&names)
+                    .all(|((name, id), found)| (*name, id.unwrap_or(found.1)) == *found);
+            assert!(is_same, "at rest #{} lists {listed:?} and has {names:?}", directory.id());
+        }
+        Ok(self.seen.take())
+    }
+}

@@ -1,0 +1,237 @@
+//! Drives a simulation run, and schedules the clients' tasks.
+
+use std::rc::Rc;
+
+use futures_executor::LocalPool;
+use futures_util::FutureExt;
+use futures_util::task::LocalSpawnExt;
+use gluster_client::{BrickPosition, Errno, Graph, RebalancePlan, RebalanceProgress};
+
+use super::mount::Mount;
+use super::shape::{Phase, Shape};
+use super::transport::SimTransport;
+use super::workload::Action;
+use super::world::{Effect, SharedWorld};
+use super::{MS, S};
+
+/// A job that takes longer than this in simulated time is considered stuck.
+const JOB_TIMEOUT: u64 = 120 * S;
+
+/// A client process: its tasks, which are dropped when it is killed.
+struct Process {
+    pool: LocalPool,
+    mount: Rc<Mount>,
+    /// Each running job holds a clone, so the reference count shows whether the process is idle.
+    jobs: Rc<()>,
+}
+
+impl Process {
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.pool.spawner().spawn_local(task).expect("the pool is there");
+    }
+
+    fn start(&self, job: impl AsyncFnOnce(&Mount) + 'static) {
+        let (mount, running) = (Rc::clone(&self.mount), Rc::clone(&self.jobs));
+        self.spawn(async move {
+            job(&mount).await;
+            drop(running);
+        });
+    }
+}
+
+/// Runs the client processes against the simulated world.
+pub struct Runner {
+    pub world: SharedWorld,
+    pub shape: Shape,
+    graph: Graph,
+    processes: Vec<Option<Process>>,
+}
+
+impl Runner {
+    pub fn new(world: &SharedWorld) -> Self {
+        let shape = world.lock().shape.clone();
+        let graph = Graph::read(&shape.volfile(Phase::Before)).expect("a volfile");
+        let mut stage = Self { world: world.clone(), shape, graph, processes: Vec::new() };
+        stage.processes = (0..stage.shape.clients()).map(|client| Some(stage.process(client))).collect();
+        stage
+    }
+
+    fn process(&self, client: usize) -> Process {
+        let mount = Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph);
+        Process { pool: LocalPool::new(), mount: Rc::new(mount), jobs: Rc::default() }
+    }
+
+    pub fn run(&mut self, scenario: impl FnOnce(&mut Self)) {
+        (0..self.shape.bricks()).for_each(|brick| self.world.lock().boot(brick));
+        self.world.lock().tick_leases(0);
+        self.wait(self.shape.outage);
+        scenario(self);
+        self.world.lock().injects_faults = false;
+        self.wait(2 * S + 100 * MS);
+        self.world.lock().note(|| "== at rest".into());
+        self.check_at_rest();
+    }
+
+    /// Runs the random workload under random faults.
+    pub fn run_random_workload(&mut self) {
+        self.prepare();
+        self.world.lock().injects_faults = true;
+        (0..self.shape.clients()).for_each(|client| self.start_jobs(client));
+        self.finish("the workload");
+    }
+
+    /// Creates a few files and makes them durable, before any fault.
+    fn prepare(&mut self) {
+        let least = if self.shape.rebalance.is_some() { 2 } else { 0 };
+        self.run_job(0, "the first mount", async move |mount| {
+            mount.root().await.expect("no fault has been injected yet");
+            for _ in 0..least + mount.random(3) {
+                if mount.world().shape.actions.contains(&Action::Mkdir) && mount.random(2) == 0 {
+                    mount.act(Action::Mkdir).await.expect("no fault has been injected yet");
+                }
+                mount.act(Action::Read).await.expect("no fault has been injected yet");
+            }
+        });
+        self.wait(40 * MS);
+        if self.shape.rebalance.is_some() {
+            self.remount(Phase::During);
+        }
+        let mut world = self.world.lock();
+        world.servers.iter().for_each(|server| server.disk.write_back());
+        world.history.written_back();
+        world.note(|| "== prepared".into());
+    }
+
+    /// Gives all clients, which must be idle, the volfile of `phase`. Their connections and leases are kept.
+    pub fn remount(&mut self, phase: Phase) {
+        self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
+        for (client, process) in self.processes.iter_mut().flatten().enumerate() {
+            process.mount =
+                Rc::new(Mount::new(SimTransport { world: self.world.clone(), client }, &self.graph));
+        }
+    }
+
+    fn start_jobs(&mut self, client: usize) {
+        let process = self.processes[client].as_ref().expect("it has just started");
+        if client < self.shape.mounts {
+            (0..self.shape.programs).for_each(|_| process.start(Mount::work));
+        } else if client == self.shape.rebalancer() {
+            process.start(rebalance_meanwhile);
+        } else if self.shape.heals_early {
+            process.start(heal_periodically);
+        }
+        self.poll(client);
+    }
+
+    /// Polls a client's tasks until all are blocked.
+    fn poll(&mut self, client: usize) {
+        let Some(process) = &mut self.processes[client] else { return };
+        loop {
+            process.pool.run_until_stalled();
+            let spawned = std::mem::take(&mut self.world.lock().spawned);
+            if spawned.is_empty() {
+                return;
+            }
+            // Tasks of other owners were spawned by a killed client's destructors, and are dropped.
+            spawned
+                .into_iter()
+                .filter(|(owner, _)| *owner == client)
+                .for_each(|(_, task)| process.spawn(task));
+        }
+    }
+
+    pub fn step(&mut self, until: u64) -> bool {
+        let mut world = self.world.lock();
+        let has_stepped = world.step(until);
+        let effects = std::mem::take(&mut world.effects);
+        drop(world);
+        for (client, effect) in effects {
+            match (effect, &self.processes[client]) {
+                (Effect::Killed, _) => self.processes[client] = None,
+                (Effect::Restarted, _) => {
+                    self.processes[client] = Some(self.process(client));
+                    self.start_jobs(client);
+                }
+                (Effect::Connected, Some(process)) => {
+                    process.start(async |mount| mount.volume.reopen().await)
+                }
+                _ => {}
+            }
+            self.poll(client);
+        }
+        has_stepped
+    }
+
+    pub fn wait(&mut self, time: u64) {
+        let until = self.world.lock().now + time;
+        while self.step(until) {}
+    }
+
+    /// Runs until all clients are alive and have finished their jobs.
+    pub fn finish(&mut self, what: &str) {
+        let until = self.world.lock().now + JOB_TIMEOUT;
+        let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
+        while !self.processes.iter().all(|process| process.as_ref().is_some_and(is_idle)) {
+            assert!(self.step(until), "{what} does not come to an end");
+        }
+    }
+
+    /// Starts a job on a client, unless that client is dead.
+    pub fn start(&mut self, client: usize, job: impl AsyncFnOnce(&Mount) + 'static) {
+        if let Some(process) = &self.processes[client] {
+            process.start(job);
+            self.poll(client);
+        }
+    }
+
+    /// Runs a job on a client to completion and returns its result. No faults may be injected meanwhile.
+    pub fn run_job<T: 'static>(
+        &mut self,
+        client: usize,
+        what: &str,
+        job: impl AsyncFnOnce(&Mount) -> T + 'static,
+    ) -> T {
+        let (sender, receiver) = futures_channel::oneshot::channel();
+        self.start(client, async |mount| drop(sender.send(job(mount).await)));
+        self.finish(what);
+        receiver.now_or_never().and_then(Result::ok).expect("the job is done")
+    }
+}
+
+async fn heal_periodically(mount: &Mount) {
+    let shape = mount.world().shape.clone();
+    for _ in 0..shape.steps / 3 {
+        mount.pause_for_rebalance(30 * MS).await;
+        if mount.world().steps_left == 0 {
+            return;
+        }
+        let subvolume = mount.random(shape.subvolumes as u64) as usize;
+        let replica = mount.random(shape.replicas() as u64) as usize;
+        // Failures are found again by the final checks.
+        let _ = mount.volume.heal(BrickPosition { subvolume, replica }, mount.random(10) == 0).await;
+    }
+}
+
+/// Runs a rebalance to completion, and returns its failure count.
+pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
+    let (subvolumes, parallelism) = (0..mount.world().shape.subvolumes, 2);
+    let plan = RebalancePlan {
+        commit_hash: 1234,
+        moves_data: true,
+        is_forced: true,
+        subvolumes: subvolumes.collect(),
+        parallelism,
+    };
+    let progress = RebalanceProgress::default();
+    mount.world().is_rebalanced = false;
+    let failures = mount.volume.rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    mount.world().is_rebalanced = failures == Ok(0);
+    failures
+}
+
+async fn rebalance_meanwhile(mount: &Mount) {
+    let outage = mount.world().shape.outage;
+    while mount.world().steps_left > 0 && rebalance(mount).await.is_err() {
+        mount.pause(2 * outage).await;
+    }
+}
