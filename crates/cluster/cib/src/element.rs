@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use xml_escape::{Style, escape};
+
 /// Nesting of elements, as in libxml2: much of what is done with them is recursive.
 const DEPTH_MAX: usize = 256;
 
@@ -226,18 +228,7 @@ impl Element {
     fn write(&self, f: &mut fmt::Formatter<'_>, depth: usize) -> fmt::Result {
         write!(f, "{:1$}<{2}", "", depth * 2, self.name)?;
         for (name, value) in &self.attributes {
-            let escapes = [
-                ('&', "&amp;"),
-                ('<', "&lt;"),
-                ('>', "&gt;"),
-                ('"', "&quot;"),
-                ('\n', "&#10;"),
-                ('\r', "&#13;"),
-                ('\t', "&#9;"),
-            ];
-            let value =
-                escapes.iter().fold(value.clone(), |text, (plain, escape)| text.replace(*plain, escape));
-            write!(f, " {name}=\"{value}\"")?;
+            write!(f, " {name}=\"{}\"", escape(value, Style::Attribute))?;
         }
         if self.children.is_empty() && self.comments.is_empty() {
             return f.write_str("/>\n");

@@ -175,6 +175,6 @@ pub(crate) fn misspelt(scope: Scope<'_>, name: &str) -> Option<&'static str> {
     let plain = |name: &str| name.to_ascii_lowercase().replace('_', "-");
     let allowed: usize = if name.len() < LONG_BYTES { 1 } else { 2 };
     let known = rows_of(scope).into_iter().flat_map(Row::names).filter(|own| !own.ends_with('*'));
-    let distances = known.map(|own| (conf::errors_between(&plain(own), &plain(name)), own));
+    let distances = known.map(|own| (strsim::osa_distance(&plain(own), &plain(name)), own));
     distances.filter(|(errors, _)| *errors <= allowed).min().map(|(_, own)| own)
 }

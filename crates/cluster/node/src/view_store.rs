@@ -1,10 +1,11 @@
 //! The view ids that a daemon must remember across a restart, like Corosync's ring id file.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use cluster_format::{Member, ViewId};
+use os::atomic_file::{self, DEFAULT_MODE, Durability};
 
 /// The first line of the file, which names the format and its version.
 const MAGIC: &str = "lockstep-views 1";
@@ -39,15 +40,12 @@ impl ViewStore {
     pub fn write(&self, views: &[ViewId]) -> io::Result<()> {
         let directory = self.0.parent().expect("the path has a parent");
         fs::create_dir_all(directory)?;
-        let new = self.0.with_extension("new");
-        let mut file = File::create(&new)?;
-        writeln!(file, "{MAGIC}")?;
+        let mut text: Vec<u8> = Vec::new();
+        writeln!(text, "{MAGIC}")?;
         for ViewId { number, coordinator: Member { node, incarnation } } in views {
-            writeln!(file, "{number} {node} {incarnation}")?;
+            writeln!(text, "{number} {node} {incarnation}")?;
         }
-        file.sync_all()?;
-        fs::rename(&new, &self.0)?;
-        File::open(directory)?.sync_all()
+        atomic_file::replace(&self.0, &text, DEFAULT_MODE, Durability::Synced)
     }
 }
 

@@ -10,7 +10,6 @@ use clap::{CommandFactory, Parser, Subcommand};
 use cluster_engine::admin::Status;
 use cluster_engine::dlm::Mode;
 use cluster_engine::dlm::status::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::dlm::call;
 
@@ -103,7 +102,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Status => {
             lockspaces()?;
             let status = crate::status().ok_or("the cluster daemon does not answer")?;
-            let now_s = clock_gettime(ClockId::Boottime).tv_sec as u64;
+            let now_s = os::clock::boottime().as_secs();
             print!("{}", nodes(&status, now_s));
         }
         Command::Lockdebug { name, summary, wide, json } => {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use xml_escape::{Style, escape};
+
 use super::dump::canonical;
 use super::model::{Config, Global, Host, HostSelector, MetaDisk, Resource, Sections, Setting, Volume};
 use crate::indented::Indented;
@@ -27,18 +29,7 @@ pub fn document(config: &Config, path: &Path, selected: &[&Resource]) -> String 
 
 /// Replaces XML's special characters with entities.
 fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&apos;"),
-            c => escaped.push(c),
-        }
-    }
-    escaped
+    escape(text, Style::Quotes)
 }
 
 /// Writes an element. `tag` is its name followed by its attributes.

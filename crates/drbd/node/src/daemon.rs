@@ -13,6 +13,7 @@ use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
 use drbd_engine::admin::{Command, Response, SOCKET};
 use front::holder::{StuckPolicy, Supervisor, exit_for_upgrade, supervise};
+use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -262,11 +263,10 @@ fn update_proc_file(registry: &Registry, path: &Path) {
     let mut written = String::new();
     loop {
         let text = drbd_engine::proc_drbd::render(&registry.status(), era2013);
-        if text != written {
-            let staged = path.with_extension("new");
-            if std::fs::write(&staged, &text).and_then(|()| std::fs::rename(&staged, path)).is_ok() {
-                written = text;
-            }
+        if text != written
+            && atomic_file::replace(path, text.as_bytes(), DEFAULT_MODE, Durability::Unsynced).is_ok()
+        {
+            written = text;
         }
         std::thread::sleep(PROC_INTERVAL);
     }

@@ -21,8 +21,8 @@ use drbd_engine::{Instant, Resource};
 use drbd_format::meta::{DiskSizes, Layout};
 use drbd_format::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use front::{Fault, Frontend, LoopResizer, Op, Request, RequestId};
+use os::clock::boottime_ns;
 use rustix::event::{EventfdFlags, eventfd};
-use rustix::time::{ClockId, clock_gettime};
 use socket2::Socket;
 
 use crate::cpu_mask;
@@ -197,11 +197,6 @@ struct SystemPorts {
     resync_groups: Arc<ResyncGroups>,
     /// This thread's own handle, through which the handler threads report exit codes.
     handle: ThreadHandle,
-}
-
-fn boottime_ns() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
 impl Ports for SystemPorts {

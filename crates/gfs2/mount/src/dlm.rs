@@ -18,7 +18,6 @@ use control::{Client, frame};
 use gfs2_fs::{FileSystem, LockKind, LockMode, LockModule, LockName};
 use rustc_hash::{FxHashMap, FxHashSet};
 use rustix::io::Errno;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::unlinked::UnlinkedInodes;
 use file_locks::FileLocks;
@@ -171,8 +170,7 @@ struct State {
 
 impl State {
     fn has_lease(&self) -> bool {
-        let now = clock_gettime(ClockId::Boottime);
-        self.lease_expiry_ns > now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+        self.lease_expiry_ns > os::clock::boottime_ns()
     }
 }
 

@@ -15,6 +15,7 @@ use futures_executor::block_on;
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
 use gluster_engine::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use observe::{Kind, Program, Progress, Subject};
+use os::atomic_file::{AtomicFile, DEFAULT_MODE, Durability};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -209,13 +210,12 @@ impl Meter {
 
 /// Replaces the state file atomically. Data safety does not depend on it, so a failure is only logged.
 fn save(path: &Path, state: &NodeState) {
-    let new = path.with_extension("mover");
-    let saved = std::fs::File::create(&new).and_then(|mut file| {
-        file.write_all(state.store().to_string().as_bytes())?;
-        if state.status != TaskStatus::InProgress {
-            file.sync_all()?;
-        }
-        std::fs::rename(&new, path)
+    let durability: Durability =
+        if state.status == TaskStatus::InProgress { Durability::Unsynced } else { Durability::Synced };
+    // glusterd replaces the same file, through a temporary file with another extension.
+    let saved = AtomicFile::create(path, "mover", DEFAULT_MODE).and_then(|mut staged| {
+        staged.file().write_all(state.store().to_string().as_bytes())?;
+        staged.commit(durability)
     });
     if let Err(why) = saved {
         tracing::warn!("cannot write the state file {}: {why}", path.display());

@@ -4,6 +4,7 @@ use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessRole, ProcessSta
 use gluster_engine::pool::Volume;
 use gluster_engine::rebalance::NodeState;
 use gluster_format::statistics::{OPERATIONS, Period};
+use xml_escape::{Style, escape};
 
 /// `EG_INTRNL`, the `opErrno` of any failure that only `opErrstr` describes.
 const INTERNAL: u32 = 30_800;
@@ -34,7 +35,7 @@ pub fn group(name: &'static str, inside: impl IntoIterator<Item = Node>) -> Node
 }
 
 fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    escape(text, Style::Text)
 }
 
 impl Node {

@@ -17,6 +17,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use rustix::process::Signal;
 
 use crate::error::{Context, Error, Result};
@@ -60,11 +61,9 @@ fn install_library(copy: &Path) -> Result<()> {
     if copy.exists() {
         return Ok(());
     }
-    let fresh = copy.with_extension("so.new");
     let write = || -> io::Result<()> {
         copy.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(&fresh, hide_symbols(fs::read(&library)?))?;
-        fs::rename(&fresh, copy)
+        atomic_file::replace(copy, &hide_symbols(fs::read(&library)?), DEFAULT_MODE, Durability::Unsynced)
     };
     write().context(|| format!("copy {} to {}", library.display(), copy.display()))
 }
@@ -130,12 +129,10 @@ pub fn set(lab: &Lab, server: &Server, ahead_ms: i64) -> Result<()> {
         }
     } else {
         install_library(&path.with_extension("so"))?;
-        let fresh = path.with_extension("new");
         let write = || -> io::Result<()> {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            fs::write(&fresh, format!("{:+.3}\n", ahead_ms as f64 / 1e3))?;
-            // The rename is atomic, so readers never see a partial line.
-            fs::rename(&fresh, &path)
+            let line: String = format!("{:+.3}\n", ahead_ms as f64 / 1e3);
+            atomic_file::replace(&path, line.as_bytes(), DEFAULT_MODE, Durability::Unsynced)
         };
         write().context(|| format!("write {}", path.display()))?;
     }

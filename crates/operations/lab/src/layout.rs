@@ -1,11 +1,12 @@
 //! The layout of a lab's files, and the lock that serializes commands on a lab.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::Serialize;
@@ -176,10 +177,7 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
-        let fresh = path.with_extension("new");
-        let mut file = File::create(&fresh)?;
-        file.write_all(&serde_json::to_vec_pretty(value)?)?;
-        fs::rename(&fresh, path)
+        atomic_file::replace(path, &serde_json::to_vec_pretty(value)?, DEFAULT_MODE, Durability::Unsynced)
     };
     write().context(|| format!("write {}", path.display()))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use observe::{Daemon, Endpoint, Event};
+use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{MemfdFlags, Mode, memfd_create};
 use rustix::process::{Pid, PidfdFlags, Signal, geteuid, kill_process_group, pidfd_open};
@@ -75,9 +76,12 @@ fn serve(arguments: &Arguments) -> Result<Infallible, String> {
 fn save(cursor: &Path, seen: &mut BTreeMap<Daemon, u64>) -> io::Result<()> {
     let running = Endpoint::list()?;
     seen.retain(|daemon, _| running.iter().any(|endpoint| endpoint.daemon == *daemon));
-    let staged = cursor.with_extension("new");
-    fs::write(&staged, serde_json::to_vec(&Vec::from_iter(seen))?)?;
-    fs::rename(staged, cursor)
+    atomic_file::replace(
+        cursor,
+        &serde_json::to_vec(&Vec::from_iter(seen))?,
+        DEFAULT_MODE,
+        Durability::Unsynced,
+    )
 }
 
 /// Runs all hooks for one event, and returns their failures.

@@ -15,6 +15,6 @@ mod text;
 pub use diagnostic::Diagnostic;
 pub use files::{FileSystem, Files};
 pub use lexer::{Lexer, STRING_BYTES_MAX, Token, TokenKind, WORD_BYTES_MAX};
-pub use nearest::{errors_between, nearest};
+pub use nearest::nearest;
 pub use sources::{FILE_BYTES_MAX, FILES_MAX, FileId, ReadError, Sources, Span};
 pub use text::{NOT_UTF8, decode};

@@ -4,11 +4,12 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use control::{Client, ControlError, Server};
+use os::atomic_file::{AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
 use crate::condition::{DAEMON_DEAD, DAEMON_UNRESPONSIVE, NOT_PERMITTED};
@@ -71,12 +72,10 @@ impl Endpoint {
     /// Registers this process, replacing a crashed predecessor.
     pub(crate) fn create(daemon: Daemon) -> io::Result<(Self, Server)> {
         let (directory, server) = Self::bind(&daemon)?;
-        let staged = directory.join("daemon.new");
-        let mut file =
-            fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&staged)?;
-        file.write_all(&serde_json::to_vec(&daemon)?)?;
-        file.set_permissions(Permissions::from_mode(0o644))?;
-        fs::rename(staged, directory.join(IDENTITY))?;
+        let mut staged: AtomicFile = AtomicFile::create(&directory.join(IDENTITY), "new", 0o600)?;
+        staged.file().write_all(&serde_json::to_vec(&daemon)?)?;
+        staged.file().set_permissions(Permissions::from_mode(0o644))?;
+        staged.commit(Durability::Unsynced)?;
         Ok((Self { daemon, directory }, server))
     }
 

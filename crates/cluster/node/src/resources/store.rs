@@ -1,11 +1,12 @@
 //! The configuration on this node's disk, where Pacemaker has it.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use cluster_cib::Element;
+use os::atomic_file::{AtomicFile, Durability};
 
 /// The folder of `cib.xml`.
 pub const CIB: &str = "/var/lib/pacemaker/cib";
@@ -38,20 +39,17 @@ impl Store {
     pub fn write(&self, cib: &str) -> std::io::Result<()> {
         let directory = self.0.parent().expect("the path has a parent");
         fs::create_dir_all(directory)?;
-        let new = self.0.with_extension("xml.new");
         // It has the fence devices' passwords. The directory's owner is Pacemaker's user, where that may take over again.
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        let mut staged: AtomicFile = AtomicFile::create(&self.0, "xml.new", 0o600)?;
         let owner = directory.metadata()?;
-        fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-        file.write_all(cib.as_bytes())?;
-        file.sync_all()?;
+        fchown(&*staged.file(), Some(owner.uid()), Some(owner.gid()))?;
+        staged.file().write_all(cib.as_bytes())?;
         // Pacemaker's checksum of the one before: it would refuse this one.
         match fs::remove_file(self.0.with_extension("xml.sig")) {
             Err(why) if why.kind() != std::io::ErrorKind::NotFound => return Err(why),
             _ => {}
         }
-        fs::rename(&new, &self.0)?;
-        File::open(directory)?.sync_all()
+        staged.commit(Durability::Synced)
     }
 }
 

@@ -17,7 +17,6 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::protocol_error;
 use gluster_rpc::{Inbox, Outbox};
 use rustc_hash::FxHashMap;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::Leasing;
 use super::liveness::Liveness;
@@ -32,7 +31,7 @@ const BATCHED_BYTES_MAX: usize = 16 << 10;
 
 /// The clock for lease terms: monotonic, and running during suspend (`CLOCK_BOOTTIME`).
 pub fn uptime() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+    os::clock::boottime()
 }
 
 /// An established connection to a brick. The reactor does its I/O, and the brick's thread runs its timers in

@@ -3,6 +3,7 @@
 use futures_executor::block_on;
 use gluster_client::{Errno, HealEntry, HealStatus, Volume};
 use uuid::Uuid;
+use xml_escape::{Style, escape};
 
 use super::{Brick, Failure, print_line, strerror};
 
@@ -88,7 +89,7 @@ pub fn print(volume: &Volume, bricks: &[Brick], listing: Listing) {
 
 /// Escapes text for XML. Control characters that XML 1.0 cannot express become U+FFFD.
 fn escaped(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let text = escape(text, Style::Text);
     text.replace(|c: char| c < ' ' && !matches!(c, '\t' | '\n'), "\u{fffd}")
 }
 

@@ -3,13 +3,12 @@
 //! The file starts with a magic number and a version. Raft's hard state, the snapshot and the entries after
 //! it follow, each as a length-prefixed protobuf message. A CRC-32C of all preceding bytes ends the file.
 
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gluster_engine::pool::{Peer, Pool};
+use os::atomic_file::{self, Durability};
 use protobuf::Message;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -264,12 +263,7 @@ impl RaftStorage {
 
 /// Replaces a file atomically. The new content is durable when this returns.
 pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    atomic_file::replace(path, bytes, mode, Durability::Synced)
 }
 
 /// A cursor over length-prefixed records.

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use xml_escape::{Style, escape};
+
 /// The average character width of the proportional font, in hundredths of a pixel.
 const LETTER_CENTIPIXELS: i32 = 760;
 
@@ -81,19 +83,10 @@ impl Pen {
 
 /// Escapes text for XML, and drops characters that XML cannot represent.
 fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\u{fffe}' | '\u{ffff}' => {}
-            _ if letter.is_control() => {}
-            _ => escaped.push(letter),
-        }
-    }
-    escaped
+    escape(
+        &text.replace(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'), ""),
+        Style::Attribute,
+    )
 }
 
 /// Truncates `text` with an ellipsis to fit `room` pixels in the proportional font.
