@@ -195,7 +195,7 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
         site.start_background(server, WRITER);
         site.wait_until_healthy();
     }
-    let output = lab.inside("drbd0", "journalctl --output cat --unit corosync | grep -c 'fenced node'");
+    let output = lab.inside("drbd0", "journalctl --output cat --unit corosync | grep -c '^fenced node='");
     assert_eq!(output, "1\n", "a server was fenced for a clean reboot");
 
     // In a partition, one server is fenced and the other continues.

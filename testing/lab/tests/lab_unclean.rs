@@ -120,7 +120,9 @@ fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
     lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b c'");
 
     // In maintenance mode, monitors pause and a leaving node keeps its resources running.
-    lab.inside("a", "crm -w configure property maintenance-mode=true; sleep 0.3; : > /run/calls");
+    // The cluster refuses changes until the view with c has its write lease.
+    lab.within(TIMEOUT, "a", "crm -w configure property maintenance-mode=true");
+    lab.inside("a", "sleep 0.3; : > /run/calls");
     lab.inside("a", "sleep 1; test ! -s /run/calls");
     stop_daemon(&lab, "a", "TERM");
     lab.wait_until(TIMEOUT, "b", "crm configure property maintenance-mode=false");
