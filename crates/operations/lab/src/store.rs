@@ -97,7 +97,13 @@ pub fn file(lab: &Lab, volume: &Volume) -> PathBuf {
 
 /// Connects to the store, or returns `None` if it is not running.
 fn connect(lab: &Lab) -> Result<Option<Client>> {
-    match Client::connect(&lab.store_socket(), CONNECT_TIMEOUT) {
+    let attempt = || Client::connect(&lab.store_socket(), CONNECT_TIMEOUT);
+    let connected: std::result::Result<Client, ControlError> = attempt().or_else(|error| match error {
+        // The daemon died during the greeting. Now either its successor listens, or nothing does.
+        ControlError::Closed { .. } | ControlError::Transfer { .. } => attempt(),
+        error => Err(error),
+    });
+    match connected {
         Err(ControlError::NotRunning { .. }) => Ok(None),
         connected => connected.map(Some).map_err(|error| control_error(lab, &error)),
     }
