@@ -156,6 +156,34 @@ pub fn run<'a, C: 'a>(
     }
     // Tear the context down first, so that the summary is the last line.
     drop(context);
+    if tally.passed + tally.failed == 0 {
+        eprintln!("interop: no scenario ran: the selection is empty, or every selected scenario was skipped");
+    }
     println!("{tally}");
-    Ok(tally.failed == 0)
+    Ok(tally.failed == 0 && tally.passed > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Need, Scenario, Selection, run};
+
+    #[test]
+    fn a_suite_fails_unless_a_scenario_ran() {
+        let scenarios: [Scenario<()>; 2] = [
+            Scenario { name: "skipped", quick: true, needs: &[Need::Path("/nonexistent")], run: |_| Ok(()) },
+            Scenario { name: "runs", quick: true, needs: &[], run: |_| Ok(()) },
+        ];
+        for (only, expected) in [("", true), ("skipped", false), ("misspelt", false)] {
+            let selection = Selection {
+                quick: false,
+                list: false,
+                only: Some(only.to_owned()),
+                source: None,
+                old: None,
+                write_fixtures: None,
+                partition: "1/1".parse().unwrap(),
+            };
+            assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");
+        }
+    }
 }
