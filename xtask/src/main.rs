@@ -1,5 +1,7 @@
 //! `cargo xtask`: the project's development tasks, from setup and tests to the Debian package.
 
+#![forbid(unsafe_code)]
+
 mod bench;
 mod book;
 mod deb;

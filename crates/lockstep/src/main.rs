@@ -1,6 +1,8 @@
 //! The `lockstep` multi-call binary. The name it was invoked by, or else its first argument, selects one of
 //! the commands in [`personality::PERSONALITIES`].
 
+#![forbid(unsafe_code)]
+
 mod agents;
 mod completion;
 mod manual;

@@ -3,6 +3,8 @@
 //! All contenders run the same workloads on the same host file system, in alternating rounds, so that
 //! background load affects them equally.
 
+#![forbid(unsafe_code)]
+
 mod cluster;
 mod comparison;
 mod contender;

@@ -4,6 +4,8 @@
 //! The helpers panic, with the command's output, when a command does not behave as expected. The tests that
 //! use them are in `tests/`.
 
+#![forbid(unsafe_code)]
+
 pub mod cluster;
 mod leftovers;
 pub mod tutorial;

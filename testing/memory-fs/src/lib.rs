@@ -3,6 +3,8 @@
 //!
 //! File locks are left to the kernel, and ACLs are not supported.
 
+#![forbid(unsafe_code)]
+
 mod attributes;
 mod content;
 mod data;

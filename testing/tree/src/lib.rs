@@ -3,6 +3,8 @@
 //!
 //! To compare two file system implementations, run the same workload on both and compare the manifests.
 
+#![forbid(unsafe_code)]
+
 pub mod acl;
 pub mod churn;
 mod command;

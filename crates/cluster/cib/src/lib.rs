@@ -3,6 +3,8 @@
 //! The XML ([`Element`]) is stored as it is, including the parts that Lockstep does not interpret. [`crm`]
 //! converts it to and from crm shell syntax, and [`unpack`] turns it into the scheduler's configuration.
 
+#![forbid(unsafe_code)]
+
 mod adjust;
 pub mod crm;
 mod element;

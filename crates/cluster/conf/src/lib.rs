@@ -5,6 +5,8 @@
 //! them by multicast, so for its files the nodes come from cluster.conf and their addresses from the
 //! resolver.
 
+#![forbid(unsafe_code)]
+
 mod address;
 mod cluster;
 mod cman_keys;

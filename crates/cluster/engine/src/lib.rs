@@ -18,6 +18,8 @@
 //!
 //! [`Heartbeat`]: cluster_format::Heartbeat
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 mod config;
 pub mod corosync;

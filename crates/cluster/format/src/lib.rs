@@ -2,6 +2,8 @@
 //!
 //! The crate does no I/O. Decoders accept arbitrary bytes and return an error instead of panicking.
 
+#![forbid(unsafe_code)]
+
 mod codec;
 pub mod dlm;
 mod heartbeat;

@@ -5,6 +5,8 @@
 //! and issues only operations that can run at once. **A resource that is not cloned is never started until
 //! all other members have reported that it does not run there.**
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 mod configuration;
 mod fencing;

@@ -5,6 +5,8 @@
 //! [`dump`] prints a configuration as `drbdadm dump` does. Every option is defined once, in the table in
 //! [`options`].
 
+#![forbid(unsafe_code)]
+
 pub mod consistency;
 pub mod dump;
 pub mod dump_xml;

@@ -7,6 +7,8 @@
 //! Write ordering is explicit in the actions. A metadata job is a list of writes and flushes that the driver
 //! runs in order, and the engine starts dependent work only after the job has completed.
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 mod application;
 mod bitmap_exchange;

@@ -3,6 +3,8 @@
 //! This crate performs no I/O, and defines each layout in one place. Decoders accept arbitrary bytes and
 //! return [`Malformed`] instead of panicking.
 
+#![forbid(unsafe_code)]
+
 pub mod activity_log;
 pub mod auth;
 pub mod bitmap;

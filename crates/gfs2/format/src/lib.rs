@@ -6,6 +6,8 @@
 //! `include/uapi/linux/gfs2_ondisk.h` of Linux 6.1; the meaning of the fields follows `fs/gfs2` and
 //! gfs2-utils 3.5.
 
+#![forbid(unsafe_code)]
+
 pub mod dinode;
 pub mod directory;
 mod geometry;

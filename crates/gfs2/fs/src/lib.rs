@@ -7,6 +7,8 @@
 //! glock or journal space, it is rolled back, and retried once that is available. Disk I/O and lock requests
 //! happen outside the mutex. docs/design/gfs2.md describes the design.
 
+#![forbid(unsafe_code)]
+
 mod acl;
 pub mod admin;
 mod bmap;

@@ -4,6 +4,8 @@
 //! `mkfs.gfs2`, `tunegfs2` and `lockstep gfs2 show` access the device directly. The other commands send
 //! requests to the control socket of a mount's daemon.
 
+#![forbid(unsafe_code)]
+
 mod accounts;
 mod command;
 mod getopt;

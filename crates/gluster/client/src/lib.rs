@@ -8,6 +8,8 @@
 //! *Invariant:* the client takes the same locks and writes the same changelogs and xattrs as upstream's, so
 //! both can use a volume at the same time.
 
+#![forbid(unsafe_code)]
+
 mod brick_set;
 mod connection_snapshot;
 mod dht_options;

@@ -5,6 +5,8 @@
 //! and must get the same result, including the same refusals. The server that proposes a change therefore
 //! resolves host names, inspects directories and draws random values beforehand.
 
+#![forbid(unsafe_code)]
+
 pub mod admin;
 pub mod client_options;
 pub mod findings;

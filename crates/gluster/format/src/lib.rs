@@ -4,6 +4,8 @@
 //! The crate does no I/O, and defines each layout once. Decoders return [`Malformed`] for bad input instead
 //! of panicking. Decoded values borrow from the input record, so a request is parsed without copying.
 
+#![forbid(unsafe_code)]
+
 pub mod brick;
 pub mod crawl;
 pub mod dict;

@@ -4,6 +4,8 @@
 //! socket, and printed by [`text`] or [`xml`]. Output that imitates upstream must not change, because scripts
 //! parse it.
 
+#![forbid(unsafe_code)]
+
 mod bricks;
 mod command_line;
 mod handover;

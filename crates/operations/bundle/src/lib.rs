@@ -3,6 +3,8 @@
 //! Everything is collected by child processes, files included: a thread that is stuck on a dead mount would keep this
 //! process from exiting. Nothing is written to disk before it is redacted.
 
+#![forbid(unsafe_code)]
+
 mod archive;
 mod child;
 mod files;

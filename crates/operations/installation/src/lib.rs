@@ -1,6 +1,8 @@
 //! The life cycle of an installation: claiming the originals' names, upgrading running daemons, and stopping them in
 //! order. docs/install.md describes it for administrators.
 
+#![forbid(unsafe_code)]
+
 mod daemons;
 mod diversion;
 pub mod links;

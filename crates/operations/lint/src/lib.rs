@@ -7,6 +7,8 @@
 //! Invariants: lint queries no DNS and no daemon. Without `--takeover`, a feature that Lockstep lacks gives
 //! at most a note. No message quotes a secret, a whole line or a whole command.
 
+#![forbid(unsafe_code)]
+
 /// A regular expression that is compiled on first use.
 macro_rules! regex {
     ($pattern:expr) => {{

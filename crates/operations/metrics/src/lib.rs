@@ -2,6 +2,8 @@
 //!
 //! Daemons answer only on their Unix sockets. This process needs no privileges, and it alone faces the network.
 
+#![forbid(unsafe_code)]
+
 mod exposition;
 mod http;
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! `options` reads the command line, `run` has one thread per user, `http` makes one request on a connection of its own,
 //! and `report` counts as siege does.
 
+#![forbid(unsafe_code)]
+
 mod http;
 mod options;
 mod report;

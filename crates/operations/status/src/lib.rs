@@ -3,6 +3,8 @@
 //! *Invariant:* a daemon that is dead, silent, forbidden or missing is reported as a condition, and never
 //! left out.
 
+#![forbid(unsafe_code)]
+
 mod collect;
 mod command;
 mod events;

@@ -1,5 +1,7 @@
 //! The Linux capabilities that each daemon keeps. A daemon drops the others itself, however it was started.
 
+#![forbid(unsafe_code)]
+
 mod port;
 mod table;
 

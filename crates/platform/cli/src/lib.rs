@@ -4,6 +4,8 @@
 //! parse, such as `-o a,b=c`, is defined by a table of [`Keyword`]s: the tool's parser dispatches on it with
 //! [`find`], and [`Keywords`] attaches the same table to the `Command`.
 
+#![forbid(unsafe_code)]
+
 use std::ffi::{OsStr, OsString};
 
 use clap::builder::{PossibleValue, TypedValueParser};

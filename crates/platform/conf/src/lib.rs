@@ -4,6 +4,8 @@
 //! [`Lexer`] splits a file into tokens, and [`include`] expands include patterns. A [`Diagnostic`] shows the
 //! user the offending text, the problem and how to fix it.
 
+#![forbid(unsafe_code)]
+
 mod diagnostic;
 mod files;
 pub mod include;

@@ -6,6 +6,8 @@
 //!
 //! Invariants: the socket is read-only and carries no secret; publishing does no I/O and never waits for a reader.
 
+#![forbid(unsafe_code)]
+
 pub mod condition;
 mod endpoint;
 mod event;

@@ -1,5 +1,7 @@
 //! Quantities shared by several layers: sectors, sector ranges and points in time.
 
+#![forbid(unsafe_code)]
+
 mod time;
 
 use serde::{Deserialize, Serialize};
