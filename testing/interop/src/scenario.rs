@@ -106,8 +106,8 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Runs the selected scenarios in order and returns whether none failed. `prepare` creates the context, and
-/// is called only if a scenario can run.
+/// Runs the selected scenarios in order, and returns whether at least one ran and none failed. `prepare` creates
+/// the context, and is called only if a scenario can run.
 pub fn run<'a, C: 'a>(
     scenarios: impl IntoIterator<Item = &'a Scenario<C>>,
     selection: &Selection,

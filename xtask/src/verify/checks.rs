@@ -13,7 +13,16 @@ use crate::tidy;
 use crate::workspace::{Profile, Workspace};
 
 /// The interop scenarios of the default tier, as suite and `--only` pattern: each product beside its original.
-const DEFAULT_INTEROP: &[(&str, &str)] = &[];
+const DEFAULT_INTEROP: &[(&str, &str)] = &[
+    ("drbdmeta", ""),
+    ("drbd", "role-swap"),
+    ("gfs2", "in-turns"),
+    ("gfs2-shared", "power-cut"),
+    ("gluster-servers", "ours-and-the-originals"),
+    ("gluster-client", "both-clients-at-once"),
+    ("locks", ""),
+    ("cluster", "cables-pulled"),
+];
 
 /// Checks the formatting and builds everything that later phases run. A failed build ends the run.
 pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
@@ -32,7 +41,11 @@ pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Re
 pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
     let selections: Vec<(&str, &str)> = match tier {
         Tier::Default => DEFAULT_INTEROP.to_vec(),
-        Tier::Full => suite::INTEROP.iter().map(|(suite, _)| (*suite, "")).collect(),
+        Tier::Full => {
+            // `gluster-tests` needs GlusterFS's source tree, and has no quick selection.
+            let suites = suite::INTEROP.iter().filter(|(suite, _)| *suite != "gluster-tests");
+            suites.map(|(suite, _)| (*suite, "")).collect()
+        }
     };
     for (suite, pattern) in selections {
         println!("-- interop {suite}");

@@ -14,6 +14,9 @@ use crate::workspace::{Profile, UNIFIED_FEATURES, Workspace};
 /// Test binaries with this prefix boot lab servers. `.config/nextest.toml` uses the same prefix.
 const LAB_PREFIX: &str = "lab_";
 
+/// Lab tests mostly wait, so more of them run in parallel than a small machine has cores.
+const LAB_THREADS: &str = "3";
+
 /// `cargo test` cannot kill one hanging test, so the whole run has a limit.
 const CARGO_TEST_TIMEOUT_S: &str = "3600";
 
@@ -46,7 +49,7 @@ impl<'a> TestRun<'a> {
     /// Runs all tests except the lab tests.
     pub fn unit(&self, tally: &mut Tally) -> anyhow::Result<()> {
         if self.has_nextest {
-            return self.nextest("unit tests", &format!("not binary(/^{LAB_PREFIX}/)"), tally);
+            return self.nextest("unit tests", &format!("not binary(/^{LAB_PREFIX}/)"), "num-cpus", tally);
         }
         println!("cargo-nextest is not installed: running every test with `cargo test`, one at a time");
         self.workspace.build_programs(&["lockstep"], Profile::Dev)?;
@@ -56,7 +59,7 @@ impl<'a> TestRun<'a> {
     /// Runs the lab tests, unless `cargo test` has run them with the unit tests.
     pub fn lab(&self, tally: &mut Tally) -> anyhow::Result<()> {
         if self.has_nextest {
-            self.nextest("lab tests", &format!("binary(/^{LAB_PREFIX}/)"), tally)?;
+            self.nextest("lab tests", &format!("binary(/^{LAB_PREFIX}/)"), LAB_THREADS, tally)?;
         }
         Ok(())
     }
@@ -83,13 +86,17 @@ impl<'a> TestRun<'a> {
         cargo
     }
 
-    fn nextest(&self, suite: &str, filter: &str, tally: &mut Tally) -> anyhow::Result<()> {
+    fn nextest(&self, suite: &str, filter: &str, threads: &str, tally: &mut Tally) -> anyhow::Result<()> {
         // nextest stores its report below the root, wherever cargo's target directory is.
         let report: PathBuf = self.workspace.root().join("target/nextest/default/junit.xml");
         // An earlier run's report must not count for this run.
         let _ = fs::remove_file(&report);
-        let success: bool =
-            process::succeeds(self.nextest_command("run", filter).args(["--no-tests", "pass"]))?;
+        let success: bool = process::succeeds(self.nextest_command("run", filter).args([
+            "--no-tests",
+            "pass",
+            "--test-threads",
+            threads,
+        ]))?;
         let cases: anyhow::Result<Vec<TestCase>> =
             fs::read_to_string(&report).map_err(Into::into).and_then(|text| Ok(junit::test_cases(&text)?));
         match cases {

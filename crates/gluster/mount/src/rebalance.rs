@@ -212,7 +212,6 @@ impl Meter {
 fn save(path: &Path, state: &NodeState) {
     let durability: Durability =
         if state.status == TaskStatus::InProgress { Durability::Unsynced } else { Durability::Synced };
-    // glusterd replaces the same file, through a temporary file with another extension.
     let saved = AtomicFile::create(path, "mover", DEFAULT_MODE).and_then(|mut staged| {
         staged.file().write_all(state.store().to_string().as_bytes())?;
         staged.commit(durability)

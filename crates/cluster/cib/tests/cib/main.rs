@@ -3,6 +3,7 @@
 mod editing;
 mod findings;
 mod lists;
+mod policy;
 mod reading;
 mod verify;
 

@@ -4,5 +4,6 @@ mod activity_log;
 mod auth;
 mod bitmap;
 mod capture;
+mod drbdmeta;
 mod meta;
 mod wire;

@@ -1,0 +1,17 @@
+//! Tests that connect two engines to each other, without real disks or sockets.
+
+mod attach;
+mod congestion;
+mod epochs;
+use crate::fresh_disk;
+mod handshake;
+mod hostile;
+mod less_durable;
+mod losses;
+mod pair;
+mod read_balancing;
+mod resync_commands;
+mod roles;
+mod sizes;
+mod timeouts;
+mod versions;

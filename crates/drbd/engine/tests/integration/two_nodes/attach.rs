@@ -1,0 +1,104 @@
+//! Tests of how `attach` interprets a disk's metadata.
+
+use drbd_engine::event::{AdminCommand, Event};
+use drbd_format::bitmap::Bitmap;
+use drbd_format::meta::MetaFlags;
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+
+use crate::two_nodes::fresh_disk::fresh_disk;
+use crate::two_nodes::pair::Pair;
+
+const DISK_BYTES: u64 = 9 << 20;
+
+/// The activity log is applied only if the node was Primary when it stopped. After a clean shutdown nothing
+/// is marked, even if the node has not reconnected since an earlier crash.
+#[test]
+fn the_activity_log_applies_only_after_a_crash() {
+    let good = MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE);
+    for (flags, marked_kib) in [
+        (good, 0),
+        (good.with(MetaFlags::CRASHED_PRIMARY), 0),
+        (good.with(MetaFlags::PRIMARY_IND), 4096),
+        (good.with(MetaFlags::PRIMARY_IND).with(MetaFlags::CRASHED_PRIMARY), 4096),
+    ] {
+        let mut pair = Pair::is_reliable(1);
+        pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
+        pair.run_command(1, AdminCommand::Disconnect { force: true });
+        pair.run_command(1, AdminCommand::Detach { volume: 0 });
+        let mut disk = fresh_disk(DISK_BYTES);
+        disk.superblock.flags = flags;
+        disk.superblock.la_size_sectors = disk.layout.usable_sectors;
+        disk.bitmap = Bitmap::of_device(disk.layout.usable_sectors);
+        disk.hot_extents = vec![1];
+        pair.attach_disk(1, disk);
+        let marked = pair.nodes[1].engine.status().devices[0].counters.out_of_sync_kib;
+        assert_eq!(marked, marked_kib, "flags {flags:x?}");
+    }
+}
+
+/// The disk holds all data that applications saw: the new UUID for the lost peer follows the previous one on
+/// the same disk, whether or not it became durable in time.
+#[test]
+fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
+    let mut pair = Pair::in_sync(1);
+    pair.until_holds(|pair| pair.nodes[0].due.is_empty());
+    pair.log.clear();
+    let socket = pair.nodes[0].data.expect("connected");
+    pair.close_socket(0, socket);
+    pair.handle(0, Event::Closed { socket });
+    assert!(pair.log.iter().any(|line| line.contains("new current UUID")), "{:#?}", pair.log);
+    let begun = pair.nodes[0].engine.status().devices[0].uuids;
+    pair.fail_disk(0);
+    assert_eq!(pair.state(0).1, D::Diskless);
+    pair.attach_generation(0, begun);
+    assert_ne!(pair.state(0).1, D::Diskless, "{:?}", pair.replies);
+}
+
+/// Detaches both disks with node 0 as Primary, and delivers all packets. Also returns the exposed UUID.
+fn without_disks(seed: u64) -> (Pair, u64) {
+    let mut pair = Pair::in_sync(seed);
+    let is_quiet = |pair: &Pair| pair.nodes.iter().all(|node| node.due.is_empty());
+    pair.run_command(1, AdminCommand::ForceDetach { volume: 0 });
+    pair.until_holds(is_quiet);
+    let seen = pair.nodes[0].engine.status().devices[0].uuids[0] & !1;
+    pair.run_command(0, AdminCommand::ForceDetach { volume: 0 });
+    pair.until((C::Connected, D::Diskless, D::Diskless));
+    pair.until_holds(is_quiet);
+    (pair, seen)
+}
+
+/// Without a new UUID, a peer that has started its own generation would overwrite the Primary's later writes.
+#[test]
+fn a_primary_that_loses_its_peer_while_it_attaches_begins_a_generation() {
+    let (mut pair, seen) = without_disks(1);
+    pair.attach_generation(0, [seen, 0, 0, 0]);
+    assert_eq!(pair.state(0), (C::Connected, D::Negotiating, D::Diskless));
+    let socket = pair.nodes[0].data.expect("connected");
+    pair.handle(0, Event::Closed { socket });
+    assert_eq!(pair.state(0).1, D::UpToDate);
+    let [current, bitmap, ..] = pair.nodes[0].engine.status().devices[0].uuids;
+    assert_ne!(current & !1, seen);
+    assert_eq!(bitmap & !1, seen);
+}
+
+/// Node 1 mistakes an earlier state for the reply to its attach, and generates a UUID for a peer that it
+/// still believes to be Primary.
+#[test]
+fn two_disks_that_are_attached_at_once_agree_on_the_source() {
+    for seed in 0..20 {
+        let (mut pair, seen) = without_disks(seed);
+        pair.command(0, AdminCommand::PauseSync { volume: 0, paused: true });
+        pair.command(0, AdminCommand::PauseSync { volume: 0, paused: false });
+        pair.command(0, AdminCommand::Secondary { volume: 0 });
+        pair.attach_generation(1, [seen, 0, 0, 0]);
+        let mut crashed = fresh_disk(DISK_BYTES);
+        crashed.superblock.uuids = [seen, 0, 0, 0];
+        crashed.superblock.flags =
+            MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE).with(MetaFlags::PRIMARY_IND);
+        pair.log.clear();
+        pair.attach_disk(0, crashed);
+        pair.until_logged("Resync done");
+        pair.until((C::Connected, D::UpToDate, D::UpToDate));
+        assert!(!pair.log.iter().any(|line| line.contains("Connection closed")), "{:#?}", pair.log);
+    }
+}

@@ -1,0 +1,364 @@
+//! The test harness: two engines with in-memory sockets and disks. A seed decides the order of events.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+
+use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
+use drbd_engine::event::{
+    Action, AdminCommand, CommandId, Event, FoundDisk, Inspection, InspectionResult, IoFault, IoRequest,
+    IoRequestId, MetaStep, Payload, SocketId, Tag,
+};
+use drbd_engine::handlers::HandlerRun;
+use drbd_engine::{Instant, Resource};
+use drbd_format::meta::MetaFlags;
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::{Agreed, Packet};
+use units::SectorRange;
+
+use crate::two_nodes::fresh_disk::fresh_disk;
+
+const DISK_BYTES: u64 = 9 << 20;
+
+/// More actions than any single packet may legitimately cause on a disk of this size.
+const ACTIONS_MAX: usize = 10_000;
+
+/// A SplitMix64 random number generator.
+pub struct Rng(u64);
+
+impl Rng {
+    pub fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    pub fn below(&mut self, n: usize) -> usize {
+        (self.next() % n as u64) as usize
+    }
+}
+
+/// An event that is queued for one of the nodes.
+pub enum PendingEvent {
+    Io(Tag),
+    Inspection(Tag, Inspection),
+    Handler(HandlerRun),
+    Dialled(SocketId),
+    Packet(SocketId, u16, Packet, Option<(Payload, u32)>),
+}
+
+pub struct Node {
+    pub engine: Resource,
+    pub due: VecDeque<PendingEvent>,
+    pub data: Option<SocketId>,
+    pub meta: Option<SocketId>,
+    pub closed: usize,
+}
+
+pub struct Pair {
+    pub nodes: [Node; 2],
+    pub rng: Rng,
+    now: Instant,
+    pub agreed: Agreed,
+    numbers: u64,
+    /// Every packet sent so far, in order, with the index of its sender.
+    pub sent: Vec<(usize, Packet)>,
+    /// The log messages of both engines.
+    pub log: Vec<String>,
+    /// If set, disk operations never fail at random.
+    pub is_reliable: bool,
+    /// Each reported device size, with the node's index.
+    pub resized: Vec<(usize, u64)>,
+    /// The replies to administrative commands.
+    pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
+    /// Each metadata job, with the node's index.
+    pub written: Vec<(usize, Vec<MetaStep>)>,
+    /// The node whose disk operations never complete.
+    pub hung: Option<usize>,
+}
+
+impl Pair {
+    pub fn new(seed: u64) -> Self {
+        let options = NetOptions { verify_alg: "crc32c".into(), ..NetOptions::default() };
+        Self::of(seed, 1, &options)
+    }
+
+    /// Creates a connecting pair with `volumes` volumes, whose minors equal their volume numbers.
+    pub fn of(seed: u64, volumes: u16, options: &NetOptions) -> Self {
+        let node = |n: u64| {
+            let mut stream = Rng(seed ^ (n << 32));
+            let entropy = Box::new(move |bytes: &mut [u8]| bytes.fill_with(|| stream.next() as u8));
+            let mut engine = Resource::new("r0", entropy);
+            assert!((0..volumes).all(|volume| engine.add_volume(volume, volume.into())));
+            Node { engine, due: VecDeque::new(), data: None, meta: None, closed: 0 }
+        };
+        let nodes = [node(1), node(2)];
+        let (rng, now, agreed) = (Rng(seed), Instant(0), Agreed::NOTHING);
+        let mut pair = Self {
+            nodes,
+            rng,
+            now,
+            agreed,
+            numbers: 1,
+            sent: Vec::new(),
+            log: Vec::new(),
+            is_reliable: false,
+            resized: Vec::new(),
+            replies: BTreeMap::new(),
+            written: Vec::new(),
+            hung: None,
+        };
+        for n in 0..2 {
+            for volume in 0..volumes {
+                let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
+                pair.command(n, AdminCommand::Attach { volume, disk: fresh_disk(DISK_BYTES), options });
+            }
+            let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
+            let (local, peer) = (address(n), address(1 - n));
+            pair.command(
+                n,
+                AdminCommand::Connect {
+                    local,
+                    peer,
+                    options: options.clone(),
+                    connect_params: ConnectParams::default(),
+                },
+            );
+        }
+        pair
+    }
+
+    /// Creates a connecting pair whose disks never fail at random.
+    pub fn is_reliable(seed: u64) -> Self {
+        let mut pair = Self::new(seed);
+        pair.is_reliable = true;
+        pair
+    }
+
+    /// Creates a pair that has finished its initial sync, with node 0 as Primary and no random disk failures.
+    pub fn in_sync(seed: u64) -> Self {
+        let mut pair = Self::is_reliable(seed);
+        pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
+        pair.command(0, AdminCommand::Primary { volume: 0, force: true });
+        pair.until((C::Connected, D::UpToDate, D::UpToDate));
+        pair
+    }
+
+    pub fn now(&self) -> Instant {
+        self.now
+    }
+
+    pub fn state(&self, n: usize) -> (C, D, D) {
+        let device = &self.nodes[n].engine.status().devices[0];
+        (device.connection, device.disk, device.peer_disk)
+    }
+
+    /// Runs both nodes until `holds` is true. Panics if that never happens.
+    pub fn until_holds(&mut self, holds: impl Fn(&Self) -> bool) {
+        for _ in 0..100_000 {
+            if holds(self) {
+                return;
+            }
+            let n = self.rng.below(2);
+            self.step(n);
+        }
+        panic!("stuck in {:?} and {:?}: {:#?}", self.state(0), self.state(1), self.log);
+    }
+
+    /// Runs until both nodes have this connection state, disk state and peer disk state.
+    pub fn until(&mut self, state: (C, D, D)) {
+        self.until_holds(|pair| (0..2).all(|n| pair.state(n) == state));
+    }
+
+    /// Runs until a log message contains `text`.
+    pub fn until_logged(&mut self, text: &str) {
+        self.until_holds(|pair| pair.log.iter().any(|line| line.contains(text)));
+    }
+
+    pub fn attach(&mut self, n: usize) {
+        self.attach_disk(n, fresh_disk(DISK_BYTES));
+    }
+
+    /// Attaches a disk that is one generation ahead of the peer's.
+    pub fn attach_newer(&mut self, n: usize) {
+        let peer = self.nodes[1 - n].engine.status().devices[0].uuids[0];
+        self.attach_generation(n, [0x77aa_0000, peer & !1, 0, 0]);
+    }
+
+    /// Attaches an UpToDate disk with the given UUIDs.
+    pub fn attach_generation(&mut self, n: usize, uuids: [u64; 4]) {
+        let mut disk = fresh_disk(DISK_BYTES);
+        disk.superblock.uuids = uuids;
+        disk.superblock.flags = MetaFlags(MetaFlags::CONSISTENT.0 | MetaFlags::WAS_UP_TO_DATE.0);
+        self.attach_disk(n, disk);
+    }
+
+    /// Fails the next disk operation of node `n`, and generates I/O if none is pending.
+    pub fn fail_disk(&mut self, n: usize) {
+        let tag = loop {
+            let io = self.nodes[n].due.iter().position(|due| matches!(due, PendingEvent::Io(_)));
+            match io.and_then(|at| self.nodes[n].due.remove(at)) {
+                Some(PendingEvent::Io(tag)) => break tag,
+                _ => {
+                    self.submit_random_io();
+                    (0..2).for_each(|n| self.step(n));
+                }
+            }
+        };
+        self.handle(n, Event::IoDone { tag, outcome: Err(IoFault) });
+    }
+
+    /// Attaches `disk` as volume 0, without waiting for the reply.
+    pub fn attach_disk(&mut self, n: usize, disk: Box<FoundDisk>) {
+        let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
+        self.command(n, AdminCommand::Attach { volume: 0, disk, options });
+    }
+
+    pub fn number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    pub fn command(&mut self, n: usize, command: AdminCommand) {
+        let ticket = CommandId(self.number());
+        self.handle(n, Event::Admin { ticket, command });
+    }
+
+    /// Issues a command and runs until it is answered. Returns 0, or the error code of the refusal.
+    pub fn run_command(&mut self, n: usize, command: AdminCommand) -> i32 {
+        let ticket = CommandId(self.number());
+        self.handle(n, Event::Admin { ticket, command });
+        self.until_holds(|pair| pair.replies.contains_key(&ticket));
+        self.replies[&ticket].as_ref().map_or_else(|refusal| refusal.code, |_| 0)
+    }
+
+    pub fn handle(&mut self, n: usize, event: Event) {
+        let mut actions = Vec::new();
+        let node = &mut self.nodes[n];
+        node.engine.handle(self.now, event, &mut actions);
+        assert!(actions.len() < ACTIONS_MAX, "{} actions in one turn", actions.len());
+        for action in actions {
+            match action {
+                Action::Write { tag, .. }
+                | Action::Read { tag, .. }
+                | Action::Flush { tag, .. }
+                | Action::WriteZeroes { tag, .. } => self.nodes[n].due.push_back(PendingEvent::Io(tag)),
+                Action::Meta { tag, steps, .. } => {
+                    self.written.push((n, steps));
+                    self.nodes[n].due.push_back(PendingEvent::Io(tag));
+                }
+                Action::Resized { sectors, .. } => self.resized.push((n, sectors)),
+                Action::Reply { ticket, outcome } => {
+                    self.replies.insert(ticket, outcome);
+                }
+                Action::Inspect { tag, inspection, .. } => {
+                    self.nodes[n].due.push_back(PendingEvent::Inspection(tag, inspection));
+                }
+                Action::Dial { .. } => {
+                    self.numbers += 1;
+                    self.nodes[n].due.push_back(PendingEvent::Dialled(SocketId(self.numbers)));
+                }
+                Action::RunHandler(call) => self.nodes[n].due.push_back(PendingEvent::Handler(call.run)),
+                Action::Agree { agreed } => self.agreed = agreed,
+                Action::Close { socket, .. } => self.close_socket(n, socket),
+                Action::Send { socket, volume, packet, data } => {
+                    let payload = data.map(|d| (Payload(Payload::FROM_DRIVER | self.numbers), d.len));
+                    self.numbers += 1;
+                    self.sent.push((n, packet.clone()));
+                    self.nodes[1 - n].due.push_back(PendingEvent::Packet(socket, volume, packet, payload));
+                }
+                Action::Log { text, .. } => self.log.push(text),
+                _ => {}
+            }
+        }
+    }
+
+    /// Node `n` closes `socket`, and the other node is notified.
+    pub fn close_socket(&mut self, n: usize, socket: SocketId) {
+        self.nodes[n].closed += 1;
+        self.nodes[1 - n].due.retain(|due| !matches!(due, PendingEvent::Packet(s, ..) if *s == socket));
+        self.handle(1 - n, Event::Closed { socket });
+    }
+
+    /// Advances the clock by `ms` milliseconds.
+    pub fn advance(&mut self, ms: u64) {
+        self.now = self.now + std::time::Duration::from_millis(ms);
+    }
+
+    /// Delivers one queued event to node `n`, or a timeout if there is none. Packets stay in order.
+    pub fn step(&mut self, n: usize) {
+        self.advance(1);
+        let hung = self.hung == Some(n);
+        let due = self.nodes[n]
+            .due
+            .iter()
+            .enumerate()
+            .filter(|(_, due)| !(hung && matches!(due, PendingEvent::Io(_))));
+        let first = due.clone().next().map(|(i, _)| i);
+        let io: Vec<usize> = due
+            .filter(|(i, due)| {
+                Some(*i) == first || matches!(due, PendingEvent::Io(_) | PendingEvent::Handler(_))
+            })
+            .map(|(i, _)| i)
+            .take(4)
+            .collect();
+        if io.is_empty() {
+            return self.handle(n, Event::Timeout);
+        }
+        let at = io[self.rng.below(io.len())];
+        match self.nodes[n].due.remove(at) {
+            Some(PendingEvent::Io(tag)) => {
+                let outcome =
+                    if !self.is_reliable && self.rng.below(300) == 0 { Err(IoFault) } else { Ok(()) };
+                self.handle(n, Event::IoDone { tag, outcome });
+            }
+            Some(PendingEvent::Handler(run)) => self.handle(n, Event::HandlerExited { run, status: 0 }),
+            Some(PendingEvent::Inspection(tag, question)) => {
+                self.numbers += 1;
+                let result = match question {
+                    Inspection::Digest(alg) => {
+                        let digest = Payload(Payload::FROM_DRIVER | self.numbers);
+                        InspectionResult::Digest(digest, alg.bytes() as u32)
+                    }
+                    Inspection::HasDigest(..) | Inspection::IsZero => {
+                        InspectionResult::Is(self.rng.below(2) == 0)
+                    }
+                };
+                self.handle(n, Event::Inspected { tag, result });
+            }
+            Some(PendingEvent::Dialled(socket)) => {
+                self.handle(1 - n, Event::Opened { socket, outgoing: false });
+                self.handle(n, Event::Opened { socket, outgoing: true });
+            }
+            Some(PendingEvent::Packet(socket, volume, packet, payload)) => {
+                match packet {
+                    Packet::InitialData => self.sockets(|node| &mut node.data, socket),
+                    Packet::InitialMeta => self.sockets(|node| &mut node.meta, socket),
+                    _ => {}
+                }
+                self.handle(n, Event::Received { socket, volume, packet, payload });
+            }
+            None => {}
+        }
+    }
+
+    fn sockets(&mut self, which: impl Fn(&mut Node) -> &mut Option<SocketId>, socket: SocketId) {
+        for node in &mut self.nodes {
+            *which(node) = Some(socket);
+        }
+    }
+
+    pub fn submit_random_io(&mut self) {
+        let range = SectorRange::new(self.rng.next() % 16_000, 1 + self.rng.next() % 64);
+        let op = match self.rng.below(4) {
+            0 => IoRequest::Read(range),
+            1 => IoRequest::Flush,
+            2 => IoRequest::Discard(range),
+            _ => IoRequest::Write { range, fua: false },
+        };
+        let request = IoRequestId(self.number());
+        let payload =
+            matches!(op, IoRequest::Write { .. }).then(|| Payload(Payload::FROM_DRIVER | request.0));
+        self.handle(0, Event::Submit { volume: 0, request, op, payload });
+    }
+}

@@ -1,0 +1,200 @@
+//! Tests of online resize: the packets, the metadata writes and the resync.
+
+use drbd_engine::admin::ResizeParams;
+use drbd_engine::event::{AdminCommand, Event, MetaBlock, MetaStep};
+use drbd_format::meta::{DiskSizes, Layout, MetaFlags};
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::Packet;
+
+use crate::two_nodes::pair::Pair;
+
+const IN_SYNC: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
+
+/// The initial size of each disk. `LARGE` is the size after growing.
+const SMALL: u64 = 9 << 20;
+const LARGE: u64 = 17 << 20;
+
+const PLAIN: ResizeParams = ResizeParams {
+    size_sectors: 0,
+    assume_peer_has_space: false,
+    assume_clean: false,
+    al_stripes: None,
+    al_stripe_size_kib: None,
+};
+
+fn usable(bytes: u64) -> u64 {
+    Layout::internal(bytes).expect("large enough").usable_sectors
+}
+
+fn resize(resize_params: ResizeParams) -> AdminCommand {
+    AdminCommand::Resize { volume: 0, resize_params }
+}
+
+impl Pair {
+    fn disk_is(&mut self, n: usize, bytes: u64) {
+        self.handle(n, Event::DiskMeasured { volume: 0, sizes: DiskSizes::of_one(bytes) });
+    }
+
+    fn sizes(&self) -> [u64; 2] {
+        [0, 1].map(|n| self.nodes[n].engine.status().devices[0].size_sectors)
+    }
+
+    /// Returns the number of sectors that resync requests have covered.
+    fn synced(&self) -> u64 {
+        let requested = self.sent.iter().filter_map(|(_, packet)| match packet {
+            Packet::RsDataRequest(request) => Some(u64::from(request.blksize) / 512),
+            _ => None,
+        });
+        requested.sum()
+    }
+}
+
+#[test]
+fn both_grow_and_only_what_is_new_is_synced() {
+    for seed in 0..20 {
+        for (initiator, clean) in [(0, false), (1, false), (0, true)] {
+            let mut pair = Pair::in_sync(seed);
+            pair.disk_is(0, LARGE);
+            pair.disk_is(1, LARGE);
+            pair.sent.clear();
+            pair.written.clear();
+            pair.resized.clear();
+            pair.log.clear();
+            assert_eq!(pair.run_command(initiator, resize(ResizeParams { assume_clean: clean, ..PLAIN })), 0);
+            if clean {
+                pair.until_logged("suppressed with --assume-clean");
+            } else {
+                pair.until_logged("Began resync as SyncTarget");
+            }
+            pair.until_holds(|pair| pair.resized.len() == 2);
+            pair.until(IN_SYNC);
+            assert_eq!(pair.sizes(), [usable(LARGE); 2], "seed {seed}");
+            let mut reported = pair.resized.clone();
+            reported.sort_unstable();
+            assert_eq!(reported, [(0, usable(LARGE)), (1, usable(LARGE))]);
+            let new = if clean { 0 } else { usable(LARGE) - usable(SMALL) };
+            assert_eq!(pair.synced(), new, "seed {seed}, by node {initiator}");
+            let sources = pair.sent.iter().filter(|(_, p)| matches!(p, Packet::RsDataReply(_)));
+            assert!(sources.clone().all(|(n, _)| *n == 0), "the primary's is the copy that counts");
+        }
+    }
+}
+
+/// The metadata must be safe after a crash at any step of the move.
+#[test]
+fn moving_metadata_is_marked_for_a_full_sync() {
+    let mut pair = Pair::in_sync(1);
+    pair.disk_is(0, LARGE);
+    pair.disk_is(1, LARGE);
+    pair.written.clear();
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 0);
+    let layout = Layout::internal(LARGE).expect("large enough");
+    let moved = pair.written.iter().find(|(n, steps)| *n == 0 && steps.contains(&MetaStep::Move(layout)));
+    let (_, steps) = moved.expect("the meta-data moved");
+    let blocks = steps.iter().map(|step| match step {
+        MetaStep::Flush => "flush",
+        MetaStep::Move(_) => "move",
+        MetaStep::Write(blocks) => match &blocks[0] {
+            MetaBlock::SuperBlock(block) if block.flags.has(MetaFlags::FULL_SYNC) => "uncertain",
+            MetaBlock::SuperBlock(block) => {
+                // The device grows only when the peer has reported a larger disk too.
+                assert_eq!(block.la_size_sectors, usable(SMALL));
+                assert_eq!(block.md_size_sectors, layout.md_size_sectors);
+                "certain"
+            }
+            MetaBlock::ActivityLog(_) => "log",
+            MetaBlock::BitmapPage { .. } => "bitmap",
+        },
+    });
+    let order: Vec<&str> = blocks.collect();
+    let expected = ["flush", "move", "uncertain", "flush", "log", "bitmap", "flush", "certain", "flush"];
+    assert_eq!(order, expected);
+}
+
+#[test]
+fn the_smaller_disk_decides() {
+    let mut pair = Pair::in_sync(2);
+    pair.disk_is(0, LARGE);
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 0);
+    for _ in 0..500 {
+        pair.step(0);
+        pair.step(1);
+    }
+    assert_eq!(pair.sizes(), [usable(SMALL); 2]);
+    // The metadata has moved anyway. Once the other disk has grown, the device grows on both nodes.
+    pair.disk_is(1, LARGE);
+    assert_eq!(pair.run_command(1, resize(PLAIN)), 0);
+    pair.until_holds(|pair| pair.sizes() == [usable(LARGE); 2]);
+    pair.until(IN_SYNC);
+}
+
+#[test]
+fn an_explicit_size_applies_to_both_nodes() {
+    for initiator in 0..2 {
+        let mut pair = Pair::in_sync(3);
+        assert_eq!(pair.run_command(initiator, resize(ResizeParams { size_sectors: 8000, ..PLAIN })), 0);
+        pair.until_holds(|pair| pair.sizes() == [8000, 8000]);
+        assert_eq!(pair.run_command(1 - initiator, resize(PLAIN)), 0);
+        pair.until_holds(|pair| pair.sizes() == [usable(SMALL); 2]);
+        pair.until(IN_SYNC);
+    }
+}
+
+#[test]
+fn upstreams_refusals() {
+    let mut pair = Pair::is_reliable(4);
+    pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 131, "both are secondary");
+    pair.command(0, AdminCommand::Primary { volume: 0, force: true });
+    pair.until_logged("Began resync");
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 130, "they sync");
+    pair.until(IN_SYNC);
+    let al = |stripes, blocks: u32| ResizeParams {
+        al_stripes: Some(stripes),
+        al_stripe_size_kib: Some(4 * blocks),
+        ..PLAIN
+    };
+    assert_eq!(pair.run_command(0, resize(al(1, 7))), 168);
+    assert_eq!(pair.run_command(0, resize(al(1 << 11, (1 << 11) + 1))), 167);
+    // A larger activity log would take space from the data and shrink the device.
+    assert_eq!(pair.run_command(0, resize(al(4, 64))), 170);
+    assert_eq!(pair.run_command(0, resize(ResizeParams { size_sectors: 16_000, ..al(4, 64) })), 0);
+    pair.until_holds(|pair| pair.sizes() == [16_000, 16_000]);
+    pair.until(IN_SYNC);
+    pair.command(1, AdminCommand::Disconnect { force: false });
+    pair.until_holds(|pair| pair.state(0).0 < C::Connected);
+    assert_eq!(pair.run_command(0, resize(ResizeParams { size_sectors: 16_000, ..al(1, 8) })), 166);
+    pair.command(0, AdminCommand::Detach { volume: 0 });
+}
+
+#[test]
+fn application_io_continues_during_a_resize() {
+    for seed in 0..40 {
+        let mut pair = Pair::in_sync(seed);
+        for round in 0..6 {
+            for _ in 0..5 {
+                pair.submit_random_io();
+            }
+            let size_sectors = if round % 2 == 0 { 17_000 } else { 0 };
+            let initiator = (seed as usize + round) % 2;
+            let number = pair.run_command(initiator, resize(ResizeParams { size_sectors, ..PLAIN }));
+            assert!(number == 0 || number == 130, "{number}");
+            pair.until_holds(|pair| pair.sizes()[0] == pair.sizes()[1]);
+        }
+        pair.until(IN_SYNC);
+        pair.until_holds(|pair| pair.nodes.iter().all(|node| node.engine.leftovers().is_none()));
+    }
+}
+
+#[test]
+fn a_device_has_the_larger_blocks_of_the_two_disks() {
+    let mut pair = Pair::in_sync(4);
+    let blocks = |pair: &Pair| [0, 1].map(|n| pair.nodes[n].engine.status().devices[0].block_bytes);
+    assert_eq!(blocks(&pair), [512, 512]);
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    let mut disk = crate::two_nodes::fresh_disk::fresh_disk(SMALL);
+    disk.logical_block_bytes = 4096;
+    pair.attach_disk(1, disk);
+    pair.until(IN_SYNC);
+    assert_eq!(blocks(&pair), [4096, 4096]);
+}

@@ -1,0 +1,8 @@
+//! The crate's integration tests, in one binary to save link time.
+
+mod conf_errors;
+mod dump;
+mod meta;
+mod meta_moves;
+mod programs;
+mod rate;

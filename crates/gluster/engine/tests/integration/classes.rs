@@ -1,0 +1,237 @@
+//! Tests that every GlusterFS key has a support class, and that the classes decide what is refused, held and
+//! preserved.
+
+use gluster_engine::findings::{self, Component, Finding};
+use gluster_engine::options;
+use gluster_engine::pool::{Change, Peer, Pool, Volume};
+use gluster_engine::store::{self, COMPANIONS, FileKind};
+use gluster_engine::volgen::{self, BrickContext, Trust};
+use gluster_format::store::StoreFile;
+use gluster_format::volfile;
+use support::{Risk, Support};
+
+const INFO: &str = include_str!("../../../format/tests/volfiles/info");
+
+/// Parses the captured volume after replacing `old` with `new` in its `info`.
+fn volume(old: &str, new: &str) -> Volume {
+    assert!(INFO.contains(old), "{old}");
+    let brick = |number: usize| {
+        let text = format!(
+            "uuid={}\nhostname=gluster-0{number}-servers\npath=/exports/glusterlv00\nbrick-id=webData-client-{number}",
+            uuid::Uuid::nil()
+        );
+        StoreFile::parse(&text).expect("pairs")
+    };
+    let info = StoreFile::parse(&INFO.replacen(old, new, 1)).expect("pairs");
+    store::read_volume("webData", &info, &[0, 1, 2, 3].map(brick)).expect("a volume")
+}
+
+fn with(line: &str) -> Volume {
+    volume("brick-0=", &format!("{line}\nbrick-0="))
+}
+
+fn brick_volfile(volume: &Volume, has_simple_quota: bool) -> String {
+    let place = BrickContext { directory: "/d", shared_bricks: 1, bind_address: None, has_simple_quota };
+    volgen::brick(volume, &volume.bricks[0], &place)
+}
+
+fn check_set(pairs: &[(&str, &str)]) -> Result<(), String> {
+    let typed: Vec<_> = pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    findings::check_set(&typed).map_err(|refusal| refusal.0)
+}
+
+#[test]
+fn every_upstream_option_has_a_class() {
+    for list in [include_str!("../keys/options-10.3.txt"), include_str!("../keys/options-11.1.txt")] {
+        assert!(list.lines().count() > 300);
+        let unclassified: Vec<&str> =
+            list.lines().filter(|key| options::support(key, "").is_none()).collect();
+        assert_eq!(unclassified, [""; 0]);
+    }
+}
+
+#[test]
+fn every_key_in_upstream_files_has_a_class() {
+    for line in
+        include_str!("../keys/files-10.3.txt").lines().chain(include_str!("../keys/files-11.1.txt").lines())
+    {
+        let (place, key) = line.split_once(' ').expect("two words");
+        let file = match place {
+            "info" => FileKind::Info,
+            "brick" => FileKind::Brick,
+            "node_state.info" => FileKind::NodeState,
+            "glusterd.info" => FileKind::Identity,
+            "options" => FileKind::Options,
+            translator => {
+                let found = options::unsupported_in(&volfile::Volume::new("v", translator).option(key, "x"));
+                assert!(found.iter().all(|found| !found.reason.contains("not know")), "{found:?}");
+                continue;
+            }
+        };
+        assert!(file.support(key, "").is_some(), "{line}");
+    }
+}
+
+#[test]
+fn rows_of_one_key_agree() {
+    for option in options::all() {
+        assert!(
+            options::all().all(|other| other.key != option.key || other.support == option.support),
+            "{option:?}"
+        );
+    }
+}
+
+#[test]
+fn a_plain_volume_and_its_volfiles_use_nothing_unsupported() {
+    let volume = with("performance.parallel-readdir=on");
+    assert_eq!((volume.findings(), volume.unknown_keys(), &volume.preserved[..]), (vec![], vec![], &[][..]));
+    for text in
+        [brick_volfile(&volume, true), volgen::client(&volume, Trust::Trusted), volgen::self_heal(&volume)]
+    {
+        for node in volfile::parse(&text).expect("a volfile") {
+            assert_eq!(options::unsupported_in(&node), []);
+        }
+    }
+}
+
+#[test]
+fn what_holds_a_brick_also_shows_in_its_volfile() {
+    let is_unsafe =
+        |option: &&options::VolumeOption| matches!(option.support, Support::Unsupported(Risk::Unsafe, _));
+    for option in options::all().filter(is_unsafe) {
+        let value = if option.neutral_value() == Some("true") { "false" } else { "on" };
+        let volume = with(&format!("{}={value}", option.key));
+        assert!(volume.is_held(Component::Mounts), "{}", option.key);
+        let text = brick_volfile(&volume, true) + "\n" + &volgen::client(&volume, Trust::Untrusted);
+        let nodes = volfile::parse(&text).expect("volfiles");
+        assert!(
+            nodes.iter().flat_map(options::unsupported_in).any(|found| found.risk == Risk::Unsafe),
+            "{}",
+            option.key
+        );
+    }
+}
+
+#[test]
+fn setting_something_unsupported_is_refused_by_name() {
+    for (key, value) in [
+        ("server.ssl", "on"),
+        ("auth.ssl-allow", "web"),
+        ("features.shard", "enable"),
+        ("features.quota", "on"),
+        ("features.worm-file-level", "1"),
+        ("locks.mandatory-locking", "forced"),
+        ("nfs.disable", "off"),
+        ("config.transport", "tcp,rdma"),
+        ("cluster.brick-multiplex", "on"),
+        ("user.smb", "enable"),
+    ] {
+        let refusal = check_set(&[("cluster.eager-lock", "on"), (key, value)]).expect_err(key);
+        assert!(refusal.starts_with(&format!("{key}={value} is unsupported: ")), "{refusal}");
+    }
+    assert!(check_set(&[("shard", "on")]).is_err(), "without its domain");
+}
+
+#[test]
+fn tuning_and_switching_off_are_accepted() {
+    let accepted = [
+        ("performance.parallel-readdir", "on"),
+        ("cluster.rmdir-optimize", "off"),
+        ("server.ssl", "No"),
+        ("nfs.disable", "true"),
+        ("cluster.nufa", "off"),
+        ("config.transport", "tcp"),
+        ("user.cifs", "off"),
+    ];
+    assert_eq!(check_set(&accepted), Ok(()));
+}
+
+#[test]
+fn a_hold_reaches_only_what_would_ignore_the_setting() {
+    let held = |volume: Volume| {
+        [Component::Mounts, Component::Clients, Component::Bricks].map(|part| volume.is_held(part))
+    };
+    assert_eq!(held(with("nfs.disable=off\nfeatures.trash=on")), [false; 3]);
+    assert_eq!(held(with("features.shard=on")), [true, false, false]);
+    assert_eq!(held(with("thin_arbiter_count=1")), [true, true, false]);
+    assert_eq!(held(with("secondary1=id:ssh://far::copy")), [true; 3]);
+    assert_eq!(held(volume("disperse_count=0", "disperse_count=4")), [true; 3]);
+}
+
+#[test]
+fn an_older_log_with_an_unsupported_option_replays_and_can_be_repaired() {
+    let mut pool = Pool { volumes: vec![with("future.option=1")], ..Pool::default() };
+    let options = vec![("server.ssl".to_owned(), "on".to_owned())];
+    pool.apply(&Change::Set { volume: "webData".into(), options })
+        .expect("as the earlier release applied it");
+    assert!(pool.volumes[0].is_held(Component::Bricks) && pool.volumes[0].unknown_keys().len() == 1);
+    for key in ["server.ssl", "future.option"] {
+        pool.apply(&Change::Reset { volume: "webData".into(), key: Some(key.into()) }).expect(key);
+    }
+    assert_eq!((pool.volumes[0].findings(), pool.volumes[0].unknown_keys()), (vec![], vec![]));
+}
+
+#[test]
+fn fields_that_lockstep_does_not_derive_survive() {
+    for (old, new) in [
+        ("quota-version=0", "quota-version=3"),
+        ("tier-enabled=0\n", ""),
+        ("\nop-version=40000", "\nop-version=110000"),
+        (
+            "snap-max-hard-limit=256",
+            "snap-max-hard-limit=10\nthin_arbiter_count=1\nta-brick-0=ta:-x\nsnap_plugin=lvm",
+        ),
+        ("brick-0=", "future.option=a=b\nbrick-0="),
+    ] {
+        assert_eq!(store::volume(&volume(old, new)).to_string(), INFO.replacen(old, new, 1));
+    }
+    assert!(
+        brick_volfile(&volume("quota-version=0", "quota-version=3"), false)
+            .contains("option quota-version 3\n")
+    );
+}
+
+#[test]
+fn options_for_glusterfs_reach_its_volfiles() {
+    let volume = with("auth.ssl-allow=web\nssl.cipher-list=HIGH\ncluster.rmdir-optimize=off");
+    assert!(volgen::client(&volume, Trust::Untrusted).contains("option rmdir-optimize off\n"));
+    assert!(brick_volfile(&volume, false).contains("option auth.login./exports/glusterlv00.ssl-allow web\n"));
+    assert!(
+        volgen::client(&volume, Trust::Untrusted).contains("option transport.socket.ssl-cipher-list HIGH\n")
+    );
+}
+
+#[test]
+fn saved_forms_read_like_the_clean_file() {
+    let saved = format!("# gr\u{fffd}\r\n\r\n{}", INFO.trim_end().replace('\n', "\r\n"));
+    assert_eq!(StoreFile::parse(&saved), StoreFile::parse(INFO));
+    assert!(volfile::parse("# \u{fffd}\r\nvolume a\r\n type b\r\nend-volume").is_ok());
+    assert!(volfile::parse("volume a\n type b\n option c \u{fffd}\nend-volume").is_err());
+}
+
+#[test]
+fn glusterd_vol_and_the_files_beside_the_store() {
+    let risk = |key, value| Finding::of(FileKind::Daemon, key, value).map(|finding| finding.setting.risk);
+    assert_eq!([risk("transport-type", "socket,rdma"), risk("rpc-auth-allow-insecure", "yes")], [None; 2]);
+    assert_eq!(risk("rpc-auth-allow-insecure", "off"), Some(Risk::Unsafe));
+    assert_eq!(risk("no-such-option", "1"), Some(Risk::Degraded));
+    let hooks = COMPANIONS.iter().find(|kind| kind.pattern.starts_with("hooks/")).expect("hooks");
+    let is_named = |name: &str, text| hooks.check(&format!("hooks/1/start/post/{name}"), text).is_some();
+    assert!(!is_named("S30samba-start.sh", "") && !is_named("S29CTDBsetup.sh", "META=\"all\""));
+    assert!(is_named("S40backup.sh", "") && is_named("S29CTDBsetup.sh", "META=\"ctdb\""));
+}
+
+#[test]
+fn server_quorum_is_a_majority_or_the_ratio() {
+    let needed = |servers: usize, ratio: Option<&str>| {
+        let peers = vec![Peer { id: uuid::Uuid::nil(), names: Vec::new() }; servers];
+        let options =
+            ratio.map(|ratio| ("cluster.server-quorum-ratio".into(), ratio.into())).into_iter().collect();
+        Pool { peers, options, ..Pool::default() }.server_quorum()
+    };
+    assert_eq!(
+        [needed(3, None), needed(4, None), needed(4, Some("50%")), needed(3, Some("95"))],
+        [2, 3, 2, 3]
+    );
+}

@@ -1,0 +1,30 @@
+//! Tests that boot lab servers. They need root.
+
+mod cib;
+mod cluster;
+mod cluster_stop;
+mod faults;
+mod forward;
+mod gluster;
+mod gluster_pool;
+mod gluster_replicas;
+mod hygiene;
+mod locks;
+mod mistakes;
+mod monitoring;
+mod networks;
+mod record;
+mod scenarios;
+mod servers;
+mod shared_gfs2;
+mod shared_mirror;
+mod show;
+mod startup;
+mod systemd;
+mod tutorial;
+mod unclean;
+mod version_2;
+mod volume_changes;
+mod volume_faults;
+mod volume_settings;
+mod volumes;

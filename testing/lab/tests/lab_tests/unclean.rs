@@ -1,0 +1,215 @@
+//! Resources start nowhere while an unclean node may run them, or while the stored CIB cannot be served.
+
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run, cluster};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
+
+/// A resource agent that is active while /run/db exists. `start` blocks while /run/slow exists. Every call is
+/// logged.
+const AGENT: &str = r#"#!/bin/sh
+echo $1 >> /run/calls
+case $1 in
+    start) while test -e /run/slow; do sleep 0.05; done; touch /run/db;;
+    stop) rm -f /run/db;;
+    monitor) test -e /run/db || exit 7;;
+esac"#;
+
+/// A fence agent that powers nothing off, and reports success once /run/works exists.
+const FENCE_AGENT: &str = "#!/bin/sh\ngrep -q action=reboot || exit 0\ntouch /run/asked\ntest -e /run/works";
+
+const DEVICE: &str = "crm configure primitive power stonith:fence_test params pcmk_host_list='a b c'";
+
+const SLEEPER: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_options=600";
+
+const DAEMON: &str = "-f '[c]luster daemon'";
+
+/// Boots three servers and starts the daemon on the first `running`. The resource `db` prefers a, then b.
+fn cluster(name: &str, running: usize) -> TestLab {
+    let lab = TestLab::pair(name);
+    lab.boot("c", &["net"]);
+    cluster::configure_with_witness(&lab, &NODES, None);
+    for (server, _) in NODES {
+        lab.inside(
+            server,
+            &format!(
+                "set -e; rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
+                 mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
+                 echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
+            ),
+        );
+    }
+    NODES[..running].iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
+    lab.wait_until(TIMEOUT, "a", &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {running}"));
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "crm configure <<END
+         primitive db ocf:test:db op monitor interval=200ms
+         location first db 200: a
+         location second db 100: b\nEND",
+    );
+    lab
+}
+
+/// Waits until `server` reports `node` as unclean and is idle, and asserts that it has not started `db`.
+#[track_caller]
+fn waits_for(lab: &TestLab, server: &str, node: &str) {
+    let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");
+    lab.wait_until(TIMEOUT, server, &reported);
+    lab.wait_until(TIMEOUT, server, &format!("crm status | grep -q 'Node {node}: UNCLEAN'"));
+    lab.wait_until(TIMEOUT, server, "timeout 20 crm -w resource cleanup db");
+    lab.inside(server, "sleep 0.5; test ! -e /run/db");
+}
+
+fn stop_daemon(lab: &TestLab, server: &str, signal: &str) {
+    lab.inside(server, &format!("pkill -{signal} {DAEMON}"));
+    lab.wait_until(TIMEOUT, server, &format!("! pgrep {DAEMON}"));
+}
+
+#[test]
+fn a_lost_coordinator_is_unclean_until_it_is_fenced() {
+    if !can_run("a_lost_coordinator_is_unclean_until_it_is_fenced") {
+        return;
+    }
+    let lab = cluster("unclean", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.fault(&["pause", "a"]);
+    waits_for(&lab, "b", "a");
+
+    // The new coordinator has never seen the lost node.
+    stop_daemon(&lab, "b", "TERM");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    waits_for(&lab, "b", "a");
+
+    lab.inside("b", DEVICE);
+    lab.wait_until(TIMEOUT, "c", "test -e /run/asked");
+    waits_for(&lab, "b", "a");
+    lab.inside("c", "touch /run/works");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db && ! lockstep status | grep cluster-node-unclean");
+
+    // The fence device lied: the node returns, and only its own instance is stopped.
+    lab.inside("b", "crm -w resource move db b; : > /run/calls");
+    lab.fault(&["resume", "a"]);
+    lab.wait_until(TIMEOUT, "a", "test ! -e /run/db && crm status | grep -q 'Online: . a b c'");
+    lab.inside("b", "test -e /run/db && ! grep stop /run/calls");
+}
+
+#[test]
+fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
+    if !can_run("a_node_is_clean_when_it_has_left_or_an_administrator_says_so") {
+        return;
+    }
+    let lab = cluster("clean", 2);
+    waits_for(&lab, "a", "c");
+    lab.inside("b", "lockstep cluster confirm-off 3");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    cluster::daemon(&lab, "c", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b c'");
+
+    stop_daemon(&lab, "a", "TERM");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db");
+    // A starting node learns from the others which nodes left cleanly.
+    stop_daemon(&lab, "c", "TERM");
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    cluster::daemon(&lab, "c", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b c'");
+
+    // In maintenance mode, monitors pause and a leaving node keeps its resources running.
+    // The cluster refuses changes until the view with c has its write lease.
+    lab.wait_until(TIMEOUT, "a", "crm -w configure property maintenance-mode=true");
+    lab.inside("a", "sleep 0.3; : > /run/calls");
+    lab.inside("a", "sleep 1; test ! -s /run/calls");
+    stop_daemon(&lab, "a", "TERM");
+    lab.wait_until(TIMEOUT, "b", "crm configure property maintenance-mode=false");
+    waits_for(&lab, "b", "a");
+    lab.inside("b", "crm configure property stonith-enabled=false");
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db");
+}
+
+#[test]
+fn a_crashed_daemon_finds_what_it_was_starting() {
+    if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
+        return;
+    }
+    let lab = cluster("crash", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.inside("a", "crm -w resource stop db && touch /run/slow && : > /run/calls && crm resource start db");
+    lab.wait_until(TIMEOUT, "a", "grep -q start /run/calls");
+    stop_daemon(&lab, "a", "KILL");
+    waits_for(&lab, "b", "a");
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'Online: . a b c'");
+    lab.inside("a", "sleep 0.5; rm /run/slow");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*Started a'");
+    assert_eq!(lab.inside("a", "grep -v monitor /run/calls"), "start\n");
+    lab.inside("b", "! grep start /run/calls");
+}
+
+#[test]
+fn a_node_with_the_witness_fences_the_other() {
+    if !can_run("a_node_with_the_witness_fences_the_other") {
+        return;
+    }
+    let lab = TestLab::pair("unclean-witness");
+    lab.boot("w", &["net"]);
+    cluster::start(&lab, &NODES[..2], Some(&cluster::Witness { server: "w", address: NODES[2].1 }));
+    for server in ["a", "b"] {
+        lab.inside(
+            server,
+            &format!("echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x /usr/sbin/fence_test"),
+        );
+    }
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b'");
+    lab.wait_until(TIMEOUT, "a", DEVICE);
+    lab.wait_until(TIMEOUT, "a", &format!("crm configure primitive db {SLEEPER}"));
+    lab.wait_until(TIMEOUT, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
+    lab.fault(&["power-cut", "a"]);
+    lab.wait_until(TIMEOUT, "b", "test -e /run/asked && lockstep status | grep -q cluster-node-unclean");
+    lab.inside("b", "! pgrep -fx '/bin/sleep 600' && touch /run/works");
+    lab.wait_until(TIMEOUT, "b", "pgrep -fx '/bin/sleep 600'");
+}
+
+#[test]
+fn one_of_two_takes_over_when_fencing_is_disabled() {
+    if !can_run("one_of_two_takes_over_when_fencing_is_disabled") {
+        return;
+    }
+    let lab = TestLab::pair("unfenced-pair");
+    cluster::start(&lab, &NODES[..2], None);
+    lab.wait_until(TIMEOUT, "a", &format!("crm configure primitive db {SLEEPER}"));
+    lab.wait_until(TIMEOUT, "a", "crm -w resource move db a && pgrep -fx '/bin/sleep 600'");
+    lab.fault(&["power-cut", "a"]);
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q cluster-node-unclean");
+    lab.inside("b", "! pgrep -fx '/bin/sleep 600' && crm configure property stonith-enabled=false");
+    lab.wait_until(TIMEOUT, "b", "pgrep -fx '/bin/sleep 600'");
+}
+
+#[test]
+fn a_stored_configuration_is_reported_or_refused_but_never_replaced() {
+    if !can_run("a_stored_configuration_is_reported_or_refused_but_never_replaced") {
+        return;
+    }
+    let lab = TestLab::pair("stored-cib");
+    cluster::configure_with_witness(&lab, &NODES[..1], None);
+    let file = "/var/lib/pacemaker/cib/cib.xml";
+    let start =
+        r#"<cib epoch="1" admin_epoch="0" num_updates="0" validate-with="pacemaker-3.0"><configuration>"#;
+    lab.inside("a", &format!("mkdir -p $(dirname {file}); echo '{start}' > {file}"));
+    let output = lab.expect_status("a", "lockstep cluster daemon", 1);
+    assert!(output.contains(file), "{output}");
+    assert_eq!(lab.inside("a", &format!("cat {file}")), format!("{start}\n"));
+
+    let rest = r#"<crm_config/><nodes/>
+        <resources><primitive id="db" class="ocf" provider="heartbeat" type="Dummy"/></resources>
+        <constraints><rsc_ticket id="site" rsc="db" ticket="site"/></constraints></configuration></cib>"#;
+    lab.inside("a", &format!("echo '{rest}' >> {file}"));
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep -A2 'rsc_ticket site' | grep -q setting-held");
+    lab.wait_until(TIMEOUT, "a", "crm node standby a");
+    lab.inside("a", "crm configure delete site && ! lockstep status | grep setting-held");
+}

@@ -1,0 +1,14 @@
+//! Tests that boot lab servers. They need root.
+
+mod cluster;
+mod daemon;
+mod device;
+mod gfs2;
+mod hung_disk;
+mod power_cuts;
+mod refusals;
+mod security;
+mod status;
+mod tutorial;
+mod two_primaries;
+mod volumes;

@@ -1,0 +1,6 @@
+//! The crate's integration tests, in one binary to save link time.
+
+mod cluster;
+mod drbd;
+mod gfs2;
+mod gluster;
