@@ -49,6 +49,17 @@ struct Arguments {
     format: Format,
 }
 
+/// Why `lockstep metrics`, or one HTTP request to it, fails.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot serve on {address}: {source}")]
+    Serve { address: SocketAddr, source: io::Error },
+    #[error("no report from {}; `lockstep status` says why", .0.join(", "))]
+    NoReport(Vec<String>),
+    #[error("no daemon {wanted:?} on this host; it has: {available}")]
+    UnknownDaemon { wanted: String, available: String },
+}
+
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:9954 or [::]:9954")
 }
@@ -62,7 +73,7 @@ pub fn command_line() -> clap::Command {
 pub fn metrics(args: Vec<OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(args);
     let outcome = match arguments.listen {
-        Some(address) => serve(address).map_err(|error| format!("cannot serve on {address}: {error}")),
+        Some(address) => serve(address).map_err(|source| Error::Serve { address, source }),
         None => print(arguments.daemon.as_deref(), arguments.format),
     };
     outcome
@@ -70,16 +81,12 @@ pub fn metrics(args: Vec<OsString>) -> ExitCode {
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn print(daemon: Option<&str>, format: Format) -> Result<(), String> {
+fn print(daemon: Option<&str>, format: Format) -> Result<(), Error> {
     let status = select(&Reports::collect(DAEMON_TIMEOUT), daemon)?;
     print!("{}", exposition::render(&status, format));
     let silent: Vec<_> =
-        status.daemons.iter().filter(|asked| !asked.up).map(|asked| name(&asked.daemon)).collect();
-    if silent.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("no report from {}; `lockstep status` says why", silent.join(", ")))
-    }
+        status.daemons.iter().filter(|queried| !queried.up).map(|queried| name(&queried.daemon)).collect();
+    if silent.is_empty() { Ok(()) } else { Err(Error::NoReport(silent)) }
 }
 
 fn serve(address: SocketAddr) -> io::Result<()> {
@@ -100,7 +107,7 @@ fn serve(address: SocketAddr) -> io::Result<()> {
         let format = Format::accepted(accept);
         match select(reports, daemon) {
             Ok(status) => Response::ok(format.content_type(), exposition::render(&status, format)),
-            Err(error) => Response::error("404 Not Found", &error),
+            Err(error) => Response::error("404 Not Found", &error.to_string()),
         }
     })
 }
@@ -110,13 +117,13 @@ fn name(daemon: &Daemon) -> String {
     format!("{}/{}", daemon.program, daemon.instance.trim_start_matches('/')).trim_end_matches('/').to_owned()
 }
 
-fn select(reports: &Reports, wanted: Option<&str>) -> Result<Status, String> {
+fn select(reports: &Reports, wanted: Option<&str>) -> Result<Status, Error> {
     let Some(wanted) = wanted else { return Ok(reports.host.clone()) };
     let status = reports.of_daemons(|daemon| daemon.program.to_string() == wanted || name(daemon) == wanted);
     if status.daemons.is_empty() {
-        let names: Vec<_> = reports.host.daemons.iter().map(|asked| name(&asked.daemon)).collect();
-        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        return Err(format!("no daemon {wanted:?} on this host; it has: {names}"));
+        let names: Vec<_> = reports.host.daemons.iter().map(|queried| name(&queried.daemon)).collect();
+        let available: String = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        return Err(Error::UnknownDaemon { wanted: wanted.to_owned(), available });
     }
     Ok(status)
 }

@@ -26,9 +26,10 @@ pub struct Reports {
 impl Reports {
     /// The status as reported by only those daemons that `is_wanted` selects.
     pub fn of_daemons(&self, is_wanted: impl Fn(&Daemon) -> bool) -> Status {
-        let wanted = self.host.daemons.iter().zip(&self.parts).filter(|(asked, _)| is_wanted(&asked.daemon));
+        let wanted =
+            self.host.daemons.iter().zip(&self.parts).filter(|(queried, _)| is_wanted(&queried.daemon));
         let subjects = Subject::merged(wanted.clone().flat_map(|(_, part)| part.clone()).collect::<Vec<_>>());
-        let daemons = wanted.map(|(asked, _)| asked.clone()).collect();
+        let daemons = wanted.map(|(queried, _)| queried.clone()).collect();
         worst_first(self.host.host.clone(), self.host.time, subjects, daemons)
     }
 

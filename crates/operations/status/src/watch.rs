@@ -49,8 +49,8 @@ pub fn watch(interval: Duration, timeout: Duration) -> io::Result<()> {
     feed(&sender, move || {
         std::thread::sleep(std::mem::replace(&mut pause, interval));
         // Healthy daemons read their counters now, however long a hung one is waited for.
-        let asked = Instant::now();
-        Some(Message::Status(collect(timeout), asked))
+        let queried_at = Instant::now();
+        Some(Message::Status(collect(timeout), queried_at))
     });
     let outcome = ratatui::try_init().and_then(|terminal| {
         // The terminal's destructor panics after a hangup.
@@ -86,7 +86,7 @@ fn run(terminal: &mut DefaultTerminal, messages: &Receiver<Message>) -> io::Resu
         terminal.draw(|frame| view::draw(frame, &mut model))?;
         for message in messages.recv().into_iter().chain(messages.try_iter().take(BATCH_MAX)) {
             match message {
-                Message::Status(status, asked) => model.update(status, asked),
+                Message::Status(status, queried_at) => model.update(status, queried_at),
                 Message::Event(event) => model.add_event(*event),
                 Message::Key(key) => model.press(key),
                 Message::Redraw => {}

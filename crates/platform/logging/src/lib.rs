@@ -19,7 +19,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 pub use panic::end_process_on_panic;
 use record::{Origin, Record};
-pub use settings::parse_level;
+pub use settings::{InvalidLevel, parse_level};
 use settings::{Settings, Target};
 use sink::Sink;
 use writer::Queue;

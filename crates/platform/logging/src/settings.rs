@@ -36,6 +36,24 @@ pub struct Settings {
     pub errors: Vec<String>,
 }
 
+/// The error for a name that is not a log level.
+#[derive(Debug, thiserror::Error)]
+#[error("expected TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE")]
+pub struct InvalidLevel;
+
+/// Why a `NAME=value` setting is ignored.
+#[derive(Debug, thiserror::Error)]
+enum InvalidSetting {
+    #[error("expected {FILTER}, {TARGET} or {FORMAT}")]
+    Name,
+    #[error(transparent)]
+    Level(#[from] InvalidLevel),
+    #[error("expected auto, journal or file")]
+    Target,
+    #[error("expected text or json")]
+    Format,
+}
+
 impl Settings {
     pub fn load() -> Self {
         let mut settings = match std::fs::read_to_string(FILE) {
@@ -65,17 +83,17 @@ impl Settings {
         settings
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), InvalidSetting> {
         match (name, value) {
             (FILTER, _) => self.filter = Some(parse_filter(value)?),
             (TARGET, "auto") => self.target = None,
             (TARGET, "journal") => self.target = Some(Target::Journal),
             (TARGET, "file") => self.target = Some(Target::File),
-            (TARGET, _) => return Err("expected auto, journal or file".into()),
+            (TARGET, _) => return Err(InvalidSetting::Target),
             (FORMAT, "text") => self.format = Format::Text,
             (FORMAT, "json") => self.format = Format::Json,
-            (FORMAT, _) => return Err("expected text or json".into()),
-            _ => return Err(format!("expected {FILTER}, {TARGET} or {FORMAT}")),
+            (FORMAT, _) => return Err(InvalidSetting::Format),
+            _ => return Err(InvalidSetting::Name),
         }
         Ok(())
     }
@@ -83,7 +101,7 @@ impl Settings {
 
 /// Parses `LEVEL,MODULE=LEVEL,…`. The parser of `Targets` would take a misspelt level for a module and log
 /// nothing.
-fn parse_filter(text: &str) -> Result<Targets, String> {
+fn parse_filter(text: &str) -> Result<Targets, InvalidLevel> {
     text.split(',').try_fold(Targets::new().with_default(LevelFilter::INFO), |filter, part| {
         Ok(match part.split_once('=') {
             Some((module, level)) => filter.with_target(module, parse_level(level)?),
@@ -96,7 +114,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
 ///
 /// # Errors
 /// If the name is not a level. The error lists the valid ones.
-pub fn parse_level(name: &str) -> Result<LevelFilter, String> {
+pub fn parse_level(name: &str) -> Result<LevelFilter, InvalidLevel> {
     Ok(match name.to_ascii_lowercase().as_str() {
         "trace" => LevelFilter::TRACE,
         "debug" => LevelFilter::DEBUG,
@@ -104,7 +122,7 @@ pub fn parse_level(name: &str) -> Result<LevelFilter, String> {
         "warn" | "warning" => LevelFilter::WARN,
         "error" | "critical" => LevelFilter::ERROR,
         "off" | "none" => LevelFilter::OFF,
-        _ => return Err("expected TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE".into()),
+        _ => return Err(InvalidLevel),
     })
 }
 

@@ -124,15 +124,15 @@ impl Reader {
         }
     }
 
-    fn fetch(&mut self, kept: &mut Option<Client>) -> Result<Vec<Event>, ControlError> {
-        let is_new = kept.is_none();
-        let mut client = kept.take().map_or_else(|| self.endpoint.connect(TIMEOUT), Ok)?;
+    fn fetch(&mut self, connection: &mut Option<Client>) -> Result<Vec<Event>, ControlError> {
+        let is_new = connection.is_none();
+        let mut client = connection.take().map_or_else(|| self.endpoint.connect(TIMEOUT), Ok)?;
         if is_new && !self.endpoint.is_current() {
             return Err(self.endpoint.not_running());
         }
         self.was_alive = true;
         let events = client.call(&Request::Events { after: self.seen, wait: true })?;
-        *kept = Some(client);
+        *connection = Some(client);
         Ok(events)
     }
 

@@ -128,7 +128,7 @@ impl Shared {
 
 impl State {
     fn forget_absent_readers(&mut self) {
-        self.readers.retain(|_, (_, asked)| asked.elapsed() < 2 * HEARTBEAT);
+        self.readers.retain(|_, (_, requested_at)| requested_at.elapsed() < 2 * HEARTBEAT);
     }
 }
 

@@ -92,11 +92,11 @@ fn a_path_can_be_part_of_a_root() {
 
 #[test]
 fn loose_files_can_include_each_other() {
-    let mut folder = Scratch::empty();
-    folder.write("drbd.conf", "include r0.res;");
-    folder.write("r0.res", fs::read(roots().join("single-primary/etc/drbd.conf")).unwrap());
-    assert_clean(&folder.lint());
-    assert_clean(&lint::check(folder.file("drbd.conf")));
+    let mut directory = Scratch::empty();
+    directory.write("drbd.conf", "include r0.res;");
+    directory.write("r0.res", fs::read(roots().join("single-primary/etc/drbd.conf")).unwrap());
+    assert_clean(&directory.lint());
+    assert_clean(&lint::check(directory.file("drbd.conf")));
 }
 
 #[test]

@@ -27,8 +27,8 @@ impl Model {
         self.current.as_ref().map(|(status, _)| status)
     }
 
-    pub fn update(&mut self, status: Status, asked: Instant) {
-        self.previous = self.current.replace((status, asked));
+    pub fn update(&mut self, status: Status, queried_at: Instant) {
+        self.previous = self.current.replace((status, queried_at));
     }
 
     /// Inserts an event by its time, because the histories of different daemons arrive in any order.
