@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{CommandFactory, Parser, Subcommand};
+use os::atomic_file::{self, Durability};
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;
 
@@ -265,14 +266,11 @@ fn withdraw(path: &Path) -> anyhow::Result<()> {
     as_mount_helper(path).map_or(Ok(()), diversion::remove)
 }
 
-/// Writes a file atomically.
+/// Writes a file atomically, and creates its directory if that is missing.
 fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let staged = path.with_added_extension("new");
     path.parent()
         .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| fs::write(&staged, content))
-        .and_then(|()| fs::File::open(&staged)?.sync_all())
-        .and_then(|()| fs::rename(&staged, path))
+        .and_then(|()| atomic_file::replace(path, content, atomic_file::DEFAULT_MODE, Durability::Synced))
         .with_context(|| format!("writing {}", path.display()))
 }
 
