@@ -85,12 +85,14 @@ fn stage(root: &Path, pages: &Files, book: &Path) -> anyhow::Result<()> {
     for path in walk(root, "docs")?.iter().map(String::as_str).chain(["book.toml"]) {
         put(path, &fs::read(root.join(path))?)?;
     }
-    let outside = pattern(r"\]\(\.\./([^)#]+)");
     for (page, text) in pages {
-        put(page, text.replace("](../", "](").as_bytes())?;
+        // From docs/design/, one `../` stays inside docs/.
+        let to_docs: String = "../".repeat(page.matches('/').count() - 1);
+        let to_root: String = format!("]({to_docs}../");
+        put(page, text.replace(&to_root, &format!("]({to_docs}")).as_bytes())?;
+        let outside: Regex = pattern(&format!("{}([^)#]+)", regex::escape(&to_root)));
         for path in captures(&outside, text) {
-            let mut content =
-                fs::read(root.join(path)).with_context(|| format!("{page} links to ../{path}"))?;
+            let mut content = fs::read(root.join(path)).with_context(|| format!("{page} links to {path}"))?;
             if path.ends_with(".md") {
                 content = String::from_utf8(content)?.replace("](docs/", "](").into_bytes();
             }
