@@ -156,8 +156,14 @@ impl Server<'_> {
         self.lab.nova(&["reboot", self.name]);
         let log = self.run("journalctl --boot -1 --output cat");
         println!("{log}");
-        for bad in ["timed out", ".service: Failed", "ordering cycle", "Traceback", "but in use", "has locks"]
-        {
+        for bad in [
+            "timed out",
+            ".service: Failed",
+            "ordering cycle",
+            "Traceback",
+            "devices are in use",
+            "lockspaces in use",
+        ] {
             assert!(!log.contains(bad), "the journal has {bad:?}");
         }
         let at = |text: &str| log.rfind(text).unwrap_or_else(|| panic!("the journal has no {text:?}"));

@@ -64,7 +64,7 @@ fn a_witness_decides_between_two() {
     );
     lab.wait_until(TIMEOUT, "w", "! pgrep -f '[l]ockstep witness'");
     cluster::daemon(&lab, "w", "witness");
-    lab.wait_until(TIMEOUT, "w", "grep -q 'it has another key' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "w", "grep -q 'the sender has another key' /var/log/cluster");
     lab.wait_until(TIMEOUT, "a", "lockstep status | grep cluster-witness-down");
 }
 
@@ -79,8 +79,12 @@ fn two_nodes_without_a_witness_wait_for_confirm_off() {
         lab.wait_until(TIMEOUT, server, QUORATE);
     }
     let output = lab.expect_status("a", "lockstep cluster confirm-off 2", 1);
-    assert!(output.contains("node 2 is here, and not off"), "{output}");
-    lab.wait_until(TIMEOUT, "a", "crm node fence b 2>&1 | grep -q 'no way to turn it off'");
+    assert!(output.contains("node 2 is a cluster member, so it is not powered off"), "{output}");
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "crm node fence b 2>&1 | grep -q 'no fence device is configured for this node'",
+    );
     lab.fault(&["power-cut", "b"]);
     lab.wait_until(TIMEOUT, "a", BLOCKED);
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
@@ -103,8 +107,8 @@ fn two_nodes_without_a_witness_wait_for_confirm_off() {
     // A node with a different key is not admitted, and both nodes log the mismatch.
     lab.inside("b", "rm /etc/corosync/authkey && lockstep cluster keygen");
     cluster::daemon(&lab, "b", "cluster daemon");
-    lab.wait_until(TIMEOUT, "a", "grep -q 'it has another key' /var/log/cluster");
-    lab.wait_until(TIMEOUT, "b", "grep -q 'it has another key' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "a", "grep -q 'the sender has another key' /var/log/cluster");
+    lab.wait_until(TIMEOUT, "b", "grep -q 'the sender has another key' /var/log/cluster");
     lab.expect_status("b", "corosync-quorumtool -s", 2);
     lab.inside("a", QUORATE);
 }
@@ -185,7 +189,7 @@ fn a_shared_disk_decides_between_two() {
     }
     cluster::configure_with_disk(&lab, &NODES, "/dev/witness");
     let output = lab.expect_status("a", "lockstep cluster daemon", 1);
-    assert!(output.contains("`lockstep cluster make-witness /dev/witness` makes it one"), "{output}");
+    assert!(output.contains("format it with `lockstep cluster make-witness /dev/witness`"), "{output}");
     lab.inside("a", "lockstep cluster make-witness /dev/witness");
     let output = lab.expect_status("a", "lockstep cluster make-witness /dev/witness", 1);
     assert!(output.contains("`--force` overwrites it"), "{output}");

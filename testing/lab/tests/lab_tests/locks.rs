@@ -174,8 +174,8 @@ fn an_evicted_node_loses_its_locks() {
     let ended = frame::receive(&mut third.from, "news", Some(TIMEOUT));
     assert!(ended.is_err(), "{ended:?}");
     // The DLM is stopped and restarted along with all other resources on that node.
-    let since = "dlm_tool dump | sed '1,/go on without this node/d'";
-    lab.wait_until(TIMEOUT, "c", &format!("{since} | grep -q 'the lock manager runs'"));
+    let since = "dlm_tool dump | sed '1,/this node was evicted: all locks/d'";
+    lab.wait_until(TIMEOUT, "c", &format!("{since} | grep -q 'the lock manager has started'"));
     let mut third = DlmClient::start(&lab, "c");
     third.lock(1, b"it", Mode::Ex);
     assert_eq!(first.receive(), ClientEvent::Blocking { lock: 1, mode: Mode::Ex });

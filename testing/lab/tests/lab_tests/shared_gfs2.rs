@@ -55,30 +55,30 @@ fn three_servers_share_a_file_system_and_survive_one() {
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
     lab.inside("a", "mkfs.gfs2 -O -J 8 -p lock_nolock /dev/shared");
     let output = lab.expect_status("a", &format!("{mount} -o lockproto=lock_dlm,locktable=lab:g"), 32);
-    assert!(output.contains("whose daemon does not run on this node"), "{output}");
+    assert!(output.contains("the cluster daemon is not running on this node"), "{output}");
     lab.inside("a", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");
     let output = lab.expect_status("a", mount, 32);
-    assert!(output.contains("whose daemon does not run on this node"), "{output}");
+    assert!(output.contains("the cluster daemon is not running on this node"), "{output}");
     cluster::start(&lab, &NODES, None);
     lab.wait_until(TIMEOUT, "a", "test $(corosync-quorumtool -l | grep -c '1 [abc]') = 3");
     let output = lab.expect_status("a", mount, 32);
-    assert!(output.contains("`ocf:pacemaker:controld` starts it"), "{output}");
+    assert!(output.contains("start it with an `ocf:pacemaker:controld` resource"), "{output}");
     lab.wait_until(TIMEOUT, "a", "crm configure primitive dlm ocf:pacemaker:controld");
     lab.inside("a", "crm -w configure clone dlms dlm");
     let output = lab.expect_status("a", &format!("{mount} -o locktable=other:g"), 32);
-    assert!(output.contains("it belongs to the cluster `other`, and this is `lab`"), "{output}");
+    assert!(output.contains("belongs to the cluster `other`, but this node is in `lab`"), "{output}");
     // `lock_nolock` and `lock_dlm` mounts exclude each other.
     let alone = "mount -t gfs2 -o lockproto=lock_nolock /dev/shared /clustered";
     lab.wait_until(TIMEOUT, "b", "dlm_tool ls");
     lab.inside("a", alone);
     let output = lab.expect_status("b", mount, 32);
-    assert!(output.contains("another node has it mounted with lock_nolock"), "{output}");
+    assert!(output.contains("another node has the file system mounted with lock_nolock"), "{output}");
     lab.inside("a", "umount /clustered");
     for (server, _) in &NODES[..2] {
         lab.wait_until(TIMEOUT, server, mount);
     }
     let output = lab.expect_status("c", alone, 32);
-    assert!(output.contains("other nodes of the cluster have it mounted"), "{output}");
+    assert!(output.contains("other nodes have the file system mounted"), "{output}");
     let output = lab.expect_status("c", mount, 32);
     assert!(output.contains("gfs2_jadd"), "{output}");
     lab.inside("a", "gfs2_jadd -J 32 -j 1 /clustered");
@@ -125,12 +125,12 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.fault(&["power-cut", "a"]);
     lab.wait_until(TIMEOUT, "b", "corosync-quorumtool -s | grep -q 'Quorate: *No'");
     let output = lab.expect_status("b", mount, 32);
-    assert!(output.contains("has lost its daemon: unmount it first"), "{output}");
+    assert!(output.contains("has lost its daemon; unmount it first"), "{output}");
     lab.inside("b", "umount /clustered");
     let output = lab.expect_status("b", &format!("{mount} -o nowait"), 32);
-    assert!(output.contains("no majority on this node"), "{output}");
+    assert!(output.contains("no quorum on this node"), "{output}");
     let output = lab.expect_status("b", &format!("timeout 1 {mount}"), 124);
-    assert!(output.contains("waiting until the cluster has a majority"), "{output}");
+    assert!(output.contains("waiting until the cluster has quorum"), "{output}");
 }
 
 #[test]

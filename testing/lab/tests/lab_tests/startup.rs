@@ -52,7 +52,7 @@ fn a_service_waits_for_its_peer_and_promotes_whom_it_names() {
     // resource up.
     lab.inside_with_timeout(TIMEOUT, "one", "service drbd start");
     let output = lab.inside("one", "journalctl -u drbd -o cat --no-pager");
-    assert!(output.contains("r0: the peer of volume 0 has not appeared in time"), "{output}");
+    assert!(output.contains("r0: the peer of volume 0 did not connect in time"), "{output}");
     assert!(output.contains("(-2) Need access to UpToDate data"), "{output}");
     assert!(!output.contains("dupersupersecret"), "{output}");
     assert_eq!(lab.inside("one", "drbdadm cstate r0"), "WFConnection\n");
