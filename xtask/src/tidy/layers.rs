@@ -28,7 +28,7 @@ enum Layer {
 /// The crates of each layer.
 const LAYERS: &[(Layer, &[&str])] = &[
     (Layer::Base, &["support", "units", "xml-escape"]),
-    (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-format"]),
+    (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-conf", "gluster-format"]),
     (Layer::Api, &["cluster-api", "drbd-api", "gluster-api"]),
     (
         Layer::Engine,
@@ -96,6 +96,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// The permitted dependencies within one layer, as dependent and dependency.
 const WITHIN_LAYER: &[(&str, &str)] = &[
     ("fuse", "block"),
+    ("gluster-conf", "gluster-format"),
     ("gluster-tools", "lint"),
     ("installation", "lint"),
     ("metrics", "status"),

@@ -7,24 +7,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod admin;
-pub mod client_options;
-pub mod findings;
-pub mod options;
 pub mod pool;
-pub mod rebalance;
 pub mod store;
 pub mod volgen;
-
-/// The reason for rejecting a command, as the CLI prints it. Uses upstream's wording where there is one,
-/// because scripts match it.
-#[derive(Clone, Debug, Eq, PartialEq, serde::Deserialize, serde::Serialize, thiserror::Error)]
-#[error("{0}")]
-pub struct Refusal(pub String);
-
-impl Refusal {
-    /// Returns `Err` with this reason.
-    pub fn new<T>(reason: impl Into<String>) -> Result<T, Self> {
-        Err(Self(reason.into()))
-    }
-}

@@ -1,30 +1,20 @@
 //! Converts the pool to and from the store files of GlusterFS's `glusterd` (`glusterd-store.c`). GlusterFS
 //! can read every file written here.
 
-mod companions;
-mod keys;
-
+use gluster_api::rebalance::{RebalanceMode, Task};
+use gluster_api::{Brick, Refusal, Volume, VolumeState};
+use gluster_conf::options;
+use gluster_conf::store::{FileKind, path_in_name};
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
-use crate::Refusal;
-use crate::options;
-use crate::pool::{Brick, Peer, Pool, Volume, VolumeState};
-use crate::rebalance::{RebalanceMode, Task};
-
-pub use companions::{COMPANIONS, Companion};
-pub use keys::{FileKind, KeyRow};
+use crate::pool::{Peer, Pool};
 
 /// The op-version that Lockstep reports: `GD_OP_VERSION_10_0`.
 pub const OP_VERSION: u32 = 100_000;
 
 /// The peer state "Peer in Cluster" (`GD_FRIEND_STATE_BEFRIENDED`).
 const BEFRIENDED: u32 = 3;
-
-/// Encodes a brick path for use in a file name, replacing slashes with dashes.
-pub fn path_in_name(path: &str) -> String {
-    path.replace('/', "-")
-}
 
 /// Generates `glusterd.info`, which holds this server's UUID.
 pub fn identity(id: Uuid) -> StoreFile {

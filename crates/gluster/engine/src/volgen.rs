@@ -6,10 +6,9 @@ mod client;
 
 use std::collections::HashSet;
 
+use gluster_api::Volume;
+use gluster_conf::options::{self, Default, TABLE};
 use gluster_format::volfile::Volume as Node;
-
-use crate::options::{self, Default, TABLE};
-use crate::pool::Volume;
 
 pub use brick::{BrickContext, brick};
 pub use client::{client, rebalance, self_heal};

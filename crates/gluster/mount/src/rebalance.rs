@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 use futures_executor::block_on;
+use gluster_api::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
-use gluster_engine::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use observe::{Kind, Program, Progress, Subject};
 use os::atomic_file::{AtomicFile, DEFAULT_MODE, Durability};
 use signal_hook::consts::{SIGINT, SIGTERM};

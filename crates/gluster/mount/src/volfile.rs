@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gluster_client::{self as client, Graph, Volume};
-use gluster_engine::client_options;
+use gluster_conf::client_options;
 use gluster_format::volfile::{self, Volume as Translator};
 use mount_options::glusterfs::TranslatorOption;
 use observe::{Subject, condition};

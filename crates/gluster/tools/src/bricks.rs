@@ -1,6 +1,6 @@
 //! Parses the brick list and the replica options of a command: `replica 3 arbiter 1 HOST:PATH …`.
 
-use gluster_engine::admin::BrickSpec;
+use gluster_api::BrickSpec;
 
 use crate::session::{Cli, Failure, usage_error};
 

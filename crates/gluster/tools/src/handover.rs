@@ -1,8 +1,7 @@
 //! `gluster adopt` and `gluster hand-back`: Lockstep's own commands for moving a pool or a brick between the
 //! two implementations.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{Implementation, Request};
+use gluster_api::{Implementation, Refusal, Request};
 
 use crate::session::{Cli, Failure, usage_error};
 use crate::{bricks, xml};
@@ -30,7 +29,7 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         ([brick], _) => {
             let brick = bricks::require_brick(brick)?;
             (
-                Request::SwitchBrick { brick, maker: implementation, force },
+                Request::SwitchBrick { brick, implementation, force },
                 "the brick is served by the other program now",
             )
         }

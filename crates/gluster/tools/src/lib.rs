@@ -25,7 +25,7 @@ use std::process::ExitCode;
 
 use command_line::Options;
 pub use command_line::command_line;
-use gluster_engine::admin::Request;
+use gluster_api::Request;
 pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
 use syntax::{GLOBAL, PEER, VOLUME};

@@ -1,5 +1,5 @@
 //! Descriptions of the volume options that Lockstep implements. Values and defaults are in
-//! [`gluster_engine::options::TABLE`].
+//! [`gluster_conf::options::TABLE`].
 
 const HELP: &[(&str, &str)] = &[
     ("auth.allow", "Clients that may connect; `/DIRECTORY(HOST)` confines one to a directory"),
@@ -80,12 +80,12 @@ pub fn option_help(key: &str) -> Option<&'static str> {
 mod tests {
     #[test]
     fn exactly_the_implemented_options_have_help() {
-        for option in gluster_engine::options::all() {
+        for option in gluster_conf::options::all() {
             let is_implemented = option.support == support::Support::Implemented;
             assert_eq!(super::option_help(option.key).is_some(), is_implemented, "{}", option.key);
         }
         for (key, _) in super::HELP {
-            assert!(gluster_engine::options::key(key).is_ok(), "{key}");
+            assert!(gluster_conf::options::key(key).is_ok(), "{key}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The `gluster peer` and `gluster pool` commands.
 
-use gluster_engine::admin::{PeerStatus, Request, Response};
+use gluster_api::{PeerStatus, Request, Response};
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::{syntax, text, xml};

@@ -4,9 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use control::Client;
-use gluster_engine::Refusal;
-use gluster_engine::admin::{Request, Response, control_socket};
-use gluster_engine::pool::Volume;
+use gluster_api::{Refusal, Request, Response, Volume, control_socket};
 
 use crate::command_line::Options;
 

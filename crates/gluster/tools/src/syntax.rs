@@ -158,7 +158,7 @@ fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Comma
 fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
     let words = pattern.split([' ', '[', ']', '{', '}', '|']).skip(skip);
     let keywords = words.filter(|word| word.starts_with(char::is_lowercase) && !word.ends_with('>'));
-    let keys = gluster_engine::options::TABLE.iter().map(|option| option.key);
+    let keys = gluster_conf::options::TABLE.iter().map(|option| option.key);
     let takes_key = ["<KEY>", "<key", "[option]"].iter().any(|word| pattern.contains(word));
     let operands = [
         pattern.contains("<VOLNAME").then(|| Arg::new("VOLNAME")),

@@ -1,6 +1,6 @@
 //! Formats the progress of a rebalance or a `remove-brick` as GlusterFS 10.3 does.
 
-use gluster_engine::rebalance::{NodeReport, NodeState, RebalanceMode, TaskStatus, aggregate};
+use gluster_api::rebalance::{NodeReport, NodeState, RebalanceMode, TaskStatus, aggregate};
 
 use crate::text::human;
 use crate::xml::{Node, group, text};

@@ -2,9 +2,8 @@
 
 use std::fmt::Write as _;
 
-use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus};
-use gluster_engine::pool::{Volume, default_options};
-use gluster_engine::rebalance::NodeState;
+use gluster_api::rebalance::NodeState;
+use gluster_api::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus, Volume, default_options};
 use gluster_format::statistics::{FopStats, OPERATIONS, Period};
 
 /// The width of the first column of `volume status` (`CLI_VOL_STATUS_BRICK_LEN`).

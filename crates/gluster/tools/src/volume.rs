@@ -7,7 +7,7 @@ mod rebalancing;
 mod set;
 mod status;
 
-use gluster_engine::admin::Request;
+use gluster_api::Request;
 
 use crate::bricks::{self, ReplicaOptions};
 use crate::session::{Cli, Failure, usage_error};

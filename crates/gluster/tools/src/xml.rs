@@ -1,8 +1,7 @@
 //! Formats responses as XML, byte for byte as GlusterFS 10.3 does.
 
-use gluster_engine::admin::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus};
-use gluster_engine::pool::Volume;
-use gluster_engine::rebalance::NodeState;
+use gluster_api::rebalance::NodeState;
+use gluster_api::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus, Volume};
 use gluster_format::statistics::{OPERATIONS, Period};
 use xml_escape::{Style, escape};
 
@@ -111,7 +110,7 @@ fn volume_info(volume: &Volume) -> Node {
         (true, is_distributed) => 2 + if is_distributed { DISTRIBUTED } else { 0 },
     };
     // libxml2 writes mixed content on one line.
-    let brick = |(index, brick): (usize, &gluster_engine::pool::Brick)| {
+    let brick = |(index, brick): (usize, &gluster_api::Brick)| {
         let (id, name) = (brick.server, escaped(&brick.to_string()));
         let is_arbiter = u8::from(volume.is_arbiter(index));
         Node::Line(format!(

@@ -3,11 +3,11 @@
 #[path = "../../engine/tests/capture/mod.rs"]
 mod capture;
 
-use gluster_engine::admin::{
-    BrickSpec, BrickStatistics, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus,
+use gluster_api::{
+    Brick, BrickSpec, BrickStatistics, ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus,
+    Volume, VolumeState, default_options,
 };
-use gluster_engine::options;
-use gluster_engine::pool::{Brick, Volume, VolumeState, default_options};
+use gluster_conf::options;
 use gluster_format::statistics::{FopStats, OPERATIONS, Period};
 use gluster_tools::xml::StatusView;
 use gluster_tools::{text, xml};

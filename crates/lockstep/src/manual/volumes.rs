@@ -1,7 +1,7 @@
 //! The page of volume options, from the table that validates them.
 
-use gluster_engine::options::{self, Default, ValueType, VolumeOption};
-use gluster_engine::store::{COMPANIONS, FileKind};
+use gluster_conf::options::{self, Default, ValueType, VolumeOption};
+use gluster_conf::store::{COMPANIONS, FileKind};
 use support::{Risk, Support};
 
 use super::page::{Block, Page};

@@ -1,8 +1,9 @@
 //! Applies `add-brick`, `replace-brick` and `reset-brick`.
 
+use gluster_api::{Brick, Refusal, Volume, VolumeState};
+
 use super::create::check_order;
-use super::{Brick, NewBrick, Pool, Volume, VolumeState};
-use crate::Refusal;
+use super::{NewBrick, Pool};
 
 impl Pool {
     pub(super) fn add_bricks(

@@ -1,11 +1,11 @@
 //! The entries of the replicated log, and how each is applied to a pool.
 
+use gluster_api::rebalance::{RebalanceMode, RemovalStep};
+use gluster_api::{HealFeature, Refusal, Volume, VolumeState};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{NewBrick, NewVolume, Peer, Pool, Volume, VolumeState};
-use crate::Refusal;
-use crate::rebalance::{RebalanceMode, RemovalStep};
+use super::{NewBrick, NewVolume, Peer, Pool, tasks};
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
 /// applying it is deterministic.
@@ -96,17 +96,6 @@ pub enum Change {
     Adopt,
 }
 
-/// A self-heal feature that `volume heal` can enable or disable.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum HealFeature {
-    /// `cluster.self-heal-daemon`: self-heal daemons run for the volume.
-    #[serde(rename = "by-itself")]
-    Daemon,
-    /// `cluster.granular-entry-heal`: bricks record which names need healing, not only which directories.
-    Granular,
-}
-
 impl Pool {
     /// Applies a change atomically.
     ///
@@ -143,12 +132,11 @@ impl Pool {
                 self.add_bricks(volume, *replicas, *has_arbiter, bricks, *force)
             }
             Change::StartRebalance { volume, id, mode } => {
-                self.change_volume(volume, |volume| volume.start_rebalance(*id, *mode))
+                self.change_volume(volume, |volume| tasks::start_rebalance(volume, *id, *mode))
             }
-            Change::StopRebalance { volume } => self.change_volume(volume, Volume::stop_rebalance),
-            Change::RemoveBricks { volume, bricks, replicas, step, id } => {
-                self.change_volume(volume, |volume| volume.remove_bricks(bricks, *replicas, *step, *id))
-            }
+            Change::StopRebalance { volume } => self.change_volume(volume, tasks::stop_rebalance),
+            Change::RemoveBricks { volume, bricks, replicas, step, id } => self
+                .change_volume(volume, |volume| tasks::remove_bricks(volume, bricks, *replicas, *step, *id)),
             Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
         }
     }

@@ -1,10 +1,10 @@
 //! Applies `volume create`, and validates new bricks.
 
+use gluster_api::{Brick, Refusal, Volume, VolumeState, default_options};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Brick, Pool, Volume, VolumeState};
-use crate::Refusal;
+use super::Pool;
 
 /// The parameters of `volume create`, with host names resolved and random values drawn.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -131,18 +131,6 @@ pub(super) fn check_order(bricks: &[NewBrick], replicas: usize) -> Result<(), Re
         );
     }
     Ok(())
-}
-
-/// The options that GlusterFS 10.3 sets on each new volume (`glusterd_enable_default_options`), newest first.
-pub fn default_options(is_replicated: bool) -> Vec<(String, String)> {
-    let all = [
-        (is_replicated, "cluster.granular-entry-heal", "on"),
-        (true, "storage.fips-mode-rchecksum", "on"),
-        (true, "transport.address-family", "inet"),
-        (true, "nfs.disable", "on"),
-        (is_replicated, "performance.client-io-threads", "off"),
-    ];
-    all.iter().filter(|row| row.0).map(|(_, key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
 #[cfg(test)]

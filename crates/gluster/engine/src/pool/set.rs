@@ -1,14 +1,11 @@
 //! Applies `volume set`, `volume reset` and the other commands that change options.
 
-use super::create::default_options;
-use super::{HealFeature, Pool, Volume, VolumeState};
-use crate::Refusal;
-use crate::options::{self, GLOBAL_OPTIONS, MAX_OP_VERSION, SINCE_11, TABLE, VolumeOption};
+use gluster_api::{HealFeature, PROFILE_OPTIONS, Refusal, Volume, VolumeState, default_options};
+use gluster_conf::options::{self, GLOBAL_OPTIONS, MAX_OP_VERSION, SINCE_11, TABLE, VolumeOption};
+
+use super::Pool;
 use crate::store::OP_VERSION;
 use crate::volgen;
-
-/// Both options are on while a volume is profiled (`glusterd_is_profile_on`).
-pub(super) const PROFILE: [&str; 2] = ["diagnostics.count-fop-hits", "diagnostics.latency-measurement"];
 
 /// Keys that must be changed with a dedicated command, and that command's syntax.
 const DEDICATED_COMMANDS: [(&str, &str); 4] = [
@@ -52,9 +49,9 @@ impl Pool {
                 let state = if is_on { "already" } else { "not" };
                 return Refusal::new(format!("Profile on Volume {name} is {state} started"));
             }
-            volume.options.retain(|(key, _)| !PROFILE.contains(&key.as_str()));
+            volume.options.retain(|(key, _)| !PROFILE_OPTIONS.contains(&key.as_str()));
             if is_on {
-                volume.options.splice(0..0, PROFILE.map(|key| (key.to_owned(), "on".to_owned())));
+                volume.options.splice(0..0, PROFILE_OPTIONS.map(|key| (key.to_owned(), "on".to_owned())));
             }
             Ok(())
         })

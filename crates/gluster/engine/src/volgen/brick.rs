@@ -1,8 +1,9 @@
 //! Generates a brick's volfile.
 
+use gluster_api::{Brick, Volume};
+use gluster_conf::options;
+
 use super::{Graph, set, set_tls};
-use crate::options;
-use crate::pool::{Brick, Volume};
 
 /// The server-specific inputs of a brick's volfile.
 #[derive(Clone, Copy, Debug)]

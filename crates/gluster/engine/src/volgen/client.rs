@@ -1,8 +1,9 @@
 //! Generates the volfiles of clients, including the self-heal daemon and the rebalance process.
 
+use gluster_api::Volume;
+use gluster_conf::options;
+
 use super::{Graph, Trust, set, set_tls};
-use crate::options;
-use crate::pool::Volume;
 
 /// Generates the volfile for mounts of a volume.
 pub fn client(volume: &Volume, trust: Trust) -> String {

@@ -3,7 +3,8 @@
 
 use crate::capture;
 
-use gluster_engine::pool::{Change, NewBrick, NewVolume, Peer, Pool, Volume};
+use gluster_api::Volume;
+use gluster_engine::pool::{Change, NewBrick, NewVolume, Peer, Pool};
 use gluster_engine::store::{self, LocalBrickInfo};
 use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
@@ -94,7 +95,7 @@ fn store_files_round_trip() {
     let info = store::volume(&volume);
     assert_eq!(info.to_string(), captured!("info"));
     assert_eq!(
-        gluster_engine::rebalance::NodeState::default().store().to_string(),
+        gluster_api::rebalance::NodeState::default().store().to_string(),
         captured!("node_state.info")
     );
     assert_eq!(store::identity(id(SERVERS[0])).to_string(), captured!("glusterd.info"));

@@ -1,10 +1,12 @@
 //! Tests that every GlusterFS key has a support class, and that the classes decide what is refused, held and
 //! preserved.
 
-use gluster_engine::findings::{self, Component, Finding};
-use gluster_engine::options;
-use gluster_engine::pool::{Change, Peer, Pool, Volume};
-use gluster_engine::store::{self, COMPANIONS, FileKind};
+use gluster_api::Volume;
+use gluster_conf::findings::{self, Component, Finding};
+use gluster_conf::options;
+use gluster_conf::store::{COMPANIONS, FileKind};
+use gluster_engine::pool::{Change, Peer, Pool};
+use gluster_engine::store;
 use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
 use gluster_format::volfile;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use gluster_api::Refusal;
 use gluster_brick::{BrickConfig, Modes, Policy, Reserve};
-use gluster_engine::Refusal;
-use gluster_engine::options::{self, ValueType, boolean, seconds, size_bytes};
+use gluster_conf::options::{self, ValueType, boolean, seconds, size_bytes};
 use gluster_format::Malformed;
 use gluster_format::rpc::Caller;
 use gluster_format::volfile::{self, Volume};

@@ -7,9 +7,9 @@
 
 use std::time::{Duration, Instant};
 
-use gluster_engine::admin::{BrickSpec, Implementation, ProcessRole};
-use gluster_engine::pool::{Brick, Change, Peer, Pool, Volume, VolumeState};
-use gluster_engine::{Refusal, store};
+use gluster_api::{Brick, BrickSpec, Implementation, ProcessRole, Refusal, Volume, VolumeState};
+use gluster_engine::pool::{Change, Peer, Pool};
+use gluster_engine::store;
 use sha2::{Digest as _, Sha256};
 
 use super::commands::Phase;
@@ -204,7 +204,7 @@ impl Glusterd {
         let request = PeerRequest::SwitchBrick {
             volume: name.clone(),
             path: brick.path.clone(),
-            maker: implementation,
+            implementation,
             force,
         };
         self.require(volume.bricks[index].server, &brick.host, request, Phase::PreValidation)

@@ -6,8 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use gluster_engine::admin::{BrickSpec, BrickStatistics, ClientStatus, StatisticsQuery, TopFile};
-use gluster_engine::pool::Volume;
+use gluster_api::{BrickSpec, BrickStatistics, ClientStatus, StatisticsQuery, TopFile, Volume};
 use gluster_format::crawl::HealOp;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::management::{BrickOp, BrickOpReply, STATUS_CLIENTS};

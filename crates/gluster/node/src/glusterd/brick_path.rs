@@ -4,8 +4,7 @@
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
-use gluster_engine::Refusal;
-use gluster_engine::pool::Volume;
+use gluster_api::{Refusal, Volume};
 use gluster_format::brick::{GFID, VOLUME_ID};
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;

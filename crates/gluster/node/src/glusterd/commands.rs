@@ -3,9 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus, Request, Response};
-use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool, Volume, VolumeState};
+use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Request, Response, Volume, VolumeState};
+use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
 use uuid::Uuid;
 
 use super::peers::{PeerReply, PeerRequest};
@@ -54,7 +53,7 @@ impl Glusterd {
             Request::Detach { host, force } => self.detach(&host, force)?,
             Request::Adopt { force } => return self.adopt(force).map(|remark| Response::Done { remark }),
             Request::HandBack => self.hand_back()?,
-            Request::SwitchBrick { brick, maker: implementation, force } => {
+            Request::SwitchBrick { brick, implementation, force } => {
                 self.switch_brick(&pool, &brick, implementation, force)?
             }
             Request::Peers => return Ok(Response::Peers(self.peers())),
@@ -81,7 +80,7 @@ impl Glusterd {
             Request::Status { volume, in_depth } => {
                 return self.status(&pool, &volume, in_depth).map(Response::Status);
             }
-            Request::Statistics { volume, brick, wanted: query } => {
+            Request::Statistics { volume, brick, query } => {
                 return self.statistics(&pool, &volume, brick.as_ref(), query).map(Response::Statistics);
             }
             Request::GetState { directory, file } => {

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use gluster_engine::Refusal;
+use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Pool};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -129,7 +129,7 @@ impl Consensus {
         let has_leader = Arc::new(AtomicBool::new(false));
         let is_member = Arc::new(AtomicBool::new(storage.is_member()));
         let mut driver = RaftDriver {
-            new_raw_node: new_raw_node(storage)?,
+            node: new_raw_node(storage)?,
             pending: HashMap::new(),
             host: Box::new(host),
             has_leader: Arc::clone(&has_leader),
@@ -211,7 +211,7 @@ struct PendingProposal {
 
 /// The state of the Raft thread.
 struct RaftDriver {
-    new_raw_node: RawNode<RaftStorage>,
+    node: RawNode<RaftStorage>,
     pending: HashMap<Uuid, PendingProposal>,
     host: Box<dyn RaftHost>,
     has_leader: Arc<AtomicBool>,
@@ -240,12 +240,11 @@ fn new_raw_node(storage: RaftStorage) -> Result<RawNode<RaftStorage>, raft::Erro
 
 impl RaftDriver {
     fn run(mut self, inbox: &Receiver<Event>) {
-        self.has_leader.store(self.new_raw_node.raft.leader_id != 0, Ordering::Release);
+        self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
         let mut tick = Instant::now() + TICK;
         loop {
             // The leader of a single-server pool sends no heartbeats, so it needs no ticks.
-            let is_idle =
-                self.new_raw_node.store().is_alone() && self.new_raw_node.raft.state == StateRole::Leader;
+            let is_idle = self.node.store().is_alone() && self.node.raft.state == StateRole::Leader;
             let event = if is_idle && self.pending.is_empty() {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
@@ -258,18 +257,18 @@ impl RaftDriver {
             }
             let now = Instant::now();
             if now >= tick {
-                self.new_raw_node.tick();
+                self.node.tick();
                 self.check_pending(now);
                 tick = now + TICK;
             }
             self.process_ready();
-            self.has_leader.store(self.new_raw_node.raft.leader_id != 0, Ordering::Release);
+            self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
         }
     }
 
     fn handle_event(&mut self, event: Event, now: Instant) {
         match event {
-            Event::Propose(_, reply) if !self.new_raw_node.store().is_member() => {
+            Event::Propose(_, reply) if !self.node.store().is_member() => {
                 let _ = reply.send(Refusal::new(
                     "These volumes belong to GlusterFS's glusterd, and are only served here. When all servers of the pool run \
                      this glusterd, 'gluster adopt' on one of them takes the pool over",
@@ -284,26 +283,26 @@ impl RaftDriver {
             // The leader assumes entries that this server has lost with its log. The library would panic.
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgHeartbeat
-                    && message.commit > self.new_raw_node.raft.raft_log.last_index() => {}
+                    && message.commit > self.node.raft.raft_log.last_index() => {}
             Event::Message(message) => {
                 let from = message.from;
-                if let Err(error) = self.new_raw_node.step(*message) {
+                if let Err(error) = self.node.step(*message) {
                     tracing::debug!("Raft rejected a message from {from:x}: {error}");
                 }
             }
             Event::Sent(to, has_arrived, was_snapshot) => {
                 if !has_arrived {
-                    self.new_raw_node.report_unreachable(to);
+                    self.node.report_unreachable(to);
                 }
                 if was_snapshot {
                     let status = if has_arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-                    self.new_raw_node.report_snapshot(to, status);
+                    self.node.report_snapshot(to, status);
                 }
             }
             Event::ReplaceLog(storage, reply) => {
                 match new_raw_node(*storage) {
                     Ok(node) => {
-                        self.new_raw_node = node;
+                        self.node = node;
                         self.persist();
                     }
                     Err(error) => tracing::error!("cannot switch to the new Raft log: {error}"),
@@ -311,7 +310,7 @@ impl RaftDriver {
                 self.publish(Vec::new());
                 let _ = reply.send(());
             }
-            Event::Copy(reply) if self.new_raw_node.store().is_member() => {
+            Event::Copy(reply) if self.node.store().is_member() => {
                 let _ = reply.send(self.copy());
             }
             Event::Copy(_) | Event::End => {}
@@ -319,7 +318,7 @@ impl RaftDriver {
     }
 
     fn publish(&self, changes: Vec<Change>) {
-        let storage = self.new_raw_node.store();
+        let storage = self.node.store();
         self.is_member.store(storage.is_member(), Ordering::Release);
         let (pool, is_replicated) = (Arc::clone(&storage.pool), storage.is_member());
         self.host.changed(Committed { pool, changes, is_replicated });
@@ -339,12 +338,12 @@ impl RaftDriver {
         };
         let outcome = match &waiting.change {
             Change::AddPeer(peer) => {
-                self.new_raw_node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
+                self.node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
             }
             Change::RemovePeer { peer } => {
-                self.new_raw_node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
+                self.node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
             }
-            _ => self.new_raw_node.propose(Vec::new(), bytes),
+            _ => self.node.propose(Vec::new(), bytes),
         };
         if outcome.is_err() {
             tracing::debug!("the proposal was dropped: no leader accepts it");
@@ -353,7 +352,7 @@ impl RaftDriver {
 
     /// Resubmits proposals that may have been lost, and fails those that have timed out.
     fn check_pending(&mut self, now: Instant) {
-        let has_leader = self.new_raw_node.raft.leader_id != 0;
+        let has_leader = self.node.raft.leader_id != 0;
         let late: Vec<Uuid> = self
             .pending
             .iter()
@@ -377,10 +376,10 @@ impl RaftDriver {
     }
 
     fn no_majority(&self) -> Refusal {
-        let servers = self.new_raw_node.store().voters().len();
-        let state = match self.new_raw_node.raft.state {
+        let servers = self.node.store().voters().len();
+        let state = match self.node.raft.state {
             StateRole::Leader => "too few of them have answered",
-            _ if self.new_raw_node.raft.leader_id != 0 => "the leader has not answered",
+            _ if self.node.raft.leader_id != 0 => "the leader has not answered",
             _ => "no majority of them can be reached from here",
         };
         Refusal(format!(

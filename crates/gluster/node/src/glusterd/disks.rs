@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use gluster_engine::admin::DiskStatus;
+use gluster_api::DiskStatus;
 
 /// A line of /proc/self/mounts.
 struct Mount {

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus};
-use gluster_engine::pool::{Pool, Volume, VolumeState};
+use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
+use gluster_engine::pool::Pool;
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
 use uuid::Uuid;

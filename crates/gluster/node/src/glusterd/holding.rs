@@ -3,12 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{Implementation, Request};
-use gluster_engine::findings::{self, Component, Finding};
-use gluster_engine::pool::{Pool, Volume};
-use gluster_engine::rebalance::RemovalStep;
-use gluster_engine::store::Companion;
+use gluster_api::rebalance::RemovalStep;
+use gluster_api::{Implementation, Refusal, Request, Volume};
+use gluster_conf::findings::{self, Component, Finding};
+use gluster_conf::store::Companion;
+use gluster_engine::pool::Pool;
 use support::Risk;
 
 use super::server::Glusterd;
@@ -73,7 +72,7 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
         | Request::StartRebalance { volume, .. }
         | Request::SetHealing { volume, .. }
         | Request::Profile { volume, .. } => (volume, Component::Clients),
-        Request::SwitchBrick { brick, maker: Implementation::Lockstep, .. } => {
+        Request::SwitchBrick { brick, implementation: Implementation::Lockstep, .. } => {
             let has_it =
                 |volume: &&Volume| volume.bricks.iter().any(|own| own.to_string() == brick.to_string());
             // GlusterFS's brick implements even the settings that are safe to ignore, and switching would

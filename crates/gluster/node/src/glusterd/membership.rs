@@ -4,8 +4,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::PeerStatus;
+use gluster_api::{PeerStatus, Refusal};
 use gluster_engine::pool::{Change, Peer};
 use uuid::Uuid;
 
@@ -107,7 +106,7 @@ impl Glusterd {
             return InvitationReply::Taken;
         }
         if is_adopted && let found @ [_, ..] = &self.server_findings()[..] {
-            return InvitationReply::Refused(Refusal(gluster_engine::findings::lines(found)));
+            return InvitationReply::Refused(Refusal(gluster_conf::findings::lines(found)));
         }
         if let Some(address) = from {
             self.record_address(raft_id(invitation.from), address.to_canonical());

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
-use gluster_engine::pool::{Brick, Change, Volume};
+use gluster_api::{Brick, Volume};
+use gluster_engine::pool::Change;
 use gluster_engine::volgen;
 use rustix::fs::XattrFlags;
 
@@ -153,7 +154,7 @@ mod tests {
             password: String::new(),
             task: None,
             preserved: Vec::new(),
-            state: gluster_engine::pool::VolumeState::Started,
+            state: gluster_api::VolumeState::Started,
             version: 1,
         }
     }

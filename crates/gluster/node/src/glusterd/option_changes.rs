@@ -1,10 +1,9 @@
 //! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
 //! removed.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::Response;
-use gluster_engine::findings::{self, Component, Finding};
-use gluster_engine::options::{self, SINCE_11};
+use gluster_api::{Refusal, Response};
+use gluster_conf::findings::{self, Component, Finding};
+use gluster_conf::options::{self, SINCE_11};
 use gluster_engine::pool::{Change, Pool};
 use gluster_engine::store;
 use support::Support;

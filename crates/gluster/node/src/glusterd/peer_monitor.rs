@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use gluster_engine::pool::{Pool, Volume, VolumeState};
+use gluster_api::{Volume, VolumeState};
+use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
 use super::peers::{PeerReply, PeerRequest};

@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{ProcessRole, ProcessStatus};
+use gluster_api::{ProcessRole, ProcessStatus, Refusal};
 
 use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
@@ -104,7 +103,7 @@ impl Glusterd {
             PeerRequest::Status { volume, in_depth } => {
                 self.local_status(&volume, in_depth).map_or_else(PeerReply::Refused, PeerReply::Status)
             }
-            PeerRequest::Statistics { volume, wanted: query } => {
+            PeerRequest::Statistics { volume, query } => {
                 self.local_statistics(&volume, &query).map_or_else(PeerReply::Refused, PeerReply::Statistics)
             }
             PeerRequest::Signal { volume, path, signal } => {
@@ -138,7 +137,7 @@ impl Glusterd {
                 }
                 PeerReply::Done
             }
-            PeerRequest::SwitchBrick { volume, path, maker: implementation, force } => self
+            PeerRequest::SwitchBrick { volume, path, implementation, force } => self
                 .switch_local_brick(&volume, &path, implementation, force)
                 .map_or_else(PeerReply::Refused, |()| PeerReply::Done),
             PeerRequest::HandBack => {

@@ -8,9 +8,7 @@ mod auth;
 mod client;
 mod raft_transport;
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickStatistics, Implementation, ProcessStatus, StatisticsQuery};
-use gluster_engine::pool::Brick;
+use gluster_api::{Brick, BrickStatistics, Implementation, ProcessStatus, Refusal, StatisticsQuery};
 use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -154,7 +152,11 @@ pub enum PeerRequest {
         in_depth: bool,
     },
     /// Collects statistics from the volume's running bricks.
-    Statistics { volume: String, wanted: StatisticsQuery },
+    Statistics {
+        volume: String,
+        #[serde(rename = "wanted")]
+        query: StatisticsQuery,
+    },
     /// Signals the volume's running bricks.
     Signal {
         volume: String,
@@ -197,7 +199,8 @@ pub enum PeerRequest {
     SwitchBrick {
         volume: String,
         path: String,
-        maker: Implementation,
+        #[serde(rename = "maker")]
+        implementation: Implementation,
         /// Proceed even if other replicas still need healing from this brick.
         force: bool,
     },
@@ -223,7 +226,7 @@ pub enum PeerReply {
     /// The server's processes for the volume.
     Status(Vec<ProcessStatus>),
     /// The server's progress in the volume's task.
-    NodeState(gluster_engine::rebalance::NodeState),
+    NodeState(gluster_api::rebalance::NodeState),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),
     /// The recent crawls of each brick of the volume. Empty for the bricks of other servers.

@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use gluster_engine::admin::Implementation;
-use gluster_engine::pool::{Brick, Volume};
+use gluster_api::{Brick, Implementation, Volume};
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use uuid::Uuid;

@@ -10,10 +10,12 @@ use std::process::{Command, Stdio};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use gluster_engine::findings::Component;
-use gluster_engine::pool::{Volume, VolumeState};
-use gluster_engine::rebalance::{NodeState, Task, TaskStatus};
-use gluster_engine::{options, store, volgen};
+use gluster_api::rebalance::{NodeState, Task, TaskStatus};
+use gluster_api::{Volume, VolumeState};
+use gluster_conf::findings::Component;
+use gluster_conf::options;
+use gluster_conf::store::FileKind;
+use gluster_engine::volgen;
 
 use super::processes::{find_process, reap, spawn_detached, terminate};
 use super::reconciler::write_if_changed;
@@ -85,7 +87,7 @@ impl Glusterd {
         // A stale pid file could later match an unrelated process.
         let _ = fs::remove_file(self.rebalance_pid_path(volume));
         let state = self.node_state(volume);
-        store_files::merge(&self.node_state_path(volume), store::FileKind::NodeState, &state.store())?;
+        store_files::merge(&self.node_state_path(volume), FileKind::NodeState, &state.store())?;
         match active {
             Some(task) if state.status == TaskStatus::InProgress && !volume.is_held(Component::Clients) => {
                 self.spawn_rebalance(volume, task)

@@ -4,10 +4,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickSpec, ProcessRole, Request, Response};
-use gluster_engine::pool::{Brick, Change, Pool, Volume};
-use gluster_engine::rebalance::{NodeReport, NodeState, RebalanceMode, RemovalStep, TaskStatus, aggregate};
+use gluster_api::rebalance::{NodeReport, NodeState, RebalanceMode, RemovalStep, TaskStatus, aggregate};
+use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, Request, Response, Volume};
+use gluster_engine::pool::{Change, Pool, latest_rebalance};
 use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR, LINK_TO};
 use uuid::Uuid;
 
@@ -93,7 +92,7 @@ impl Glusterd {
     }
 
     pub(super) fn rebalance_status(&self, pool: &Pool, name: &str, stops: bool) -> Result<Response, Refusal> {
-        pool.volume(name)?.rebalance()?;
+        latest_rebalance(pool.volume(name)?)?;
         let mut nodes = self.task_report(name)?;
         if stops {
             nodes.iter_mut().for_each(|node| node.state.stop());

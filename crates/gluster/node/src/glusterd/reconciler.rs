@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use gluster_engine::admin::Implementation;
-use gluster_engine::findings::{self, Component, Finding};
-use gluster_engine::pool::{Brick, Change, Pool, Volume, VolumeState};
-use gluster_engine::store::{self, FileKind, LocalBrickInfo};
+use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_conf::findings::{self, Component, Finding};
+use gluster_conf::store::FileKind;
+use gluster_engine::pool::{Change, Pool};
+use gluster_engine::store::{self, LocalBrickInfo};
 use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::store::StoreFile;
 

@@ -8,8 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Peer, Pool};
-use gluster_engine::{Refusal, store};
+use gluster_engine::store;
 use gluster_format::store::StoreFile;
 
 use super::consensus::{LogCopy, RaftStorage};

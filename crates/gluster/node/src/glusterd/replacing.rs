@@ -1,8 +1,7 @@
 //! `volume replace-brick` and `volume reset-brick`.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickSpec, ProcessRole};
-use gluster_engine::pool::{Brick, Change, NewBrick, Pool, Volume, VolumeState};
+use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, Volume, VolumeState};
+use gluster_engine::pool::{Change, NewBrick, Pool};
 
 use super::commands::Phase;
 use super::peers::PeerRequest;

@@ -7,9 +7,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::ProcessRole;
-use gluster_engine::pool::{Brick, Change, NewBrick, Pool, Volume, VolumeState};
+use gluster_api::{Brick, ProcessRole, Refusal, Volume, VolumeState};
+use gluster_engine::pool::{Change, NewBrick, Pool};
 use uuid::Uuid;
 
 use super::brick_path;
@@ -287,7 +286,7 @@ impl Glusterd {
             (true, None) => Refusal::new(format!("{brick} is not running")),
             (false, Some(_)) => Ok(()),
             (false, None) => self
-                .start_brick(volume, brick, gluster_engine::admin::Implementation::Lockstep, None)
+                .start_brick(volume, brick, gluster_api::Implementation::Lockstep, None)
                 .map_err(|error| Refusal(format!("{brick}: {error}"))),
         }
     }

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 
+use gluster_api::rebalance::TaskStatus;
+use gluster_api::{Volume, VolumeState};
 use gluster_client::Quorum;
-use gluster_engine::findings::{Component, Finding};
-use gluster_engine::pool::{Pool, Volume, VolumeState};
-use gluster_engine::rebalance::TaskStatus;
+use gluster_conf::findings::{Component, Finding};
+use gluster_engine::pool::Pool;
 use observe::text::{bytes, count};
 use observe::{Kind, Subject, condition, metric};
 use support::{Risk, Unsupported};

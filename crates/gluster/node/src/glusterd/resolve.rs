@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
-use gluster_engine::Refusal;
+use gluster_api::Refusal;
 use gluster_engine::pool::Pool;
 use uuid::Uuid;
 

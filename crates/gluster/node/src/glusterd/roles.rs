@@ -1,8 +1,8 @@
 //! Maps each CLI request to the role that it requires.
 
 use control::Role;
-use gluster_engine::admin::{Request, StatisticsQuery};
-use gluster_engine::rebalance::RemovalStep;
+use gluster_api::rebalance::RemovalStep;
+use gluster_api::{Request, StatisticsQuery};
 
 /// The lowest role that may make `request`.
 pub fn required(request: &Request) -> Role {
@@ -23,11 +23,11 @@ pub fn required(request: &Request) -> Role {
         | StartRebalance { .. }
         | RebalanceStatus { stops: true, .. }
         | Profile { .. }
-        | Statistics { wanted: StatisticsQuery::Periods { .. }, .. }
+        | Statistics { query: StatisticsQuery::Periods { .. }, .. }
         | RotateLogs { .. } => Role::Operate,
         // These reveal the volume's password or users' file names, or write files as root.
         Volfile { .. }
-        | Statistics { wanted: StatisticsQuery::Busiest { .. }, .. }
+        | Statistics { query: StatisticsQuery::Busiest { .. }, .. }
         | Statedump { .. }
         | GetState { .. } => Role::Admin,
         Start { force: true, .. }

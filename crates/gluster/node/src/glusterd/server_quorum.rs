@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gluster_engine::admin::Implementation;
-use gluster_engine::findings::Component;
-use gluster_engine::pool::{Brick, Peer, Pool, Volume, VolumeState};
+use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_conf::findings::Component;
+use gluster_engine::pool::{Peer, Pool};
 use uuid::Uuid;
 
 use super::resolve;

@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use gluster_engine::findings::Finding;
-use gluster_engine::pool::{Brick, Volume};
-use gluster_engine::store::FileKind;
+use gluster_api::{Brick, Volume};
+use gluster_conf::findings::Finding;
+use gluster_conf::store::FileKind;
 use gluster_format::volfile;
 use xxhash_rust::xxh64::xxh64;
 
@@ -98,7 +98,7 @@ impl Settings {
 
     /// The path of the socket to which the `gluster` CLI connects.
     pub fn control_socket(&self) -> PathBuf {
-        gluster_engine::admin::control_socket(&self.socket)
+        gluster_api::control_socket(&self.socket)
     }
 
     /// Combines the bind address with a port.
@@ -129,7 +129,7 @@ impl Settings {
 
     /// The path of a brick's store file.
     pub fn brick_store(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let name = format!("{}:{}", brick.host, gluster_engine::store::path_in_name(&brick.path));
+        let name = format!("{}:{}", brick.host, gluster_conf::store::path_in_name(&brick.path));
         self.volume_directory(volume).join("bricks").join(name)
     }
 
@@ -176,7 +176,7 @@ fn flatten_path(path: &str) -> String {
 mod tests {
     use std::path::Path;
 
-    use gluster_engine::pool::Brick;
+    use gluster_api::Brick;
 
     use super::Settings;
 

@@ -1,8 +1,7 @@
 //! `volume log … rotate` and `volume statedump`, which work by signalling brick processes.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::BrickSpec;
-use gluster_engine::pool::{Pool, VolumeState};
+use gluster_api::{BrickSpec, Refusal, VolumeState};
+use gluster_engine::pool::Pool;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 

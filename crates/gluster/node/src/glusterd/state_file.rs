@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use gluster_engine::Refusal;
-use gluster_engine::pool::{Pool, Volume, VolumeState};
+use gluster_api::{Refusal, Volume, VolumeState};
+use gluster_engine::pool::Pool;
 use gluster_engine::store::OP_VERSION;
 use jiff::Zoned;
 

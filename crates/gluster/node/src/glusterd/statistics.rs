@@ -1,8 +1,7 @@
 //! Collects brick statistics for `volume profile` and `volume top`.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{BrickSpec, BrickStatistics, StatisticsQuery};
-use gluster_engine::pool::{Pool, VolumeState};
+use gluster_api::{BrickSpec, BrickStatistics, Refusal, StatisticsQuery, VolumeState};
+use gluster_engine::pool::Pool;
 
 use super::brick_ops;
 use super::peers::{PeerReply, PeerRequest};
@@ -33,7 +32,7 @@ impl Glusterd {
         let mut servers: Vec<_> = volume.bricks.iter().map(|brick| brick.server).collect();
         servers.sort_unstable();
         servers.dedup();
-        let request = |_| PeerRequest::Statistics { volume: name.to_owned(), wanted: query.clone() };
+        let request = |_| PeerRequest::Statistics { volume: name.to_owned(), query: query.clone() };
         let replies = self.request_all(servers.into_iter(), request);
         let collected = replies.into_iter().filter_map(|(_, reply)| match reply {
             Ok(PeerReply::Statistics(bricks)) => Some(bricks),

@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context;
-use gluster_engine::store::{self, FileKind};
+use gluster_conf::store::FileKind;
+use gluster_engine::store;
 use gluster_format::store::StoreFile;
 
 use super::consensus::write_atomically;
@@ -50,7 +51,7 @@ pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use gluster_engine::store::FileKind;
+    use gluster_conf::store::FileKind;
     use gluster_format::store::StoreFile;
 
     use super::{merge, read};

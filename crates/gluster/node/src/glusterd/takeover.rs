@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use gluster_engine::options::boolean;
+use gluster_conf::options::boolean;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
-use gluster_engine::findings::Component;
-use gluster_engine::pool::{Brick, Pool, Volume};
+use gluster_api::{Brick, Volume};
+use gluster_conf::findings::Component;
+use gluster_engine::pool::Pool;
 use gluster_engine::volgen::{self, Trust};
 
 use super::server::Glusterd;

@@ -3,8 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus, Request, Response};
-use gluster_engine::pool::HealFeature;
+use gluster_api::{BrickSpec, HealFeature, ProcessRole, ProcessStatus, Request, Response};
 use gluster_format::crawl::CrawlEvent;
 
 use super::status;

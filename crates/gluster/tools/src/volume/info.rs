@@ -1,9 +1,7 @@
 //! The read-only commands `volume list`, `volume info`, `volume get` and `volume set help`.
 
-use gluster_engine::Refusal;
-use gluster_engine::admin::{Request, Response};
-use gluster_engine::options::{self, Default, ValueType};
-use gluster_engine::pool::Volume;
+use gluster_api::{Refusal, Request, Response, Volume};
+use gluster_conf::options::{self, Default, ValueType};
 
 use crate::session::{Cli, Failure, unexpected_response};
 use crate::{text, xml};

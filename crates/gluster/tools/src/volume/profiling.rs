@@ -1,6 +1,6 @@
 //! The `volume profile` and `volume top` commands.
 
-use gluster_engine::admin::{BrickSpec, BrickStatistics, Request, Response, StatisticsQuery};
+use gluster_api::{BrickSpec, BrickStatistics, Request, Response, StatisticsQuery};
 use gluster_format::management::InfoOp;
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
@@ -59,7 +59,7 @@ fn request_statistics(
     brick: Option<BrickSpec>,
     query: StatisticsQuery,
 ) -> Result<Vec<BrickStatistics>, Failure> {
-    match gluster.request(&Request::Statistics { volume: name.to_owned(), brick, wanted: query })? {
+    match gluster.request(&Request::Statistics { volume: name.to_owned(), brick, query })? {
         Response::Statistics(bricks) => Ok(bricks),
         Response::Refused(refusal) => Err(Failure::Refused(refusal.0)),
         _ => Err(unexpected_response()),

@@ -1,7 +1,7 @@
 //! The `volume rebalance` and `volume remove-brick` commands.
 
-use gluster_engine::admin::{BrickSpec, Request, Response};
-use gluster_engine::rebalance::{RebalanceMode, RemovalStep};
+use gluster_api::rebalance::{RebalanceMode, RemovalStep};
+use gluster_api::{BrickSpec, Request, Response};
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::syntax::expand_abbreviation;

@@ -1,6 +1,6 @@
 //! The `volume set` and `volume reset` commands.
 
-use gluster_engine::admin::Request;
+use gluster_api::Request;
 
 use super::{Messages, execute_and_format};
 use crate::session::{Cli, Failure, usage_error};

@@ -1,8 +1,7 @@
 //! The `volume status` command.
 
-use gluster_engine::admin::{BrickSpec, ProcessRole, ProcessStatus, Request, Response};
-use gluster_engine::pool::{Volume, VolumeState};
-use gluster_engine::rebalance::{NodeState, aggregate};
+use gluster_api::rebalance::{NodeState, aggregate};
+use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Request, Response, Volume, VolumeState};
 
 use crate::session::{Cli, Failure, unexpected_response, usage_error};
 use crate::syntax::expand_abbreviation;

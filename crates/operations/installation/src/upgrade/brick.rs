@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use gluster_engine::admin::{
-    BrickSpec, Implementation, ProcessRole, ProcessStatus, Request, Response, control_socket,
+use gluster_api::{
+    BrickSpec, Implementation, ProcessRole, ProcessStatus, Request, Response, Volume, VolumeState,
+    control_socket,
 };
-use gluster_engine::options;
-use gluster_engine::pool::{Volume, VolumeState};
+use gluster_conf::options;
 use gluster_format::management::GLUSTERD_SOCKET;
 
 use crate::system::{self, retry};
@@ -75,7 +75,7 @@ pub fn restart(pid: u32) -> anyhow::Result<()> {
     retry(|| {
         call_glusterd(&Request::SwitchBrick {
             brick: brick.clone(),
-            maker: Implementation::Lockstep,
+            implementation: Implementation::Lockstep,
             force: false,
         })
     })?;

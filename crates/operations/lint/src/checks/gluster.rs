@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use gluster_engine::findings::Finding;
-use gluster_engine::options::{GLOBAL_OPTIONS, boolean, seconds};
-use gluster_engine::store::{FileKind, path_in_name};
+use gluster_conf::findings::Finding;
+use gluster_conf::options::{GLOBAL_OPTIONS, boolean, seconds};
+use gluster_conf::store::{FileKind, path_in_name};
 
 use super::hosts::corrected;
 use super::survival::Layout;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use gluster_engine::findings::Finding;
-use gluster_engine::store::{Companion, FileKind, path_in_name};
+use gluster_conf::findings::Finding;
+use gluster_conf::store::{Companion, FileKind, path_in_name};
 use gluster_format::store::StoreFile;
 
 use super::{Value, is_within_limit};

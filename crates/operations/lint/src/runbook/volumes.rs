@@ -26,7 +26,7 @@ pub fn created(commands: &[Command], report: &mut Report) -> Vec<Volume> {
                 };
                 let Some(volume) = volumes.get_mut(name) else { continue };
                 for [key, value] in pairs.as_chunks::<2>().0 {
-                    let key = gluster_engine::options::key(key).unwrap_or(key);
+                    let key = gluster_conf::options::key(key).unwrap_or(key);
                     volume.settings.insert(key.into(), Value::new(value, command.at.clone()));
                 }
             }

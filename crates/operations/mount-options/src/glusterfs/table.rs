@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gluster_engine::client_options::{self, OverrideError};
+use gluster_conf::client_options::{self, OverrideError};
 use gluster_format::volfile::boolean;
 use support::Risk::{Degraded, Unsafe};
 

@@ -104,7 +104,7 @@ pub fn have_classes() -> anyhow::Result<()> {
     )?;
     ensure!(keys.lines().count() > 500, "the original lists only:\n{keys}");
     let unclassified: Vec<&str> =
-        keys.lines().filter(|key| gluster_engine::options::support(key, "").is_none()).collect();
+        keys.lines().filter(|key| gluster_conf::options::support(key, "").is_none()).collect();
     ensure!(unclassified.is_empty(), "these options have no class: {unclassified:?}");
     Ok(())
 }

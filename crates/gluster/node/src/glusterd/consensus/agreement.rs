@@ -11,7 +11,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use std::time::Instant;
 
 use fastrand::Rng;
-use gluster_engine::Refusal;
+use gluster_api::Refusal;
 use gluster_engine::pool::{Change, Peer, Pool};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
@@ -99,7 +99,7 @@ impl World {
     fn start(&mut self, server: usize, storage: RaftStorage) {
         storage.write().expect("written");
         let mut member = RaftDriver {
-            new_raw_node: new_raw_node(storage).expect("a log"),
+            node: new_raw_node(storage).expect("a log"),
             pending: Default::default(),
             host: Box::new(Outbox(self.outbox.0.clone())),
             has_leader: Arc::new(AtomicBool::new(false)),
@@ -119,7 +119,7 @@ impl World {
     /// Asserts that this server's configuration equals that of every other server at the same log index.
     fn check_agreement(&mut self, server: usize) {
         let Some(member) = &self.members[server] else { return };
-        let storage = member.new_raw_node.store();
+        let storage = member.node.store();
         if storage.is_member() {
             let agreed = self.agreed.entry(storage.applied()).or_insert_with(|| Arc::clone(&storage.pool));
             assert_eq!(*agreed, storage.pool, "server {server} at {}", storage.applied());
@@ -130,7 +130,7 @@ impl World {
         self.now += TICK;
         for server in 0..SERVERS {
             if let Some(member) = &mut self.members[server] {
-                member.new_raw_node.tick();
+                member.node.tick();
                 member.check_pending(self.now);
                 member.process_ready();
             }
@@ -168,7 +168,7 @@ impl World {
         let others = (0..SERVERS).filter(|other| *other != server && !self.is_partitioned[*other]);
         let members = others.filter_map(|other| self.members[other].as_ref());
         let copies: Vec<_> =
-            members.filter(|member| member.new_raw_node.store().is_member()).map(RaftDriver::copy).collect();
+            members.filter(|member| member.node.store().is_member()).map(RaftDriver::copy).collect();
         RaftStorage::recovered(&self.path(server), id(server), &copies)
     }
 
@@ -228,12 +228,8 @@ impl World {
         for _ in 0..CONVERGENCE_TICKS {
             self.tick();
         }
-        let pools: Vec<_> = self
-            .members
-            .iter()
-            .flatten()
-            .map(|member| Arc::clone(&member.new_raw_node.store().pool))
-            .collect();
+        let pools: Vec<_> =
+            self.members.iter().flatten().map(|member| Arc::clone(&member.node.store().pool)).collect();
         assert!(pools.iter().all(|pool| *pool == pools[0]), "after {CONVERGENCE_TICKS} ticks: {pools:#?}");
         assert!(!self.confirmed.is_empty(), "nothing was ever confirmed");
         for name in &self.confirmed {
@@ -284,7 +280,7 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
     world.start(2, storage);
     (0..CONVERGENCE_TICKS).for_each(|_| world.tick());
     let lacked = world.members[3].as_ref().expect("the server is running");
-    assert!(lacked.new_raw_node.store().pool.peer_named("kept").is_some());
+    assert!(lacked.node.store().pool.peer_named("kept").is_some());
     world.assert_convergence();
 }
 
@@ -295,10 +291,7 @@ fn a_heartbeat_for_a_lost_log_is_dropped() {
     world.tick();
     world.start(2, RaftStorage::non_voter(&world.path(2), id(2), Pool::default()));
     (0..10).for_each(|_| world.tick());
-    assert_eq!(
-        world.members[2].as_ref().expect("the server is running").new_raw_node.raft.raft_log.committed,
-        0
-    );
+    assert_eq!(world.members[2].as_ref().expect("the server is running").node.raft.raft_log.committed, 0);
 }
 
 /// RUSTSEC-2024-0437: some versions of protobuf recurse into unknown groups until the stack overflows. `deny.toml`

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use gluster_engine::Refusal;
+use gluster_api::Refusal;
 use gluster_engine::pool::Change;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -17,14 +17,14 @@ type Outcomes = Vec<(SyncSender<Result<(), Refusal>>, Result<(), Refusal>)>;
 impl RaftDriver {
     /// Processes `Ready`s until Raft has no more work.
     pub(super) fn process_ready(&mut self) {
-        while self.new_raw_node.has_ready() {
-            let mut ready = self.new_raw_node.ready();
+        while self.node.has_ready() {
+            let mut ready = self.node.ready();
             self.send(ready.take_messages());
             let (mut changes, mut outcomes) = (Vec::new(), Outcomes::new());
             let has_snapshot = !ready.snapshot().get_metadata().get_conf_state().voters.is_empty();
             if has_snapshot {
                 let snapshot = ready.snapshot().clone();
-                if let Err(error) = self.new_raw_node.mut_store().install_snapshot(snapshot) {
+                if let Err(error) = self.node.mut_store().install_snapshot(snapshot) {
                     // This server cannot follow a leader whose snapshot it cannot decode.
                     panic!("cannot decode the leader's snapshot of the configuration: {error}");
                 }
@@ -32,21 +32,21 @@ impl RaftDriver {
             self.apply(ready.take_committed_entries(), &mut changes, &mut outcomes);
             let hard = ready.hs().cloned();
             let must_persist = has_snapshot || !ready.entries().is_empty() || ready.must_sync();
-            self.new_raw_node.mut_store().append(ready.entries());
+            self.node.mut_store().append(ready.entries());
             if let Some(hard) = hard {
-                self.new_raw_node.mut_store().hard_state = hard;
+                self.node.mut_store().hard_state = hard;
             }
             if must_persist {
                 self.persist();
             }
             self.send(ready.take_persisted_messages());
-            let mut light = self.new_raw_node.advance(ready);
+            let mut light = self.node.advance(ready);
             if let Some(commit) = light.commit_index() {
-                self.new_raw_node.mut_store().hard_state.commit = commit;
+                self.node.mut_store().hard_state.commit = commit;
             }
             self.send(light.take_messages());
             self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
-            self.new_raw_node.advance_apply();
+            self.node.advance_apply();
             if has_snapshot || !changes.is_empty() {
                 // Persist the commit index too, so that after a restart this server knows every change that
                 // it has reported, even without a leader.
@@ -63,7 +63,7 @@ impl RaftDriver {
     /// Writes the log to disk. Panics on failure, because Raft must not acknowledge state that is not
     /// durable.
     pub(super) fn persist(&self) {
-        if let Err(error) = self.new_raw_node.store().write() {
+        if let Err(error) = self.node.store().write() {
             panic!("cannot write the pool's Raft log: {error}");
         }
     }
@@ -80,8 +80,8 @@ impl RaftDriver {
             return;
         }
         let members = ConfChangeV2::parse_from_bytes(&entry.data).expect("Raft wrote it");
-        match self.new_raw_node.apply_conf_change(&members) {
-            Ok(members) => self.new_raw_node.mut_store().members = members,
+        match self.node.apply_conf_change(&members) {
+            Ok(members) => self.node.mut_store().members = members,
             Err(error) => tracing::error!("cannot change the pool's Raft voters: {error}"),
         }
     }
@@ -90,7 +90,7 @@ impl RaftDriver {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
             if let Some(proposal) = Proposal::decode(&entry) {
-                let outcome = Arc::make_mut(&mut self.new_raw_node.mut_store().pool).apply(&proposal.change);
+                let outcome = Arc::make_mut(&mut self.node.mut_store().pool).apply(&proposal.change);
                 if outcome.is_ok() {
                     self.change_members(&entry);
                     changes.push(proposal.change);
@@ -99,7 +99,7 @@ impl RaftDriver {
                     outcomes.push((waiting.reply, outcome));
                 }
             }
-            self.new_raw_node.mut_store().applied_to(index, term);
+            self.node.mut_store().applied_to(index, term);
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use gluster_engine::Refusal;
+use gluster_api::Refusal;
 use gluster_engine::pool::Peer;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -36,11 +36,11 @@ impl LogCopy {
 
 impl RaftDriver {
     pub(super) fn copy(&self) -> LogCopy {
-        let storage: &RaftStorage = self.new_raw_node.store();
+        let storage: &RaftStorage = self.node.store();
         let voters = storage.pool.peers.iter().filter(|peer| storage.voters().contains(&raft_id(peer.id)));
         LogCopy {
             server: storage.raft_id,
-            leader: self.new_raw_node.raft.leader_id,
+            leader: self.node.raft.leader_id,
             voters: voters.cloned().collect(),
             log: storage.compacted(),
         }

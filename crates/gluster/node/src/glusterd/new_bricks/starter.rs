@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use gluster_engine::admin::Implementation;
-use gluster_engine::pool::{Brick, Change, Volume, VolumeState};
+use gluster_api::{Brick, Implementation, Volume, VolumeState};
+use gluster_engine::pool::Change;
 use uuid::Uuid;
 
 use crate::glusterd::consensus::Committed;

@@ -1,6 +1,6 @@
 //! Decides whether a replica set can lose or gain bricks without losing an acknowledged write.
 
-use gluster_engine::pool::Brick;
+use gluster_api::Brick;
 use observe::text::count;
 
 use super::Inspection;

@@ -8,7 +8,6 @@ use support::{Risk, Support, Unsupported};
 
 use crate::Refusal;
 use crate::options;
-use crate::pool::{Pool, Volume};
 use crate::store::FileKind;
 
 /// The Lockstep component that would ignore a setting. Later variants include the earlier ones' processes.
@@ -52,58 +51,18 @@ pub fn lines(findings: &[Finding]) -> String {
     findings.iter().map(|finding| finding.setting.to_string()).collect::<Vec<String>>().join("\n")
 }
 
-fn find<'a>(file: FileKind, pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<Finding> {
+/// The findings for all unsupported pairs of a file.
+pub fn find<'a>(file: FileKind, pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<Finding> {
     pairs.into_iter().filter_map(|(key, value)| Finding::of(file, key, value)).collect()
 }
 
 /// Lists the keys that neither GlusterFS 10.3 nor 11.1 knows. Both ignore such keys, so Lockstep preserves
 /// them and blocks nothing.
-fn unknown(file: FileKind, pairs: &[(String, String)]) -> Vec<Unsupported> {
+pub fn unknown_keys(file: FileKind, pairs: &[(String, String)]) -> Vec<Unsupported> {
     const UNKNOWN: Support =
         Support::Unsupported(Risk::Degraded, "Lockstep does not know this key, and only keeps it");
     let keys = pairs.iter().filter(|(key, value)| file.support(key, value).is_none());
     keys.filter_map(|(key, _)| UNKNOWN.check(key)).collect()
-}
-
-impl Volume {
-    /// The volume's settings that Lockstep does not support.
-    pub fn findings(&self) -> Vec<Finding> {
-        find(FileKind::Info, self.preserved.iter().chain(&self.options))
-    }
-
-    /// The unsafe findings that prevent this component from serving the volume.
-    pub fn blocking_findings(&self, component: Component) -> Vec<Finding> {
-        let mut findings: Vec<Finding> = self.findings();
-        findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.component >= component);
-        findings
-    }
-
-    /// Whether an unsafe setting prevents this component from serving the volume.
-    pub fn is_held(&self, component: Component) -> bool {
-        !self.blocking_findings(component).is_empty()
-    }
-
-    /// Whether the volume has a type that Lockstep's volfiles cannot describe, such as dispersed.
-    pub fn has_foreign_layout(&self) -> bool {
-        find(FileKind::Info, &self.preserved).iter().any(|finding| finding.setting.risk == Risk::Unsafe)
-    }
-
-    /// The volume's stored option keys that Lockstep does not know.
-    pub fn unknown_keys(&self) -> Vec<Unsupported> {
-        unknown(FileKind::Info, &self.options)
-    }
-}
-
-impl Pool {
-    /// The pool-wide options that Lockstep does not support.
-    pub fn findings(&self) -> Vec<Finding> {
-        find(FileKind::Options, &self.options)
-    }
-
-    /// The stored pool-wide option keys that Lockstep does not know.
-    pub fn unknown_keys(&self) -> Vec<Unsupported> {
-        unknown(FileKind::Options, &self.options)
-    }
 }
 
 /// Checks the keys and values of a `volume set` for unsupported settings. Unknown keys and invalid values are

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::BrickSpec;
+use crate::BrickSpec;
 
 /// A peer as the responding server sees it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -5,7 +5,7 @@ use gluster_format::store::StoreFile;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::pool::{Brick, Volume};
+use crate::{Brick, Volume};
 
 /// The `glusterd_op_t` values `GD_OP_REMOVE_BRICK` and `GD_OP_REBALANCE`.
 const OP_REMOVE_BRICK: u32 = 9;
@@ -50,7 +50,8 @@ pub struct Task {
     /// The servers that appear in the task's status.
     pub servers: Vec<Uuid>,
     /// For each DHT subvolume, the server that migrates its files.
-    pub movers: Vec<Uuid>,
+    #[serde(rename = "movers")]
+    pub migrators: Vec<Uuid>,
     /// The task was started by GlusterFS's `glusterd`, so Lockstep runs no rebalance process for it.
     pub is_stopped: bool,
 }
@@ -65,14 +66,15 @@ impl Task {
                 servers.push(brick.server);
             }
         }
-        let mut movers = Vec::new();
+        let mut migrators = Vec::new();
         for set in volume.bricks.chunks(volume.replicas as usize) {
             let with_data = &set[..set.len() - usize::from(volume.has_arbiter)];
             let is_remote = |server| with_data.iter().all(|brick| brick.server != server);
-            let load = |server| movers.iter().filter(|migrator| **migrator == server).count();
-            movers.extend(servers.iter().copied().min_by_key(|server| (is_remote(*server), load(*server))));
+            let load = |server| migrators.iter().filter(|migrator| **migrator == server).count();
+            migrators
+                .extend(servers.iter().copied().min_by_key(|server| (is_remote(*server), load(*server))));
         }
-        Self { id, mode, leaving, servers, movers, is_stopped: false }
+        Self { id, mode, leaving, servers, migrators, is_stopped: false }
     }
 
     /// Whether the task is a `remove-brick` rather than a rebalance.
@@ -88,7 +90,7 @@ impl Task {
 
     /// The indices of the subvolumes whose files this server migrates.
     pub fn subvolumes_of(&self, server: Uuid) -> Vec<usize> {
-        (0..self.movers.len()).filter(|at| self.movers[*at] == server).collect()
+        (0..self.migrators.len()).filter(|at| self.migrators[*at] == server).collect()
     }
 }
 
@@ -172,7 +174,7 @@ impl NodeState {
         let Some(task) = &volume.task else { return Self::default() };
         let mut state = stored;
         if state.id != task.id {
-            let status = match (task.servers.contains(&server), task.movers.contains(&server)) {
+            let status = match (task.servers.contains(&server), task.migrators.contains(&server)) {
                 (false, _) => TaskStatus::NotStarted,
                 (true, false) => TaskStatus::Completed,
                 (true, true) => TaskStatus::InProgress,

@@ -1,18 +1,22 @@
 //! The requests that the `gluster` CLI sends to `glusterd` over the control socket, and the responses. Host
 //! names travel as the user typed them, and `glusterd` resolves them to peers.
 
-mod status;
-
 use gluster_format::crawl::CrawlEvent;
-use gluster_format::management::InfoOp;
-use gluster_format::statistics::Period;
 use serde::{Deserialize, Serialize};
 
-use crate::Refusal;
-use crate::pool::{Brick, HealFeature, Volume};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
+use crate::{Brick, BrickStatistics, PeerStatus, ProcessStatus, Refusal, StatisticsQuery, Volume};
 
-pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus};
+/// A self-heal feature that `volume heal` can enable or disable.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HealFeature {
+    /// `cluster.self-heal-daemon`: self-heal daemons run for the volume.
+    #[serde(rename = "by-itself")]
+    Daemon,
+    /// `cluster.granular-entry-heal`: bricks record which names need healing, not only which directories.
+    Granular,
+}
 
 /// Which implementation of `glusterfsd` serves a brick.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -45,7 +49,8 @@ pub enum Request {
     #[serde(rename = "exchange")]
     SwitchBrick {
         brick: BrickSpec,
-        maker: Implementation,
+        #[serde(rename = "maker")]
+        implementation: Implementation,
         /// Proceed even if clients lose access to files during the restart.
         force: bool,
     },
@@ -158,7 +163,8 @@ pub enum Request {
         volume: String,
         /// Limits the query to one brick.
         brick: Option<BrickSpec>,
-        wanted: StatisticsQuery,
+        #[serde(rename = "wanted")]
+        query: StatisticsQuery,
     },
     /// `volume log … rotate`.
     RotateLogs {
@@ -189,55 +195,6 @@ pub enum Request {
         /// Also report each brick's clients and the size of its heal index.
         in_depth: bool,
     },
-}
-
-/// Selects the statistics that bricks report.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StatisticsQuery {
-    /// Call counts and latencies, for `volume profile … info`.
-    Periods {
-        /// Selects the cumulative or the incremental period, or clears both.
-        what: InfoOp,
-        /// Do not start a new interval.
-        is_peek: bool,
-    },
-    /// The busiest files, for `volume top`.
-    Busiest {
-        /// The ranking, as a `gf1_cli_top_op`. 0 clears all rankings.
-        with: u32,
-        /// The maximum number of files to list.
-        files_max: u32,
-        /// The block size in bytes and the block count, to also measure disk throughput.
-        blocks: Option<(u32, u32)>,
-    },
-}
-
-/// One brick's reply to a [`StatisticsQuery`].
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub struct BrickStatistics {
-    pub brick: BrickSpec,
-    /// The counters were reset.
-    pub is_cleared: bool,
-    /// The profile periods that were requested.
-    pub periods: Vec<Period>,
-    /// The current number of open files, the maximum, and the time of the maximum.
-    pub open_files: Option<(u64, u64, String)>,
-    /// The ranked files, highest first.
-    pub busiest: Vec<TopFile>,
-    /// The throughput in MB/s and the duration in microseconds, if the disk was measured.
-    pub speed: Option<(f64, f64)>,
-}
-
-/// One row of `volume top`.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct TopFile {
-    /// A call count, or a throughput in MB/s.
-    pub value: u64,
-    /// The file's path in the volume.
-    pub path: String,
-    /// When the value was recorded, in seconds and microseconds since the epoch.
-    pub at: (i64, i64),
 }
 
 /// A brick as the user names it: `HOST:PATH`.

@@ -1,0 +1,20 @@
+//! The control protocol of `glusterd`: a client sends a [`Request`] to the [`control_socket`] and receives a
+//! [`Response`], both as JSON.
+//!
+//! The crate holds only these messages and the types that they carry, so that tools need not link the pool's state
+//! machine. The serialized names are a released format: tools of other releases read them, and [`Volume`] is also
+//! stored in the Raft log.
+
+#![forbid(unsafe_code)]
+
+mod protocol;
+pub mod rebalance;
+mod statistics;
+mod status;
+mod volume;
+
+pub use gluster_conf::Refusal;
+pub use protocol::{BrickSpec, HealFeature, Implementation, Request, Response, control_socket};
+pub use statistics::{BrickStatistics, StatisticsQuery, TopFile};
+pub use status::{ClientStatus, DiskStatus, PeerStatus, ProcessRole, ProcessStatus};
+pub use volume::{Brick, PROFILE_OPTIONS, Volume, VolumeState, default_options};
