@@ -31,17 +31,17 @@ pub use settings::{
 };
 pub use table::{Finding, Keys};
 
-/// The path of the daemon's socket for the membership requests of [`cluster_engine::admin`].
+/// The path of the daemon's socket for the membership requests of `cluster_api::membership`.
 pub fn socket() -> PathBuf {
     run_directory().join("cluster.sock")
 }
 
-/// The path of the daemon's socket for the DLM administration requests of [`cluster_engine::dlm::status`].
+/// The path of the daemon's socket for the DLM administration requests of `cluster_api::dlm::admin`.
 pub fn dlm_admin_socket() -> PathBuf {
     run_directory().join("locks.sock")
 }
 
-/// The path of the socket on which DLM clients send [`cluster_engine::dlm::ClientRequest`]s.
+/// The path of the socket on which DLM clients send `cluster_api::dlm::ClientRequest`s.
 pub fn dlm_client_socket() -> PathBuf {
     run_directory().join("dlm.sock")
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_engine::Config;
+use cluster_format::Config;
 use conf::{Diagnostic, Files, Sources, Span};
 use sha2::{Digest, Sha256};
 use support::{Risk, Unsupported};

@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_format::{Heartbeat, Member, NodeId, PeerEntry, ViewId};
+use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewId};
 use units::Instant;
 
-use crate::config::Config;
 use crate::membership::{Action, View, WriteLease};
 
 /// An input from Corosync, or from fencing, to the membership state machine.

@@ -13,10 +13,9 @@
 
 use std::time::Duration;
 
-use cluster_format::{Heartbeat, LeaseRecord, Member, PeerEntry, ViewHistory, ViewId};
+use cluster_format::{Config, Heartbeat, LeaseRecord, Member, PeerEntry, ViewHistory, ViewId, WITNESS};
 use units::Instant;
 
-use crate::config::{Config, WITNESS};
 use crate::membership::View;
 
 /// One node's state machine for the witness disk's lease. The caller reads the record periodically and writes

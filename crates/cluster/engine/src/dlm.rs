@@ -6,24 +6,24 @@
 //! holds all lockspaces of a node and serves local clients. The [`LockspaceCoordinator`] decides the members
 //! of each lockspace.
 
-mod client;
 mod lockspace;
 mod lockspace_membership;
 mod manager;
 mod midcomms;
-mod mode;
 mod plock;
 mod recovery;
 mod resource;
 mod slots;
-pub mod status;
 
-pub use client::{ClientEvent, ClientRequest, FileRange, Lksb, PlockOp, PlockResult};
-pub use lockspace::{Effect, LockError, Lockspace};
-pub use lockspace_membership::{
-    LockspaceCommand, LockspaceCoordinator, LockspaceReport, LockspaceUpdate, changes,
+// The types of the client protocol, in which this module's functions are declared.
+pub use cluster_api::dlm::admin::LockspaceReport;
+pub use cluster_api::dlm::{
+    ClientEvent, ClientRequest, FileRange, Flags, LVB_BYTES, Lksb, LockResult, Lvb, Mode, PlockOp,
+    PlockResult,
 };
+
+pub use lockspace::{Effect, LockError, Lockspace};
+pub use lockspace_membership::{LockspaceCommand, LockspaceCoordinator, LockspaceUpdate, changes};
 pub use manager::{ClientId, Manager, Output};
 pub use midcomms::MidcommsNode;
-pub use mode::Mode;
-pub use resource::{Callback, Flags, LVB_BYTES, Lock, LockId, LockQueues, LockResult, Lvb};
+pub use resource::{Callback, Lock, LockId, LockQueues};

@@ -20,8 +20,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod admin;
-mod config;
 pub mod corosync;
 mod disk_lease;
 pub mod dlm;
@@ -30,7 +28,7 @@ mod partitions;
 mod vote_leases;
 mod witness;
 
-pub use config::{Config, WITNESS};
+pub use cluster_format::{Config, WITNESS};
 pub use disk_lease::DiskLease;
 pub use membership::{Action, Event, Membership, View, WriteLease};
 pub use witness::Witness;

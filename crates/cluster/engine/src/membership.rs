@@ -3,10 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use cluster_format::{Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId};
+use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
 use units::Instant;
 
-use crate::config::{Config, WITNESS};
 use crate::partitions::partition_of;
 use crate::vote_leases::VoteLeases;
 

@@ -1,8 +1,6 @@
 //! Splits the cluster into fully connected partitions when some nodes cannot reach each other.
 
-use cluster_format::Member;
-
-use crate::config::Config;
+use cluster_format::{Config, Member};
 
 /// The partition that contains `me`: members that are all `linked` to each other. Partitions with more votes
 /// are chosen first, so nodes with the same link information compute the same result. `all` must be sorted
@@ -47,10 +45,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use cluster_format::Member;
+    use cluster_format::{Config, Member};
 
     use super::partition_of;
-    use crate::config::Config;
 
     /// The partitions of nodes 1 to `nodes`, given these links.
     fn parts(nodes: u32, links: &[(u32, u32)]) -> Vec<Vec<u32>> {

@@ -4,10 +4,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use cluster_format::{Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId};
+use cluster_format::{Config, Heartbeat, Member, NodeId, PeerEntry, ViewHistory, ViewId, WITNESS};
 use units::Instant;
 
-use crate::config::{Config, WITNESS};
 use crate::vote_leases::VoteLeases;
 
 /// The latest heartbeat from one node.

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use cluster_api::membership::{Reply, Request};
 use cluster_conf::{AUTHKEY, Settings, Witness, WitnessLocation};
-use cluster_engine::admin::{Reply, Request};
 use cluster_format::ViewHistory;
 use conf::{FileSystem, Sources};
 use control::{Client, Server, readiness};
@@ -20,7 +20,7 @@ use signal_hook::iterator::Signals;
 
 use crate::dlm::DlmService;
 use crate::node::Node;
-use crate::resources::{Coordinator, Executor};
+use crate::resources::{Coordinator, Executor, with_lock_manager_flag};
 use crate::view_store::ViewStore;
 use crate::wire::Codec;
 use crate::witness_disk::{self, WitnessDisk};
@@ -217,7 +217,7 @@ fn daemon(has_corosync: bool) -> Result<(), String> {
         });
         let managing = scope.spawn(|| {
             resources_server.serve_with_roles(roles::resources, |peer, request| {
-                roles::redacted(executor.handle_request(request), peer.role)
+                with_lock_manager_flag(roles::redacted(executor.handle_request(request), peer.role))
             })
         });
         let locked = scope

@@ -16,16 +16,15 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster_engine::dlm::status::{Reply, Request};
-use cluster_engine::dlm::{
-    ClientEvent, ClientId, ClientRequest, LockspaceCommand, LockspaceReport, LockspaceUpdate, Manager, Output,
-};
+use cluster_api::dlm::admin::{LockspaceReport, Reply, Request};
+use cluster_api::dlm::{ClientEvent, ClientRequest};
+use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, Output};
 use cluster_format::NodeId;
 use control::{Server, Stopper, frame};
-use send_queue::SendQueue;
 
 use crate::clock::now;
 use crate::node::new_incarnation;
+use send_queue::SendQueue;
 
 /// The kernel DLM's port (`DLM_DEFAULT_TCP_PORT`).
 const PORT: u16 = 21064;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
+use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 use cluster_cib::{Element, unpack};
-use cluster_engine::admin::{NodeStatus, Reply, Request, Status};
 use cluster_resources::{Primitive, Role, admin as manager};
 use control::Client;
 use drbd_engine::status::ResourceStatus;
@@ -172,7 +172,7 @@ fn is_out<'a>(
 
 #[cfg(test)]
 mod tests {
-    use cluster_engine::admin::{NodeStatus, NodeTimes, Status};
+    use cluster_api::membership::{NodeStatus, NodeTimes, Status};
 
     use cluster_cib::Element;
 

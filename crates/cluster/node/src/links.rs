@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_conf::{LINKS_MAX, Settings, Witness, WitnessLocation};
-use cluster_engine::WITNESS;
-use cluster_format::Heartbeat;
+use cluster_format::{Heartbeat, WITNESS};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use units::Instant;
 

@@ -19,9 +19,9 @@ use std::time::Duration;
 pub use absences::{AbsenceState, AbsenceStates};
 pub use fencing::{NO_FENCE_DEVICE, STARTUP_TIMEOUT};
 
+use cluster_api::membership::{NodeStatus, NodeTimes, Reply, Request, Status};
 use cluster_cib::Finding;
 use cluster_conf::Settings;
-use cluster_engine::admin::{NodeStatus, NodeTimes, Reply, Request, Status};
 use cluster_engine::{Action, DiskLease, Event, Membership, View, WriteLease, corosync as engine};
 use cluster_format::{Heartbeat, Member, ViewId};
 use units::Instant;

@@ -5,8 +5,8 @@ use cluster_resources::admin::Reply;
 use control::{Access, Role};
 
 /// The role needed for a request on `cluster.sock`.
-pub fn membership(request: &cluster_engine::admin::Request) -> Role {
-    use cluster_engine::admin::Request::*;
+pub fn membership(request: &cluster_api::membership::Request) -> Role {
+    use cluster_api::membership::Request::*;
     match request {
         Status => Role::View,
         // A false confirmation would let two nodes write.
@@ -15,8 +15,8 @@ pub fn membership(request: &cluster_engine::admin::Request) -> Role {
 }
 
 /// The role needed for a request on `locks.sock`.
-pub fn locks(request: &cluster_engine::dlm::status::Request) -> Role {
-    use cluster_engine::dlm::status::Request::*;
+pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
+    use cluster_api::dlm::admin::Request::*;
     match request {
         Status | Resources(_) | Plocks(_) | Events => Role::View,
         Start | Stop | Join(_) | Leave(_) => Role::Admin,

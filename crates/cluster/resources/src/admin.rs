@@ -93,4 +93,8 @@ pub struct Status {
     /// The primitives whose start or promotion waits for that.
     #[serde(default)]
     pub awaiting_fencing: BTreeSet<String>,
+    /// Whether `cib` has a lock manager resource, for clients that do not interpret the CIB. Only replies on the
+    /// local socket carry it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_lock_manager: Option<bool>,
 }

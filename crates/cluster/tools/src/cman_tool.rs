@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use cluster_engine::admin::{NodeStatus, Status};
+use cluster_api::membership::{NodeStatus, Status};
 
 use crate::status;
 

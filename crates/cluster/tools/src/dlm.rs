@@ -1,6 +1,6 @@
 //! The tools' client for the local lock manager's administration socket.
 
-use cluster_engine::dlm::status::{Reply, Request};
+use cluster_api::dlm::admin::{Reply, Request};
 
 /// Sends a request to the local lock manager and returns its reply.
 ///

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser, Subcommand};
-use cluster_engine::admin::Status;
-use cluster_engine::dlm::Mode;
-use cluster_engine::dlm::status::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
+use cluster_api::dlm::Mode;
+use cluster_api::dlm::admin::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
+use cluster_api::membership::Status;
 
 use crate::dlm::call;
 

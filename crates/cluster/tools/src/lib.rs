@@ -19,7 +19,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_engine::admin::{Reply, Request, Status};
+use cluster_api::membership::{Reply, Request, Status};
 use control::{Client, ControlError, PERMISSION_DENIED};
 
 pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use cluster_engine::admin::Status;
+use cluster_api::membership::Status;
 
 use crate::status;
 
@@ -102,7 +102,7 @@ fn members(status: &Status, with_addresses: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster_engine::admin::{NodeStatus, NodeTimes, Status};
+    use cluster_api::membership::{NodeStatus, NodeTimes, Status};
 
     use super::{members, quorum};
 

@@ -10,10 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use block::Device;
-use cluster_cib::{Element, unpack};
-use cluster_engine::admin;
-use cluster_engine::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, LockResult, Lvb, Mode};
-use cluster_resources::{Primitive, admin as resources};
+use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, LockResult, Lvb, Mode};
+use cluster_api::{membership, resources};
 use control::{Client, frame};
 use gfs2_fs::{FileSystem, LockKind, LockMode, LockModule, LockName};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -125,15 +123,9 @@ fn connect_to_lock_manager(waits: Option<&dyn Fn(&str)>) -> Result<Client, JoinE
 
 /// Returns whether the cluster's configuration has a lock manager resource, or may turn out to have one.
 fn is_lock_manager_configured() -> bool {
-    let reply = Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
-        .and_then(|mut resources| resources.call(&resources::Request::Status));
-    match reply {
-        Ok(resources::Reply::Status(status)) if !status.cib.is_empty() => Element::parse(&status.cib)
-            .is_ok_and(|cib| unpack(&cib).configuration.primitives.iter().any(Primitive::is_lock_manager)),
-        // The cluster is still forming: a new coordinator has no CIB until all members have reported.
-        Ok(_) => true,
-        Err(_) => false,
-    }
+    Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
+        .and_then(|mut daemon| daemon.call(&resources::Request::Status))
+        .is_ok_and(|reply: resources::Reply| reply.expects_lock_manager())
 }
 
 /// A connection to the local lock manager, joined to one file system's lockspace.
@@ -205,7 +197,7 @@ impl DlmClient {
             table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
         let mut daemon =
             Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
-        let admin::Reply::Status(status) = daemon.call(&admin::Request::Status)? else {
+        let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
             return Err(JoinError::NoCluster);
         };
         if status.cluster != theirs {

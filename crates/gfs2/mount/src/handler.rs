@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use cluster_engine::dlm::{FileRange, Mode, PlockOp, PlockResult};
+use cluster_api::dlm::{FileRange, Mode, PlockOp, PlockResult};
 use front::holder::mount::Traffic;
 use fuse::abi::{
     AttrOut, CreateIn, CreateOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use cluster_engine::dlm::status::{Reply, Request};
+use cluster_api::dlm::admin::{Reply, Request};
 use cluster_engine::dlm::{
     ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, LockspaceCommand, LockspaceUpdate, Mode,
 };

@@ -3,19 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use cluster_api::dlm::admin::{LockStatus, PlockStatus, ResourceStatus};
+use cluster_api::dlm::{FileRange, Flags, LockResult, Lvb, Mode, PlockOp, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::{
     LockState, Message, MessageKind, NAME_BYTES_MAX, PlockMessage, Rcom, RcomLock, directory_node, name_hash,
 };
 
-use super::client::{FileRange, PlockOp, PlockResult};
 use super::manager::ClientId;
-use super::mode::Mode;
 use super::plock::Plocks;
 use super::recovery::Recovering;
-use super::resource::{Callback, Flags, Lock, LockId, LockQueues, LockResult, Lvb};
+use super::resource::{Callback, Lock, LockId, LockQueues};
 use super::slots::Slots;
-use super::status::{LockStatus, PlockStatus, ResourceStatus};
 
 /// An action that results from a lock operation or a received message, for the [`Manager`](super::Manager) to
 /// perform.
@@ -519,7 +518,7 @@ impl Lockspace {
         let lock = lkb.process_copy.take().expect("the lock has a pending request");
         let resource = &mut self.rsbs.get_mut(&lkb.name).expect("this node masters the resource").queues;
         let mut pending_callbacks = Vec::new();
-        let result = resource.request(lock.id, mode, lock.flags, lock.wants_notice, &mut pending_callbacks);
+        let result = resource.request(lock.id, mode, lock.flags, lock.wants_bast, &mut pending_callbacks);
         let cancel_pending = std::mem::take(&mut lkb.cancel_pending) && result == LockResult::Queued;
         self.complete(number, result, out);
         self.send_callbacks(pending_callbacks, out);
@@ -865,7 +864,7 @@ pub(super) fn message(number: u32, lkb: &Lkb, lock: &Lock) -> LockState {
         queue: queue.into(),
         granted: number_of(lock.granted),
         requested: number_of(lock.requested),
-        asts: if lock.wants_notice { 3 } else { 1 }.into(),
+        asts: if lock.wants_bast { 3 } else { 1 }.into(),
         ..LockState::default()
     }
 }

@@ -4,27 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use cluster_api::dlm::admin::LockspaceReport;
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
-
-/// One node's report to the coordinator about one of its lockspaces.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct LockspaceReport {
-    /// The lockspace has clients or orphan locks on that node.
-    pub is_wanted: bool,
-    /// The lockspace was started with [`members`](Self::members) and has not been stopped since.
-    pub is_started: bool,
-    /// The members of the latest start, or empty if it was never started.
-    pub members: Vec<NodeId>,
-    /// The members with which the lockspace last completed recovery.
-    #[serde(rename = "ran_with")]
-    pub last_running_members: Vec<NodeId>,
-    /// The slot generation of that last completed recovery. Later recoveries have higher values.
-    pub generation: u32,
-    /// How many times the lockspace has been stopped.
-    #[serde(rename = "changes")]
-    pub stop_count: u64,
-}
 
 /// The coordinator's command to one node for one lockspace.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use cluster_api::dlm::admin::{LockspaceReport, LockspaceStatus, MembersChange, PlockStatus, ResourceStatus};
+use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, Mode};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Body, Packet, RcomBody, lockspace_id};
 
-use super::client::{ClientEvent, ClientRequest, Lksb};
 use super::lockspace::{Effect, LockError, Lockspace};
-use super::lockspace_membership::{LockspaceCommand, LockspaceReport};
+use super::lockspace_membership::LockspaceCommand;
 use super::midcomms::MidcommsNode;
-use super::mode::Mode;
-use super::resource::{Flags, LVB_BYTES, LockResult};
-use super::status::{LockspaceStatus, MembersChange, PlockStatus, ResourceStatus};
 
 /// Identifies the connection of one local client.
 pub type ClientId = u64;

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_api::dlm::admin::PlockStatus;
+use cluster_api::dlm::{FileRange, PlockOp, PlockResult};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Plock, PlockKind, PlockMessage, directory_node, name_hash};
 
-use super::client::{FileRange, PlockOp, PlockResult};
 use super::lockspace::Effect;
 use super::manager::ClientId;
-use super::status::PlockStatus;
 
 /// One node's POSIX lock state in a lockspace, both as a requester and as the master of some files.
 #[derive(Clone, Debug)]

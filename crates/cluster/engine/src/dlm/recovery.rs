@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_api::dlm::{Flags, LVB_BYTES, LockResult, Lvb, Mode};
 use cluster_format::NodeId;
 use cluster_format::dlm::{
     Message, MessageKind, Rcom, RcomBody, RcomConfig, RcomLock, directory_node, name_hash,
 };
 
 use super::lockspace::{Effect, Lkb, Lockspace, Master, Rsb, lock_from_record, message};
-use super::mode::Mode;
-use super::resource::{Flags, LVB_BYTES, LockQueues, LockResult, Lvb};
+use super::resource::LockQueues;
 
 /// For each step, the `DLM_RS_…` bits for "this node has finished" and "all nodes have finished". The steps
 /// are members, directory, locks and done.

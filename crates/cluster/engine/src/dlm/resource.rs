@@ -2,69 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use cluster_api::dlm::{Flags, LVB_BYTES, Lksb, LockResult, Lvb, Mode};
 use cluster_format::NodeId;
-use serde::{Deserialize, Serialize};
-
-use super::mode::{LvbOp, Mode};
-
-/// The size of a lock value block, for GFS2 and all other clients.
-pub const LVB_BYTES: usize = 32;
-
-/// A lock value block (LVB): a few bytes stored with a resource, through which lock holders pass data to each
-/// other.
-pub type Lvb = [u8; LVB_BYTES];
 
 /// Identifies a lock on its master: the owner's node and the master's lock id.
 pub type LockId = (NodeId, u32);
-
-/// The options of a request, conversion or unlock (`DLM_LKF_…`).
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Flags(pub u32);
-
-impl Flags {
-    /// Fails instead of waiting (`DLM_LKF_NOQUEUE`).
-    pub const NO_QUEUE: Self = Self(0x1);
-    /// Marks the operation as a conversion (`DLM_LKF_CONVERT`).
-    pub const CONVERSION: Self = Self(0x4);
-    /// Reads or writes the lock value block, depending on the mode change (`DLM_LKF_VALBLK`).
-    pub const VALBLK: Self = Self(0x8);
-    /// Queues the conversion behind earlier conversions (`DLM_LKF_QUECVT`).
-    pub const QUEUE_CONVERSION: Self = Self(0x10);
-    /// Marks the lock value block as invalid (`DLM_LKF_IVVALBLK`).
-    pub const IVVALBLK: Self = Self(0x20);
-    /// Resolves a conversion deadlock by demoting this lock to NL while it waits (`DLM_LKF_CONVDEADLK`).
-    pub const CONVDEADLK: Self = Self(0x40);
-    /// Keeps the lock as an orphan when its client disconnects. Each conversion must repeat the flag
-    /// (`DLM_LKF_PERSISTENT`).
-    pub const PERSISTENT: Self = Self(0x80);
-    /// Queues a conversion even if it deadlocks (`DLM_LKF_NODLCKWT`).
-    pub const NO_DEADLOCK_CHECK: Self = Self(0x100);
-    /// Grants a new NL lock at once, ahead of all waiters (`DLM_LKF_EXPEDITE`).
-    pub const EXPEDITE: Self = Self(0x400);
-    /// Sends blocking callbacks even if a `NO_QUEUE` request fails (`DLM_LKF_NOQUEUEBAST`).
-    pub const NO_QUEUE_BAST: Self = Self(0x800);
-    /// Puts the request at the head of its queue (`DLM_LKF_HEADQUE`).
-    pub const HEAD_QUEUE: Self = Self(0x1000);
-    /// Grants the request as soon as its mode is compatible, ignoring queue order (`DLM_LKF_NOORDER`).
-    pub const NO_ORDER: Self = Self(0x2000);
-    /// Adopts an orphan lock of this node instead of creating a lock (`DLM_LKF_ORPHAN`).
-    pub const ORPHAN: Self = Self(0x4000);
-    /// Accepts PR if the requested mode cannot be granted (`DLM_LKF_ALTPR`).
-    pub const ALT_PR: Self = Self(0x8000);
-    /// Accepts CW if the requested mode cannot be granted (`DLM_LKF_ALTCW`).
-    pub const ALT_CW: Self = Self(0x1_0000);
-
-    /// Whether all flags of `other` are set.
-    pub fn has(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// The flags that are set in either operand.
-    #[must_use]
-    pub fn union(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-}
 
 /// The modes, flags and value block of one lock (part of `struct dlm_lkb`).
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -77,7 +19,7 @@ pub struct Lock {
     /// The flags of the latest request or conversion.
     pub flags: Flags,
     /// The owner wants a blocking callback (BAST) when this lock blocks another request.
-    pub wants_notice: bool,
+    pub wants_bast: bool,
     /// The owner's copy of the lock value block.
     pub lvb: Lvb,
     /// The resource's write count at the time of that copy. Recovery uses it to find the newest copy.
@@ -101,7 +43,7 @@ impl Lock {
             granted: None,
             requested: Some(mode),
             flags,
-            wants_notice: wants_bast,
+            wants_bast,
             lvb: [0; LVB_BYTES],
             lvb_sequence: 0,
             is_lvb_invalid: false,
@@ -119,24 +61,39 @@ impl Lock {
     }
 }
 
-/// The result of a lock request, conversion, unlock or cancel.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum LockResult {
-    /// The lock was granted in the requested or the alternate mode.
-    Granted,
-    /// The request waits in a queue (`EINPROGRESS`).
-    Queued,
-    /// The request conflicts and had [`Flags::NO_QUEUE`] (`EAGAIN`).
-    Busy,
-    /// The conversion would deadlock, so the lock keeps its old mode (`EDEADLK`).
-    Deadlock,
-    /// The lock was released (`DLM_EUNLOCK`).
-    Unlocked,
-    /// A waiting request was removed, or a conversion was reverted to its granted mode (`DLM_ECANCEL`).
-    Cancelled,
-    /// There was nothing to cancel, or the lock does not exist.
-    #[serde(rename = "Nothing")]
-    NoOp,
+impl From<&Lock> for Lksb {
+    fn from(lock: &Lock) -> Self {
+        Self {
+            mode: lock.granted,
+            lvb: lock.lvb,
+            is_lvb_invalid: lock.is_lvb_invalid,
+            is_demoted: lock.is_demoted,
+            is_alt_mode: lock.is_alt_mode,
+        }
+    }
+}
+
+/// What a mode change does with the resource's lock value block.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum LvbOp {
+    /// The value block is copied to the lock's owner.
+    Read,
+    /// The owner's copy is stored in the resource.
+    Write,
+    /// Neither copy changes.
+    Keep,
+}
+
+impl LvbOp {
+    /// The operation for a change from `granted` (`None` for a new lock) to `mode` (`dlm_lvb_operations`).
+    fn of(granted: Option<Mode>, mode: Mode) -> Self {
+        match granted {
+            Some(Mode::Pw) if mode == Mode::Ex => Self::Read,
+            Some(Mode::Pw | Mode::Ex) => Self::Write,
+            Some(granted) if mode < granted => Self::Keep,
+            _ => Self::Read,
+        }
+    }
 }
 
 /// A callback that an operation triggers for another lock on the same resource.
@@ -410,7 +367,7 @@ impl LockQueues {
     fn grant(&mut self, lock: &mut Lock) {
         let mode = lock.requested.take().expect("the lock has a pending request");
         let with_lvb = lock.flags.has(Flags::VALBLK);
-        match mode.lvb_op(lock.granted) {
+        match LvbOp::of(lock.granted, mode) {
             LvbOp::Write if lock.flags.has(Flags::IVVALBLK) => self.is_lvb_invalid = true,
             LvbOp::Write if with_lvb => {
                 self.write_lvb(lock.lvb);
@@ -452,7 +409,7 @@ impl LockQueues {
             self.converting.iter().chain(&self.waiting).filter_map(|lock| lock.requested).collect();
         let Some(highest) = blocked.iter().copied().max() else { return };
         let has_writer = blocked.contains(&Mode::Cw);
-        for lock in self.granted.iter_mut().filter(|lock| lock.wants_notice) {
+        for lock in self.granted.iter_mut().filter(|lock| lock.wants_bast) {
             let Some(mode) = lock.granted else { continue };
             // A PR holder does not block PR, but it does block a waiting CW, which sorts lower.
             let wanted =
@@ -486,7 +443,7 @@ impl LockQueues {
     fn send_basts(&mut self, lock: &Lock, include_converting: bool, out: &mut Vec<Callback>) {
         let wanted = lock.requested.expect("the lock has a pending request");
         let converting = if include_converting { &mut self.converting[..] } else { &mut [] };
-        for other in self.granted.iter_mut().chain(converting).filter(|other| other.wants_notice) {
+        for other in self.granted.iter_mut().chain(converting).filter(|other| other.wants_bast) {
             if other.granted.is_some_and(|mode| !mode.is_compatible_with(wanted))
                 && other.highest_bast < Some(wanted)
             {

@@ -120,8 +120,8 @@ impl KernelReplay {
                     self.ours.unlock(ours, flags, value, pid, &mut out).expect("as the kernel");
                 }
                 _ => {
-                    let wants_notice = lock.asts.get() & 2 != 0;
-                    let ours = self.ours.request(&extra, Mode::ALL[mode], flags, wants_notice, pid, &mut out);
+                    let wants_bast = lock.asts.get() & 2 != 0;
+                    let ours = self.ours.request(&extra, Mode::ALL[mode], flags, wants_bast, pid, &mut out);
                     self.numbers.insert(theirs, ours.expect("a name"));
                 }
             }

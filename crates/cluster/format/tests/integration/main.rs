@@ -1,6 +1,6 @@
 //! The crate's integration tests, in one binary to save link time.
 
-mod beats;
 mod dlm;
+mod heartbeat;
 #[path = "../captures/read.rs"]
 mod read;

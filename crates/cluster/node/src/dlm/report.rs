@@ -1,7 +1,7 @@
 //! Lockspaces as `lockstep status` shows them.
 
+use cluster_api::dlm::admin::LockspaceStatus;
 use cluster_engine::dlm::Manager;
-use cluster_engine::dlm::status::LockspaceStatus;
 use observe::text::count;
 use observe::{Kind, Subject, condition, metric};
 

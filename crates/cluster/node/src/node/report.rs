@@ -1,7 +1,7 @@
 //! The cluster as `lockstep status` shows it.
 
+use cluster_api::membership::NodeStatus;
 use cluster_cib::Finding;
-use cluster_engine::admin::NodeStatus;
 use observe::{EventType, Kind, Subject, condition, metric};
 use support::Risk;
 

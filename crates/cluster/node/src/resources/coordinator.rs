@@ -442,6 +442,7 @@ impl Term<'_> {
             nodes: self.coordinator.node.names().map(|(_, name)| name.to_owned()).collect(),
             unclean: self.unclean(),
             awaiting_fencing: self.verdict.holds().resources(),
+            has_lock_manager: None,
         }
     }
 

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use cluster_engine::dlm::status::{Reply, Request};
+use cluster_api::dlm::admin::{Reply, Request};
 
 use super::{Agent, parameter};
 use crate::dlm::call;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::PoisonError;
 
-use cluster_engine::dlm::{ClientRequest, FileRange, Flags, LockResult, Mode, PlockOp, PlockResult};
+use cluster_api::dlm::{ClientRequest, FileRange, Flags, LockResult, Mode, PlockOp, PlockResult};
 use gfs2_fs::{LockKind, LockName};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster_engine::dlm::status::{Reply, Request};
+use cluster_api::dlm::admin::{Reply, Request};
 use cluster_resources::{Condition, Operation, Primitive, Role};
 use control::readiness;
 

@@ -20,17 +20,6 @@ pub enum Mode {
     Ex,
 }
 
-/// What a mode change does with the resource's lock value block.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum LvbOp {
-    /// The value block is copied to the lock's owner.
-    Read,
-    /// The owner's copy is stored in the resource.
-    Write,
-    /// Neither copy changes.
-    Keep,
-}
-
 impl Mode {
     /// All modes, indexed by their wire value.
     pub const ALL: [Self; 6] = [Self::Nl, Self::Cr, Self::Cw, Self::Pr, Self::Pw, Self::Ex];
@@ -46,25 +35,9 @@ impl Mode {
         }
     }
 
-    /// The value block operation for a change from `granted` (`None` for a new lock) to this mode
-    /// (`dlm_lvb_operations`).
-    pub(super) fn lvb_op(self, granted: Option<Self>) -> LvbOp {
-        match granted {
-            Some(Self::Pw) if self == Self::Ex => LvbOp::Read,
-            Some(Self::Pw | Self::Ex) => LvbOp::Write,
-            Some(granted) if self < granted => LvbOp::Keep,
-            _ => LvbOp::Read,
-        }
-    }
-
     /// Whether converting from `other` to this mode can never conflict, and so is granted at once
     /// (`down_conversion`).
-    pub(super) fn is_down_conversion_from(self, other: Self) -> bool {
+    pub fn is_down_conversion_from(self, other: Self) -> bool {
         self < other && (self, other) != (Self::Cw, Self::Pr)
-    }
-
-    /// Whether a conversion from `self` to `to` may use `DLM_LKF_QUECVT`: only upwards, or between CW and PR.
-    pub fn may_queue_to(self, to: Self) -> bool {
-        self < to || (self, to) == (Self::Pr, Self::Cw)
     }
 }

@@ -3,9 +3,8 @@
 use cluster_format::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::lockspace_membership::LockspaceReport;
+use super::lock::Lvb;
 use super::mode::Mode;
-use super::resource::Lvb;
 
 /// An administrative request to a node's lock manager.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -65,6 +64,25 @@ pub struct LockspaceStatus {
     /// The number of local clients that have joined the lockspace.
     #[serde(rename = "programs")]
     pub clients: usize,
+}
+
+/// One node's report to the coordinator about one of its lockspaces.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct LockspaceReport {
+    /// The lockspace has clients or orphan locks on that node.
+    pub is_wanted: bool,
+    /// The lockspace was started with [`members`](Self::members) and has not been stopped since.
+    pub is_started: bool,
+    /// The members of the latest start, or empty if it was never started.
+    pub members: Vec<NodeId>,
+    /// The members with which the lockspace last completed recovery.
+    #[serde(rename = "ran_with")]
+    pub last_running_members: Vec<NodeId>,
+    /// The slot generation of that last completed recovery. Later recoveries have higher values.
+    pub generation: u32,
+    /// How many times the lockspace has been stopped.
+    #[serde(rename = "changes")]
+    pub stop_count: u64,
 }
 
 /// The counts of one lockspace membership change.

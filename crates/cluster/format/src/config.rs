@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_format::{Member, NodeId};
+use crate::{Member, NodeId};
 
 /// The node id reserved for the witness.
 pub const WITNESS: NodeId = 0;
@@ -60,11 +60,13 @@ impl Config {
         self.votes.len() == 2 && self.witness_votes == 0 && self.expected_votes() == self.configured_votes()
     }
 
-    pub(crate) fn votes_of(&self, node: NodeId) -> u32 {
+    /// The votes of a node or the witness, or 0 if it is not configured.
+    pub fn votes_of(&self, node: NodeId) -> u32 {
         if node == WITNESS { self.witness_votes } else { self.votes.get(&node).copied().unwrap_or_default() }
     }
 
-    pub(crate) fn votes_of_all(&self, members: &[Member]) -> u32 {
+    /// The sum of the votes of `members`.
+    pub fn votes_of_all(&self, members: &[Member]) -> u32 {
         members.iter().map(|member| self.votes_of(member.node)).sum()
     }
 }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::lock::{Flags, LockResult, Lvb};
 use super::mode::Mode;
-use super::resource::{Flags, Lock, LockResult, Lvb};
 
 /// A request from a local client to the lock manager. The client chooses its own lock ids.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -177,16 +177,4 @@ pub struct Lksb {
     /// The lock was granted in the alternate mode that the request allowed (`DLM_SBF_ALTMODE`).
     #[serde(rename = "is_alternative")]
     pub is_alt_mode: bool,
-}
-
-impl From<&Lock> for Lksb {
-    fn from(lock: &Lock) -> Self {
-        Self {
-            mode: lock.granted,
-            lvb: lock.lvb,
-            is_lvb_invalid: lock.is_lvb_invalid,
-            is_demoted: lock.is_demoted,
-            is_alt_mode: lock.is_alt_mode,
-        }
-    }
 }
