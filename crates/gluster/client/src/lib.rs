@@ -15,6 +15,7 @@ mod connection_snapshot;
 mod dht_options;
 mod errno;
 mod graph;
+mod handle;
 mod hash;
 mod inode;
 mod layout;
@@ -26,7 +27,8 @@ mod volume;
 
 pub use errno::Errno;
 pub use graph::{Graph, Unsupported};
-pub use inode::{Handle, Inode};
+pub use handle::Handle;
+pub use inode::Inode;
 pub use quorum::Quorum;
 pub use replicate::{CrawlStats, HealEntry, HealStatus, Resolution, ResolveError};
 pub use session::{CachedDirEntry, CompoundPurpose, InFlightCall, LeaseCoverage, LogicalTime, Session};

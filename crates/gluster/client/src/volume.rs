@@ -2,6 +2,7 @@
 //! mount.
 
 mod attributes;
+mod commit_hash;
 mod directories;
 mod directory_renames;
 mod disk_usage;
@@ -16,6 +17,8 @@ mod listing;
 mod listing_dedup;
 mod lookup;
 mod migration;
+mod mkdir;
+mod namespace_locks;
 mod posix_locks;
 pub(crate) mod rebalance;
 mod rename;
@@ -27,10 +30,10 @@ mod subvolume_inode;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod unlink;
 mod xattrs;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use gluster_format::ROOT;
 use gluster_format::iatt::Iatt;
@@ -74,8 +77,7 @@ pub struct Volume {
     inodes: InodeTable,
     options: DhtOptions,
     usage: disk_usage::UsageCache,
-    /// The volume's commit hash, as last read from the root directory.
-    commit_hash: AtomicU32,
+    commit_hash: commit_hash::CommitHash,
 }
 
 impl Volume {
@@ -94,7 +96,7 @@ impl Volume {
             inodes: InodeTable::default(),
             options: DhtOptions::new(graph),
             usage: disk_usage::UsageCache::default(),
-            commit_hash: AtomicU32::new(0),
+            commit_hash: commit_hash::CommitHash::default(),
         }
     }
 

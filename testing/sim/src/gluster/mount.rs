@@ -185,8 +185,8 @@ impl Mount {
                 Ok(Some(self.cache_inode(inode, at)))
             }
             Err(Errno::NOENT) => {
-                let is_stormy = self.world().injects_faults;
-                if !(is_stormy && self.world().may_be_half_healed(key, view)) {
+                let injects_faults = self.world().injects_faults;
+                if !(injects_faults && self.world().may_be_half_healed(key, view)) {
                     self.observe("lookup", key, view, NOTHING);
                 }
                 Ok(None)

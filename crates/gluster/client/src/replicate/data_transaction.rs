@@ -10,7 +10,7 @@ use super::{HeldLocks, Lock, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::inode::Fds;
+use crate::handle::Fds;
 
 /// The xdata key of the internal FSYNC that precedes a post-op (upstream sends it too). No application waits
 /// for that FSYNC, so a lease session may defer it along with the post-op.

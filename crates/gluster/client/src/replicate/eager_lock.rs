@@ -12,7 +12,8 @@ use gluster_format::rpc::Caller;
 use super::data_transaction::DataTransaction;
 use super::{Replicate, Replies};
 use crate::Errno;
-use crate::inode::{Fds, Inode};
+use crate::handle::Fds;
+use crate::inode::Inode;
 
 /// How long an idle data transaction stays open (`post-op-delay-secs`).
 const POST_OP_DELAY: Duration = Duration::from_secs(1);

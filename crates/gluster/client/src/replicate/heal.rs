@@ -4,7 +4,10 @@
 //! A healer locks out other healers, but applications keep using the inode. It subtracts only the pending
 //! counts that it read at the start, so a change that is missed during the heal stays recorded.
 
+mod anonymous_dir;
 mod background;
+mod brick_directories;
+mod copies;
 mod crawl;
 mod data;
 mod direction;
@@ -18,28 +21,32 @@ mod on_access;
 mod options;
 mod sink_entries;
 mod split_brain;
+mod split_brain_choices;
 mod throttle;
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lookup, PrePost, Reply, Request, SetAttr};
+use gluster_format::dict::Value;
+use gluster_format::fop::{Request, SetAttr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT, brick, volfile};
+use gluster_format::{Gfid, ROOT};
 
-use super::{DIRTY, Loc, Replicate, Replies, TransactionType};
+use super::{Loc, Replicate, Replies, TransactionType};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, FILE, kind};
+use crate::graph::Subvolume;
+use crate::inode::{DIRECTORY, FILE};
 use crate::transport::RawReply;
 
+use anonymous_dir::AnonymousInodeDir;
+use copies::{BrickCopy, differ};
 pub use crawl::CrawlStats;
+pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 pub use info::{HealEntry, HealStatus};
 use job::{HealJob, blamed};
-pub(crate) use sink_entries::{ANONYMOUS_INODE_DIR_PREFIX, AnonymousInodeDir};
+use options::HealOptions;
 pub use split_brain::{Resolution, ResolveError};
 
 /// Selects data, metadata and entry heal.
@@ -75,36 +82,43 @@ impl HealOutcome {
     const DONE: Self = Self::Done { copied_bytes: 0 };
 }
 
-/// The self-heal options and state of one replica set.
+/// The self-heal options and state of one replica set, shared by all its heals.
 pub(super) struct SelfHeal {
-    /// The replica set, for background heals that outlive the call that started them.
-    replica_set: Weak<Replicate>,
+    /// The lock domain in which healers exclude each other (`AFR_SH_DATA_DOMAIN_FMT`).
+    domain: String,
     /// The names of the bricks' `protocol/client` translators, by replica index.
     children: Vec<String>,
-    options: options::HealOptions,
+    options: HealOptions,
+    /// Where entry self-heal parks renamed inodes; `None` without `use-anonymous-inode`.
+    anonymous_dir: Option<AnonymousInodeDir>,
     throttle: Mutex<throttle::Throttle>,
-    background: Mutex<background::BackgroundHeals>,
-    split_brains: Mutex<on_access::SplitBrains>,
-    /// The counters of the running or most recent crawl.
-    progress: Mutex<CrawlStats>,
-    /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
-    /// created concurrently would become two inodes.
-    link_locks: [futures_util::lock::Mutex<()>; 32],
+    background: background::BackgroundHeals,
+    choices: split_brain_choices::SplitBrainChoices,
+    reports: on_access::ReportLimiter,
+    progress: crawl::CrawlProgress,
+    link_locks: sink_entries::LinkLocks,
 }
 
 impl SelfHeal {
-    pub fn new(replicate: &volfile::Volume, unit_bytes: u64, replica_set: Weak<Replicate>) -> Self {
-        let options = options::HealOptions::read(replicate, unit_bytes);
+    pub fn new(subvolume: &Subvolume, unit_bytes: u64, replica_set: Weak<Replicate>) -> Self {
+        let options: HealOptions = HealOptions::read(&subvolume.replicate, unit_bytes);
         Self {
-            replica_set,
-            children: replicate.subvolumes.clone(),
+            domain: format!("{}:self-heal", subvolume.name),
+            children: subvolume.replicate.subvolumes.clone(),
+            anonymous_dir: AnonymousInodeDir::from_options(&subvolume.replicate),
             throttle: throttle::Throttle::new(options.concurrent_max).into(),
             options,
-            background: Mutex::default(),
-            split_brains: Mutex::default(),
-            progress: Mutex::default(),
-            link_locks: Default::default(),
+            background: background::BackgroundHeals::new(replica_set),
+            choices: split_brain_choices::SplitBrainChoices::default(),
+            reports: on_access::ReportLimiter::default(),
+            progress: crawl::CrawlProgress::default(),
+            link_locks: sink_entries::LinkLocks::default(),
         }
+    }
+
+    /// Whether `domain` is the lock domain in which this replica set's healers exclude each other.
+    pub fn is_heal_domain(&self, domain: &str) -> bool {
+        self.domain == domain
     }
 }
 
@@ -112,79 +126,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One brick's copy of an inode, as a healer's LOOKUP reports it.
-#[derive(Clone, Debug, Default)]
-struct BrickCopy {
-    attributes: Iatt,
-    /// This copy's changelog: the pending counts against each brick, indexed by [`TransactionType`].
-    pending: Vec<[i32; 3]>,
-    /// The dirty mark: transactions that started but have not finished, indexed by [`TransactionType`].
-    dirty: [i32; 3],
-    /// The xattrs that should be identical on all bricks.
-    xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// An INODELK is held in the writers' domain; `has_healer` covers the healers' domain. Only `heal info`
-    /// requests these.
-    has_writer: bool,
-    has_healer: bool,
-}
-
-impl BrickCopy {
-    fn pending(&self, place: usize) -> [i32; 3] {
-        self.pending.get(place).copied().unwrap_or_default()
-    }
-
-    fn blames(&self, place: usize, counter: TransactionType) -> bool {
-        self.pending(place)[counter as usize] != 0
-    }
-
-    const fn kind(&self) -> u32 {
-        kind(self.attributes.mode)
-    }
-
-    const fn mode_and_owner(&self) -> (u32, u32, u32) {
-        (self.attributes.mode, self.attributes.uid, self.attributes.gid)
-    }
-
-    /// The xattrs to compare between copies. Excludes the timestamps, which every write changes.
-    fn shared_xattrs(&self) -> Vec<(&Vec<u8>, &Vec<u8>)> {
-        self.xattrs.iter().filter(|(name, _)| *name != brick::MDATA.as_bytes()).collect()
-    }
-
-    const fn mtime(&self) -> (i64, u32) {
-        (self.attributes.mtime, self.attributes.mtime_nsec)
-    }
-}
-
-/// The xdata key that makes LOOKUP report the number of locks in `domain` (`GLUSTERFS_INODELK_DOM_PREFIX`).
-fn lock_count_key(domain: &str) -> String {
-    format!("glusterfs.inodelk-dom-prefix:{domain}")
-}
-
 fn changelog_value(counts: [i32; 3]) -> Value<'static> {
     Value::Binary(counts.map(i32::to_be_bytes).concat().into())
-}
-
-fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
-    let bytes = changelog.and_then(Value::as_bytes).unwrap_or_default();
-    std::array::from_fn(|at| {
-        bytes
-            .get(4 * at..4 * at + 4)
-            .map_or(0, |count| i32::from_be_bytes(count.try_into().expect("4 bytes")))
-    })
-}
-
-/// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
-fn is_brick_local(name: &[u8]) -> bool {
-    const OWN: [&[u8]; 3] = [b"trusted.afr.", b"security.selinux", b"trusted.glusterfs.quota.size"];
-    OWN.iter().any(|own| name.starts_with(own))
-}
-
-fn differ<'a, K: PartialEq>(
-    copies: &'a [BrickCopy],
-    among: BrickSet,
-    key: impl Fn(&'a BrickCopy) -> K,
-) -> bool {
-    among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&copies[a]) != key(&copies[b]))
 }
 
 impl Replicate {
@@ -325,54 +268,6 @@ impl Replicate {
             outcome = Ok(());
         }
         outcome
-    }
-
-    /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
-    /// feeds the round-trip time to the throttle.
-    async fn lookup_copies(&self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
-        let mut xdata = self.lookup_xdata.clone();
-        xdata.push(&b"list-xattr"[..], Value::Int(1));
-        xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
-        let start = self.clock();
-        let replies = self.lookup_copies_with(place, xdata).await;
-        if replies.iter().any(Result::is_ok)
-            && let Some(round_trip) = self.clock().checked_sub(start)
-        {
-            locked(&self.self_heal.throttle).observe(round_trip);
-        }
-        replies
-    }
-
-    async fn lookup_copies_with(
-        &self,
-        place: Loc<'_>,
-        xdata: Dict<'static>,
-    ) -> Vec<Result<BrickCopy, Errno>> {
-        let request = |_| {
-            let xdata = xdata.clone();
-            Request::Lookup(match place {
-                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-            })
-        };
-        let replies = self.call(self.all(), &self.healer_caller(), &[], request).await;
-        replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
-    }
-
-    fn decode_copy(&self, answer: &RawReply) -> Result<BrickCopy, Errno> {
-        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
-        let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
-        let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
-        Ok(BrickCopy {
-            has_writer: is_locked(&self.name),
-            has_healer: is_locked(&self.heal_domain),
-            pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.pending_key))).collect(),
-            dirty: counts(reply.xdata.get(DIRTY)),
-            xattrs: xattrs
-                .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))
-                .collect(),
-            attributes: reply.body.pre,
-        })
     }
 
     /// Sets an inode's three timestamps on the bricks `on` to those in `attributes`.

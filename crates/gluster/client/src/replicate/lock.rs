@@ -1,5 +1,7 @@
 //! INODELK and ENTRYLK locks across a replica set, by which clients exclude each other.
 
+use std::sync::atomic::{AtomicI32, Ordering};
+
 use gluster_format::Gfid;
 use gluster_format::fop::{
     EntryLk, EntryLockCommand, FInodeLk, InodeLk, LockCommand, LockKind, LockRange, Request,
@@ -10,7 +12,7 @@ use super::Replicate;
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::inode::Fds;
+use crate::handle::Fds;
 
 /// `ENTRYLK_WRLCK`. This client takes no shared entry locks.
 const EXCLUSIVE: u32 = 1;
@@ -100,13 +102,30 @@ pub(crate) struct HeldLocks<'a> {
     locks: Vec<(Lock<'a>, BrickSet)>,
 }
 
+/// The pid in a replica set's internal lock requests: 0 unless the process is a rebalance. Upstream's bricks
+/// delay an UNLINK while another client holds a lock, unless that lock's pid is negative.
+#[derive(Default)]
+pub(super) struct LockPid(AtomicI32);
+
 impl Replicate {
+    /// Takes all later locks on behalf of the internal client `pid`, so that they do not delay its unlinks.
+    pub fn lock_as_internal_client(&self, pid: i32) {
+        self.lock_pid.0.store(pid, Ordering::Relaxed);
+    }
+
+    /// Credentials for internal operations: root, with a fresh lock owner.
+    pub(super) fn internal_caller(&self) -> Caller<'static> {
+        let lock_owner: Vec<u8> = self.transport.new_lock_owner().to_be_bytes().to_vec();
+        let pid: i32 = self.lock_pid.0.load(Ordering::Relaxed);
+        Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() }
+    }
+
     /// Creates a lock owner. Upstream's bricks delay an UNLINK for any INODELK with a non-negative pid. A
     /// healer holds its self-heal lock while it waits for the writers' lock, under which rebalance unlinks
     /// files, so it needs a negative pid to avoid a deadlock.
     fn owner_for(&self, lock: Option<&Lock<'_>>) -> Caller<'static> {
         match lock {
-            Some(Lock::Inode { domain, .. }) if *domain == self.heal_domain => self.healer_caller(),
+            Some(Lock::Inode { domain, .. }) if self.self_heal.is_heal_domain(domain) => self.healer_caller(),
             _ => self.internal_caller(),
         }
     }

@@ -1,21 +1,59 @@
 //! LOOKUP on all bricks of a replica set, and the handling of replies that disagree.
 
-use std::sync::atomic::Ordering;
-
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
 use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{DIRTY, Loc, Lock, LookupResult, Readable, Replicate, Replies, TransactionType};
+use super::readable::ReadableEpoch;
+use super::{DIRTY, Lock, Readable, Replicate, Replies, TransactionType};
+use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
-use crate::{Errno, LogicalTime};
 
-/// An operation normally acts on the result of a lookup within this many seconds.
-const LOOKUP_AGE_S: u64 = 10;
+/// The target of a lookup (upstream's `loc_t`).
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Loc<'a> {
+    /// A parent directory and a name in it.
+    Name(Gfid, &'a [u8]),
+    /// An inode by gfid (a nameless lookup).
+    Inode(Gfid),
+}
+
+/// The combined result of a LOOKUP on the bricks of one subvolume.
+#[derive(Clone, Debug)]
+pub(crate) struct LookupResult {
+    pub attributes: Iatt,
+    pub readable: Readable,
+    /// Every brick replied and has the inode.
+    pub(super) is_from_all: bool,
+    /// For a directory, this subvolume's hash range.
+    pub range: Option<HashRange>,
+    /// For a directory, the record of a rename that may be incomplete.
+    pub rename: Option<Vec<u8>>,
+    /// For the root directory, the volume's commit hash.
+    pub commit: Option<u32>,
+    /// This subvolume is the directory's MDS: its owner, mode and xattrs are authoritative.
+    pub is_mds: bool,
+    /// The `linkto` xattr: the subvolume with the data if this is a link file, or the destination if the file
+    /// is being migrated.
+    pub link_to: Option<String>,
+}
+
+impl LookupResult {
+    /// Whether the inode is a DHT link file, whose data is on another subvolume.
+    pub fn is_link_file(&self) -> bool {
+        self.link_to.is_some() && is_link(&self.attributes)
+    }
+}
+
+/// Whether the mode is that of a link file (`IS_DHT_LINKFILE_MODE`). A real link file also has the `linkto`
+/// xattr. The size is not checked, because a migration's destination has the file's size.
+pub(crate) fn is_link(attributes: &Iatt) -> bool {
+    attributes.mode & 0o7777 == 0o1000 && kind(attributes.mode) == FILE
+}
 
 /// The successful LOOKUP replies, with their replica indices.
 type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
@@ -77,11 +115,6 @@ impl Replicate {
         self.call(bricks, caller, &[], request).await
     }
 
-    /// Whether a recent lookup got no reply from this brick, so that its entries were not checked.
-    pub(super) fn missed_recent_lookup(&self, brick: usize) -> bool {
-        self.bricks[brick].missed_lookup_at_s.load(Ordering::Relaxed) + LOOKUP_AGE_S > self.clock().as_secs()
-    }
-
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
     fn decode_lookups<'a>(&self, replies: &'a Replies) -> Result<LookupReplies<'a>, Errno> {
         if !self.has_quorum(replies.replied()) {
@@ -98,7 +131,7 @@ impl Replicate {
         let epoch = self.readable_epoch();
         let answers = self.call_lookup(self.up(), caller, place).await;
         for brick in self.all().difference(answers.replied()).iter() {
-            self.bricks[brick].missed_lookup_at_s.store(self.clock().as_secs(), Ordering::Relaxed);
+            self.missed_lookups.record(brick, self.clock());
         }
         let replies = match self.decode_lookups(&answers) {
             Ok(replies) => replies,
@@ -247,7 +280,7 @@ impl Replicate {
     fn combine_lookups(
         &self,
         replies: &LookupReplies<'_>,
-        epoch: (u64, LogicalTime),
+        epoch: ReadableEpoch,
     ) -> Result<LookupResult, Errno> {
         let present = bricks_of(replies);
         if !self.has_quorum(present) {
@@ -267,7 +300,7 @@ impl Replicate {
             DIRECTORY => unblamed(TransactionType::Entry),
             _ => Self::longest(replies, unblamed(TransactionType::Data).intersection(self.data_bricks())),
         };
-        let mut readable = Readable { data, metadata: unblamed(TransactionType::Metadata), epoch };
+        let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
         self.apply_heal_policy(gfid, mode, present, &mut readable);
         let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
         let best = |counter, first: BrickSet, second: BrickSet| {
@@ -278,7 +311,7 @@ impl Replicate {
             };
             let rank =
                 |at: usize| (choice != Some(at), !first.contains(at), is_convicted(at), !second.contains(at));
-            &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum has it").1
+            &replies.iter().min_by_key(|(at, _)| rank(*at)).expect("a quorum of bricks has replied").1
         };
         // One brick may have the good data and another the good metadata.
         let (contents, reply) = (

@@ -128,7 +128,7 @@ impl Replicate {
         } else if inode.is_directory()
             && counter != TransactionType::Metadata
             && self.up() == self.all()
-            && readable.epoch.0 == self.readable_epoch().0
+            && self.is_of_current_epoch(&readable)
         {
             // The directory's entries are about to be merged. Until then, list any brick's, as upstream does.
             self.all()

@@ -99,7 +99,7 @@ impl Replicate {
         }
         // A brick that has just reconnected may hold a different inode under the name, and the only good copy
         // of that inode.
-        if held.members.iter().any(|brick| self.missed_recent_lookup(brick))
+        if held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()))
             && matches!(request(0), Request::Rename(_) | Request::Unlink(_))
         {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;

@@ -12,7 +12,8 @@ use gluster_format::rpc::Caller;
 use super::{CTIME, MTIME, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{Fds, Handle, Inode};
+use crate::handle::{Fds, Handle};
+use crate::inode::Inode;
 use crate::replicate::TransactionType;
 use crate::transport::RawReply;
 

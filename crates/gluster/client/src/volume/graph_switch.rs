@@ -8,7 +8,8 @@ use gluster_format::rpc::Caller;
 
 use super::Volume;
 use crate::Errno;
-use crate::inode::{Fds, Handle, Inode};
+use crate::handle::{Fds, Handle};
+use crate::inode::Inode;
 use crate::replicate::Loc;
 
 impl Volume {

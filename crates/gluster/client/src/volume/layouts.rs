@@ -86,7 +86,7 @@ impl Volume {
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
-        let commit = if self.options.optimizes_lookups { self.commit_hash() } else { UNCOMMITTED };
+        let commit = if self.options.optimizes_lookups { self.commit_hash.current() } else { UNCOMMITTED };
         let shares = self.shares(gfid, &self.path(parent, Some(name)), true).await;
         Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) }
     }

@@ -2,7 +2,6 @@
 //! with a `linkto` xattr) points to it. A committed layout asserts that no link file is missing.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
@@ -15,20 +14,9 @@ use super::subvolume_inode::{ONLY_CLOSED, ONLY_LINK_FILE, dht_caller, optional};
 use crate::Errno;
 use crate::inode::Inode;
 use crate::layout::Layout;
-use crate::replicate::{Loc, LookupResult};
+use crate::replicate::Loc;
 
 impl Volume {
-    /// The volume's commit hash, as last read from the root directory.
-    pub(super) fn commit_hash(&self) -> u32 {
-        self.commit_hash.load(Relaxed)
-    }
-
-    /// Updates the commit hash from lookups of the root. Every rebalance replaces it before changing a
-    /// layout; before the first it is 0.
-    pub(super) fn update_commit_hash(&self, root: &[Result<LookupResult, Errno>]) {
-        self.commit_hash.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
-    }
-
     /// Continues a lookup on all subvolumes after the hashed one had nothing, or a stale link file
     /// (`has_link`).
     ///

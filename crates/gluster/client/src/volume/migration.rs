@@ -17,7 +17,8 @@ use super::rename::FILE_MIGRATE_DOMAIN;
 use super::subvolume_inode::optional;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{FILE, Fds, Handle, Inode, kind};
+use crate::handle::{Fds, Handle};
+use crate::inode::{FILE, Inode, kind};
 use crate::replicate::{HeldLocks, Loc, Lock, Replies, is_link};
 
 /// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration

@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{Fds, Handle};
+use crate::handle::{Fds, Handle};
 use crate::transport::RawReply;
 
 /// A cancellation may overtake the lock request, so it is repeated at this interval.

@@ -11,6 +11,7 @@ mod crawl;
 mod file;
 mod fix_layout;
 mod migrate;
+mod open_file;
 mod record;
 mod recover;
 mod special;

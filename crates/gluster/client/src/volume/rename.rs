@@ -1,4 +1,4 @@
-//! rename(2), and the locking that it shares with other multi-subvolume operations.
+//! rename(2) across subvolumes. `directory_renames` has the steps that are specific to directories.
 
 use std::sync::Arc;
 
@@ -7,7 +7,6 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Rename, Request};
 use gluster_format::rpc::Caller;
 
-use super::directories::ENTRY_SYNC_DOMAIN;
 use super::entry_ops::{FORCE_REPLACE_KEY, INTERNAL_FOP_KEY};
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{ONLY_LINK_FILE, internal_xdata, optional};
@@ -152,35 +151,6 @@ impl Volume {
             }
         }
         Ok(all)
-    }
-
-    /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
-    pub(super) async fn protect_both<'a>(
-        &self,
-        old: &HashedEntry<'a>,
-        new: &HashedEntry<'a>,
-    ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
-        let order = |entry: &HashedEntry<'a>| (&self.subvolumes[entry.hashed].name, entry.parent, entry.name);
-        let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
-        let guard = self.protect_namespace(first.hashed, first.parent, first.name).await?;
-        let other = if (first.hashed, first.parent) == (second.hashed, second.parent) {
-            // A second read lock on the layout would queue behind a writer that waits for the first.
-            let lock = Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: second.parent, name: second.name };
-            self.subvolumes[second.hashed].lock(vec![lock]).await
-        } else {
-            self.protect_namespace(second.hashed, second.parent, second.name).await
-        };
-        match other {
-            Ok(other) => Ok(vec![(first.hashed, guard), (second.hashed, other)]),
-            Err(errno) => {
-                self.subvolumes[first.hashed].unlock(guard);
-                Err(errno)
-            }
-        }
-    }
-
-    pub(super) fn release_names(&self, names: Vec<(usize, HeldLocks<'_>)>) {
-        names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Fails with EAGAIN unless a locked name still refers to `expected`, or is still unused if that is

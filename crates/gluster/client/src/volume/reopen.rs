@@ -7,7 +7,7 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{Fds, Handle};
+use crate::handle::{Fds, Handle};
 
 /// `O_CREAT`, `O_EXCL` and `O_TRUNC`, which must not be repeated when a file is reopened.
 pub(super) const CREATION_FLAGS: u32 = 0o100 | 0o200 | 0o1000;

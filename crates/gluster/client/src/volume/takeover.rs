@@ -19,7 +19,8 @@ use super::subvolume_inode::optional;
 use super::{CTIME, MTIME, PARENT_TIMES, Volume};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{Handle, Inode};
+use crate::handle::Handle;
+use crate::inode::Inode;
 use crate::replicate::{Loc, Lock, LookupResult, Replicate};
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
@@ -159,36 +160,38 @@ impl Volume {
         for replicate in self.subvolumes.iter().filter(|replicate| replicate.replica_count() > 1) {
             rename_on_laggards(replicate, caller, &old, &new).await?;
         }
-        let (olds, news) = (self.copies(&old).await?, self.copies(&new).await?);
+        let (old_copies, new_copies) = (self.copies(&old).await?, self.copies(&new).await?);
         let is_source =
             |(_, found): &&(usize, LookupResult)| !found.is_link_file() && is_known(&found.attributes.gfid);
         // Once the old name is gone, the new name's hashed subvolume identifies the inode, unless its link
         // file is dangling.
-        let named = news.iter().find(|(at, _)| *at == new.hashed).map(|(_, found)| found.attributes.gfid);
+        let named =
+            new_copies.iter().find(|(at, _)| *at == new.hashed).map(|(_, found)| found.attributes.gfid);
         let moved = || {
-            news.iter()
+            new_copies
+                .iter()
                 .filter(|(_, found)| !found.is_link_file())
                 .min_by_key(|(_, found)| Some(found.attributes.gfid) != named)
         };
-        let Some((_, source)) = olds.iter().find(is_source).or_else(moved) else { return Ok(false) };
+        let Some((_, source)) = old_copies.iter().find(is_source).or_else(moved) else { return Ok(false) };
         let gfid = source.attributes.gfid;
         let is_same = |(_, found): &&(usize, LookupResult)| found.attributes.gfid == gfid;
-        let Some((has, _)) = news.iter().filter(is_same).find(is_source) else { return Ok(false) };
+        let Some((has, _)) = new_copies.iter().filter(is_same).find(is_source) else { return Ok(false) };
         if is_directory(&source.attributes) {
-            for (at, _) in olds.iter().filter(is_same) {
+            for (at, _) in old_copies.iter().filter(is_same) {
                 optional(
                     self.rename_at(caller, *at, old.parent_and_name(), new.parent_and_name(), None).await,
                 )?;
             }
             return Ok(true);
         }
-        for (at, _) in news.iter().filter(|copy| !is_same(copy)) {
+        for (at, _) in new_copies.iter().filter(|copy| !is_same(copy)) {
             optional(self.unlink_on(caller, *at, new.parent, new.name, Dict::default()).await)?;
         }
         if *has != new.hashed {
             self.replace_link_file(caller, &new, *has, gfid).await?;
         }
-        for (at, _) in olds.iter().filter(is_same) {
+        for (at, _) in old_copies.iter().filter(is_same) {
             optional(self.unlink_on(caller, *at, old.parent, old.name, Dict::default()).await)?;
         }
         Ok(true)
@@ -230,10 +233,13 @@ async fn rename_on_laggards(
             })
             .collect()
     };
-    let (olds, news) = (gfids(old).await, gfids(new).await);
-    let is_renamed = |gfid: Gfid| news.iter().any(|copy| copy.1 == gfid && !olds.contains(copy));
-    let laggards: BrickSet =
-        olds.iter().filter(|copy| is_renamed(copy.1) && !news.contains(copy)).map(|(at, _)| *at).collect();
+    let (old_copies, new_copies) = (gfids(old).await, gfids(new).await);
+    let is_renamed = |gfid: Gfid| new_copies.iter().any(|copy| copy.1 == gfid && !old_copies.contains(copy));
+    let laggards: BrickSet = old_copies
+        .iter()
+        .filter(|copy| is_renamed(copy.1) && !new_copies.contains(copy))
+        .map(|(at, _)| *at)
+        .collect();
     let request = |_| {
         let (old_name, new_name) = (old.name.into(), new.name.into());
         Request::Rename(Rename {

@@ -2,21 +2,35 @@
 //! application does not wait for them.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use gluster_format::Gfid;
 
 use super::locked;
 use crate::replicate::Replicate;
 
-/// The inodes that a mount is healing or has queued for healing.
-#[derive(Debug, Default)]
+/// Runs a mount's background heals on one replica set.
 pub(super) struct BackgroundHeals {
+    /// Upgraded by each heal task, which outlives the call that started it.
+    replica_set: Weak<Replicate>,
+    queue: Mutex<HealQueue>,
+}
+
+impl BackgroundHeals {
+    pub fn new(replica_set: Weak<Replicate>) -> Self {
+        Self { replica_set, queue: Mutex::default() }
+    }
+}
+
+/// The inodes that a mount is healing or has queued for healing. Both sets are bounded, and each running
+/// inode has one task.
+#[derive(Debug, Default)]
+struct HealQueue {
     running: BTreeSet<Gfid>,
     queued: VecDeque<Gfid>,
 }
 
-impl BackgroundHeals {
+impl HealQueue {
     /// Registers a heal of `gfid`, and returns whether the caller should start it now. If the queue is full
     /// too, the heal is left to the self-heal daemon.
     fn admit(&mut self, gfid: Gfid, running_max: usize, queued_max: usize) -> bool {
@@ -44,8 +58,12 @@ impl Replicate {
     pub(super) fn heal_in_background(&self, gfid: Gfid) {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)
-            && let Some(this) = self.self_heal.replica_set.upgrade()
-            && locked(&self.self_heal.background).admit(gfid, options.background_max, options.queued_max)
+            && let Some(this) = self.self_heal.background.replica_set.upgrade()
+            && locked(&self.self_heal.background.queue).admit(
+                gfid,
+                options.background_max,
+                options.queued_max,
+            )
         {
             self.transport.spawn(Box::pin(this.run_heal_queue(gfid)));
         }
@@ -56,7 +74,7 @@ impl Replicate {
         while let Some(gfid) = next {
             // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
             let _ = self.heal(gfid, self.self_heal.options.from_mount).await;
-            next = locked(&self.self_heal.background).next_after(gfid);
+            next = locked(&self.self_heal.background.queue).next_after(gfid);
         }
     }
 }
@@ -67,7 +85,7 @@ mod tests {
 
     #[test]
     fn heals_are_bounded_and_not_doubled() {
-        let mut background = BackgroundHeals::default();
+        let mut background = HealQueue::default();
         let started = [1, 1, 2, 2, 3, 3, 4, 5].map(|n| background.admit([n; 16], 2, 2));
         assert_eq!(started, [true, false, true, false, false, false, false, false]);
         let next = [1, 2, 3].map(|n| background.next_after([n; 16]));

@@ -6,7 +6,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{ANONYMOUS_FD, Fsync, Lookup, Request};
 use uuid::Uuid;
 
-use super::crawl::ENTRY_CHANGES_INDEX;
+use super::brick_directories::ENTRY_CHANGES_INDEX;
 use super::{BrickCopy, HealJob, HealOutcome, blamed};
 use crate::Errno;
 use crate::brick_set::BrickSet;
@@ -17,7 +17,7 @@ const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
 
 impl Replicate {
     pub(super) async fn heal_entries(&self, job: &HealJob) -> Result<HealOutcome, Errno> {
-        let lock = Lock::Entry { domain: &self.heal_domain, directory: job.gfid, name: b"" };
+        let lock = Lock::Entry { domain: &self.self_heal.domain, directory: job.gfid, name: b"" };
         let heal_lock = self.try_lock(job.members, lock).await?;
         let healed = self.heal_entries_locked(job).await;
         self.unlock(heal_lock);

@@ -6,9 +6,10 @@ use gluster_format::dict::Value;
 use gluster_format::fop::{GetXattr, Reply, Request, Values};
 use uuid::Uuid;
 
-use super::crawl::{DIRTY_INDEX, PENDING_INDEX};
+use super::BrickCopy;
+use super::brick_directories::{DIRTY_INDEX, PENDING_INDEX};
+use super::copies::lock_count_key;
 use super::job::blamed;
-use super::{BrickCopy, lock_count_key};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::replicate::{Loc, Replicate, TransactionType};
@@ -66,7 +67,7 @@ impl Replicate {
     async fn heal_entry(&self, member: usize, gfid: Gfid, is_of_dirty_index: bool) -> Option<HealEntry> {
         let mut xdata = self.lookup_xdata.clone();
         xdata.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
-        for domain in [&self.name, &self.heal_domain] {
+        for domain in [&self.name, &self.self_heal.domain] {
             xdata.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
         }
         let replies = self.lookup_copies_with(Loc::Inode(gfid), xdata).await;

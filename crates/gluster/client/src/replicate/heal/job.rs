@@ -70,7 +70,7 @@ impl Replicate {
 
     /// The lock that keeps other healers from healing a file's data.
     pub(super) fn healers_lock(&self, gfid: Gfid) -> Lock<'_> {
-        Lock::Inode { domain: &self.heal_domain, gfid, range: (0, 0), kind: LockKind::Write }
+        Lock::Inode { domain: &self.self_heal.domain, gfid, range: (0, 0), kind: LockKind::Write }
     }
 
     /// Runs `work` with `lock` held on all of the job's bricks.

@@ -37,10 +37,6 @@ impl Replicate {
         parked
     }
 
-    pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
-        self.anonymous_dir.as_ref().is_some_and(|rescue| rescue.gfid == directory)
-    }
-
     /// Heals the name that an inode has on `member`, or that of a parent directory if other bricks lack the
     /// parent too.
     pub(super) async fn heal_path(&self, member: usize, gfid: Gfid) -> Result<(), Errno> {

@@ -1,21 +1,17 @@
-//! How a mount reacts to stale copies and split-brain, and the virtual xattrs `replica.split-brain-*`.
+//! How a mount reacts to stale copies and split-brain that a lookup finds.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
-use super::{Resolution, ResolveError, locked};
+use super::{ResolveError, locked};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, FILE, Inode, kind};
-use crate::replicate::{Loc, LookupResult, Readable, Replicate, TransactionType};
-
-/// How long a `replica.split-brain-choice` lasts by default (`AFR_DEFAULT_SPB_CHOICE_TIMEOUT`).
-const CHOICE_TIMEOUT: Duration = Duration::from_secs(300);
+use crate::inode::{DIRECTORY, Inode, kind};
+use crate::replicate::{LookupResult, Readable, Replicate};
 
 /// The minimum time between two log messages about the same split-brain.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -23,22 +19,24 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of split-brain log messages per [`REPORT_INTERVAL`].
 const REPORTS_MAX: usize = 256;
 
-/// The administrator's split-brain choices, and the state that rate-limits split-brain log messages.
+/// Limits split-brain log messages: each inode or name once per [`REPORT_INTERVAL`], and at most
+/// [`REPORTS_MAX`] in all.
 #[derive(Debug, Default)]
-pub(super) struct SplitBrains {
-    /// `replica.split-brain-choice`: for each inode, the replica to read from and when the choice expires.
-    choices: BTreeMap<Gfid, (usize, Duration)>,
-    /// `replica.split-brain-choice-timeout`, if it has been set.
-    choice_timeout: Option<Duration>,
-    /// Recently logged split-brains as time, gfid and entry name, oldest first.
-    reported: VecDeque<(Duration, Gfid, Vec<u8>)>,
-}
+pub(super) struct ReportLimiter(Mutex<VecDeque<Report>>);
 
-impl Readable {
-    /// Whether the inode is in data or metadata split-brain. Conflicting entries do not count, because a
-    /// directory's entries are merged.
-    pub const fn is_split_brain(&self) -> bool {
-        self.metadata.is_empty()
+/// The time, gfid and entry name of a logged split-brain.
+type Report = (Duration, Gfid, Vec<u8>);
+
+impl ReportLimiter {
+    /// Whether to log this split-brain now. If so, records it.
+    fn admit(&self, gfid: Gfid, name: &[u8], now: Duration) -> bool {
+        let reported: &mut VecDeque<Report> = &mut locked(&self.0);
+        reported.retain(|(at, ..)| now.abs_diff(*at) < REPORT_INTERVAL);
+        if reported.len() >= REPORTS_MAX || reported.iter().any(|known| known.1 == gfid && known.2 == name) {
+            return false;
+        }
+        reported.push_back((now, gfid, name.to_vec()));
+        true
     }
 }
 
@@ -96,15 +94,8 @@ impl Replicate {
     /// Logs a split-brain with its path, subject to a rate limit. A non-empty `name` means a gfid or type
     /// split-brain of that entry in the directory `gfid`.
     pub(super) async fn report_split_brain(&self, gfid: Gfid, name: &[u8]) {
-        {
-            let (now, reported) = (self.clock(), &mut locked(&self.self_heal.split_brains).reported);
-            reported.retain(|(at, ..)| now.abs_diff(*at) < REPORT_INTERVAL);
-            if reported.len() >= REPORTS_MAX
-                || reported.iter().any(|known| known.1 == gfid && known.2 == name)
-            {
-                return;
-            }
-            reported.push_back((now, gfid, name.to_vec()));
+        if !self.self_heal.reports.admit(gfid, name, self.clock()) {
+            return;
         }
         let mut path = self.path(0, gfid).await;
         if !name.is_empty() && !path.ends_with(b"/") {
@@ -123,74 +114,6 @@ impl Replicate {
             Err(Errno::IO)
         } else {
             Ok(())
-        }
-    }
-
-    /// The attributes of one copy of an inode in split-brain; EIO for any other inode. The kernel needs them
-    /// for its permission check before it passes on a request for `replica.split-brain-status`.
-    pub async fn split_brain_attributes(&self, gfid: Gfid) -> Result<Iatt, Errno> {
-        let found = self.lookup(&Caller::default(), Loc::Inode(gfid)).await?;
-        if found.readable.is_split_brain() && found.is_from_all {
-            Ok(found.attributes)
-        } else {
-            Err(Errno::IO)
-        }
-    }
-
-    /// The replica that the administrator has selected with `replica.split-brain-choice`, unless the choice
-    /// has expired.
-    pub fn split_brain_choice(&self, gfid: &Gfid) -> Option<usize> {
-        let choice = locked(&self.self_heal.split_brains).choices.get(gfid).copied();
-        choice.filter(|(_, until)| self.clock() < *until).map(|(member, _)| member)
-    }
-
-    /// Whether the data and the metadata are in split-brain, in that order. Fails with EAGAIN unless all
-    /// bricks reply.
-    async fn split_brain_of(&self, gfid: Gfid) -> Result<[bool; 2], Errno> {
-        let job = self.start_heal_job(gfid).ok().filter(|job| !job.is_partial()).ok_or(Errno::AGAIN)?;
-        let seen = self.inspect(&job).await.map_err(|_| Errno::AGAIN)?;
-        let is_split = |counter| self.direction(&seen, counter).sources.is_empty();
-        Ok([seen[0].kind() == FILE && is_split(TransactionType::Data), is_split(TransactionType::Metadata)])
-    }
-
-    /// The value of `replica.split-brain-status`; `None` if the inode is not in split-brain.
-    pub async fn split_brain_status(&self, gfid: Gfid) -> Result<Option<String>, Errno> {
-        let split = self.split_brain_of(gfid).await?;
-        let [data, metadata] = split.map(|is_split| if is_split { "yes" } else { "no" });
-        let choices = self.self_heal.children.join(",");
-        let status =
-            format!("data-split-brain:{data}    metadata-split-brain:{metadata}    Choices:{choices}");
-        Ok(split.contains(&true).then_some(status))
-    }
-
-    /// Makes reads of an inode in split-brain use `brick`; `none` clears the choice. Fails with EINVAL for an
-    /// unknown brick or an inode that is not in split-brain.
-    pub async fn set_split_brain_choice(&self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
-        let member = self.replica_named(brick);
-        if member.is_none() && brick != b"none" || !self.split_brain_of(gfid).await?.contains(&true) {
-            return Err(Errno::INVAL);
-        }
-        let (now, mut state) = (self.clock(), locked(&self.self_heal.split_brains));
-        let until = now + state.choice_timeout.unwrap_or(CHOICE_TIMEOUT);
-        state.choices.retain(|other, (_, until)| *other != gfid && now < *until);
-        state.choices.extend(member.map(|member| (gfid, (member, until))));
-        Ok(())
-    }
-
-    /// Sets how long later split-brain choices last (`replica.split-brain-choice-timeout`).
-    pub fn set_split_brain_choice_timeout(&self, timeout: Duration) {
-        locked(&self.self_heal.split_brains).choice_timeout = Some(timeout);
-    }
-
-    /// Resolves a split-brain with `brick` as the source (`replica.split-brain-heal-finalize`). Fails with
-    /// EINVAL if that brick cannot be the source.
-    pub async fn finalize_split_brain(&self, gfid: Gfid, brick: &[u8]) -> Result<(), Errno> {
-        let member = self.replica_named(brick).ok_or(Errno::INVAL)?;
-        locked(&self.self_heal.split_brains).choices.remove(&gfid);
-        match self.resolve(gfid, Resolution::SourceBrick(&self.self_heal.children[member])).await {
-            Ok(()) | Err(ResolveError::NotSplit) => Ok(()),
-            Err(ResolveError::Failed(errno)) => Err(errno),
-            Err(_) => Err(Errno::INVAL),
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The changes that a name heal makes on a sink. An inode that may be needed under another name is parked in
 //! the anonymous inode directory, in the brick's root.
 
+use futures_util::lock::{Mutex, MutexGuard};
+use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    Link, Lookup, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
+    Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
 };
-use gluster_format::{Gfid, ROOT};
-use uuid::Uuid;
 
+use super::anonymous_dir::parked_name;
 use super::names::holders;
 use super::{BrickCopy, HealJob, changelog_value};
 use crate::Errno;
@@ -15,27 +16,16 @@ use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, SYMBOLIC_LINK, kind};
 use crate::replicate::{Loc, Replicate, TransactionType, is_link};
 
-pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
+/// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were
+/// created concurrently would become two inodes.
+#[derive(Default)]
+pub(super) struct LinkLocks([Mutex<()>; 32]);
 
-/// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
-#[derive(Clone, Debug)]
-pub(crate) struct AnonymousInodeDir {
-    pub name: String,
-    pub gfid: Gfid,
-}
-
-impl AnonymousInodeDir {
-    /// Derives the name and gfid from the volume's UUID, as upstream does.
-    pub fn of(volume: Uuid) -> Self {
-        let mut gfid = volume.into_bytes();
-        gfid[0] ^= 1;
-        Self { name: format!("{ANONYMOUS_INODE_DIR_PREFIX}{volume}"), gfid }
+impl LinkLocks {
+    /// Waits until this healer is not creating or removing another name of the inode.
+    async fn lock(&self, inode: &BrickCopy) -> MutexGuard<'_, ()> {
+        self.0[usize::from(inode.attributes.gfid[15]) % self.0.len()].lock().await
     }
-}
-
-/// The name of a parked inode in the anonymous inode directory: its gfid as text.
-fn parked_name(inode: &BrickCopy) -> Vec<u8> {
-    Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
 }
 
 impl Replicate {
@@ -51,13 +41,14 @@ impl Replicate {
     ) -> Result<(), Errno> {
         // Replace atomically if possible: an unblamed sink without the name would suggest that the name was
         // removed.
-        if let (Some(anonymous_dir), Some(old), Some((source, new))) = (&self.anonymous_dir, old, new)
+        if let (Some(anonymous_dir), Some(old), Some((source, new))) =
+            (&self.self_heal.anonymous_dir, old, new)
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
         {
             self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
-            let (_guard, staged) = (self.lock_links(new).await, parked_name(new));
+            let (_guard, staged) = (self.self_heal.link_locks.lock(new).await, parked_name(new));
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(errno) => return Err(errno),
@@ -65,11 +56,11 @@ impl Replicate {
             return self.rename_on(job, sink, (anonymous_dir.gfid, &staged), (job.gfid, name)).await;
         }
         if let Some(old) = old {
-            let _guard = self.lock_links(old).await;
+            let _guard = self.self_heal.link_locks.lock(old).await;
             self.remove_entry(job, sink, name, old).await?;
         }
         let Some((source, new)) = new else { return Ok(()) };
-        let _guard = self.lock_links(new).await;
+        let _guard = self.self_heal.link_locks.lock(new).await;
         self.create_entry(job, sink, source, (job.gfid, name), new).await
     }
 
@@ -85,38 +76,6 @@ impl Replicate {
         self.call_for_job(job, member, Request::Rename(request)).await.map(drop)
     }
 
-    /// Waits until this healer is not creating or removing another name of the inode.
-    async fn lock_links(&self, inode: &BrickCopy) -> futures_util::lock::MutexGuard<'_, ()> {
-        let stripes = &self.self_heal.link_locks;
-        stripes[usize::from(inode.attributes.gfid[15]) % stripes.len()].lock().await
-    }
-
-    /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
-    /// file.
-    async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<(), Errno> {
-        let gfid = file.attributes.gfid;
-        let Some(anonymous_dir) = self.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default()) else {
-            return Ok(());
-        };
-        let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
-        if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
-            return Ok(());
-        }
-        self.create_anonymous_dir(sink, anonymous_dir).await?;
-        // Use link, not rename: the file may be parked already, and rename(2) does nothing for two names of
-        // one file.
-        let request = Link {
-            gfid,
-            new_parent: anonymous_dir.gfid,
-            new_name: parked_name(file).into(),
-            ..Link::default()
-        };
-        match self.call_for_job(job, sink, Request::Link(request)).await {
-            Ok(_) | Err(Errno::EXIST) => Ok(()),
-            Err(errno) => Err(errno),
-        }
-    }
-
     /// Removes a name from a sink. The inode is parked if it may be needed under another name.
     async fn remove_entry(
         &self,
@@ -128,7 +87,9 @@ impl Replicate {
         let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
         if !is_directory {
             self.park(job, sink, found).await?;
-        } else if let Some(anonymous_dir) = self.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default()) {
+        } else if let Some(anonymous_dir) =
+            self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+        {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             return self
                 .rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked_name(found)))
@@ -146,29 +107,6 @@ impl Replicate {
             Request::Unlink(Unlink { parent, name, ..Unlink::default() })
         };
         self.call_for_job(job, sink, request).await.map(drop)
-    }
-
-    async fn create_anonymous_dir(
-        &self,
-        member: usize,
-        anonymous_dir: &AnonymousInodeDir,
-    ) -> Result<(), Errno> {
-        let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
-        let name = anonymous_dir.name.as_bytes().into();
-        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
-        match self.call_as_healer(member, Request::MkDir(request)).await {
-            // A crash may have left the directory without its gfid or handle. A lookup repairs that.
-            Err(Errno::EXIST) => {
-                let request = Lookup {
-                    parent: ROOT,
-                    name: anonymous_dir.name.as_bytes().into(),
-                    xdata,
-                    ..Lookup::default()
-                };
-                self.call_as_healer(member, Request::Lookup(request)).await.map(drop)
-            }
-            made => made.map(drop),
-        }
     }
 
     /// Prepares for creating an empty copy on a sink: the other `copies` blame the sink, and `xdata` gets the

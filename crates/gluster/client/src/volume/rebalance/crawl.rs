@@ -62,7 +62,7 @@ impl Volume {
         let mut crawl =
             Crawl { volume: self, plan, progress, pass: Pass::Layouts, tally: PassStats::default() };
         crawl.check()?;
-        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_pid.store(dht_caller().pid, Relaxed));
+        self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
         // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
         // would read as zeros.

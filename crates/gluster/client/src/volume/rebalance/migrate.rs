@@ -7,7 +7,8 @@ use gluster_format::fop::{LockCommand, LockKind};
 use gluster_format::iatt::Iatt;
 
 use super::RebalanceProgress;
-use super::copy::{OpenFile, copy, is_equal};
+use super::copy::{copy, is_equal};
+use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::Errno;
 use crate::layout::LINK;

@@ -1,0 +1,173 @@
+//! Open files: the bricks' descriptors, and the POSIX locks held through them.
+
+use std::ops::{Deref, Index};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gluster_format::fop::{ANONYMOUS_FD, LockRange};
+
+use crate::connection_snapshot::ConnectionSnapshot;
+use crate::inode::Inode;
+
+/// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
+/// open.
+#[derive(Clone, Debug)]
+pub(crate) struct Fds {
+    /// The index of the subvolume that the bricks belong to.
+    pub subvolume: usize,
+    numbers: Arc<[i64]>,
+    /// The connections on which the descriptors were obtained.
+    connected: Option<Arc<ConnectionSnapshot>>,
+    /// An identity token, shared by all descriptor sets of one open file across reopens.
+    file: Arc<()>,
+}
+
+impl Fds {
+    /// Creates the descriptor set of a newly opened file, with a new identity.
+    pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
+        Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
+    }
+
+    /// Ties each descriptor to its brick's current connection, so that it becomes invalid after a reconnect.
+    pub fn bound_to(self, connected: &ConnectionSnapshot) -> Self {
+        Self { connected: Some(Arc::new(connected.clone())), ..self }
+    }
+
+    pub fn is_same_file(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.file, &other.file)
+    }
+
+    /// Whether any brick has the file open. If none has, an unlinked file no longer exists.
+    pub fn is_open(&self) -> bool {
+        self.iter().any(|fd| *fd != ANONYMOUS_FD)
+    }
+}
+
+impl Deref for Fds {
+    type Target = [i64];
+
+    fn deref(&self) -> &[i64] {
+        &self.numbers
+    }
+}
+
+/// Returns the descriptor to send to a brick, or `ANONYMOUS_FD` after a reconnect, when the old number could
+/// refer to another file.
+impl Index<usize> for Fds {
+    type Output = i64;
+
+    fn index(&self, place: usize) -> &i64 {
+        let is_valid = self.connected.as_ref().is_none_or(|connected| connected.is_still_connected(place));
+        if is_valid { &self.numbers[place] } else { &ANONYMOUS_FD }
+    }
+}
+
+/// An open file: the bricks' descriptors and the POSIX locks taken through it.
+#[derive(Debug)]
+pub struct Handle {
+    pub inode: Arc<Inode>,
+    /// The flags passed to open(2).
+    pub flags: u32,
+    opened: Mutex<HandleState>,
+    /// Serializes reopening the file on reconnected bricks.
+    pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
+}
+
+/// The mutable state of a [`Handle`].
+#[derive(Debug)]
+struct HandleState {
+    fds: Fds,
+    connected: ConnectionSnapshot,
+    /// The POSIX locks held through this file. Ranges of one owner never overlap.
+    locks: Vec<LockRange<'static>>,
+    /// A lock could not be reacquired after a brick was disconnected.
+    has_lost_locks: bool,
+    is_closed: bool,
+}
+
+impl Handle {
+    pub(crate) fn new(inode: Arc<Inode>, flags: u32, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
+        let opened = HandleState {
+            fds: fds.bound_to(&connected),
+            connected,
+            locks: Vec::new(),
+            has_lost_locks: false,
+            is_closed: false,
+        };
+        let handle = Arc::new(Self { inode, flags, opened: opened.into(), reopen_lock: ().into() });
+        handle.inode.register_handle(&handle);
+        handle
+    }
+
+    /// Creates this open file's counterpart in another graph, with new descriptors and the same locks.
+    pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
+        let handle = Self::new(inode, self.flags, fds, connected);
+        let old = self.opened();
+        (handle.opened().locks, handle.opened().has_lost_locks) = (old.locks.clone(), old.has_lost_locks);
+        drop(old);
+        handle
+    }
+
+    fn opened(&self) -> MutexGuard<'_, HandleState> {
+        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn fds(&self) -> Fds {
+        self.opened().fds.clone()
+    }
+
+    /// Replaces the descriptors. Returns the old ones if they belong to another subvolume, so that the caller
+    /// can close them.
+    pub(crate) fn set_fds(
+        &self,
+        subvolume: usize,
+        numbers: Vec<i64>,
+        connected: ConnectionSnapshot,
+    ) -> Option<Fds> {
+        let mut opened = self.opened();
+        let fds = Fds::new(subvolume, numbers).bound_to(&connected);
+        opened.connected = connected;
+        if opened.fds.subvolume == subvolume {
+            opened.fds = Fds { file: Arc::clone(&opened.fds.file), ..fds };
+            return None;
+        }
+        Some(std::mem::replace(&mut opened.fds, fds))
+    }
+
+    /// The connections on which the file was last opened.
+    pub(crate) fn connected(&self) -> ConnectionSnapshot {
+        self.opened().connected.clone()
+    }
+
+    /// The POSIX locks that applications hold through this file.
+    pub fn locks(&self) -> Vec<LockRange<'static>> {
+        self.opened().locks.clone()
+    }
+
+    pub(crate) fn change_locks(&self, change: impl FnOnce(&mut Vec<LockRange<'static>>)) {
+        change(&mut self.opened().locks);
+    }
+
+    /// Drops the record of `owner`'s locks. Returns whether there were any.
+    pub(crate) fn forget_locks(&self, owner: &[u8]) -> bool {
+        let locks = &mut self.opened().locks;
+        let before = locks.len();
+        locks.retain(|known| *known.owner != *owner);
+        locks.len() < before
+    }
+
+    pub(crate) fn close(&self) {
+        self.opened().is_closed = true;
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.opened().is_closed
+    }
+
+    pub(crate) fn lose_locks(&self) {
+        self.opened().has_lost_locks = true;
+    }
+
+    pub(crate) fn has_lost_locks(&self) -> bool {
+        self.opened().has_lost_locks
+    }
+}

@@ -1,0 +1,64 @@
+//! Sends one request to several bricks of a replica set.
+
+use gluster_format::fop::Request;
+use gluster_format::rpc::Caller;
+
+use super::{Replicate, Replies};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::connection_snapshot::ConnectionSnapshot;
+
+impl Replicate {
+    /// Sends a request to each of the given bricks in parallel, and waits for all replies.
+    pub async fn call<'r>(
+        &self,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        payload: &[u8],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Replies {
+        let call = |replica: usize| {
+            self.transport.call(self.bricks[replica].number, caller, &request(replica), payload)
+        };
+        let calls: Vec<_> = bricks.iter().map(|replica| (replica, call(replica))).collect();
+        let mut replies = Replies::default();
+        for (replica, call) in calls {
+            let reply = call.await.map_err(|_| Errno::NOTCONN);
+            replies.all.push((replica, reply.and_then(|reply| reply.status().map(|()| reply))));
+        }
+        replies
+    }
+
+    /// Like [`Self::call`], for requests under a lock. A brick that has reconnected since the snapshot has
+    /// lost the lock, so it is skipped and reported as ENOTCONN.
+    pub(super) async fn call_on<'r>(
+        &self,
+        connected: &ConnectionSnapshot,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        payload: &[u8],
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Replies {
+        let lasting = connected.still_connected();
+        let mut replies = self.call(bricks.intersection(lasting), caller, payload, request).await;
+        replies.all.extend(bricks.difference(lasting).iter().map(|replica| (replica, Err(Errno::NOTCONN))));
+        replies
+    }
+
+    /// Sends a request to all connected bricks. Fails unless a quorum succeeds.
+    pub async fn call_quorum<'r>(
+        &self,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) -> Result<Replies, Errno> {
+        let replies = self.call(self.up(), caller, &[], request).await;
+        if self.has_quorum(replies.succeeded()) { Ok(replies) } else { Err(replies.error()) }
+    }
+
+    /// Sends a request to each of the given bricks and ignores the replies.
+    pub fn send<'r>(&self, bricks: BrickSet, caller: &Caller<'_>, request: impl Fn(usize) -> Request<'r>) {
+        for replica in bricks.iter() {
+            drop(self.transport.call(self.bricks[replica].number, caller, &request(replica), &[]));
+        }
+    }
+}

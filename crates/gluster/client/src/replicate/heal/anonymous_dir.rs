@@ -1,0 +1,134 @@
+//! The anonymous inode directory in a brick's root, where entry self-heal parks an inode that may be needed
+//! under another name.
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Link, Lookup, MkDir, Request};
+use gluster_format::{Gfid, ROOT, volfile};
+use uuid::Uuid;
+
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob};
+use crate::Errno;
+use crate::inode::{DIRECTORY, kind};
+use crate::replicate::{Loc, Replicate};
+
+/// The name and gfid of the anonymous inode directory (`use-anonymous-inode`).
+#[derive(Clone, Debug)]
+pub(super) struct AnonymousInodeDir {
+    pub name: String,
+    pub gfid: Gfid,
+}
+
+impl AnonymousInodeDir {
+    /// Derives the name and gfid from `volume-id`, as upstream does. Returns `None` if the directory is not
+    /// used.
+    pub fn from_options(replicate: &volfile::Volume) -> Option<Self> {
+        let volume: Uuid = replicate.get("volume-id")?.parse().ok()?;
+        let mut gfid: Gfid = volume.into_bytes();
+        gfid[0] ^= 1;
+        let is_used: bool = replicate.flag("use-anonymous-inode") == Some(true);
+        is_used.then(|| Self { name: format!("{ANONYMOUS_INODE_DIR_PREFIX}{volume}"), gfid })
+    }
+}
+
+/// The name of a parked inode in the anonymous inode directory: its gfid as text.
+pub(super) fn parked_name(inode: &BrickCopy) -> Vec<u8> {
+    Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
+}
+
+impl Replicate {
+    pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
+        self.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
+    }
+
+    pub(super) async fn create_anonymous_dir(
+        &self,
+        member: usize,
+        anonymous_dir: &AnonymousInodeDir,
+    ) -> Result<(), Errno> {
+        let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
+        let name = anonymous_dir.name.as_bytes().into();
+        let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
+        match self.call_as_healer(member, Request::MkDir(request)).await {
+            // A crash may have left the directory without its gfid or handle. A lookup repairs that.
+            Err(Errno::EXIST) => {
+                let request = Lookup {
+                    parent: ROOT,
+                    name: anonymous_dir.name.as_bytes().into(),
+                    xdata,
+                    ..Lookup::default()
+                };
+                self.call_as_healer(member, Request::Lookup(request)).await.map(drop)
+            }
+            made => made.map(drop),
+        }
+    }
+
+    /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
+    /// file.
+    pub(super) async fn park(&self, job: &HealJob, sink: usize, file: &BrickCopy) -> Result<(), Errno> {
+        let gfid = file.attributes.gfid;
+        let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+        else {
+            return Ok(());
+        };
+        let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
+        if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
+            return Ok(());
+        }
+        self.create_anonymous_dir(sink, anonymous_dir).await?;
+        // Use link, not rename: the file may be parked already, and rename(2) does nothing for two names of
+        // one file.
+        let request = Link {
+            gfid,
+            new_parent: anonymous_dir.gfid,
+            new_name: parked_name(file).into(),
+            ..Link::default()
+        };
+        match self.call_for_job(job, sink, Request::Link(request)).await {
+            Ok(_) | Err(Errno::EXIST) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Removes inodes that are no longer needed from a brick's anonymous inode directory
+    /// (`afr_shd_anon_inode_cleaner`).
+    ///
+    /// # Errors
+    /// ENOTCONN if the brick disconnects.
+    pub async fn clean_anonymous_dir(&self, member: usize) -> Result<(), Errno> {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
+        let mut list = match self.open_directory(member, anonymous_dir.gfid).await {
+            Err(Errno::NOENT | Errno::STALE) => return Ok(()),
+            list => list?,
+        };
+        while let Some(names) = self.next_names(&mut list).await? {
+            for name in names {
+                let Ok(gfid) = Uuid::try_parse_ascii(&name) else { continue };
+                let lookups = self.lookup_copies(Loc::Inode(gfid.into_bytes())).await;
+                let is_unsure = |seen: &Result<BrickCopy, Errno>| {
+                    seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
+                };
+                let (Ok(own), false) = (&lookups[member], lookups.iter().any(is_unsure)) else { continue };
+                let is_directory = kind(own.attributes.mode) == DIRECTORY;
+                let named = self.lookup_copies(Loc::Name(anonymous_dir.gfid, &name)).await;
+                // An inode can go if every brick that has it has parked it, or if it has another name on this
+                // brick.
+                let is_nowhere_else =
+                    lookups.iter().zip(&named).all(|(inode, name)| inode.is_err() || name.is_ok());
+                let is_named = !is_directory && own.attributes.nlink > 1;
+                // Several bricks parked it, each in favour of another's name, so it may never have been
+                // deleted by an application.
+                if is_nowhere_else && named.iter().flatten().count() > 1 && !is_named {
+                    let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
+                    tracing::warn!(
+                        brick,
+                        "{directory}/{gfid} lost all its names in an interrupted rename; copy it back into the volume, or remove it"
+                    );
+                } else if is_nowhere_else || is_named {
+                    self.remove_internal_entry(member, anonymous_dir.gfid, &name, is_directory).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Reads each brick's copy of an inode, with its changelog, for comparison.
+
+use std::collections::BTreeMap;
+
+use gluster_format::brick;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request};
+use gluster_format::iatt::Iatt;
+
+use super::locked;
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::kind;
+use crate::replicate::{DIRTY, Loc, Replicate, TransactionType};
+use crate::transport::RawReply;
+
+/// One brick's copy of an inode, as a healer's LOOKUP reports it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct BrickCopy {
+    pub attributes: Iatt,
+    /// This copy's changelog: the pending counts against each brick, indexed by [`TransactionType`].
+    pub pending: Vec<[i32; 3]>,
+    /// The dirty mark: transactions that started but have not finished, indexed by [`TransactionType`].
+    pub dirty: [i32; 3],
+    /// The xattrs that should be identical on all bricks.
+    pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// An INODELK is held in the writers' domain; `has_healer` covers the healers' domain. Only `heal info`
+    /// requests these.
+    pub has_writer: bool,
+    pub has_healer: bool,
+}
+
+impl BrickCopy {
+    pub fn pending(&self, replica: usize) -> [i32; 3] {
+        self.pending.get(replica).copied().unwrap_or_default()
+    }
+
+    pub fn blames(&self, replica: usize, counter: TransactionType) -> bool {
+        self.pending(replica)[counter as usize] != 0
+    }
+
+    pub const fn kind(&self) -> u32 {
+        kind(self.attributes.mode)
+    }
+
+    pub const fn mode_and_owner(&self) -> (u32, u32, u32) {
+        (self.attributes.mode, self.attributes.uid, self.attributes.gid)
+    }
+
+    /// The xattrs to compare between copies. Excludes the timestamps, which every write changes.
+    pub fn shared_xattrs(&self) -> Vec<(&Vec<u8>, &Vec<u8>)> {
+        self.xattrs.iter().filter(|(name, _)| *name != brick::MDATA.as_bytes()).collect()
+    }
+
+    pub const fn mtime(&self) -> (i64, u32) {
+        (self.attributes.mtime, self.attributes.mtime_nsec)
+    }
+}
+
+/// The xdata key that makes LOOKUP report the number of locks in `domain` (`GLUSTERFS_INODELK_DOM_PREFIX`).
+pub(super) fn lock_count_key(domain: &str) -> String {
+    format!("glusterfs.inodelk-dom-prefix:{domain}")
+}
+
+fn counts(changelog: Option<&Value<'_>>) -> [i32; 3] {
+    let bytes = changelog.and_then(Value::as_bytes).unwrap_or_default();
+    std::array::from_fn(|at| {
+        bytes
+            .get(4 * at..4 * at + 4)
+            .map_or(0, |count| i32::from_be_bytes(count.try_into().expect("4 bytes")))
+    })
+}
+
+/// Whether an xattr is specific to each brick, and therefore never healed (`afr_is_xattr_ignorable`).
+fn is_brick_local(name: &[u8]) -> bool {
+    const OWN: [&[u8]; 3] = [b"trusted.afr.", b"security.selinux", b"trusted.glusterfs.quota.size"];
+    OWN.iter().any(|own| name.starts_with(own))
+}
+
+pub(super) fn differ<'a, K: PartialEq>(
+    copies: &'a [BrickCopy],
+    among: BrickSet,
+    key: impl Fn(&'a BrickCopy) -> K,
+) -> bool {
+    among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&copies[a]) != key(&copies[b]))
+}
+
+impl Replicate {
+    /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
+    /// feeds the round-trip time to the throttle.
+    pub(super) async fn lookup_copies(&self, place: Loc<'_>) -> Vec<Result<BrickCopy, Errno>> {
+        let mut xdata = self.lookup_xdata.clone();
+        xdata.push(&b"list-xattr"[..], Value::Int(1));
+        xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
+        let start = self.clock();
+        let replies = self.lookup_copies_with(place, xdata).await;
+        if replies.iter().any(Result::is_ok)
+            && let Some(round_trip) = self.clock().checked_sub(start)
+        {
+            locked(&self.self_heal.throttle).observe(round_trip);
+        }
+        replies
+    }
+
+    pub(super) async fn lookup_copies_with(
+        &self,
+        place: Loc<'_>,
+        xdata: Dict<'static>,
+    ) -> Vec<Result<BrickCopy, Errno>> {
+        let request = |_| {
+            let xdata = xdata.clone();
+            Request::Lookup(match place {
+                Loc::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
+                Loc::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
+            })
+        };
+        let replies = self.call(self.all(), &self.healer_caller(), &[], request).await;
+        replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
+    }
+
+    pub(super) fn decode_copy(&self, answer: &RawReply) -> Result<BrickCopy, Errno> {
+        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
+        let xattrs = reply.xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
+        let is_locked = |domain| reply.xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
+        Ok(BrickCopy {
+            has_writer: is_locked(&self.name),
+            has_healer: is_locked(&self.self_heal.domain),
+            pending: self.bricks.iter().map(|brick| counts(reply.xdata.get(&brick.pending_key))).collect(),
+            dirty: counts(reply.xdata.get(DIRTY)),
+            xattrs: xattrs
+                .filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())))
+                .collect(),
+            attributes: reply.body.pre,
+        })
+    }
+}

@@ -1,0 +1,23 @@
+//! The client's copy of the volume's commit hash.
+
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::Errno;
+use crate::replicate::LookupResult;
+
+/// The commit hash as last read from the root directory, which new layouts carry. Every rebalance replaces it
+/// before changing a layout; before the first it is 0.
+#[derive(Debug, Default)]
+pub(super) struct CommitHash(AtomicU32);
+
+impl CommitHash {
+    pub fn current(&self) -> u32 {
+        self.0.load(Relaxed)
+    }
+
+    /// Takes the hash from the first subvolume whose lookup of the root has one.
+    pub fn update_from_root(&self, root: &[Result<LookupResult, Errno>]) {
+        self.0.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
+    }
+}

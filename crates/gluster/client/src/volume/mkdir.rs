@@ -1,0 +1,142 @@
+//! Creates a directory on all subvolumes.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gluster_format::Gfid;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Linked, MkDir, Reply, Request};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+
+use super::entry_ops::gfid_xdata;
+use super::subvolume_inode::optional;
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, Volume, as_directory};
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::inode::{DIRECTORY, Inode};
+use crate::layout::{Layout, MDS};
+use crate::replicate::{Loc, Transaction};
+
+impl Volume {
+    /// Creates a directory on all subvolumes and writes its layout. `mode` is the mode and the umask.
+    ///
+    /// # Errors
+    /// EEXIST if the name exists, or the bricks' error.
+    pub async fn mkdir(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        mode: (u32, u32),
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        self.mkdir_as(caller, parent, name, mode, self.transport.new_gfid()).await
+    }
+
+    /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
+    /// layout may have accepted an earlier attempt.
+    async fn mkdir_as(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        mode: (u32, u32),
+        gfid: Gfid,
+    ) -> Result<(Arc<Inode>, Iatt), Errno> {
+        let parent_layout = self.layout(caller, parent).await?;
+        let hashed = parent_layout.hashed_subvolume(name).ok_or(Errno::IO)?;
+        if parent_layout.ranges.contains(&None) {
+            // A newly added subvolume may not have the parent yet.
+            Box::pin(self.heal_directory_path(caller, parent.gfid)).await?;
+        }
+        let make = async {
+            if parent_layout.is_migrating() {
+                // An interrupted mkdir may have left the directory on the name's previous hashed subvolume.
+                for found in self.lookup_on_all(caller, Loc::Name(parent.gfid, name)).await {
+                    if optional(found)?.is_some_and(|found| found.attributes.gfid != gfid) {
+                        return Err(Errno::EXIST);
+                    }
+                }
+            }
+            let attributes = self
+                .mkdir_everywhere(caller, parent.gfid, name, mode, gfid, (&parent_layout, hashed))
+                .await?;
+            let layout = self.child_layout(gfid, (parent.gfid, name), hashed).await;
+            let held = self.lock_layout(gfid).await?;
+            let written = self.write_ranges(gfid, &layout, false).await;
+            self.unlock_layout(held);
+            written.map(|()| (attributes, layout))
+        };
+        let (attributes, layout) = match self.with_namespace_lock(hashed, (parent.gfid, name), make).await {
+            // Heal after unlocking, because the parent may need a new layout.
+            Err(Errno::AGAIN) => {
+                Box::pin(self.heal_directory_path(caller, parent.gfid)).await?;
+                return Box::pin(self.lookup(caller, parent, name)).await;
+            }
+            // The brick rejected the request because our layout of the parent is outdated.
+            Err(Errno::IO) => {
+                self.newer_layout(caller, parent, &parent_layout).await?;
+                return Box::pin(self.mkdir_as(caller, parent, name, mode, gfid)).await;
+            }
+            made => made?,
+        };
+        let inode = self.register_new_inode(hashed, &attributes, BrickSet::NONE);
+        inode.set_readable(hashed, None);
+        inode.set_layout(layout, self.transport.now().0);
+        inode.set_name(parent.gfid, name);
+        Ok((inode, as_directory(attributes)))
+    }
+
+    /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Fails
+    /// with EAGAIN if one of those lacks the parent.
+    async fn mkdir_everywhere(
+        &self,
+        caller: &Caller<'_>,
+        parent: Gfid,
+        name: &[u8],
+        mode: (u32, u32),
+        gfid: Gfid,
+        (parent_layout, hashed): (&Layout, usize),
+    ) -> Result<Iatt, Errno> {
+        let mut xdata = Self::create_xdata(parent_layout, hashed, gfid);
+        xdata.push(MDS.as_bytes(), Value::Binary(vec![0; 4].into()));
+        let attributes = self.mkdir_at(caller, hashed, (parent, name), mode, gfid, xdata).await?;
+        let others = (0..self.subvolumes.len()).filter(|at| *at != hashed);
+        let made = others.map(|at| {
+            let xdata = gfid_xdata(gfid);
+            self.mkdir_at(caller, at, (parent, name), mode, gfid, xdata)
+        });
+        let mut is_parent_missing = false;
+        for made in join_all(made).await {
+            match made {
+                // Another client's lookup may have healed the directory onto this subvolume already.
+                Err(Errno::EXIST) => {}
+                Err(Errno::NOENT | Errno::STALE) => is_parent_missing = true,
+                Err(errno) => return Err(errno),
+                Ok(_) => {}
+            }
+        }
+        if is_parent_missing { Err(Errno::AGAIN) } else { Ok(attributes) }
+    }
+
+    async fn mkdir_at(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        (parent, name): (Gfid, &[u8]),
+        (mode, umask): (u32, u32),
+        gfid: Gfid,
+        xdata: Dict<'static>,
+    ) -> Result<Iatt, Errno> {
+        let change =
+            Transaction { creates: Some((gfid, DIRECTORY)), ..self.entry_transaction(at, parent, name) };
+        let request = |_| {
+            let (name, xdata) = (name.into(), xdata.clone());
+            Request::MkDir(MkDir { parent, mode, umask, name, xdata })
+        };
+        let replies = self.subvolumes[at].transact(caller, change, request).await?;
+        let answer = replies.into_best(BrickSet::NONE)?;
+        Ok(answer.decode::<Reply<'_, Linked>>()?.0.body.attributes)
+    }
+}

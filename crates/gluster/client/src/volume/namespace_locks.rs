@@ -1,0 +1,105 @@
+//! DHT's locks on a directory's layout and on its names.
+
+use std::sync::Arc;
+
+use gluster_format::Gfid;
+use gluster_format::fop::LockKind;
+
+use super::Volume;
+use super::rename::HashedEntry;
+use crate::Errno;
+use crate::replicate::{HeldLocks, Lock, Replicate};
+
+/// The lock domain for a directory's layout (`DHT_LAYOUT_HEAL_DOMAIN`). Layout changes lock it exclusively;
+/// operations that place a name take a shared lock.
+const LAYOUT_HEAL_DOMAIN: &str = "dht.layout.heal";
+
+/// The lock domain for entry operations that span subvolumes (`DHT_ENTRY_SYNC_DOMAIN`).
+pub(super) const ENTRY_SYNC_DOMAIN: &str = "dht.entry.sync";
+
+impl Volume {
+    /// The subvolumes in locking order: sorted by name, as upstream does (`dht_lock_request_cmp`), so number
+    /// 10 precedes number 2.
+    fn in_lock_order(&self) -> Vec<&Arc<Replicate>> {
+        let mut all: Vec<_> = self.subvolumes.iter().collect();
+        all.sort_by_key(|subvolume| &subvolume.name);
+        all
+    }
+
+    /// Locks a directory's layout exclusively on all subvolumes.
+    pub(super) async fn lock_layout(&self, gfid: Gfid) -> Result<Vec<HeldLocks<'static>>, Errno> {
+        let mut all = Vec::new();
+        for subvolume in self.in_lock_order() {
+            let lock = Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid, range: (0, 0), kind: LockKind::Write };
+            match subvolume.lock(vec![lock]).await {
+                Ok(held) => all.push(held),
+                Err(errno) => {
+                    self.unlock_layout(all);
+                    return Err(errno);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn unlock_layout(&self, all: Vec<HeldLocks<'static>>) {
+        self.in_lock_order().into_iter().zip(all).for_each(|(subvolume, held)| subvolume.unlock(held));
+    }
+
+    /// Locks a name against concurrent create, remove and rename, and the parent's layout against change
+    /// (`dht_protect_namespace`).
+    pub(super) async fn protect_namespace<'a>(
+        &self,
+        at: usize,
+        parent: Gfid,
+        name: &'a [u8],
+    ) -> Result<HeldLocks<'a>, Errno> {
+        let locks = vec![
+            Lock::Inode { domain: LAYOUT_HEAL_DOMAIN, gfid: parent, range: (0, 0), kind: LockKind::Read },
+            Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: parent, name },
+        ];
+        self.subvolumes[at].lock(locks).await
+    }
+
+    /// Runs `work` while holding the locks of [`Self::protect_namespace`].
+    pub(super) async fn with_namespace_lock<T>(
+        &self,
+        at: usize,
+        (parent, name): (Gfid, &[u8]),
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let guard = self.protect_namespace(at, parent, name).await?;
+        let done = work.await;
+        self.subvolumes[at].unlock(guard);
+        done
+    }
+
+    /// Takes the namespace locks of two names, in the order that all clients use (`dht_order_rename_lock`).
+    pub(super) async fn protect_both<'a>(
+        &self,
+        old: &HashedEntry<'a>,
+        new: &HashedEntry<'a>,
+    ) -> Result<Vec<(usize, HeldLocks<'a>)>, Errno> {
+        let order = |entry: &HashedEntry<'a>| (&self.subvolumes[entry.hashed].name, entry.parent, entry.name);
+        let [first, second] = if order(old) <= order(new) { [old, new] } else { [new, old] };
+        let guard = self.protect_namespace(first.hashed, first.parent, first.name).await?;
+        let other = if (first.hashed, first.parent) == (second.hashed, second.parent) {
+            // A second read lock on the layout would queue behind a writer that waits for the first.
+            let lock = Lock::Entry { domain: ENTRY_SYNC_DOMAIN, directory: second.parent, name: second.name };
+            self.subvolumes[second.hashed].lock(vec![lock]).await
+        } else {
+            self.protect_namespace(second.hashed, second.parent, second.name).await
+        };
+        match other {
+            Ok(other) => Ok(vec![(first.hashed, guard), (second.hashed, other)]),
+            Err(errno) => {
+                self.subvolumes[first.hashed].unlock(guard);
+                Err(errno)
+            }
+        }
+    }
+
+    pub(super) fn release_names(&self, names: Vec<(usize, HeldLocks<'_>)>) {
+        names.into_iter().rev().for_each(|(at, held)| self.subvolumes[at].unlock(held));
+    }
+}

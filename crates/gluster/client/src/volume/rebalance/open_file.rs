@@ -1,0 +1,199 @@
+//! The rebalance process's descriptors and locks on one side of a migration.
+
+use std::ops::Range;
+
+use gluster_format::fop::{
+    ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply,
+    Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
+};
+use gluster_format::rpc::Caller;
+
+use crate::Errno;
+use crate::brick_set::BrickSet;
+use crate::replicate::{Lock, METADATA_START, Transaction, TransactionType};
+use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
+
+const O_RDWR: u32 = 2;
+
+/// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
+/// stale link file.
+pub(super) struct OpenFile<'a> {
+    pub file: SubvolumeInode<'a>,
+    fds: Vec<i64>,
+    connections: Vec<Option<u32>>,
+}
+
+impl<'a> SubvolumeInode<'a> {
+    pub(super) async fn open(self) -> Result<OpenFile<'a>, Errno> {
+        let subvolume = self.subvolume();
+        let mut open = OpenFile {
+            file: self,
+            fds: vec![ANONYMOUS_FD; subvolume.replica_count()],
+            connections: subvolume.snapshot_connections().connections,
+        };
+        let request = |_| Request::Open(Open { gfid: self.gfid, flags: O_RDWR, ..Open::default() });
+        let replies = subvolume.call(self.members(), &dht_caller(), &[], request).await;
+        for (member, answer) in replies.successes() {
+            open.fds[member] = answer.decode::<Reply<'_, OpenedFd>>()?.0.body.fd;
+        }
+        if replies.succeeded() == self.members() {
+            return Ok(open);
+        }
+        open.close();
+        Err(replies.error())
+    }
+
+    /// Runs `work` while holding a whole-file lock in `domain` on every brick.
+    pub(super) async fn with_inode_lock<T>(
+        self,
+        domain: &str,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        self.with_lock(self.whole_lock(domain), Box::pin(work)).await
+    }
+
+    async fn with_lock<T>(
+        self,
+        lock: Lock<'_>,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let held = self.subvolume().lock(vec![lock.clone()]).await?;
+        let done = if held.members == self.members() { work.await } else { Err(Errno::NOTCONN) };
+        self.subvolume().unlock_one(&held.owner, held.members, &lock).await;
+        done
+    }
+
+    /// Runs `work` under AFR's data and metadata locks, which keep clients and healers from changing the
+    /// file. Clients take no such locks on a subvolume with a single brick.
+    pub(super) async fn frozen<T>(self, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
+        self.with_inode_lock(&self.subvolume().name, self.with_metadata_locked(work)).await
+    }
+
+    pub(super) async fn with_metadata_locked<T>(
+        self,
+        work: impl Future<Output = Result<T, Errno>>,
+    ) -> Result<T, Errno> {
+        let domain = &self.subvolume().name;
+        // Bricks keep this range in a domain of its own.
+        let metadata =
+            Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
+        self.with_lock(metadata, Box::pin(work)).await
+    }
+
+    const fn whole_lock(self, domain: &str) -> Lock<'_> {
+        Lock::Inode { domain, gfid: self.gfid, range: (0, 0), kind: LockKind::Write }
+    }
+
+    pub(super) async fn truncate(self, size: u64) -> Result<(), Errno> {
+        let locks = vec![self.whole_lock(&self.subvolume().name)];
+        let change = Transaction {
+            kind: TransactionType::Data,
+            locks,
+            ..self.volume.metadata_transaction(self.at, self.gfid, None)
+        };
+        let request = Truncate { gfid: self.gfid, offset: size, ..Truncate::default() };
+        self.transact(change, Request::Truncate(request)).await.map(drop)
+    }
+
+    /// The first brick with good data.
+    pub(super) async fn good_brick(self) -> Result<BrickSet, Errno> {
+        self.lookup().await?.readable.data.iter().next().map(BrickSet::one).ok_or(Errno::IO)
+    }
+}
+
+impl OpenFile<'_> {
+    /// The bricks on which the descriptors are still valid.
+    fn connected(&self) -> BrickSet {
+        let now = self.file.subvolume().snapshot_connections().connections;
+        (0..now.len())
+            .filter(|at| now[*at] == self.connections[*at] && self.fds[*at] != ANONYMOUS_FD)
+            .collect()
+    }
+
+    /// Fails if a brick has disconnected since the file was opened, because that loses locks and may lose
+    /// unflushed writes.
+    pub fn check_connections(&self) -> Result<(), Errno> {
+        if self.connected() == self.file.members() { Ok(()) } else { Err(Errno::NOTCONN) }
+    }
+
+    pub fn close(&self) {
+        let request = |at: usize| {
+            Request::Release(Release { gfid: self.file.gfid, fd: self.fds[at], ..Release::default() })
+        };
+        self.file.subvolume().send(self.connected(), &dht_caller(), request);
+    }
+
+    /// Calls `members` through the open descriptors. Checks the connections first, because a new connection
+    /// may use the same descriptor number for another file.
+    async fn call<'r>(
+        &self,
+        members: BrickSet,
+        payload: &[u8],
+        request: impl Fn(i64) -> Request<'r>,
+    ) -> Result<crate::replicate::Replies, Errno> {
+        self.check_connections()?;
+        self.file.call(members, payload, |at| request(self.fds[at])).await
+    }
+
+    pub async fn sync(&self) -> Result<(), Errno> {
+        let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
+        self.call(self.file.members(), &[], request).await.map(drop)
+    }
+
+    /// Truncates an unlinked source, which clients may keep open for a long time. If this fails, the space is
+    /// freed when they close it.
+    pub async fn free_blocks(&self) {
+        let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
+        let _ = self.call(self.file.members(), &[], request).await;
+    }
+
+    /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds
+    /// one.
+    pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<(), Errno> {
+        let (gfid, kind) = (self.file.gfid, kind as u32);
+        let caller = Caller { lock_owner: gfid.to_vec().into(), ..dht_caller() };
+        let request = |at: usize| {
+            let range = LockRange { kind, owner: caller.lock_owner.clone(), ..LockRange::default() };
+            Request::Lk(Lk { gfid, fd: self.fds[at], command: command as u32, kind, range, ..Lk::default() })
+        };
+        let replies = self.file.subvolume().call(self.connected(), &caller, &[], request).await;
+        for (_, answer) in replies.successes().filter(|_| command == LockCommand::Get) {
+            if answer.decode::<Reply<'_, LockRange<'_>>>()?.0.body.kind != LockKind::Unlock as u32 {
+                return Err(Errno::AGAIN);
+            }
+        }
+        if replies.succeeded() == self.file.members() { Ok(()) } else { Err(replies.error()) }
+    }
+
+    /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
+    pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>, Errno> {
+        let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
+        let replies = self
+            .call(members, &[], |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() }))
+            .await?;
+        let blocks = replies.successes().map(|(_, answer)| {
+            let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
+            bytes.get(..size as usize).filter(|_| reply.size == size).map(<[u8]>::to_vec).ok_or(Errno::BUSY)
+        });
+        blocks.collect()
+    }
+
+    pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+        let (gfid, size) = (self.file.gfid, bytes.len() as u32);
+        let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
+        self.call(self.file.subvolume().data_bricks(), bytes, request).await.map(drop)
+    }
+
+    /// The offset of the next data at or after `offset`; `u64::MAX` if there is none.
+    pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
+        let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
+        match self.call(member, &[], request).await {
+            Ok(replies) => {
+                Ok(replies.into_best(member)?.decode::<Reply<'_, SeekOffset>>()?.0.body.offset.max(offset))
+            }
+            Err(Errno::NXIO) => Ok(u64::MAX),
+            // Fall back to reading the hole, which is slower but reports real errors.
+            Err(_) => Ok(offset),
+        }
+    }
+}

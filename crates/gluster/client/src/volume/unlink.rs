@@ -1,0 +1,102 @@
+//! Removes the name of a non-directory.
+
+use futures_util::future::join;
+use gluster_format::Gfid;
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Request, Unlink};
+use gluster_format::rpc::Caller;
+
+use super::lookup::ATTEMPTS_MAX;
+use super::rename::HashedEntry;
+use super::subvolume_inode::ONLY_LINK_FILE;
+use super::{CTIME, PARENT_TIMES, Volume};
+use crate::Errno;
+use crate::inode::Inode;
+
+impl Volume {
+    /// Removes the name of a non-directory, and its link file if it has one.
+    ///
+    /// # Errors
+    /// ENOENT, EISDIR, or the bricks' error.
+    pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<(), Errno> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (inode, found) = self.lookup(caller, parent, name).await?;
+            if inode.is_directory() {
+                return Err(Errno::ISDIR);
+            }
+            let layout = self.layout(caller, parent).await?;
+            // Upstream's bricks delay an UNLINK while another client has the inode locked
+            // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
+            // same order.
+            let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
+            let mut pinned = None;
+            if may_wait || layout.is_migrating() {
+                pinned = super::subvolume_inode::optional(Box::pin(self.pin(&inode)).await)?;
+                if pinned.is_none() {
+                    continue;
+                }
+            }
+            let removed =
+                self.unlink_found(caller, &inode, (parent.gfid, name), layout.hashed_subvolume(name)).await;
+            self.unpin(pinned);
+            if removed == Err(Errno::AGAIN) {
+                self.newer_layout(caller, parent, &layout).await?;
+            } else if removed? {
+                inode.note_unlink(found.nlink);
+                return Ok(());
+            }
+        }
+        Err(Errno::STALE)
+    }
+
+    /// Unlinks `inode` under the namespace lock, which keeps it from interleaving with a multi-step rename.
+    /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
+    /// elsewhere.
+    async fn unlink_found(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        (parent, name): (Gfid, &[u8]),
+        hashed: Option<usize>,
+    ) -> Result<bool, Errno> {
+        self.keep_open(caller, inode).await?;
+        let cached = inode.subvolume();
+        let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
+        let Some(hashed) = hashed.filter(|_| self.is_distributed()) else {
+            return remove.await.map(|()| true);
+        };
+        self.with_namespace_lock(hashed, (parent, name), async {
+            let (entry, file) = (HashedEntry { parent, name, hashed }, self.inode_on(cached, inode.gfid));
+            let (is_current, has_name) = join(self.confirm_layout(&entry), file.has_name(parent, name)).await;
+            if !is_current.and(has_name)? {
+                return Ok(false);
+            }
+            remove.await?;
+            if hashed != cached {
+                // If this fails, the next lookup removes it.
+                let _ = self.inode_on(hashed, inode.gfid).unlink(parent, name, &[ONLY_LINK_FILE]).await;
+            }
+            Ok(true)
+        })
+        .await
+    }
+
+    pub(super) async fn unlink_on(
+        &self,
+        caller: &Caller<'_>,
+        at: usize,
+        parent: Gfid,
+        name: &[u8],
+        xdata: Dict<'static>,
+    ) -> Result<(), Errno> {
+        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let request = |_| {
+            let (name, xdata) = (name.into(), xdata.clone());
+            Request::Unlink(Unlink { parent, name, flags: 0, xdata })
+        };
+        self.subvolumes[at]
+            .transact(&caller, self.entry_transaction(at, parent, name), request)
+            .await
+            .map(drop)
+    }
+}
