@@ -45,13 +45,23 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "fuse",
             "gluster-rpc",
             "logging",
+            "nbd",
             "observe",
             "os",
         ],
     ),
     (
         Layer::Library,
-        &["cluster-cib", "cluster-conf", "drbd-conf", "front", "gfs2-fs", "gluster-brick", "mount-options"],
+        &[
+            "cluster-cib",
+            "cluster-conf",
+            "drbd-conf",
+            "front",
+            "gfs2-fs",
+            "gluster-brick",
+            "mount-options",
+            "supervisor",
+        ],
     ),
     (
         Layer::Program,
@@ -100,6 +110,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("gluster-tools", "lint"),
     ("installation", "lint"),
     ("metrics", "status"),
+    ("nbd", "block"),
     ("observe", "control"),
     ("observe", "os"),
 ];

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
 use drbd_engine::admin::{Command, Response, SOCKET};
-use front::holder::{StuckPolicy, Supervisor, exit_for_upgrade, supervise};
 use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use supervisor::{StuckPolicy, Supervisor, exit_for_upgrade, supervise};
 
 use crate::access;
 use crate::handlers;
@@ -112,8 +112,8 @@ fn run_supervisor() -> ExitCode {
     match supervise(&program, &["drbd".into(), "worker".into()], &|_| {
         StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT)
     }) {
-        Ok(front::holder::WorkerExit::Exited(0) | front::holder::WorkerExit::Stopped) => ExitCode::SUCCESS,
-        Ok(front::holder::WorkerExit::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
+        Ok(supervisor::WorkerExit::Exited(0) | supervisor::WorkerExit::Stopped) => ExitCode::SUCCESS,
+        Ok(supervisor::WorkerExit::Exited(status)) => ExitCode::from(u8::try_from(status).unwrap_or(1)),
         Err(lost) => {
             tracing::error!(error = %lost, "the supervisor cannot keep a worker running; exiting");
             eprintln!("lockstep drbd: {lost}");
@@ -186,9 +186,9 @@ fn serve() -> io::Result<()> {
     let own = run.join("drbd");
     control::create_socket_directory(&own)?;
     std::fs::create_dir_all(run.join("proc"))?;
-    let holder = Supervisor::from_env()?;
+    let supervisor = Supervisor::from_env()?;
     protect_from_reclaim();
-    let keeper = HandoverStore::new(holder);
+    let keeper = HandoverStore::new(supervisor);
     let mut inheritance = keeper.inherit();
     let server = match inheritance.control.take() {
         Some(socket) => Server::inherit(socket),

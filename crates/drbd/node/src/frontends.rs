@@ -6,8 +6,9 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use front::nbd::{Export, NbdServer, listen, socket_beside};
+use front::nbd::{Export, NbdServer, listen};
 use front::{Access, Frontend, FuseFile, LoopDevice, LoopError};
+use nbd::socket_beside;
 
 use crate::device_names::{DEV, DeviceNames};
 use crate::handover::{HandoverStore, InheritedFrontends};

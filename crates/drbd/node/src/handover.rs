@@ -9,8 +9,8 @@ use std::sync::Mutex;
 use drbd_engine::admin::{
     Command, Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, ResourceOptions,
 };
-use front::holder::{HandoverRecord, Supervisor};
 use serde::{Deserialize, Serialize};
+use supervisor::{HandoverRecord, Supervisor};
 
 use crate::device_names::{DEV, DeviceNames};
 

@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use control::{ControlError, Role, Server, Stopper};
-use front::holder::exit_for_upgrade;
 use gfs2_fs::admin::{Reply, Request, socket_path};
 use rustix::fs::{major, minor};
+use supervisor::exit_for_upgrade;
 
 use crate::remount::ControlRequest;
 

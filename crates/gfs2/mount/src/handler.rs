@@ -9,7 +9,6 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cluster_api::dlm::{FileRange, Mode, PlockOp, PlockResult};
-use front::holder::mount::Traffic;
 use fuse::abi::{
     AttrOut, CreateIn, CreateOut, EntryOut, FATTR_SIZE, FITRIM, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO,
     FOPEN_KEEP_CACHE, FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR, FS_IOC_GETFLAGS, FS_IOC_SETFLAGS, FallocateIn,
@@ -22,6 +21,7 @@ use gfs2_fs::{
     Timestamp, for_request, ignoring_quota_limits,
 };
 use rustc_hash::FxHashSet;
+use supervisor::mount::Traffic;
 
 use crate::attributes::{
     self, CACHE_TIMEOUT, attr, chattr_flags, decode_device, flags_of_chattr, flags_of_fsxattr, fsxattr,

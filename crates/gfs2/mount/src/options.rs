@@ -6,11 +6,11 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use front::holder::mount::USAGE_ERROR;
 use fuse::{FLAGS, MountFlags};
 use gfs2_fs::{Options, QuotaMode};
 use mount_options::gfs2::{Quota, Setting, TABLE};
 use mount_options::{Effect, Invocation};
+use supervisor::mount::USAGE_ERROR;
 
 /// The command-line definition of `mount.gfs2`, for parsing, help and the manual page.
 pub fn command_line() -> clap::Command {

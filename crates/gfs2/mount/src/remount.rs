@@ -5,10 +5,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::Client;
-use front::holder::Supervisor;
 use fuse::MountFlags;
 use gfs2_fs::admin::{self, Reply};
 use serde::{Deserialize, Serialize};
+use supervisor::Supervisor;
 
 use crate::admin::socket_of_device;
 use crate::handler::Handler;

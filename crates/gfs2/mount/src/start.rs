@@ -6,12 +6,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use front::holder::mount::{
-    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, start_failure,
-};
-use front::holder::supervise;
 use rustix::fs::{major, minor};
 use rustix::io::Errno;
+use supervisor::mount::{
+    FAILED, SYSTEM_ERROR, USAGE_ERROR, daemon_command, exit_code, launch, start_failure,
+};
+use supervisor::supervise;
 
 use crate::low_space::dirty_share;
 use crate::options::MountRequest;
@@ -86,7 +86,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");
-    match front::nbd::socket_of(&request.device) {
+    match nbd::socket_of(&request.device) {
         Some(socket) => command.env(DRBD_SOCKET_VARIABLE, socket),
         None => command.env_remove(DRBD_SOCKET_VARIABLE),
     };
@@ -141,7 +141,7 @@ fn run_supervisor(args: &[OsString]) -> ExitCode {
         {
             let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
         }
-        front::holder::StuckPolicy::Wait
+        supervisor::StuckPolicy::Wait
     };
     exit_code(supervise(&program, &words, &stuck))
 }

@@ -12,16 +12,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use block::{Device, FileDevice};
-use front::holder::Supervisor;
-use front::holder::mount::{FAILED, READY, WAITING_PREFIX, notify_helper, resume_session, session_data};
-use front::nbd::NbdDisk;
 use fuse::abi::InitFlags;
 use fuse::{InitOptions, Mount, Server};
 use gfs2_fs::{FileSystem, LockModule, OpenError, RedoLog};
+use nbd::NbdDisk;
 use rustc_hash::FxHashSet;
 use rustix::fs::{major, minor};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use supervisor::Supervisor;
+use supervisor::mount::{FAILED, READY, WAITING_PREFIX, notify_helper, resume_session, session_data};
 
 use crate::admin::ControlSocket;
 use crate::dlm::{self, DlmClient, LeasedDevice};

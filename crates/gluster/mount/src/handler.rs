@@ -20,12 +20,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_lock::{RwLock, RwLockReadGuard};
-use front::holder::mount::Traffic;
 use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Request, Server};
 use gluster_client::{DirStream, Handle, Inode, Volume};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use supervisor::mount::Traffic;
 
 use crate::connections::BrickConnections;
 use crate::handover::HandoverStore;

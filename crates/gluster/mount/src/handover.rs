@@ -6,10 +6,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 
-use front::holder::mount::{resume_session, session_data};
-use front::holder::{HandoverRecord, Supervisor, Table};
 use fuse::Server;
 use rustix::fs::{MemfdFlags, memfd_create};
+use supervisor::mount::{resume_session, session_data};
+use supervisor::{HandoverRecord, Supervisor, Table};
 
 use crate::nodes::locked;
 

@@ -5,13 +5,13 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use front::holder::Table;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
 use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::{call, protocol_error, receive};
 use mount_options::glusterfs::Family;
+use supervisor::Table;
 use xxhash_rust::xxh64::xxh64;
 
 /// `glusterd`'s TCP port.

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use front::holder::{Slot, Table};
 use fuse::abi::ROOT_ID;
 use fuse::{Errno, Unique};
 use gluster_client::Inode;
 use gluster_format::{Gfid, ROOT};
 use rustc_hash::FxHashMap;
+use supervisor::{Slot, Table};
 use uuid::Uuid;
 
 use crate::pruning::Pruning;

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use front::holder::mount::{
-    FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, start_failure,
-};
-use front::holder::supervise;
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
+use supervisor::mount::{
+    FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, start_failure,
+};
+use supervisor::supervise;
 
 use crate::handler::UPGRADE;
 use crate::options::{MountRequest, command_line};
@@ -83,7 +83,7 @@ fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Resu
     std::env::set_current_dir("/").map_err(start_failure)?;
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
     arguments.extend(words.iter().map(OsString::from));
-    Ok(exit_code(supervise(&program, &arguments, &|_| front::holder::StuckPolicy::Restart)))
+    Ok(exit_code(supervise(&program, &arguments, &|_| supervisor::StuckPolicy::Restart)))
 }
 
 /// Replaces the worker of the mount at `directory` with the currently installed program.

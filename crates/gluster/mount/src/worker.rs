@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::holder::mount::{READY, notify_helper};
 use fuse::abi::InitFlags;
 use fuse::{InitOptions, Mount, MountFlags, Server};
 use futures_executor::block_on;
@@ -16,6 +15,7 @@ use observe::condition;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use supervisor::mount::{READY, notify_helper};
 
 use crate::connections::BrickConnections;
 use crate::handler::Handler;

@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 
 use rustix::ioctl::{Getter, NoArg, Opcode, Setter, opcode};
 
+const BLKROSET: Opcode = opcode::none(0x12, 93);
 const BLKROGET: Opcode = opcode::none(0x12, 94);
 const BLKFLSBUF: Opcode = opcode::none(0x12, 97);
 const BLKDISCARD: Opcode = opcode::none(0x12, 119);
@@ -53,9 +54,21 @@ impl Topology {
 }
 
 /// Whether a block device's read-only flag is set.
-pub(crate) fn is_read_only(device: impl AsFd) -> io::Result<bool> {
+///
+/// # Errors
+/// If the descriptor is not a block device.
+pub fn is_read_only(device: impl AsFd) -> io::Result<bool> {
     // SAFETY: BLKROGET writes one 32-bit number.
     Ok(unsafe { rustix::ioctl::ioctl(device, Getter::<BLKROGET, i32>::new()) }? != 0)
+}
+
+/// Sets or clears a block device's read-only flag.
+///
+/// # Errors
+/// If the descriptor is not a block device, or the caller lacks `CAP_SYS_ADMIN`.
+pub fn set_read_only(device: impl AsFd, read_only: bool) -> io::Result<()> {
+    // SAFETY: BLKROSET reads one 32-bit number.
+    Ok(unsafe { rustix::ioctl::ioctl(device, Setter::<BLKROSET, i32>::new(read_only.into())) }?)
 }
 
 /// Discards a byte range of a block device.

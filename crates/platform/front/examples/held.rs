@@ -10,15 +10,15 @@ use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::path::Path;
 
-use front::holder::{HandoverRecord, Supervisor, WorkerExit, supervise};
 use front::{Access, FuseFile, LoopDevice};
+use supervisor::{HandoverRecord, Supervisor, WorkerExit, supervise};
 
 const FILE: &str = "file";
 const LOOP: &str = "loop";
 
 fn hold(words: &[OsString]) -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = [OsString::from("work")].into_iter().chain(words.iter().cloned()).collect();
-    match supervise(&std::env::current_exe()?, &arguments, &|_| front::holder::StuckPolicy::Wait)? {
+    match supervise(&std::env::current_exe()?, &arguments, &|_| supervisor::StuckPolicy::Wait)? {
         WorkerExit::Exited(0) => Ok(()),
         ended => Err(format!("the worker ended: {ended:?}").into()),
     }

@@ -4,9 +4,10 @@
 //! A [`Frontend`] turns client I/O into validated [`Request`]s and sends their results back. It owns no
 //! thread: the caller polls it when its descriptor is readable, and completes each request exactly once.
 
+#![forbid(unsafe_code)]
+
 mod extent;
 mod fuse_file;
-pub mod holder;
 mod inflight;
 mod loop_device;
 pub mod nbd;

@@ -1,6 +1,5 @@
 //! A loop device with direct I/O on a backing file, available under a device node of the caller's choice.
 
-mod abi;
 mod handover;
 mod node;
 
@@ -10,11 +9,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use block::loop_ioctl::{self, LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig};
 use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::extent::Access;
-use abi::{LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LO_FLAGS_READ_ONLY, LoopConfig};
 use node::StagedNode;
 pub use node::{is_reserved_node, reserve_node};
 
@@ -100,8 +99,8 @@ impl LoopDevice {
         let control_fd =
             OpenOptions::new().read(true).write(true).open(control).map_err(failed("open", control))?;
         for _ in 0..ATTEMPTS_MAX {
-            let number =
-                abi::free_device(&control_fd).map_err(failed("find a free loop device through", control))?;
+            let number = loop_ioctl::free_device(&control_fd)
+                .map_err(failed("find a free loop device through", control))?;
             match Self::bind_number(number, &file, &staged, block_bytes, access) {
                 Ok(device) => {
                     let device = Self { device, number, node: node.to_owned(), ignores_flush_errors: false };
@@ -128,16 +127,16 @@ impl LoopDevice {
         staged.make(device_number(number))?;
         let device = open_device(path, access).map_err(failed("open the loop device", path))?;
         // A process that was killed during a release may have left the device read-only.
-        abi::set_read_only(&device, false).map_err(failed("clear the read-only flag of", path))?;
+        block::set_read_only(&device, false).map_err(failed("clear the read-only flag of", path))?;
         let read_only = if access == Access::ReadOnly { LO_FLAGS_READ_ONLY } else { 0 };
         let flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO | read_only;
         let config = LoopConfig::new(file.as_fd().as_raw_fd(), block_bytes, flags);
-        abi::configure(&device, &config).map_err(failed("bind the loop device", path))?;
+        loop_ioctl::configure(&device, &config).map_err(failed("bind the loop device", path))?;
         Ok(device)
     }
 
     fn check_direct_io(&self, backing: &Path) -> Result<(), LoopError> {
-        let info = abi::status(&self.device).map_err(failed("read the state of", &self.node))?;
+        let info = loop_ioctl::status(&self.device).map_err(failed("read the state of", &self.node))?;
         if info.lo_flags & LO_FLAGS_DIRECT_IO == 0 {
             return Err(LoopError::NoDirectIo { backing: backing.to_owned() });
         }
@@ -175,7 +174,7 @@ impl LoopDevice {
         let (number, node) =
             handover::decode(record).map_err(failed("take over", Path::new("loop device")))?;
         let device = Self { device: File::from(fd), number, node, ignores_flush_errors: false };
-        match abi::status(&device.device) {
+        match loop_ioctl::status(&device.device) {
             Ok(_) => Ok(device),
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NXIO) => {
                 Err(LoopError::Unbound { node: device.node.clone() })
@@ -266,13 +265,13 @@ impl LoopDevice {
         // Refuse writes until the device is unbound or found busy. Otherwise data written to the page cache
         // after the flush would be lost, because an unbinding device accepts no writes.
         let was_read_only =
-            abi::is_read_only(&self.device).map_err(failed("read the state of", &self.node))?;
-        abi::set_read_only(&self.device, true).map_err(failed("set the read-only flag of", &self.node))?;
+            block::is_read_only(&self.device).map_err(failed("read the state of", &self.node))?;
+        block::set_read_only(&self.device, true).map_err(failed("set the read-only flag of", &self.node))?;
         let unbound = self.unbind_read_only();
         if !was_read_only {
             // The flag belongs to the device, not the binding. If it stayed set, the next binding would be
             // read-only.
-            abi::set_read_only(&self.device, false)
+            block::set_read_only(&self.device, false)
                 .map_err(failed("clear the read-only flag of", &self.node))?;
         }
         unbound
@@ -280,9 +279,9 @@ impl LoopDevice {
 
     fn unbind_read_only(&self) -> Result<(), LoopError> {
         self.flush()?;
-        abi::clear(&self.device).map_err(failed("unbind", &self.node))?;
+        loop_ioctl::clear(&self.device).map_err(failed("unbind", &self.node))?;
         // If the device is open elsewhere, the kernel only marks it for autoclear, which is already set.
-        match abi::status(&self.device) {
+        match loop_ioctl::status(&self.device) {
             Ok(_) => Err(LoopError::Busy { node: self.node.clone() }),
             Err(e) if Errno::from_io_error(&e) == Some(Errno::NXIO) => Ok(()),
             Err(e) => Err(failed("read the state of", &self.node)(e)),
@@ -319,7 +318,7 @@ impl LoopResizer {
         // The loop driver uses the kernel's cached file size, so refresh that first.
         std::fs::metadata(&self.backing).map_err(failed("stat", &self.backing))?;
         let device = File::open(&self.node).map_err(failed("open the loop device", &self.node))?;
-        abi::update_capacity(&device).map_err(failed("set the size of", &self.node))
+        loop_ioctl::update_capacity(&device).map_err(failed("set the size of", &self.node))
     }
 }
 

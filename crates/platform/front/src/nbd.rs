@@ -1,20 +1,18 @@
-//! NBD over a Unix socket: a server with fixed newstyle negotiation and structured replies, and a client that
-//! uses an export as a disk.
+//! An NBD server on a Unix socket, with fixed newstyle negotiation and structured replies.
 
-mod client;
 mod connection;
 mod handshake;
 mod input;
 mod output;
-mod proto;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use nbd::proto::NbdError;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
@@ -22,12 +20,7 @@ use rustix::io::Errno;
 use crate::extent::Access;
 use crate::inflight::InFlight;
 use crate::request::{Fault, Frontend, Op, Request, RequestId};
-pub use client::NbdDisk;
 use connection::{Command, Connection, Cookie, Interest};
-use proto::NbdError;
-
-/// The longest READ or WRITE that is accepted, advertised to clients as the maximum block size.
-const PAYLOAD_BYTES_MAX: u32 = 1 << 20;
 
 /// Maximum number of simultaneous clients. Further connections are closed.
 const CONNECTIONS_MAX: usize = 64;
@@ -103,23 +96,6 @@ pub fn listen(path: &Path) -> io::Result<OwnedFd> {
         std::fs::remove_file(path)?;
     }
     control::bind_private(path).map(OwnedFd::from)
-}
-
-/// The path of the NBD socket of the device that a `FuseFile` serves as `file`. It lies next to the mount
-/// point.
-pub fn socket_beside(file: &Path) -> PathBuf {
-    let socket = file.with_extension("nbd");
-    file.parent().unwrap_or(file).with_file_name(socket.file_name().unwrap_or_default())
-}
-
-/// Finds the NBD socket of a block device. Returns `None` unless it is a loop device on one of Lockstep's
-/// FUSE files.
-pub fn socket_of(device: &Path) -> Option<PathBuf> {
-    let number = device.metadata().ok()?.rdev();
-    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
-    let file = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")).ok()?;
-    let socket = socket_beside(Path::new(file.trim_end_matches('\n')));
-    socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()).then_some(socket)
 }
 
 impl NbdServer {

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_lock::RwLockReadGuard;
-use front::holder::{Slot, Table};
 use fuse::abi::{FileLock, LK_FLOCK, LkIn};
 use fuse::{Answer, Errno, Request, Unique};
 use futures_channel::oneshot;
 use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
 use rustc_hash::{FxHashMap, FxHashSet};
+use supervisor::{Slot, Table};
 
 use super::{Handler, Outcome, to_fuse_errno};
 use crate::nodes::locked;

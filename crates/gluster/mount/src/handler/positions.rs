@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use front::holder::{Slot, Table};
 use rustc_hash::{FxHashMap, FxHashSet};
+use supervisor::{Slot, Table};
 use xxhash_rust::xxh64::xxh64;
 
 /// How entries of this process's listing map to the kernel's positions.

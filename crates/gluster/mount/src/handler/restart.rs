@@ -72,7 +72,7 @@ impl Handler {
         tracing::info!("upgrade requested; exiting so that a new daemon takes over");
         std::thread::spawn(|| {
             std::thread::sleep(DRAIN_TIMEOUT);
-            front::holder::restart()
+            supervisor::restart()
         });
         let _drained = self.serving.write().await;
         for (_, file) in self.files.entries() {
@@ -80,6 +80,6 @@ impl Handler {
             file.volume.release_eager_lock(&file.handle).await;
         }
         self.connections.flush_deferred().await;
-        front::holder::restart()
+        supervisor::restart()
     }
 }

@@ -5,19 +5,20 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
 use block::Buffer;
+use nbd::PAYLOAD_BYTES_MAX;
+use nbd::proto::{
+    CHUNK_DONE, CHUNK_ERROR, CHUNK_OFFSET_DATA, Chunk, DataChunk, ErrorChunk, NbdError, REQUEST_MAGIC,
+    RequestHead, SIMPLE_REPLY_MAGIC, STRUCTURED_REPLY_MAGIC, SimpleReply, command, command_flag,
+};
 use rustix::io::Errno;
 use units::SectorRange;
 use zerocopy::big_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::Export;
 use super::handshake::{Handshake, Step};
 use super::input::Input;
 use super::output::Output;
-use super::proto::{
-    CHUNK_DONE, CHUNK_ERROR, CHUNK_OFFSET_DATA, Chunk, DataChunk, ErrorChunk, NbdError, REQUEST_MAGIC,
-    RequestHead, SIMPLE_REPLY_MAGIC, STRUCTURED_REPLY_MAGIC, SimpleReply, command, command_flag,
-};
-use super::{Export, PAYLOAD_BYTES_MAX};
 use crate::extent::{Access, BadExtent, sectors};
 use crate::request::Op;
 

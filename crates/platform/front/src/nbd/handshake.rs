@@ -1,12 +1,13 @@
 //! The server side of NBD's fixed newstyle negotiation, as a state machine without I/O.
 
-use zerocopy::{FromBytes, IntoBytes};
-
-use super::Export;
-use super::proto::{
+use nbd::PAYLOAD_BYTES_MAX;
+use nbd::proto::{
     ExportReply, FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, Greeting, INIT_MAGIC, InfoBlockSize, InfoExport,
     OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionHead, OptionReply, info, option, reply, transmission,
 };
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::Export;
 
 /// Limit on an option's data, well above what any option needs (a name has at most 4096 bytes).
 const OPTION_BYTES_MAX: usize = 64 << 10;
@@ -196,7 +197,7 @@ impl Handshake {
             kind: info::BLOCK_SIZE.into(),
             minimum: export.block_bytes.into(),
             preferred: PREFERRED_BLOCK_BYTES.into(),
-            maximum: super::PAYLOAD_BYTES_MAX.into(),
+            maximum: PAYLOAD_BYTES_MAX.into(),
         };
         push_reply(output, option, reply::INFO, sizes.as_bytes());
         push_reply(output, option, reply::ACK, &[]);

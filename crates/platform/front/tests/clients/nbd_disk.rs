@@ -10,7 +10,8 @@ use std::time::Duration;
 use block::Device;
 use front::Access;
 use front::Frontend;
-use front::nbd::{Export, NbdDisk, NbdServer, listen};
+use front::nbd::{Export, NbdServer, listen};
+use nbd::NbdDisk;
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use crate::store::serve;

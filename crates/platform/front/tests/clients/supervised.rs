@@ -166,7 +166,7 @@ fn nothing_hangs_when_all_are_killed() {
         let user = File::options().write(true).open(held.path("drbd0")).unwrap();
         user.write_all_at(&vec![7; 32 << 20], 0).unwrap();
         drop(user);
-        let holder = Pid::from_child(&held.supervisor);
+        let supervisor = Pid::from_child(&held.supervisor);
         let worker = held.worker().unwrap();
         if worker_dies_last {
             held.supervisor.kill().unwrap();
@@ -174,7 +174,7 @@ fn nothing_hangs_when_all_are_killed() {
             rustix::process::kill_process(worker, Signal::KILL).unwrap();
         } else {
             // A stopped supervisor cannot start a new worker.
-            rustix::process::kill_process(holder, Signal::STOP).unwrap();
+            rustix::process::kill_process(supervisor, Signal::STOP).unwrap();
             rustix::process::kill_process(worker, Signal::KILL).unwrap();
             wait_until("the worker is dead", || is_dead(worker));
             held.supervisor.kill().unwrap();

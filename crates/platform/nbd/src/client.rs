@@ -12,8 +12,8 @@ use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use units::SECTOR_BYTES;
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::PAYLOAD_BYTES_MAX;
-use super::proto::{
+use crate::PAYLOAD_BYTES_MAX;
+use crate::proto::{
     FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, Greeting, INIT_MAGIC, InfoBlockSize, InfoExport, OPTION_MAGIC,
     OPTION_REPLY_MAGIC, OptionHead, OptionReply, REQUEST_MAGIC, RequestHead, SIMPLE_REPLY_MAGIC, SimpleReply,
     command, info, option, reply,

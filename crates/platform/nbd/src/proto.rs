@@ -4,93 +4,93 @@ use zerocopy::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// The first magic number of the greeting: "NBDMAGIC" in ASCII.
-pub(super) const INIT_MAGIC: u64 = 0x4e42_444d_4147_4943;
+pub const INIT_MAGIC: u64 = 0x4e42_444d_4147_4943;
 /// The magic number of newstyle negotiation and of each option: "IHAVEOPT" in ASCII.
-pub(super) const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
-pub(super) const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
-pub(super) const REQUEST_MAGIC: u32 = 0x2560_9513;
-pub(super) const SIMPLE_REPLY_MAGIC: u32 = 0x6744_6698;
-pub(super) const STRUCTURED_REPLY_MAGIC: u32 = 0x668e_33ef;
+pub const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
+pub const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
+pub const REQUEST_MAGIC: u32 = 0x2560_9513;
+pub const SIMPLE_REPLY_MAGIC: u32 = 0x6744_6698;
+pub const STRUCTURED_REPLY_MAGIC: u32 = 0x668e_33ef;
 
 /// Handshake flags. The server's 16-bit and the client's 32-bit field use the same values.
-pub(super) const FLAG_FIXED_NEWSTYLE: u16 = 1 << 0;
-pub(super) const FLAG_NO_ZEROES: u16 = 1 << 1;
+pub const FLAG_FIXED_NEWSTYLE: u16 = 1 << 0;
+pub const FLAG_NO_ZEROES: u16 = 1 << 1;
 
 /// Negotiation options (`NBD_OPT_*`).
-pub(super) mod option {
-    pub(in super::super) const EXPORT_NAME: u32 = 1;
-    pub(in super::super) const ABORT: u32 = 2;
-    pub(in super::super) const LIST: u32 = 3;
-    pub(in super::super) const INFO: u32 = 6;
-    pub(in super::super) const GO: u32 = 7;
-    pub(in super::super) const STRUCTURED_REPLY: u32 = 8;
-    pub(in super::super) const LIST_META_CONTEXT: u32 = 9;
-    pub(in super::super) const SET_META_CONTEXT: u32 = 10;
+pub mod option {
+    pub const EXPORT_NAME: u32 = 1;
+    pub const ABORT: u32 = 2;
+    pub const LIST: u32 = 3;
+    pub const INFO: u32 = 6;
+    pub const GO: u32 = 7;
+    pub const STRUCTURED_REPLY: u32 = 8;
+    pub const LIST_META_CONTEXT: u32 = 9;
+    pub const SET_META_CONTEXT: u32 = 10;
 }
 
 /// Option reply types (`NBD_REP_*`).
-pub(super) mod reply {
-    pub(in super::super) const ACK: u32 = 1;
-    pub(in super::super) const SERVER: u32 = 2;
-    pub(in super::super) const INFO: u32 = 3;
-    pub(in super::super) const ERR_UNSUP: u32 = 1 << 31 | 1;
-    pub(in super::super) const ERR_INVALID: u32 = 1 << 31 | 3;
-    pub(in super::super) const ERR_UNKNOWN: u32 = 1 << 31 | 6;
+pub mod reply {
+    pub const ACK: u32 = 1;
+    pub const SERVER: u32 = 2;
+    pub const INFO: u32 = 3;
+    pub const ERR_UNSUP: u32 = 1 << 31 | 1;
+    pub const ERR_INVALID: u32 = 1 << 31 | 3;
+    pub const ERR_UNKNOWN: u32 = 1 << 31 | 6;
 }
 
 /// Information types in a reply to `NBD_OPT_INFO` or `NBD_OPT_GO` (`NBD_INFO_*`).
-pub(super) mod info {
-    pub(in super::super) const EXPORT: u16 = 0;
-    pub(in super::super) const NAME: u16 = 1;
-    pub(in super::super) const BLOCK_SIZE: u16 = 3;
+pub mod info {
+    pub const EXPORT: u16 = 0;
+    pub const NAME: u16 = 1;
+    pub const BLOCK_SIZE: u16 = 3;
 }
 
 /// `NBD_FLAG_*`: transmission flags.
-pub(super) mod transmission {
-    pub(in super::super) const HAS_FLAGS: u16 = 1 << 0;
-    pub(in super::super) const READ_ONLY: u16 = 1 << 1;
-    pub(in super::super) const SEND_FLUSH: u16 = 1 << 2;
-    pub(in super::super) const SEND_FUA: u16 = 1 << 3;
-    pub(in super::super) const SEND_TRIM: u16 = 1 << 5;
-    pub(in super::super) const SEND_WRITE_ZEROES: u16 = 1 << 6;
-    pub(in super::super) const SEND_DF: u16 = 1 << 7;
-    pub(in super::super) const CAN_MULTI_CONN: u16 = 1 << 8;
+pub mod transmission {
+    pub const HAS_FLAGS: u16 = 1 << 0;
+    pub const READ_ONLY: u16 = 1 << 1;
+    pub const SEND_FLUSH: u16 = 1 << 2;
+    pub const SEND_FUA: u16 = 1 << 3;
+    pub const SEND_TRIM: u16 = 1 << 5;
+    pub const SEND_WRITE_ZEROES: u16 = 1 << 6;
+    pub const SEND_DF: u16 = 1 << 7;
+    pub const CAN_MULTI_CONN: u16 = 1 << 8;
 }
 
 /// Command types (`NBD_CMD_*`).
-pub(super) mod command {
-    pub(in super::super) const READ: u16 = 0;
-    pub(in super::super) const WRITE: u16 = 1;
-    pub(in super::super) const DISC: u16 = 2;
-    pub(in super::super) const FLUSH: u16 = 3;
-    pub(in super::super) const TRIM: u16 = 4;
-    pub(in super::super) const WRITE_ZEROES: u16 = 6;
+pub mod command {
+    pub const READ: u16 = 0;
+    pub const WRITE: u16 = 1;
+    pub const DISC: u16 = 2;
+    pub const FLUSH: u16 = 3;
+    pub const TRIM: u16 = 4;
+    pub const WRITE_ZEROES: u16 = 6;
 }
 
 /// Command flags (`NBD_CMD_FLAG_*`).
-pub(super) mod command_flag {
-    pub(in super::super) const FUA: u16 = 1 << 0;
-    pub(in super::super) const NO_HOLE: u16 = 1 << 1;
-    pub(in super::super) const DF: u16 = 1 << 2;
+pub mod command_flag {
+    pub const FUA: u16 = 1 << 0;
+    pub const NO_HOLE: u16 = 1 << 1;
+    pub const DF: u16 = 1 << 2;
 }
 
 /// Marks the last chunk of a structured reply (`NBD_REPLY_FLAG_DONE`).
-pub(super) const CHUNK_DONE: u16 = 1;
+pub const CHUNK_DONE: u16 = 1;
 /// A chunk that carries read data (`NBD_REPLY_TYPE_OFFSET_DATA`).
-pub(super) const CHUNK_OFFSET_DATA: u16 = 1;
+pub const CHUNK_OFFSET_DATA: u16 = 1;
 /// A chunk that reports an error (`NBD_REPLY_TYPE_ERROR`).
-pub(super) const CHUNK_ERROR: u16 = 1 << 15 | 1;
+pub const CHUNK_ERROR: u16 = 1 << 15 | 1;
 
 /// The error number in a reply. The values are defined by the protocol, not by the host's errno.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct NbdError(pub(super) u32);
+pub struct NbdError(pub u32);
 
 impl NbdError {
-    pub(super) const PERM: Self = Self(1);
-    pub(super) const IO: Self = Self(5);
-    pub(super) const INVAL: Self = Self(22);
-    pub(super) const NOSPC: Self = Self(28);
-    pub(super) const NOTSUP: Self = Self(95);
+    pub const PERM: Self = Self(1);
+    pub const IO: Self = Self(5);
+    pub const INVAL: Self = Self(22);
+    pub const NOSPC: Self = Self(28);
+    pub const NOTSUP: Self = Self(95);
 }
 
 macro_rules! layouts {
@@ -98,7 +98,7 @@ macro_rules! layouts {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
         #[repr(C)]
-        pub(super) struct $name { $(pub(super) $field: $kind),* }
+        pub struct $name { $(pub $field: $kind),* }
         const _: () = assert!(size_of::<$name>() == $bytes);
     )*};
 }

@@ -17,7 +17,7 @@ const VERSION: u16 = 1;
 
 const NAME_BYTES_MAX: usize = 255;
 const DATA_BYTES_MAX: usize = 64 << 10;
-pub(super) const FDS_MAX: usize = 16;
+pub(crate) const FDS_MAX: usize = 16;
 
 /// The fixed part of a message. The record's name and data follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
@@ -32,33 +32,33 @@ struct Header {
 
 /// The message type. Not an enum, so that types from a later version can still be decoded and refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Kind(u16);
+pub(crate) struct Kind(u16);
 
 impl Kind {
     /// Request: store this record.
-    pub(super) const STORE: Self = Self(1);
+    pub(crate) const STORE: Self = Self(1);
     /// Request: remove the named record.
-    pub(super) const REMOVE: Self = Self(2);
+    pub(crate) const REMOVE: Self = Self(2);
     /// Request: return the record at position `index`.
-    pub(super) const FETCH: Self = Self(3);
+    pub(crate) const FETCH: Self = Self(3);
     /// Request: the worker keeps running despite a stop signal.
-    pub(super) const CANCEL_STOP: Self = Self(4);
+    pub(crate) const CANCEL_STOP: Self = Self(4);
     /// Reply: the request succeeded.
-    pub(super) const DONE: Self = Self(128);
+    pub(crate) const DONE: Self = Self(128);
     /// Reply: the record at position `index`.
-    pub(super) const RECORD: Self = Self(129);
+    pub(crate) const RECORD: Self = Self(129);
     /// Reply: there is no record at position `index`.
-    pub(super) const END: Self = Self(130);
+    pub(crate) const END: Self = Self(130);
     /// Reply: the request failed, for the reason given in `data`.
-    pub(super) const REFUSED: Self = Self(131);
+    pub(crate) const REFUSED: Self = Self(131);
 }
 
 #[derive(Debug, Eq, PartialEq)]
-pub(super) struct Message<'a> {
-    pub(super) kind: Kind,
-    pub(super) index: u32,
-    pub(super) name: &'a str,
-    pub(super) data: &'a [u8],
+pub(crate) struct Message<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) index: u32,
+    pub(crate) name: &'a str,
+    pub(crate) data: &'a [u8],
 }
 
 fn bad(what: String) -> io::Error {
@@ -66,7 +66,7 @@ fn bad(what: String) -> io::Error {
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let head = Header {
             magic: MAGIC,
             version: U16::new(VERSION),
@@ -78,7 +78,7 @@ impl<'a> Message<'a> {
         [head.as_bytes(), self.name.as_bytes(), self.data].concat()
     }
 
-    pub(super) fn decode(bytes: &'a [u8]) -> io::Result<Self> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> io::Result<Self> {
         let (head, rest) = Header::read_from_prefix(bytes).map_err(|_| bad("too short".into()))?;
         if head.magic != MAGIC {
             return Err(bad("wrong magic".into()));
@@ -97,7 +97,7 @@ impl<'a> Message<'a> {
     }
 
     /// Converts a refusal or an unexpected reply to an error.
-    pub(super) fn refusal(&self) -> io::Error {
+    pub(crate) fn refusal(&self) -> io::Error {
         if self.kind == Kind::REFUSED {
             let why = String::from_utf8_lossy(self.data);
             return io::Error::new(
@@ -113,7 +113,7 @@ impl<'a> Message<'a> {
 ///
 /// # Errors
 /// `InvalidInput` if the name, data or descriptors exceed the limits; otherwise from sendmsg(2).
-pub(super) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+pub(crate) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if message.name.len() > NAME_BYTES_MAX || message.data.len() > DATA_BYTES_MAX || fds.len() > FDS_MAX {
         let what = format!(
             "cannot store `{}`: at most {NAME_BYTES_MAX} bytes of name, {DATA_BYTES_MAX} of data, {FDS_MAX} descriptors",
@@ -138,7 +138,7 @@ pub(super) fn send(socket: &OwnedFd, message: &Message<'_>, fds: &[BorrowedFd<'_
 /// # Errors
 /// `UnexpectedEof` if the other side has closed the socket; `InvalidData` if the message or its descriptors
 /// were truncated; otherwise from recvmsg(2).
-pub(super) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) -> io::Result<Vec<OwnedFd>> {
+pub(crate) fn receive(socket: &OwnedFd, bytes: &mut Vec<u8>) -> io::Result<Vec<OwnedFd>> {
     bytes.clear();
     bytes.resize(size_of::<Header>() + NAME_BYTES_MAX + DATA_BYTES_MAX, 0);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_MAX))];

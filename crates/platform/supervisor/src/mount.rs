@@ -13,7 +13,7 @@ use fuse::{Negotiated, Operation, Server};
 use observe::{Kind, Subject, metric};
 use serde::{Deserialize, Serialize};
 
-use super::{HandoverRecord, SupervisorError, WorkerExit};
+use crate::{HandoverRecord, SupervisorError, WorkerExit};
 
 /// Exit status of mount(8): incorrect invocation.
 pub const USAGE_ERROR: u8 = 1;
@@ -123,7 +123,7 @@ pub fn launch(mut command: Command, on_waiting: impl Fn(&str)) -> Result<(), (u8
     Err((FAILED, "the daemon exited without reporting a result; see its log".to_owned()))
 }
 
-/// The supervisor's exit status for the outcome of [`supervise`](super::supervise).
+/// The supervisor's exit status for the outcome of [`supervise`](crate::supervise()).
 pub fn exit_code(outcome: Result<WorkerExit, SupervisorError>) -> ExitCode {
     match outcome {
         Ok(WorkerExit::Stopped) => ExitCode::SUCCESS,

@@ -16,8 +16,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use thiserror::Error;
 
-use super::message::{self, Kind, Message};
-use super::{EXIT_RESTART, SOCKET_VARIABLE};
+use crate::message::{self, Kind, Message};
+use crate::{EXIT_RESTART, SOCKET_VARIABLE};
 
 const RECORDS_MAX: usize = 1024;
 

@@ -1,0 +1,33 @@
+//! The NBD wire format, and a client that uses an export on a Unix socket as a disk.
+//!
+//! The server is one of the block device frontends, in the `front` crate.
+
+#![forbid(unsafe_code)]
+
+mod client;
+pub mod proto;
+
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+pub use client::NbdDisk;
+
+/// The longest READ or WRITE that Lockstep's server accepts. It advertises this as the maximum block size.
+pub const PAYLOAD_BYTES_MAX: u32 = 1 << 20;
+
+/// The path of the NBD socket of the device that a `FuseFile` serves as `file`. It lies next to the mount
+/// point.
+pub fn socket_beside(file: &Path) -> PathBuf {
+    let socket = file.with_extension("nbd");
+    file.parent().unwrap_or(file).with_file_name(socket.file_name().unwrap_or_default())
+}
+
+/// Finds the NBD socket of a block device. Returns `None` unless it is a loop device on one of Lockstep's
+/// FUSE files.
+pub fn socket_of(device: &Path) -> Option<PathBuf> {
+    let number = device.metadata().ok()?.rdev();
+    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+    let file = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/loop/backing_file")).ok()?;
+    let socket = socket_beside(Path::new(file.trim_end_matches('\n')));
+    socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()).then_some(socket)
+}
