@@ -1,7 +1,7 @@
 //! The simulated administrator, who knows which node has the current data and uses that to promote, repair
 //! and resolve split brains.
 
-use drbd_engine::code;
+use drbd_api::code;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 

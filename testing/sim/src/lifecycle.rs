@@ -1,9 +1,9 @@
 //! The life cycle of a simulated node: create-md, attach, connect, role changes, daemon crashes and power
 //! cuts.
 
-use drbd_engine::admin::{ConnectParams, Refusal};
+use drbd_api::admin::{ConnectParams, Refusal};
+use drbd_api::status::DeviceFlags;
 use drbd_engine::event::{AdminCommand, CommandId, Event as EngineEvent};
-use drbd_engine::status::DeviceFlags;
 use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 use drbd_format::names::DiskState as D;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
+use drbd_api::admin::Refusal;
+use drbd_api::status::DeviceStatus;
 use drbd_engine::State;
-use drbd_engine::admin::Refusal;
 use drbd_engine::event::{CommandId, SocketId};
-use drbd_engine::status::DeviceStatus;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_node::driver::Driver;
 

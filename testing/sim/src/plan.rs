@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drbd_engine::admin::{DiskOptions, NetOptions, ReplicationProtocol};
+use drbd_api::admin::{DiskOptions, NetOptions, ReplicationProtocol};
 use drbd_engine::handlers::Handler;
 use drbd_format::wire::PROTOCOL_MAX;
 use drbd_node::driver::DiskOp;

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use drbd_api::admin::Refusal;
 use drbd_engine::Instant;
-use drbd_engine::admin::Refusal;
 use drbd_engine::event::{CommandId, IoRequestId, Level, RequestError, SocketId, SocketOptions};
 use drbd_engine::handlers::HandlerCall;
 use drbd_engine::resync_after::ResyncActivity;

@@ -277,7 +277,7 @@ impl World {
             self.next_work(node);
         }
         let oldest_read = self.oldest_read();
-        let synchronous = self.plan.net.protocol == drbd_engine::admin::ReplicationProtocol::C;
+        let synchronous = self.plan.net.protocol == drbd_api::admin::ReplicationProtocol::C;
         if matches!((&pending, &outcome), (Pending::Change(..), Ok(_))) {
             self.work.acked += 1;
             self.acked_alone[node] |= self.rival.is_some() && self.nodes[node].connection() < C::Connected;

@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use drbd_api::admin::ResourceOptions;
 use drbd_engine::Resource;
-use drbd_engine::admin::ResourceOptions;
 use drbd_engine::event::AdminCommand;
 use drbd_engine::event::Event as EngineEvent;
 use drbd_engine::handlers::{Handler, HandlerRun};
@@ -510,7 +510,7 @@ impl World {
         self.note(|| "both are in sync".to_owned());
         // With protocols A and B a write completes before the peer has it, so only writes from before the
         // handshake are certain.
-        let synchronous = self.plan.net.protocol == drbd_engine::admin::ReplicationProtocol::C;
+        let synchronous = self.plan.net.protocol == drbd_api::admin::ReplicationProtocol::C;
         let oldest_read = self.oldest_read();
         if let Some(model) = &mut self.model {
             model.oldest_read = oldest_read;

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use control::{Client, run_directory};
-use drbd_engine::admin::{Command, Response, SOCKET};
-use drbd_engine::status::ResourceStatus;
+use drbd_api::admin::{Command, Response, SOCKET};
+use drbd_api::status::ResourceStatus;
 
 use crate::node::Node;
 

@@ -9,7 +9,7 @@ use cluster_api::membership::{NodeStatus, Reply, Request, Status};
 use cluster_cib::{Element, unpack};
 use cluster_resources::{Primitive, Role, admin as manager};
 use control::Client;
-use drbd_engine::status::ResourceStatus;
+use drbd_api::status::ResourceStatus;
 
 use crate::command::{CONNECT_TIMEOUT, call_daemon};
 use crate::drbd_lease;

@@ -1,7 +1,7 @@
 //! Resolves the inheritance of options between sections, and converts settings to the daemon's option
 //! structures.
 
-use drbd_engine::admin::{
+use drbd_api::admin::{
     DiskOptions, MetaIndex, NetOptions, ReplicationProtocol, ResizeParams, ResourceOptions,
 };
 use drbd_format::meta::AlSize;

@@ -371,7 +371,7 @@ pub static OPTIONS: &[OptionDef] = &[
 
 #[cfg(test)]
 mod tests {
-    use drbd_engine::admin::{DiskOptions, NetOptions, ResourceOptions};
+    use drbd_api::admin::{DiskOptions, NetOptions, ResourceOptions};
 
     use super::*;
 

@@ -3,12 +3,12 @@
 //! A write passes three stages before it starts: the resync gate, the activity log, and the range lock on the
 //! disk.
 
+use drbd_api::admin::ReplicationProtocol;
 use drbd_format::activity_log::EXTENT_SECTORS;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Agreed, BlockAck, Packet};
 use units::SectorRange;
 
-use crate::admin::ReplicationProtocol;
 use crate::device::{
     AppRead, AppWrite, DiskOpKind, FrontFlush, IoState, LockOwner, QueuedRequest, WriteFragment, WriteKind,
 };

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
+use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{BlockAck, Packet};
 use units::SectorRange;
 
-use crate::admin::NetOptions;
 use crate::device::{Device, IoState};
 use crate::event::{Level, Tag};
 use crate::link::Connection;

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use drbd_api::admin::{ConnectParams, NetOptions, ReplicationProtocol};
+use drbd_api::code;
 use drbd_format::auth::CramHmac;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{
@@ -14,7 +16,6 @@ use drbd_format::wire::{
     Uuids,
 };
 
-use crate::admin::{ConnectParams, NetOptions, ReplicationProtocol};
 use crate::device::{Device, Disk};
 use crate::event::{Action, Level, SocketId, SocketOptions};
 use crate::fencing::FenceResult;
@@ -22,7 +23,7 @@ use crate::link::{Connection, HandshakeStage, PeerEpochs, PendingStateChange, Un
 use crate::protocol_version::{PROTOCOL_TENTATIVE, offered_features};
 use crate::resource::Resource;
 use crate::split_brain::convert_peer_policy;
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 use crate::turn::Context;
 
 /// The maximum number of accepted sockets that have not sent their initial packet yet.

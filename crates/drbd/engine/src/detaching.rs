@@ -5,6 +5,7 @@
 //!
 //! Upstream: `adm_detach` (drbd_nl.c), `request_detach`, `drbd_req_state` (drbd_state.c).
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
@@ -12,7 +13,7 @@ use crate::device::DiskOpKind;
 use crate::event::CommandId;
 use crate::link::PendingStateChange;
 use crate::resource::{OnDurable, Resource};
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 
 /// The bit position of the local disk state in a state word.
 const DISK_SHIFT: u32 = 9;

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drbd_api::admin::{DiskOptions, ResizeParams};
+use drbd_api::status::Counters;
 use drbd_format::bitmap::{Bitmap, BitmapReceiver};
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::Uuids;
 use units::SectorRange;
 
-use crate::admin::{DiskOptions, ResizeParams};
 use crate::event::{CommandId, IoRequest, IoRequestId, Payload, Tag};
 use crate::generations::Generations;
 use crate::handlers::HandlerRun;
@@ -18,7 +19,6 @@ use crate::remote_reads::RemoteRead;
 use crate::resize::Resizing;
 use crate::resync::Resync;
 use crate::state::State;
-use crate::status::Counters;
 use crate::time::Instant;
 use crate::verify::Verify;
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions};
 use drbd_format::activity_log::Transaction;
 use drbd_format::auth::Digest;
 use drbd_format::bitmap::Bitmap;
@@ -9,7 +10,6 @@ use drbd_format::meta::{DiskSizes, Layout, Placement, SuperBlock};
 use drbd_format::wire::{Agreed, Packet};
 use units::SectorRange;
 
-use crate::admin::{ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions};
 use crate::handlers::{HandlerCall, HandlerRun};
 use crate::resync_after::ResyncActivity;
 use crate::time::Instant;

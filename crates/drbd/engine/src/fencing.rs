@@ -4,6 +4,7 @@
 //! Upstream: `conn_try_outdate_peer`, `highest_fencing_policy`, `drbd_set_role` (drbd_nl.c), `enum
 //! drbd_peer_state`.
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
 use crate::device::Device;
@@ -11,7 +12,7 @@ use crate::event::{CommandId, Level};
 use crate::handlers::{Continuation, Handler};
 use crate::resource::Resource;
 use crate::roles::Promotion;
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 
 /// The policy `fencing dont-care` (`FP_DONT_CARE`).
 pub const DONT_CARE: u32 = 0;

@@ -1,9 +1,9 @@
 //! Handles the peer's UUIDs and state (`receive_uuids`, `receive_state`).
 
+use drbd_api::admin::ConnectParams;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{StateWord, UuidFlags, Uuids};
 
-use crate::admin::ConnectParams;
 use crate::event::Level;
 use crate::generations::JUST_CREATED;
 use crate::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;

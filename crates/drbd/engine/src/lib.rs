@@ -9,7 +9,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod admin;
 mod application;
 mod bitmap_exchange;
 mod completion;
@@ -37,7 +36,6 @@ mod parting;
 mod patience;
 mod peer_io;
 mod peer_reads;
-pub mod proc_drbd;
 mod progress;
 mod protocol_version;
 mod ranges;
@@ -50,12 +48,11 @@ mod resync;
 pub mod resync_after;
 mod resync_savings;
 mod roles;
-mod secret;
 mod sizes;
 mod split_brain;
 mod state;
 mod state_requests;
-pub mod status;
+mod status;
 mod suspension;
 mod sync_handshake;
 mod sync_orders;
@@ -69,7 +66,6 @@ mod verify_source;
 mod verify_target;
 
 pub use resource::Resource;
-pub use secret::Secret;
-pub use state::{State, code};
+pub use state::State;
 pub use time::Instant;
 pub use turn::Entropy;

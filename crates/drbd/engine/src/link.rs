@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use drbd_api::admin::{ConnectParams, NetOptions};
 use drbd_format::names::ConnectionState;
 use drbd_format::wire::{Agreed, BlockAck, Features, PROTOCOL_MAX, Packet};
 
-use crate::admin::{ConnectParams, NetOptions};
 use crate::event::{Action, CommandId, Integrity, Payload, Slice, SocketId};
 use crate::patience::Stall;
 use crate::roles::Promotion;

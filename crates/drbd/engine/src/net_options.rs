@@ -3,16 +3,17 @@
 //! Upstream: `check_net_options`, `alloc_crypto`, `drbd_adm_net_opts` (drbd_nl.c), `receive_SyncParam`
 //! (drbd_receiver.c).
 
+use drbd_api::admin::{NetOptions, ReplicationProtocol};
+use drbd_api::code;
 use drbd_format::auth::{CramHmac, Digest};
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::{Packet, SyncParam};
 
-use crate::admin::{NetOptions, ReplicationProtocol};
 use crate::congestion::BLOCK;
 use crate::connect::protocol_packet;
 use crate::event::{CommandId, Level};
 use crate::resource::Resource;
-use crate::state::{code, refused};
+use crate::state::refused;
 
 /// The first protocol version with `P_PROTOCOL_UPDATE`.
 const PROTOCOL_UPDATE: u32 = 100;

@@ -1,11 +1,12 @@
 //! Dispatches administrative commands, and implements `attach`.
 
+use drbd_api::admin::{DiskOptions, Refusal, ReplicationProtocol};
+use drbd_api::code;
 use drbd_format::activity_log::CONTEXT_MAX;
 use drbd_format::meta::{AlSize, Magic, MetaFlags};
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use units::SectorRange;
 
-use crate::admin::{DiskOptions, Refusal, ReplicationProtocol};
 use crate::device::{Device, Disk, DiskOpKind};
 use crate::event::{AdminCommand, CommandId, FoundDisk, Level, MetaBlock, MetaStep};
 use crate::fencing::{DONT_CARE, STONITH};
@@ -16,7 +17,7 @@ use crate::net_options;
 use crate::resource::{OnDurable, Resource};
 use crate::roles::Promotion;
 use crate::sizes::new_size;
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 
 /// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
 const AL_EXTENTS_MAX: u64 = 65534;

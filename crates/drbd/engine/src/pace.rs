@@ -9,7 +9,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::admin::DiskOptions;
+use drbd_api::admin::DiskOptions;
+
 use crate::device::{BLOCK_SECTORS, Device};
 use crate::time::Instant;
 

@@ -2,13 +2,14 @@
 //!
 //! Upstream: `conn_try_disconnect` (drbd_nl.c), `receive_req_conn_state` (drbd_receiver.c).
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::StateWord;
 
 use crate::event::CommandId;
 use crate::link::{Outdates, PendingStateChange};
 use crate::resource::Resource;
-use crate::state::{State, code, mirrored, refused};
+use crate::state::{State, mirrored, refused};
 
 /// The bit position of the local disk state in a state word.
 const DISK_SHIFT: u32 = 9;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use drbd_api::admin::NetOptions;
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
-use crate::admin::NetOptions;
 use crate::device::{Device, IoState};
 use crate::event::{Level, SocketId};
 use crate::link::{Connection, HandshakeStage};

@@ -1,11 +1,11 @@
 //! The receiving side of replication: applies the peer's writes and confirms its barriers. Upstream:
 //! `receive_Data`, `receive_Barrier`.
 
+use drbd_api::admin::ReplicationProtocol;
 use drbd_format::names::{DiskState as D, Role};
 use drbd_format::wire::{Data, DataFlags, Packet};
 use units::SectorRange;
 
-use crate::admin::ReplicationProtocol;
 use crate::application::extents_of;
 use crate::conflicts::subtract_ranges;
 use crate::device::{Device, DiskOpKind, LockOwner, PeerWrite, WriteKind};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::status::SyncProgress;
+use drbd_api::status::SyncProgress;
+
 use crate::time::Instant;
 
 /// The interval between the samples that give the recent speed (`DRBD_SYNC_MARK_STEP`).
@@ -103,8 +104,8 @@ mod tests {
     use drbd_format::names::ConnectionState;
 
     use super::Progress;
-    use crate::proc_drbd::progress_text;
     use crate::time::Instant;
+    use drbd_api::proc_drbd::progress_text;
 
     /// Compares with output of the kernel's `drbd_syncer_progress`. Each case has a line with the state,
     /// start time (ms) and total blocks; a line of time:remaining pairs, the last of which is the present;

@@ -1,9 +1,9 @@
 //! Encodes application writes as the packets that the negotiated protocol version supports.
 
+use drbd_api::admin::ReplicationProtocol;
 use drbd_format::wire::{Agreed, Data, DataFlags, Features, Packet};
 use units::SectorRange;
 
-use crate::admin::ReplicationProtocol;
 use crate::device::{WriteFragment, WriteKind};
 use crate::event::{Action, Payload, Slice, Tag};
 use crate::link::Connection;

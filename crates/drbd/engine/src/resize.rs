@@ -5,16 +5,17 @@
 //!
 //! Upstream: `drbd_adm_resize`, `drbd_determine_dev_size` (drbd_nl.c).
 
+use drbd_api::admin::ResizeParams;
+use drbd_api::code;
 use drbd_format::meta::{AlSize, Layout, MetaFlags};
 use drbd_format::names::{ConnectionState as C, Role};
 
-use crate::admin::ResizeParams;
 use crate::device::{Device, DiskOpKind};
 use crate::event::{Action, CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
 use crate::link::DeferredPacket;
 use crate::resource::Resource;
 use crate::sizes::new_size;
-use crate::state::{code, refused};
+use crate::state::refused;
 
 /// The flags of a resize, also sent in `P_SIZES` (`enum dds_flags`).
 pub(crate) mod flags {

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drbd_api::admin::{DiskOptions, Refusal, ResourceOptions};
+use drbd_api::status::{ResourceStatus, WriteOrdering};
 use drbd_format::names::{ConnectionState as C, Role};
 
-use crate::admin::{DiskOptions, Refusal, ResourceOptions};
 use crate::device::Device;
 use crate::event::{Action, Actions, AdminCommand, CommandId, Event, IoRequestId, Tag};
 use crate::handlers::Handlers;
 use crate::link::Connection;
 use crate::roles::{Demotion, Promotion};
 use crate::state::State;
-use crate::status::{ResourceStatus, WriteOrdering};
 use crate::suspension::{Suspended, SuspendedIoPolicy};
 use crate::time::Instant;
 use crate::transfer_log::SentWrite;

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::Refusal;
-use crate::state::{code, refused};
+use drbd_api::admin::Refusal;
+use drbd_api::code;
+
+use crate::state::refused;
 
 /// The highest valid minor number (`DRBD_MINOR_NUMBER_MAX`).
 const MINOR_MAX: u32 = (1 << 20) - 1;

@@ -1,5 +1,6 @@
 //! Promotion and demotion. Each volume has its own role. Upstream: `drbd_set_role` (drbd_nl.c).
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
 
@@ -7,7 +8,7 @@ use crate::event::{CommandId, Level};
 use crate::fencing::FenceResult;
 use crate::link::PendingStateChange;
 use crate::resource::{OnDurable, Resource};
-use crate::state::{Primaries, State, code, refused};
+use crate::state::{Primaries, State, refused};
 use crate::time::tenths;
 
 /// A `primary` command in progress.

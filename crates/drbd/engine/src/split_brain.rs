@@ -4,9 +4,9 @@
 //!
 //! Upstream: `drbd_asb_recover_0p`, `_1p`, `_2p`, `convert_after_sb` (drbd_receiver.c).
 
+use drbd_api::admin::NetOptions;
 use drbd_format::names::Role;
 
-use crate::admin::NetOptions;
 use crate::generations::Verdict;
 
 /// The wire values of `enum drbd_after_sb_p`. 0 is `disconnect`.

@@ -1,5 +1,6 @@
 //! Cluster-wide state changes, which need the peer's consent (`P_STATE_CHG_REQ`, `P_STATE_CHG_REPLY`).
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
 
@@ -7,7 +8,7 @@ use crate::event::Level;
 use crate::link::PendingStateChange;
 use crate::protocol_version::PROTOCOL_VOLUMES;
 use crate::resource::Resource;
-use crate::state::{State, code, mirrored};
+use crate::state::{State, mirrored};
 use crate::verify::is_verifying;
 
 impl Resource {

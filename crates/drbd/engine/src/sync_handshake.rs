@@ -1,9 +1,9 @@
 //! Decides the direction of the resync when two disks connect (`drbd_sync_handshake`).
 
+use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::UuidFlags;
 
-use crate::admin::NetOptions;
 use crate::event::Level;
 use crate::generations::{Generations, UuidCompareInput, Verdict, compare};
 use crate::handlers::Handler;

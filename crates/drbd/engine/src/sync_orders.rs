@@ -4,6 +4,7 @@
 //! Upstream: `drbd_adm_pause_sync`, `drbd_adm_invalidate`, `drbd_adm_invalidate_peer`, `drbd_adm_new_c_uuid`
 //! (drbd_nl.c), `abw_start_sync` (drbd_state.c).
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord, UuidFlags, Uuids};
 use units::SectorRange;
@@ -14,7 +15,7 @@ use crate::generations::JUST_CREATED;
 use crate::link::PendingStateChange;
 use crate::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
 use crate::resource::{OnDurable, Resource};
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 
 impl Resource {
     /// Handles the `pause-sync` and `resume-sync` commands.

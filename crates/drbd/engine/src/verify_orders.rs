@@ -4,6 +4,7 @@
 //! Upstream's `sanitize_state` makes both disks UpToDate when a verify starts. Lockstep refuses the verify
 //! unless they already are.
 
+use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
@@ -11,7 +12,7 @@ use crate::device::BLOCK_SECTORS;
 use crate::event::CommandId;
 use crate::link::PendingStateChange;
 use crate::resource::Resource;
-use crate::state::{State, code, refused};
+use crate::state::{State, refused};
 
 /// The first protocol version with online verify.
 const PROTOCOL_VERIFY: u32 = 88;

@@ -2,7 +2,7 @@
 //! lower roles.
 
 use control::{Access, Role};
-use drbd_engine::admin::{Command, Response};
+use drbd_api::admin::{Command, Response};
 
 /// The lowest role that may run `command`.
 pub fn required_access(command: &Command) -> Access {

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
 use block::Buffer;
-use drbd_engine::admin::{MetaIndex, Refusal};
+use drbd_api::admin::{MetaIndex, Refusal};
 use drbd_engine::event::FoundDisk;
 use drbd_format::meta::DiskSizes;
 

@@ -1,6 +1,6 @@
 //! The `cpu-mask` option, which pins a resource's thread to a set of CPUs.
 
-use drbd_engine::admin::Refusal;
+use drbd_api::admin::Refusal;
 use rustix::process::getpid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 use control::{Server, readiness, run_directory};
-use drbd_engine::admin::{Command, Response, SOCKET};
+use drbd_api::admin::{Command, Response, SOCKET};
 use os::atomic_file::{self, DEFAULT_MODE, Durability};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -262,7 +262,7 @@ fn update_proc_file(registry: &Registry, path: &Path) {
     let era2013 = std::env::var("LOCKSTEP_ERA").is_ok_and(|era| era == "2013");
     let mut written = String::new();
     loop {
-        let text = drbd_engine::proc_drbd::render(&registry.status(), era2013);
+        let text = drbd_api::proc_drbd::render(&registry.status(), era2013);
         if text != written
             && atomic_file::replace(path, text.as_bytes(), DEFAULT_MODE, Durability::Unsynced).is_ok()
         {

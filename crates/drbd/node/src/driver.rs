@@ -7,13 +7,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use block::Buffer;
+use drbd_api::admin::Refusal;
 use drbd_engine::event::{
     Action, CommandId, Event, Inspection, InspectionResult, Integrity, IoFault, IoRequestId, Level,
     MetaBlock, MetaStep, Payload, RequestError, Slice, SocketId, SocketOptions, Tag,
 };
 use drbd_engine::handlers::HandlerCall;
 use drbd_engine::resync_after::ResyncActivity;
-use drbd_engine::{Instant, Resource, admin::Refusal};
+use drbd_engine::{Instant, Resource};
 use drbd_format::activity_log::ring_block;
 use drbd_format::meta::{DiskSizes, Layout};
 use drbd_format::wire::{Agreed, Packet};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use drbd_engine::admin::StateChange;
+use drbd_api::admin::StateChange;
 
 /// Number of changes retained. A client that falls further behind must fetch the full status again.
 const CHANGES_MAX: usize = 1024;
@@ -72,7 +72,7 @@ impl EventLog {
 mod tests {
     use std::time::Instant;
 
-    use drbd_engine::admin::StateChange;
+    use drbd_api::admin::StateChange;
 
     use super::{CHANGES_MAX, EventLog, POLL_TIMEOUT};
 

@@ -12,12 +12,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use drbd_engine::admin::{
+use drbd_api::admin::{
     Command, Configuration, ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions,
     Response,
 };
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_engine::event::AdminCommand;
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{DiskState, Role};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use observe::text::bytes;
 use observe::{Kind, Progress, Subject, condition, metric};

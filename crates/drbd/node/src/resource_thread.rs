@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant as Clock};
 
-use drbd_engine::admin::{Refusal, StateChange};
+use drbd_api::admin::{Refusal, StateChange};
+use drbd_api::status::ResourceStatus;
 use drbd_engine::event::{
     AdminCommand, CommandId, Event, IoFault, IoRequest, IoRequestId, Level, RequestError, SocketId,
     SocketOptions,
 };
 use drbd_engine::handlers::{Handler, HandlerCall, HandlerRun, Subject};
 use drbd_engine::resync_after::ResyncActivity;
-use drbd_engine::status::ResourceStatus;
 use drbd_engine::{Instant, Resource};
 use drbd_format::meta::{DiskSizes, Layout};
 use drbd_format::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
@@ -741,7 +741,7 @@ impl ResourceThread {
             ThreadCommand::Admin { command: order, disk, reply } => {
                 if let Some((volume, disk)) = disk {
                     if self.driver.ports.disks.contains_key(&volume) {
-                        let code = drbd_engine::code::DISK_CONFIGURED;
+                        let code = drbd_api::code::DISK_CONFIGURED;
                         let _ = reply.send(Err(Refusal { code, detail: String::new() }));
                         return;
                     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drbd_engine::admin::Refusal;
+use drbd_api::admin::Refusal;
 use drbd_engine::resync_after::{PauseChange, ResyncActivity, ResyncDependencies};
 
 use crate::resource_thread::{ThreadCommand, ThreadHandle};

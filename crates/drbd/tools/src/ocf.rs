@@ -3,8 +3,8 @@
 use std::process::{self, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use drbd_engine::admin::Command;
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_api::admin::Command;
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 use crate::session::Session;

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use drbd_engine::proc_drbd::render;
+use drbd_api::proc_drbd::render;
 
 use crate::session::Session;
 

@@ -3,7 +3,7 @@
 //! Upstream: `enum drbd_state_rv` and `enum drbd_ret_code` of linux/drbd.h, and what drbdsetup 8.4 prints and
 //! exits with for each.
 
-use drbd_engine::admin::Refusal;
+use drbd_api::admin::Refusal;
 
 /// drbdsetup's exit status for a configuration error (codes above 100).
 const EXIT_CONFIGURATION: u8 = 10;
@@ -178,7 +178,7 @@ pub fn explain(object: &str, refusal: &Refusal) -> (String, u8) {
 
 #[cfg(test)]
 mod tests {
-    use drbd_engine::admin::Refusal;
+    use drbd_api::admin::Refusal;
 
     use super::explain;
 

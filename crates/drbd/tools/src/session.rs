@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use control::{Client, ControlError, run_directory};
-use drbd_engine::admin::{Command, Configuration, Refusal, Response, SOCKET, StateChange};
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_api::admin::{Command, Configuration, Refusal, Response, SOCKET, StateChange};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 
 use crate::service_manager;
 

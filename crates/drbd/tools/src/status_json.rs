@@ -1,6 +1,6 @@
 //! `status --json`, in the format of DRBD 9's drbdsetup.
 
-use drbd_engine::status::{DeviceFlags, DeviceStatus, ResourceStatus};
+use drbd_api::status::{DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::DiskState;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! `sh-status`: the state of devices as shell variables.
 
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 /// Formats one device's state as shell variables, followed by the `_sh_status_process` call that marks their

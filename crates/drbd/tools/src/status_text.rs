@@ -2,7 +2,7 @@
 //!
 //! Upstream: `status_cmd`, `role_scmd`, `cstate_scmd` and `dstate_scmd`, including their colours.
 
-use drbd_engine::status::{DeviceFlags, DeviceStatus, ResourceStatus, WriteOrdering};
+use drbd_api::status::{DeviceFlags, DeviceStatus, ResourceStatus, WriteOrdering};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 use crate::wrapped::Wrapped;

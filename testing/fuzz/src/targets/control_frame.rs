@@ -1,7 +1,7 @@
 //! Fuzzes control socket frames, and the DRBD commands and responses in them.
 
 use control::frame;
-use drbd_engine::admin::{Command, Response};
+use drbd_api::admin::{Command, Response};
 
 /// Receives one frame, and decodes it both as a command and as a response.
 pub fn run(mut input: &[u8]) {

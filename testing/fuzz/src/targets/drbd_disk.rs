@@ -3,9 +3,9 @@
 
 use std::io;
 
+use drbd_api::admin::DiskOptions;
 use drbd_engine::Instant;
 use drbd_engine::Resource;
-use drbd_engine::admin::DiskOptions;
 use drbd_engine::event::{AdminCommand, CommandId, Event};
 use drbd_format::meta::{DiskSizes, Placement, SUPER_BLOCK_BYTES};
 use drbd_node::attach;

@@ -9,7 +9,7 @@ mod invariants;
 mod node;
 mod script;
 
-use drbd_engine::admin::{ConnectParams, NetOptions, ReplicationProtocol, ResizeParams};
+use drbd_api::admin::{ConnectParams, NetOptions, ReplicationProtocol, ResizeParams};
 use drbd_engine::event::{AdminCommand, Event, IoRequest};
 use drbd_format::wire::{BlockAck, BlockRequest, Command, Data, DataFlags, Packet, StateWord};
 use units::SectorRange;

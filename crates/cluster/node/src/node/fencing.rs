@@ -224,7 +224,7 @@ impl State {
     /// Whether fencing must wait. In maintenance mode, a node is fenced only if DRBD or the DLM on this node
     /// is blocked until then.
     fn postpones_fencing(&self) -> bool {
-        let drbd_socket: PathBuf = control::run_directory().join(drbd_engine::admin::SOCKET);
+        let drbd_socket: PathBuf = control::run_directory().join(drbd_api::admin::SOCKET);
         let uses_write_lease = || drbd_socket.exists() || cluster_conf::dlm_client_socket().exists();
         self.is_in_maintenance && !(self.backend.waits_for_fencing() && uses_write_lease())
     }

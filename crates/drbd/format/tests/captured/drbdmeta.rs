@@ -50,7 +50,7 @@ fn create_md_writes_what_we_write() {
     if !is_installed("create_md_writes_what_we_write") {
         return;
     }
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     for (name, index, bytes) in [
         ("smallest", "internal", 68 << 10),
         ("odd", "internal", (64 << 20) + 513),
@@ -79,7 +79,7 @@ fn dump_md_and_apply_al_read_what_we_wrote() {
     if !is_installed("dump_md_and_apply_al_read_what_we_wrote") {
         return;
     }
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("disk");
     let disk = blank(&path, 64 << 20);
     let layout = Layout::internal(64 << 20).expect("large enough");

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use drbd_engine::admin::{Refusal, ResourceOptions};
+use drbd_api::admin::{Refusal, ResourceOptions};
 use drbd_engine::event::AdminCommand;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, execute, lock, refused};

@@ -1,6 +1,6 @@
 //! The `down`, `del-minor` and `del-resource` commands.
 
-use drbd_engine::admin::StateChange;
+use drbd_api::admin::StateChange;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState;
 

@@ -1,6 +1,6 @@
 //! Promotion and demotion of minors, with the opening and closing of their frontends.
 
-use drbd_engine::admin::Refusal;
+use drbd_api::admin::Refusal;
 use drbd_engine::event::AdminCommand;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execute, lock, refused};

@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use drbd_engine::admin::{Command, Refusal};
+use drbd_api::admin::{Command, Refusal};
+use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
-use drbd_engine::status::DeviceStatus;
 use drbd_format::names::{ConnectionState, DiskState};
 
 use super::{Registry, ResourceConfig, ResourceEntry, device_status, execute, lock};

@@ -7,9 +7,9 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions};
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions};
+use drbd_api::status::ResourceStatus;
 use drbd_engine::event::AdminCommand;
-use drbd_engine::status::ResourceStatus;
 use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
 use drbd_format::names::{ConnectionState, DiskState, Role};

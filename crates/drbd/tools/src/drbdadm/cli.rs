@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueEnum, ValueHint, value_parser};
+use drbd_api::admin::ConnectParams;
 use drbd_conf::value::{self, Scale};
-use drbd_engine::admin::ConnectParams;
 
 use super::setup_option::SetupOption;
 use super::verb::{Group, Verb};

@@ -7,10 +7,10 @@ mod startup;
 
 use std::path::Path;
 
+use drbd_api::admin::{Command, Refusal};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_conf::effective;
 use drbd_conf::model::Setting;
-use drbd_engine::admin::{Command, Refusal};
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::DiskState;
 

@@ -1,7 +1,7 @@
 //! Translates a drbdadm command into drbdsetup and drbdmeta steps.
 
+use drbd_api::admin::ConnectParams;
 use drbd_conf::model::{Config, Host, HostSelector, Resource};
-use drbd_engine::admin::ConnectParams;
 
 use super::cli::Cli;
 use super::setup_option::SetupOption;

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
+use drbd_api::admin::{Configuration, ConfiguredConnection, ConfiguredMinor};
+use drbd_api::status::ResourceStatus;
 use drbd_conf::effective;
-use drbd_engine::admin::{Configuration, ConfiguredConnection, ConfiguredMinor};
-use drbd_engine::status::ResourceStatus;
 use drbd_format::names::{ConnectionState, DiskState};
 
 use super::Selected;

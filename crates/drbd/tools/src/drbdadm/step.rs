@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use drbd_api::admin::ConnectParams;
 use drbd_conf::effective;
 use drbd_conf::model::{Host, MetaDisk, Resource, Setting, Volume};
-use drbd_engine::admin::ConnectParams;
 
 use super::setup_option::{SetupOption, shown_value};
 use drbd_format::meta::Placement;

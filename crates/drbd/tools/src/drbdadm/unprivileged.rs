@@ -3,7 +3,7 @@
 
 use std::io;
 
-use drbd_engine::status::ResourceStatus;
+use drbd_api::status::ResourceStatus;
 
 use super::cli::Cli;
 use crate::session::{Session, SessionError};

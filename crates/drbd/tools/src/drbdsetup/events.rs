@@ -7,7 +7,7 @@
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use drbd_engine::status::ResourceStatus;
+use drbd_api::status::ResourceStatus;
 
 use super::follower::Follower;
 use crate::session::{Session, SessionError};

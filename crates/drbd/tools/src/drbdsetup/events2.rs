@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, Role};
 
 use super::Call;

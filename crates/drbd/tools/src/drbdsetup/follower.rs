@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drbd_engine::admin::StateChange;
-use drbd_engine::status::ResourceStatus;
+use drbd_api::admin::StateChange;
+use drbd_api::status::ResourceStatus;
 
 use crate::session::{Session, SessionError};
 

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
+use drbd_api::admin::{Command, ConfiguredConnection, ConfiguredDisk, ConnectParams, MetaIndex, Refusal};
+use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_conf::effective;
-use drbd_engine::admin::{Command, ConfiguredConnection, ConfiguredDisk, ConnectParams, MetaIndex, Refusal};
-use drbd_engine::status::{DeviceStatus, ResourceStatus};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::DiskState;
 

@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 
+use drbd_api::admin::{Configuration, ConfiguredMinor, MetaIndex};
 use drbd_conf::indented::Indented;
 use drbd_conf::options::{Kind, OPTIONS, OptionDef, Section};
 use drbd_conf::value::Scale;
-use drbd_engine::admin::{Configuration, ConfiguredMinor, MetaIndex};
 use serde::Serialize;
 
 use crate::drbdadm::setup_option::HIDDEN;
@@ -158,7 +158,7 @@ fn shown(option: &OptionDef, value: &serde_json::Value) -> Option<ShownValue> {
 
 #[cfg(test)]
 mod tests {
-    use drbd_engine::admin::{
+    use drbd_api::admin::{
         Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, DiskOptions, MetaIndex,
         NetOptions, ResourceOptions,
     };

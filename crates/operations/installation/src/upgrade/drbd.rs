@@ -1,8 +1,8 @@
 //! Decides whether the DRBD daemon may be restarted. Its peers see a restart as a lost connection.
 
 use anyhow::{bail, ensure};
-use drbd_engine::admin::{Command, Response, SOCKET};
-use drbd_engine::status::ResourceStatus;
+use drbd_api::admin::{Command, Response, SOCKET};
+use drbd_api::status::ResourceStatus;
 use drbd_format::names::{DiskState, Role};
 
 use crate::system;

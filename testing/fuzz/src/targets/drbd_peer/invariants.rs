@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use drbd_engine::admin::ReplicationProtocol;
+use drbd_api::admin::ReplicationProtocol;
 use drbd_engine::event::{IoRequest, IoRequestId, RequestError};
 use drbd_format::wire::Packet;
 use drbd_node::driver::DiskOp;

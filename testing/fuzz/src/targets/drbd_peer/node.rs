@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use block::Buffer;
-use drbd_engine::admin::{DiskOptions, Refusal};
+use drbd_api::admin::{DiskOptions, Refusal};
+use drbd_api::status::ResourceStatus;
 use drbd_engine::event::{
     AdminCommand, CommandId, Event, FoundDisk, IoFault, IoRequest, IoRequestId, Level, RequestError,
     SocketId, SocketOptions,
 };
 use drbd_engine::handlers::{HandlerCall, HandlerRun};
 use drbd_engine::resync_after::ResyncActivity;
-use drbd_engine::status::ResourceStatus;
 use drbd_engine::{Instant, Resource};
 use drbd_format::auth::Digest;
 use drbd_format::bitmap::Bitmap;

@@ -1,6 +1,6 @@
 //! Tests of the `on-congestion` policies.
 
-use drbd_engine::admin::{NetOptions, ReplicationProtocol};
+use drbd_api::admin::{NetOptions, ReplicationProtocol};
 use drbd_engine::event::{AdminCommand, Event};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;

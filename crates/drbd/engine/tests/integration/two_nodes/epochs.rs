@@ -1,6 +1,6 @@
 //! Tests of how often the receiver flushes for the peer's epochs.
 
-use drbd_engine::admin::NetOptions;
+use drbd_api::admin::NetOptions;
 use drbd_engine::event::{AdminCommand, Event, IoRequest, IoRequestId, Payload};
 use drbd_format::wire::Packet;
 use units::SectorRange;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use drbd_engine::admin::{ConnectParams, NetOptions};
+use drbd_api::admin::{ConnectParams, NetOptions};
 use drbd_engine::event::{Action, AdminCommand, CommandId, Event, IoRequest, IoRequestId, Payload, SocketId};
 use drbd_engine::{Instant, Resource};
 use drbd_format::names::{ConnectionState as C, DiskState as D};

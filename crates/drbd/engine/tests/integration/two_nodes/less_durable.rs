@@ -1,9 +1,9 @@
 //! Tests of the options that trade durability for speed: `al-updates`, `md-flushes`, `disk-flushes`,
 //! `disk-drain`.
 
-use drbd_engine::admin::DiskOptions;
+use drbd_api::admin::DiskOptions;
+use drbd_api::status::WriteOrdering;
 use drbd_engine::event::{AdminCommand, MetaBlock, MetaStep};
-use drbd_engine::status::WriteOrdering;
 use drbd_format::meta::MetaFlags;
 
 use crate::two_nodes::pair::Pair;

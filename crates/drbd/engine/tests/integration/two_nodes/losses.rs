@@ -1,6 +1,6 @@
 //! Tests of races between state changes and the loss of a disk or the peer.
 
-use drbd_engine::admin::{DiskOptions, NetOptions, ResourceOptions};
+use drbd_api::admin::{DiskOptions, NetOptions, ResourceOptions};
 use drbd_engine::event::{Action, AdminCommand, CommandId, Event, IoRequest, IoRequestId, Payload};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};

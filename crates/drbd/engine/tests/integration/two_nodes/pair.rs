@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
 use drbd_engine::event::{
     Action, AdminCommand, CommandId, Event, FoundDisk, Inspection, InspectionResult, IoFault, IoRequest,
     IoRequestId, MetaStep, Payload, SocketId, Tag,

@@ -1,6 +1,6 @@
 //! Tests of the `read-balancing` policies.
 
-use drbd_engine::admin::DiskOptions;
+use drbd_api::admin::DiskOptions;
 use drbd_engine::event::{AdminCommand, Event, IoRequest, IoRequestId};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::Packet;

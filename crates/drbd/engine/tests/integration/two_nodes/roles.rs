@@ -1,8 +1,8 @@
 //! Tests of a resource with two volumes, each with its own role.
 
-use drbd_engine::admin::{DiskOptions, NetOptions};
+use drbd_api::admin::{DiskOptions, NetOptions};
+use drbd_api::status::DeviceStatus;
 use drbd_engine::event::{Action, AdminCommand, Event, IoRequest, IoRequestId, RequestError};
-use drbd_engine::status::DeviceStatus;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use units::SectorRange;
 

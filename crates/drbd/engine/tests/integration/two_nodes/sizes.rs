@@ -1,6 +1,6 @@
 //! Tests of online resize: the packets, the metadata writes and the resync.
 
-use drbd_engine::admin::ResizeParams;
+use drbd_api::admin::ResizeParams;
 use drbd_engine::event::{AdminCommand, Event, MetaBlock, MetaStep};
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags};
 use drbd_format::names::{ConnectionState as C, DiskState as D};

@@ -1,7 +1,7 @@
 //! Tests of the timeouts (`ping-int`, `ping-timeout`, `timeout`, `ko-count`) and of `max-buffers`, each
 //! changed while connected.
 
-use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions, ReplicationProtocol};
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, ReplicationProtocol};
 use drbd_engine::event::{AdminCommand, Event, IoRequest, IoRequestId, Payload, SocketId};
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{BlockAck, BlockRequest, Packet, Sizes, StateWord};

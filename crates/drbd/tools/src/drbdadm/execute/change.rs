@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
+use drbd_api::admin::{Command, Configuration};
 use drbd_conf::effective;
 use drbd_conf::model::{Config, Resource, Setting};
-use drbd_engine::admin::{Command, Configuration};
 
 use super::{Executor, no_connection, not_configured, report};
 use crate::drbdadm::plan::Plan;

@@ -1,8 +1,8 @@
 //! drbdadm's `resize` and `check-resize` commands.
 
+use drbd_api::admin::Command;
 use drbd_conf::effective;
 use drbd_conf::model::Setting;
-use drbd_engine::admin::Command;
 
 use super::Executor;
 use crate::drbdadm::setup_option::SetupOption;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use drbd_engine::admin::{
+use drbd_api::admin::{
     Command, Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, DiskOptions, MetaIndex,
     NetOptions, Refusal, ResourceOptions, Response,
 };

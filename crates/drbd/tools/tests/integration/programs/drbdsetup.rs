@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use drbd_engine::admin::{Command, Refusal, Response, StateChange};
-use drbd_engine::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
+use drbd_api::admin::{Command, Refusal, Response, StateChange};
+use drbd_api::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState as C, DiskState, Role};
 
 use crate::programs::fixture::{Fixture, connected, done};

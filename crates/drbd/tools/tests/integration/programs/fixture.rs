@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::thread;
 
 use control::Server;
-use drbd_engine::admin::{Command, ReplicationProtocol, Response};
-use drbd_engine::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
+use drbd_api::admin::{Command, ReplicationProtocol, Response};
+use drbd_api::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 fn program(name: &str) -> Process {

@@ -119,11 +119,7 @@ fn progress_kind(connection: ConnectionState) -> Option<&'static str> {
 }
 
 /// Returns the progress lines of a device in resync or verify, or `None` in other states.
-pub(crate) fn progress_text(
-    connection: ConnectionState,
-    progress: &SyncProgress,
-    era2013: bool,
-) -> Option<String> {
+pub fn progress_text(connection: ConnectionState, progress: &SyncProgress, era2013: bool) -> Option<String> {
     let mut text = String::new();
     render_progress(&mut text, progress_kind(connection)?, connection, progress, era2013)
         .expect("writing to a String cannot fail");

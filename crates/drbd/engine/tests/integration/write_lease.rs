@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use drbd_engine::admin::{ConnectParams, DiskOptions, NetOptions};
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions};
 use drbd_engine::event::{
     Action, AdminCommand, CommandId, Event, IoRequest, IoRequestId, RequestError, SocketId,
 };

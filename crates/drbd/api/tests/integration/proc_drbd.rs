@@ -1,9 +1,9 @@
 //! Compares the rendered /proc/drbd with output of the 8.4.11 kernel module (tests/proc_drbd/devices.txt, one
 //! device per paragraph) and with the tutorial's output of 8.3.11.
 
-use drbd_engine::admin::ReplicationProtocol;
-use drbd_engine::proc_drbd::render;
-use drbd_engine::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus, SyncProgress, WriteOrdering};
+use drbd_api::admin::ReplicationProtocol;
+use drbd_api::proc_drbd::render;
+use drbd_api::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus, SyncProgress, WriteOrdering};
 use drbd_format::names::{ConnectionState, DiskState, Role};
 
 /// Parses one device's lines of /proc/drbd into a status.

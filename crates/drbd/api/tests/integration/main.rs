@@ -1,0 +1,3 @@
+//! The integration tests of `drbd-api`.
+
+mod proc_drbd;
