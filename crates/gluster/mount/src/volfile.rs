@@ -184,7 +184,8 @@ impl Volfile {
             // cannot reach.
             subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
         }
-        let bricks = connections.connect(&graph.bricks).map_err(|why| format!("threads: {why}"))?;
+        let bricks =
+            connections.connect(&graph.bricks).map_err(|why| format!("cannot start threads: {why}"))?;
         let volume =
             Arc::new(Volume::new(&graph, &bricks, Arc::clone(connections) as Arc<dyn client::Transport>));
         connections.set_volume(&volume);

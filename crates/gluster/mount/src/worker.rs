@@ -42,22 +42,27 @@ fn failed(step: &str) -> impl FnOnce(io::Error) -> String {
 
 /// Mounts the volume or takes it over from a predecessor, and serves it until it is unmounted.
 pub fn serve(request: &MountRequest) -> Result<(), String> {
-    let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed("signals"))?;
-    let mut store = HandoverStore::open().map_err(failed("holder"))?;
-    let _ = MOUNT_ID.set(store.mount_id().map_err(failed("holder"))?);
-    let _ = BRICK_PORTS.set(store.table("ports").map_err(failed("holder"))?.into());
-    let text = store.volfile().map_err(failed("holder"))?.map_or_else(|| fetch_volfile(request), Ok)?;
+    let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed("cannot install signal handlers"))?;
+    let mut store = HandoverStore::open().map_err(failed("cannot exchange state with the supervisor"))?;
+    let _ = MOUNT_ID.set(store.mount_id().map_err(failed("cannot exchange state with the supervisor"))?);
+    let _ = BRICK_PORTS
+        .set(store.table("ports").map_err(failed("cannot exchange state with the supervisor"))?.into());
+    let text = store
+        .volfile()
+        .map_err(failed("cannot exchange state with the supervisor"))?
+        .map_or_else(|| fetch_volfile(request), Ok)?;
     let read = if store.is_successor { Volfile::read_structure } else { Volfile::read };
     let volfile: Volfile = read(&text, &request.overrides)?;
-    store.save_volfile(&text).map_err(failed("holder"))?;
-    let held_text: Option<String> = store.held_volfile().map_err(failed("holder"))?;
-    let connections = BrickConnections::new(&request.volume).map_err(failed("threads"))?;
+    store.save_volfile(&text).map_err(failed("cannot exchange state with the supervisor"))?;
+    let held_text: Option<String> =
+        store.held_volfile().map_err(failed("cannot exchange state with the supervisor"))?;
+    let connections = BrickConnections::new(&request.volume).map_err(failed("cannot start threads"))?;
     connections.set_timestamp_mode(volfile.times());
     if request.cache_bytes > 0 {
         connections.enable_leases(request.cache_bytes);
     }
     let (volume, below) = connect(&request.subdirectory, &volfile, &connections, &store)?;
-    let (server, root) = match store.session().map_err(failed("resume"))? {
+    let (server, root) = match store.session().map_err(failed("cannot resume the FUSE session"))? {
         Some(server) => (server, None),
         None => {
             let root = root(&volume, below).map_err(|why| match connections.describe_disconnected() {
@@ -68,11 +73,12 @@ pub fn serve(request: &MountRequest) -> Result<(), String> {
         }
     };
     let handler = Handler::new(&connections, volume, root, request.options, &server, &mut store);
-    let (handler, store) = (Arc::new(handler.map_err(failed("holder"))?), Arc::new(store));
+    let (handler, store) =
+        (Arc::new(handler.map_err(failed("cannot exchange state with the supervisor"))?), Arc::new(store));
     if store.is_successor {
         block_on(handler.take_over());
     } else {
-        store.save_session(&server).map_err(failed("holder"))?;
+        store.save_session(&server).map_err(failed("cannot exchange state with the supervisor"))?;
     }
     handler.set_findings(volfile.findings().clone());
     let follower = VolfileFollower {
@@ -149,7 +155,7 @@ fn connect<'a>(
             return Ok((volume, below));
         }
         connections.disconnect_all_except(&[]);
-        store.save_confined().map_err(failed("holder"))?;
+        store.save_confined().map_err(failed("cannot exchange state with the supervisor"))?;
     }
     let _ = connections.subdirectory.set(path);
     Ok((volfile.build(connections)?.0, ""))
