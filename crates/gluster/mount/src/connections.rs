@@ -2,6 +2,7 @@
 //! reconnects.
 
 mod connection;
+mod handshake;
 mod leasing;
 mod liveness;
 mod report;
@@ -16,20 +17,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use futures_channel::oneshot;
 use gluster_client::{self as client, CompoundPurpose, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
-use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
-use gluster_format::lease::{FEATURE_KEY, Survey};
-use gluster_format::program::{FOP, HANDSHAKE, Handshake};
+use gluster_format::lease::Survey;
 use gluster_format::rpc::Caller;
-use gluster_format::volfile::{Volume, boolean};
-use gluster_format::xdr::{Reader, Xdr};
-use gluster_rpc::client::{call, protocol_error};
-use mount_options::glusterfs::Family;
+use gluster_format::volfile::Volume;
 
-use crate::management::{brick_port, connect, connect_privileged};
-use crate::nodes::locked;
 use crate::reactor::Reactor;
+use crate::sync::locked;
 use connection::Connection;
 pub use connection::uptime;
 use leasing::Leasing;
@@ -93,7 +87,7 @@ impl BrickLink {
 
     /// The brick's host and path.
     fn host_and_path(&self) -> (Option<&str>, Option<&str>) {
-        place(&self.translator)
+        host_and_path(&self.translator)
     }
 
     /// The brick's name in the form `HOST:PATH`.
@@ -108,7 +102,7 @@ impl BrickLink {
     }
 }
 
-fn place(brick: &Volume) -> (Option<&str>, Option<&str>) {
+fn host_and_path(brick: &Volume) -> (Option<&str>, Option<&str>) {
     (brick.get("remote-host"), brick.get("remote-subvolume"))
 }
 
@@ -187,7 +181,7 @@ impl BrickConnections {
         for brick in bricks {
             let all = self.all();
             let is_known = |link: &Arc<BrickLink>| {
-                link.host_and_path() == place(brick) && !link.is_removed.load(Acquire)
+                link.host_and_path() == host_and_path(brick) && !link.is_removed.load(Acquire)
             };
             let number = all.iter().position(is_known);
             numbers.push(number.unwrap_or(all.len()));
@@ -265,8 +259,8 @@ impl BrickConnections {
                 }
                 Err(why) => why.to_string(),
             };
-            let previous_or_reply = std::mem::replace(&mut *locked(&link.last_error), why.clone());
-            if why != previous_or_reply && !link.is_removed.load(Acquire) {
+            let previous = std::mem::replace(&mut *locked(&link.last_error), why.clone());
+            if why != previous && !link.is_removed.load(Acquire) {
                 tracing::warn!("no connection to {}: {why}", link.translator.name);
             }
             link.was_tried.store(true, Release);
@@ -295,68 +289,6 @@ impl BrickConnections {
         link.changes.fetch_add(1, AcqRel);
         self.epoch.fetch_add(1, AcqRel);
         self.divide_cache();
-    }
-
-    /// Connects to a brick and performs the SETVOLUME handshake.
-    fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
-        let get = |key: &str| link.translator.get(key).unwrap_or_default();
-        let (host, path) = (get("remote-host"), get("remote-subvolume"));
-        let family: Option<Family> = Family::named(get("transport.address-family"));
-        let port = match get("remote-port").parse() {
-            Ok(port) => port,
-            Err(_) => brick_port(host, path, family)?,
-        };
-        let mut stream = match boolean(get("client-bind-insecure")) {
-            Some(false) => connect_privileged(host, port, family)?,
-            _ => connect(host, port, family)?,
-        };
-        let peer = stream.peer_addr()?.ip();
-        link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
-        let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.translator.name);
-        let mut dict = Dict::from_iter(
-            [
-                ("process-uuid", Value::text(identity)),
-                ("process-name", Value::text("fuse")),
-                ("volfile-key", Value::text(&self.name)),
-                ("fops-version", Value::Int(i64::from(FOP.0))),
-                ("clnt-lk-version", Value::Int(1)),
-                ("client-version", Value::text("10.3")),
-                ("opversion", Value::Int(100_000)),
-            ]
-            .map(|(key, value)| (key.as_bytes().to_vec(), value)),
-        );
-        crate::identity::add_mount_id(&mut dict);
-        // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
-        // password.
-        for (key, value) in &link.translator.options {
-            dict.set(key.clone().into_bytes(), Value::text(value));
-        }
-        if let Some(path) = self.subdirectory.get() {
-            dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
-        }
-        if self.leasing.get().is_some() {
-            dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
-        }
-        let mut arguments = Vec::new();
-        SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
-        let answer =
-            call(&mut stream, 1, (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32), &arguments)?;
-        let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
-        let previous_or_reply = Dict::deserialize(&reply.dict).map_err(protocol_error)?;
-        if reply.result < 0 {
-            let why =
-                String::from_utf8_lossy(previous_or_reply.text("ERROR").unwrap_or(b"no reason")).into_owned();
-            return Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                format!("the brick refused this client: {why}"),
-            ));
-        }
-        link.liveness.attach(&stream)?;
-        Connection::start(
-            stream,
-            &self.reactor,
-            self.leasing.get().filter(|_| previous_or_reply.contains(FEATURE_KEY)).cloned(),
-        )
     }
 }
 

@@ -3,6 +3,7 @@
 mod info;
 mod resolve;
 
+use std::error::Error;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -17,7 +18,8 @@ use gluster_client::{BrickPosition, Errno, Resolution, Volume};
 use gluster_format::management::GLUSTERD_SOCKET;
 
 use crate::connections::BrickConnections;
-use crate::management::{IO_TIMEOUT, fetch_volfile};
+use crate::management::fetch_volfile;
+use crate::tcp::IO_TIMEOUT;
 use crate::volfile::{Overrides, Volfile, load};
 use info::Listing;
 
@@ -218,11 +220,11 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
     let name = arguments.volume;
     let text = volfile(arguments.source, name)?;
     let unusable =
-        |why: String| Failure(Errno::INVAL, format!("{name}: Not able to mount the volume, {why}"));
-    let volfile = Volfile::read(&text, &Overrides::default()).map_err(|why| unusable(why.into()))?;
+        |why: &dyn Error| Failure(Errno::INVAL, format!("{name}: Not able to mount the volume, {why}"));
+    let volfile = Volfile::read(&text, &Overrides::default()).map_err(|why| unusable(&why))?;
     let graph = volfile.graph();
-    let connections = BrickConnections::new(name).map_err(|why| unusable(why.to_string()))?;
-    let (volume, _) = volfile.build(&connections).map_err(unusable)?;
+    let connections = BrickConnections::new(name).map_err(|why| unusable(&why))?;
+    let (volume, _) = volfile.build(&connections).map_err(|why| unusable(&why))?;
     if block_on(volume.bricks_of(None)).is_empty() {
         let message = format!("Volume {name} is not started (Or) All the bricks are not running.");
         return Err(Failure(Errno::NOTCONN, message));

@@ -6,7 +6,7 @@ mod healer;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use clap::{CommandFactory, Parser};
 use gluster_client::Volume;
@@ -17,7 +17,9 @@ use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
 use crate::connections::BrickConnections;
+use crate::error::DaemonError;
 use crate::management::{Server as Glusterd, watch};
+use crate::sync::locked;
 use crate::volfile::{self, Findings, Overrides, Volfile};
 
 /// The directory in which upstream's programs write statedumps.
@@ -80,28 +82,23 @@ pub fn glustershd(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn serve(arguments: &Arguments) -> Result<(), String> {
-    let at = |path: &PathBuf| {
-        let path = path.display().to_string();
-        move |why: std::io::Error| format!("{path}: {why}")
-    };
+fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     let mut log = logging::Log::new("glustershd").file(arguments.log_file.as_deref());
     if let Some(id) = &arguments.volfile_id {
         log = log.instance(id.trim_start_matches("shd/"));
     }
-    log.start().map_err(|why| why.to_string())?;
-    let mut signals =
-        Signals::new([SIGUSR1]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
+    log.start().map_err(DaemonError::Log)?;
+    let mut signals = Signals::new([SIGUSR1]).map_err(DaemonError::Signals)?;
     // This is not a client's volfile: it has the credentials for full access to the bricks.
     let name = arguments.volfile_id.as_deref().unwrap_or_default();
     let server = (&*arguments.volfile_server, arguments.volfile_server_port);
     let text = match &arguments.volfile {
-        Some(path) => volfile::load(path).map_err(at(path))?,
+        Some(path) => volfile::load(path).map_err(DaemonError::at(path))?,
         None => Glusterd::connect(server.0, server.1, None)
             .and_then(|mut glusterd| glusterd.volfile(name))
-            .map_err(|why| format!("cannot fetch the volfile from {}: {why}", server.0))?,
+            .map_err(|cause| DaemonError::FetchVolfile { server: server.0.to_owned(), cause })?,
     };
-    let connections = BrickConnections::new(name).map_err(|why| format!("cannot start threads: {why}"))?;
+    let connections = BrickConnections::new(name).map_err(DaemonError::Threads)?;
     let _ = connections.retry.set(healer::RECONNECT_DELAY);
     let volfile = Volfile::read(&text, &Overrides::default())?;
     let volume = volfile.build(&connections)?.0;
@@ -110,12 +107,12 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
     if let Some(path) = &arguments.socket_file {
         // Remove the socket left by a previous process.
         let _ = std::fs::remove_file(path);
-        listeners.push(Listener::Unix(control::bind_private(path).map_err(at(path))?));
+        listeners.push(Listener::Unix(control::bind_private(path).map_err(DaemonError::at(path))?));
     }
     let rpc_server = Server::new(healer::Healer::new(volume, arguments.server_id), listeners)
-        .map_err(|why| format!("cannot start threads: {why}"))?;
+        .map_err(DaemonError::Threads)?;
     let rpc_server = Arc::new(rpc_server);
-    signals.add_signal(SIGTERM).map_err(|why| format!("cannot install signal handlers: {why}"))?;
+    signals.add_signal(SIGTERM).map_err(DaemonError::Signals)?;
     let instance = arguments
         .volfile
         .as_ref()
@@ -147,7 +144,7 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
             if arguments.volfile.is_some() {
                 return;
             }
-            let changed = |text: &str| {
+            let changed = |text: &str| -> Result<(), DaemonError> {
                 let read: Result<Volfile, Findings> = Volfile::read(text, &Overrides::default());
                 *locked(&refusal) = read.as_ref().err().cloned().unwrap_or_default();
                 // If the new volfile is unusable, disconnect, so that nothing is healed under outdated
@@ -163,10 +160,6 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
         rpc_server.service.run(&*connections);
     });
     Ok(())
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn write_statedump(volume: &Volume, directory: &Path) -> std::io::Result<()> {

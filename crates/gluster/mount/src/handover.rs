@@ -11,7 +11,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use supervisor::mount::{resume_session, session_data};
 use supervisor::{HandoverRecord, Supervisor, Table};
 
-use crate::nodes::locked;
+use crate::sync::locked;
 
 const SESSION: &str = "session";
 const VOLFILE: &str = "volfile";

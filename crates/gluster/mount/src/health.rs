@@ -100,9 +100,9 @@ struct Probe {
 
 impl Probe {
     fn start(directory: PathBuf) -> Self {
-        let (queries, asked) = mpsc::sync_channel(1);
+        let (queries, pending_queries) = mpsc::sync_channel(1);
         let (answer, answers) = mpsc::sync_channel(1);
-        std::thread::spawn(move || asked.iter().try_for_each(|()| answer.send(query(&directory))));
+        std::thread::spawn(move || pending_queries.iter().try_for_each(|()| answer.send(query(&directory))));
         Self { queries, answers, pending: None }
     }
 
@@ -111,11 +111,11 @@ impl Probe {
         if self.answers.try_recv().is_ok() {
             self.pending = None;
         }
-        let asked = *self.pending.get_or_insert_with(|| {
+        let sent_at = *self.pending.get_or_insert_with(|| {
             let _ = self.queries.send(());
             Instant::now()
         });
-        let answer = self.answers.recv_timeout(ANSWER_TIME_MAX.saturating_sub(asked.elapsed()));
+        let answer = self.answers.recv_timeout(ANSWER_TIME_MAX.saturating_sub(sent_at.elapsed()));
         answer
             .inspect(|_| self.pending = None)
             .unwrap_or_else(|_| "degraded: the mount does not answer".to_owned())

@@ -19,7 +19,8 @@ use gluster_format::Gfid;
 use gluster_format::lease::KERNEL_CACHE_MAX;
 
 use crate::connections::{BrickConnections, uptime};
-use crate::nodes::{Nodes, locked};
+use crate::nodes::Nodes;
+use crate::sync::locked;
 
 /// How long to wait between a reply and its invalidation. A reply takes effect only when the requesting
 /// process runs again, which cannot be observed; an earlier notification would be lost.

@@ -10,6 +10,7 @@
 //! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
 mod connections;
+mod error;
 mod glfsheal;
 mod glustershd;
 mod handler;
@@ -20,11 +21,14 @@ mod kernel_cache;
 mod management;
 mod nodes;
 mod options;
+mod portmap;
 mod pruning;
 mod reactor;
 mod rebalance;
 mod requests;
 mod start;
+mod sync;
+mod tcp;
 mod volfile;
 mod worker;
 

@@ -1,18 +1,18 @@
-//! The client's calls to `glusterd`: fetching and watching volfiles, and looking up brick ports.
+//! Fetches volfiles from `glusterd`, and watches them for changes.
 
+use std::error::Error;
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Mutex, OnceLock};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::handshake::{GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
-use gluster_format::program::{HANDSHAKE, Handshake, PORTMAP, Portmap};
+use gluster_format::handshake::{GetSpec, GetSpecReply};
+use gluster_format::program::{HANDSHAKE, Handshake};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_rpc::client::{call, protocol_error, receive};
 use mount_options::glusterfs::Family;
-use supervisor::Table;
-use xxhash_rust::xxh64::xxh64;
+
+use crate::tcp::{IO_TIMEOUT, connect};
 
 /// `glusterd`'s TCP port.
 pub const PORT: u16 = 24007;
@@ -20,57 +20,11 @@ pub const PORT: u16 = 24007;
 /// The range of op-versions that this client supports (`GD_OP_VERSION_MIN`, `GD_OP_VERSION_MAX`).
 const OP_VERSIONS: (i64, i64) = (1, 100_000);
 
-/// The timeout for connecting, and for each blocking read or write.
-pub const IO_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The volfile is fetched again after this long without a notification, because a silent server may be dead.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The delay between attempts to reach a volfile server.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// Connects to the first address of `host` that accepts. Addresses of `family` are tried first.
-///
-/// # Errors
-/// If the name cannot be resolved or no address accepts.
-pub fn connect(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
-    connect_with(host, port, family, |address| TcpStream::connect_timeout(&address, IO_TIMEOUT))
-}
-
-/// Like [`connect`], but from a port below 1024, which proves to a brick that the client is root
-/// (`client.bind-insecure off`).
-///
-/// # Errors
-/// Also if no such port is free, or without `CAP_NET_BIND_SERVICE`.
-pub fn connect_privileged(host: &str, port: u16, family: Option<Family>) -> io::Result<TcpStream> {
-    connect_with(host, port, family, |address| {
-        capabilities::connect_from_privileged_port(address, IO_TIMEOUT)
-    })
-}
-
-fn connect_with(
-    host: &str,
-    port: u16,
-    family: Option<Family>,
-    open: impl Fn(SocketAddr) -> io::Result<TcpStream>,
-) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
-    let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
-    // `auth.allow` may list a client's addresses of one family only.
-    addresses.sort_by_key(|address| family != Some(if address.is_ipv4() { Family::V4 } else { Family::V6 }));
-    for address in addresses {
-        match open(address) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(IO_TIMEOUT))?;
-                stream.set_write_timeout(Some(IO_TIMEOUT))?;
-                return Ok(stream);
-            }
-            Err(why) => last = why,
-        }
-    }
-    Err(last)
-}
 
 /// A connection to `glusterd`, on which it serves volfiles and announces their changes.
 pub struct Server {
@@ -144,12 +98,12 @@ pub fn fetch_volfile(
 
 /// Watches a volume's volfile, and calls `changed` whenever it differs from the last one, initially `text`.
 /// Fails over between `servers`, and does not return.
-pub fn watch(
+pub fn watch<E: Error>(
     servers: &[String],
     (port, family): (u16, Option<Family>),
     volume: &str,
     mut text: String,
-    changed: impl Fn(&str) -> Result<(), String>,
+    changed: impl Fn(&str) -> Result<(), E>,
 ) {
     let mut watch_server = |server: &str| -> io::Result<()> {
         let mut server = Server::connect(server, port, family)?;
@@ -171,42 +125,4 @@ pub fn watch(
         }
         std::thread::sleep(RETRY);
     }
-}
-
-/// The last known brick ports, which survive a restart of the daemon. A record is a hash of the brick's name,
-/// and its port.
-pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
-
-/// Asks the `glusterd` on `host` for a brick's port. Bricks outlive `glusterd`, so if it is down a mount uses
-/// the last known port.
-///
-/// # Errors
-/// If `glusterd` is unreachable and no port is known, or the brick is not running.
-pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
-    let queried = ask_port_map(host, path, family);
-    let Some(mut ports) = BRICK_PORTS.get().map(crate::nodes::locked) else { return queried };
-    let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
-    let known = ports.iter().find(|(_, record)| record[0] == brick);
-    match (&queried, known) {
-        (Ok(port), Some((slot, _))) => ports.set(slot, 1, (*port).into()),
-        (Ok(port), None) => _ = ports.insert([brick, (*port).into()]),
-        (Err(why), Some((_, [_, port]))) if why.kind() == io::ErrorKind::ConnectionRefused => {
-            return Ok(port as u16);
-        }
-        (Err(_), _) => {}
-    }
-    queried
-}
-
-fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
-    let mut stream = connect(host, PORT, family)?;
-    let mut arguments = Vec::new();
-    PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
-    let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
-    let answer = call(&mut stream, 1, procedure, &arguments)?;
-    let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
-    let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
-    port.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::NotConnected, format!("the brick {host}:{path} does not run"))
-    })
 }

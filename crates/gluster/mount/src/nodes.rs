@@ -1,6 +1,6 @@
 //! The kernel's node ids and file handles. Each also has a record in shared memory, from which a successor restores it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fuse::abi::ROOT_ID;
 use fuse::{Errno, Unique};
@@ -11,11 +11,7 @@ use supervisor::{Slot, Table};
 use uuid::Uuid;
 
 use crate::pruning::Pruning;
-
-/// Locks a mutex. A panic ends the process, so none is ever seen poisoned.
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use crate::sync::locked;
 
 /// The inode number that stat(2) shows for a gfid (`gfid_to_ino`).
 pub fn inode_number(gfid: &Gfid) -> u64 {

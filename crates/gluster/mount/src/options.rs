@@ -27,6 +27,11 @@ pub fn command_line() -> clap::Command {
         )
 }
 
+/// The source argument is neither a volume nor the absolute path of a volfile.
+#[derive(Debug, thiserror::Error)]
+#[error("`{0}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`")]
+pub struct InvalidSource(String);
+
 /// The parsed command line of `mount.glusterfs`.
 #[derive(Clone, Debug)]
 pub struct MountRequest {
@@ -68,16 +73,12 @@ impl MountRequest {
     ///
     /// # Errors
     /// If the source is neither a volume nor an absolute path.
-    pub fn read(matches: &ArgMatches) -> Result<Self, String> {
+    pub fn read(matches: &ArgMatches) -> Result<Self, InvalidSource> {
         let Invocation { source, directory, options, is_fake: is_dry } = Invocation::new(matches);
         let Source { servers, volume, subdirectory } = if source.starts_with('/') {
             Source { servers: Vec::new(), volume: source, subdirectory: "" }
         } else {
-            Source::parse(source).ok_or_else(|| {
-                format!(
-                    "`{source}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`"
-                )
-            })?
+            Source::parse(source).ok_or_else(|| InvalidSource(source.to_owned()))?
         };
         let mut request = Self {
             source: source.to_owned(),
@@ -169,7 +170,7 @@ impl MountRequest {
 mod tests {
     use super::*;
 
-    fn read(words: &[&str]) -> Result<MountRequest, String> {
+    fn read(words: &[&str]) -> Result<MountRequest, InvalidSource> {
         MountRequest::read(&cli::matches(command_line(), words, 1))
     }
 
@@ -196,7 +197,9 @@ mod tests {
 
     #[test]
     fn invalid_arguments_are_reported() {
-        assert!(read(&["webData", "/srv"]).unwrap_err().starts_with("`webData`: a volume is written"));
+        assert!(
+            read(&["webData", "/srv"]).unwrap_err().to_string().starts_with("`webData`: a volume is written")
+        );
         let request = read(&["a:/v", "/srv", "-o", "wrom,worm,server-port=x,acl"]).unwrap();
         assert!(matches!(
             request.mistakes[..],

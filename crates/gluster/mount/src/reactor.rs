@@ -21,7 +21,7 @@ use rustc_hash::FxHashMap;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
 /// arrives faster than a sleeping CPU wakes up.

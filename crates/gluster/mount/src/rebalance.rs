@@ -20,7 +20,8 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::connections::BrickConnections;
-use crate::nodes::locked;
+use crate::error::DaemonError;
+use crate::sync::locked;
 use crate::volfile::{self, Overrides, Volfile};
 
 /// The interval between updates of the state file.
@@ -92,13 +93,10 @@ pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     if state.status == TaskStatus::Failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, String> {
-    let mut signals =
-        Signals::new([SIGTERM, SIGINT]).map_err(|why| format!("cannot install signal handlers: {why}"))?;
-    let text =
-        volfile::load(&arguments.volfile).map_err(|why| format!("{}: {why}", arguments.volfile.display()))?;
-    let connections =
-        BrickConnections::new("rebalance").map_err(|why| format!("cannot start threads: {why}"))?;
+fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, DaemonError> {
+    let mut signals = Signals::new([SIGTERM, SIGINT]).map_err(DaemonError::Signals)?;
+    let text = volfile::load(&arguments.volfile).map_err(DaemonError::at(&arguments.volfile))?;
+    let connections = BrickConnections::new("rebalance").map_err(DaemonError::Threads)?;
     let (volume, _) = Volfile::read(&text, &Overrides::default())?.build(&connections)?;
     let plan = RebalancePlan {
         commit_hash: arguments.commit_hash,
@@ -128,7 +126,7 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Strin
             match ended {
                 Ok(outcome) => return outcome,
                 Err(RecvTimeoutError::Timeout) => save(&arguments.state_file, state),
-                Err(RecvTimeoutError::Disconnected) => return Err("the crawl has panicked".into()),
+                Err(RecvTimeoutError::Disconnected) => return Err(DaemonError::RebalancePanicked),
             }
         }
     })
@@ -150,7 +148,7 @@ fn run_with_retries(
     volume: &Volume,
     plan: &RebalancePlan,
     progress: &RebalanceProgress,
-) -> Result<TaskStatus, String> {
+) -> Result<TaskStatus, DaemonError> {
     let (mut attempts, mut logged) = (0, None);
     loop {
         let errno = match block_on(volume.rebalance(plan, progress)) {
@@ -161,10 +159,7 @@ fn run_with_retries(
         };
         attempts += u32::from(errno != Errno::NOTCONN);
         if attempts == ATTEMPTS_MAX {
-            return Err(format!(
-                "cannot rebalance the root directory: {}",
-                std::io::Error::from_raw_os_error(errno.0)
-            ));
+            return Err(DaemonError::Rebalance(errno));
         }
         let situation = Some((errno, progress.scanned.load(Relaxed)));
         if std::mem::replace(&mut logged, situation) != situation {

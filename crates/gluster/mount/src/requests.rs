@@ -10,8 +10,8 @@ use fuse::Server;
 
 use crate::handler::Handler;
 use crate::identity;
-use crate::nodes::locked;
 use crate::reactor::{Reactor, Source, Start};
+use crate::sync::locked;
 
 /// The most requests to read before running any, so that their calls go to the bricks together.
 const BATCH_MAX: usize = 32;

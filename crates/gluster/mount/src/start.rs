@@ -1,10 +1,13 @@
 //! The `mount.glusterfs` helper, which starts the daemon and exits once the volume is mounted.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use block::mountinfo::{self, Mount};
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, ioctl};
 use supervisor::mount::{
@@ -40,9 +43,10 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
 fn run(words: &[String]) -> Result<ExitCode, Failure> {
     let here = std::env::current_dir().unwrap_or_default();
     let parse = |words| cli::matches(command_line(), words, USAGE_ERROR);
-    let usage = |mistake: String| (USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."));
-    let read =
-        |words, base: &Path| MountRequest::read(&parse(words)).map(|it| it.relative_to(base)).map_err(usage);
+    let usage = |mistake: &dyn Display| (USAGE_ERROR, format!("{mistake}\nTry `{PROGRAM} --help`."));
+    let read = |words, base: &Path| {
+        MountRequest::read(&parse(words)).map(|it| it.relative_to(base)).map_err(|why| usage(&why))
+    };
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some((DAEMON, rest)) => return run_supervisor(&read(rest, &here)?, &here, rest),
         Some((WORKER, [base, rest @ ..])) => {
@@ -51,7 +55,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
             start_log(&request);
             if let Err(why) = worker::serve(&request) {
                 tracing::error!("{why}");
-                notify_helper(&why);
+                notify_helper(&why.to_string());
                 return Ok(ExitCode::from(FAILED));
             }
         }
@@ -61,7 +65,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         _ => {
             let request = read(words, &here)?;
             if let Some(mistake) = request.mistakes.first() {
-                return Err(usage(mistake.to_string()));
+                return Err(usage(mistake));
             }
             start(&request, words).map_err(|(status, why)| (status, format!("{}: {why}", request.source)))?;
         }
@@ -86,17 +90,32 @@ fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> Resu
     Ok(exit_code(supervise(&program, &arguments, &|_| supervisor::StuckPolicy::Restart)))
 }
 
+/// Why `--upgrade` cannot replace a mount's daemon. The caller adds the mount point to the message.
+#[derive(Debug, thiserror::Error)]
+enum UpgradeError {
+    #[error("{0}")]
+    Open(io::Error),
+    #[error("no GlusterFS volume is mounted there")]
+    NotMounted,
+    #[error("it is not mounted by Lockstep")]
+    ForeignMount,
+    #[error("replacing the daemon needs Linux 6.9 or later")]
+    KernelTooOld,
+    #[error("{0}")]
+    Refused(Errno),
+}
+
 /// Replaces the worker of the mount at `directory` with the currently installed program.
-fn upgrade(directory: &Path) -> Result<(), String> {
-    let root = File::open(directory).map_err(|why| why.to_string())?;
+fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
+    let root = File::open(directory).map_err(UpgradeError::Open)?;
     if !is_mounted(directory) {
-        return Err("no GlusterFS volume is mounted there".to_owned());
+        return Err(UpgradeError::NotMounted);
     }
     // SAFETY: the request has no argument.
     unsafe { ioctl(&root, NoArg::<UPGRADE>::new()) }.map_err(|errno| match errno {
-        Errno::NOTTY | Errno::NOSYS => "it is not mounted by Lockstep".to_owned(),
-        Errno::OPNOTSUPP => "replacing the daemon needs Linux 6.9 or later".to_owned(),
-        errno => errno.to_string(),
+        Errno::NOTTY | Errno::NOSYS => UpgradeError::ForeignMount,
+        Errno::OPNOTSUPP => UpgradeError::KernelTooOld,
+        errno => UpgradeError::Refused(errno),
     })
 }
 
@@ -123,12 +142,8 @@ fn start(request: &MountRequest, words: &[String]) -> Result<(), Failure> {
 /// Whether a GlusterFS volume is mounted on `directory`.
 fn is_mounted(directory: &Path) -> bool {
     let Ok(directory) = std::fs::canonicalize(directory) else { return false };
-    let directory = directory.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040");
-    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    mounts.lines().any(|line| {
-        let mut words = line.split(' ').skip(1);
-        words.next() == Some(&*directory) && words.next() == Some("fuse.glusterfs")
-    })
+    let mounts: Vec<Mount> = mountinfo::own().unwrap_or_default();
+    mounts.iter().any(|mount| Path::new(&mount.point) == directory && mount.kind == "fuse.glusterfs")
 }
 
 /// Upstream's default log file for a mount point: `/srv/www` logs to `/var/log/glusterfs/srv-www.log`.

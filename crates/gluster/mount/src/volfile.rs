@@ -13,6 +13,7 @@ use observe::{Subject, condition};
 use support::{Risk, Unsupported};
 
 use crate::connections::{BrickConnections, TimestampMode};
+use crate::error::DaemonError;
 
 /// The changes that mount options make to every volfile of a mount.
 #[derive(Clone, Debug, Default)]
@@ -54,8 +55,9 @@ fn matches(pattern: &str, name: &str) -> bool {
     unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), libc::FNM_NOESCAPE) == 0 }
 }
 
-/// The settings in a volfile that this client does not support.
-#[derive(Clone, Debug, Default)]
+/// The settings in a volfile that this client does not support. As an error, it shows the unsafe ones.
+#[derive(Clone, Debug, Default, thiserror::Error)]
+#[error("{}", self.objection().unwrap_or_default())]
 pub struct Findings(Vec<Unsupported>);
 
 impl Findings {
@@ -87,12 +89,6 @@ impl Findings {
             };
             subject.raise_for(code, &found.setting, found.to_string());
         }
-    }
-}
-
-impl From<Findings> for String {
-    fn from(findings: Findings) -> Self {
-        findings.objection().unwrap_or_default()
     }
 }
 
@@ -174,7 +170,10 @@ impl Volfile {
     ///
     /// # Errors
     /// If a connection thread cannot be started.
-    pub fn build(&self, connections: &Arc<BrickConnections>) -> Result<(Arc<Volume>, Vec<usize>), String> {
+    pub fn build(
+        &self,
+        connections: &Arc<BrickConnections>,
+    ) -> Result<(Arc<Volume>, Vec<usize>), DaemonError> {
         for found in self.findings.0.iter().filter(|found| found.risk == Risk::Degraded) {
             tracing::warn!("the volume is served without a setting: {found}");
         }
@@ -184,8 +183,7 @@ impl Volfile {
             // cannot reach.
             subvolume.replicate.options.retain(|(key, _)| key != "use-anonymous-inode");
         }
-        let bricks =
-            connections.connect(&graph.bricks).map_err(|why| format!("cannot start threads: {why}"))?;
+        let bricks = connections.connect(&graph.bricks).map_err(DaemonError::Threads)?;
         let volume =
             Arc::new(Volume::new(&graph, &bricks, Arc::clone(connections) as Arc<dyn client::Transport>));
         connections.set_volume(&volume);
@@ -207,7 +205,10 @@ mod tests {
         volume v-replicate-0\n type cluster/replicate\n subvolumes v-client-0 v-client-1\nend-volume\n";
 
     fn objection(text: &str) -> String {
-        Volfile::read(text, &Overrides::default()).err().map(String::from).unwrap_or_default()
+        Volfile::read(text, &Overrides::default())
+            .err()
+            .map(|refusal| refusal.to_string())
+            .unwrap_or_default()
     }
 
     #[test]

@@ -20,8 +20,8 @@ use rustc_hash::FxHashMap;
 
 use super::Leasing;
 use super::liveness::Liveness;
-use crate::nodes::locked;
 use crate::reactor::{Reactor, Source, Start};
+use crate::sync::locked;
 
 /// A brick is pinged when a reply is outstanding and it has been silent for this long.
 const PING_AFTER: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use gluster_format::rpc::Caller;
 
 use super::BrickConnections;
 use crate::kernel_cache::KernelCache;
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// How long an exiting daemon waits for the bricks to accept its deferred requests.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

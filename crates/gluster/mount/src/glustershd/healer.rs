@@ -18,7 +18,7 @@ use observe::{Kind, Subject, condition, metric};
 use rustix::io::Errno;
 use uuid::Uuid;
 
-use super::locked;
+use crate::sync::locked;
 
 /// The shortest pause between crawls. It doubles, up to `heal-timeout`, after each crawl that heals nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -13,7 +13,7 @@ use gluster_format::rpc::Caller;
 use super::locks::owner;
 use super::{Handler, Open, Outcome, done, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// Flags of fallocate(2) and lseek(2), from linux/falloc.h and unistd.h.
 const FALLOC_KEEP_SIZE: u32 = 1;

@@ -12,7 +12,7 @@ use fuse::{Operation, Request};
 
 use super::Handler;
 use crate::health;
-use crate::nodes::locked;
+use crate::sync::locked;
 use crate::volfile::Findings;
 
 /// The unsupported settings of the current volfile, and whether they have put the mount on hold.

@@ -11,7 +11,7 @@ use gluster_format::rpc::Caller;
 
 use super::{Handler, Open, Outcome, to_fuse_errno};
 use crate::kernel_cache::PendingReply;
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// The entries at the first two offsets of every directory.
 const DOTS: [&str; 2] = [".", ".."];

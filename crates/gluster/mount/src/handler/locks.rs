@@ -14,7 +14,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use supervisor::{Slot, Table};
 
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// The number of unmatched INTERRUPTs to remember, in case their request is about to block.
 const EARLY_INTERRUPTS_MAX: usize = 4096;

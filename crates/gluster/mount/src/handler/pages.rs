@@ -10,7 +10,7 @@ use fuse::{Answer, Operation, Request};
 
 use super::{Handler, Outcome};
 use crate::kernel_cache::PendingReply;
-use crate::nodes::locked;
+use crate::sync::locked;
 
 impl Handler {
     /// Whether a request's results for `node` are covered by leases; `None` if not all bricks grant leases.

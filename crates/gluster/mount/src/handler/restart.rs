@@ -7,7 +7,7 @@ use fuse::{Answer, Call, Errno};
 use gluster_client::Handle;
 
 use super::{Handler, Open, to_fuse_errno};
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
 pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);

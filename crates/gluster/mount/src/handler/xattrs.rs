@@ -7,7 +7,7 @@ use gluster_client::{Inode, Volume};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, done, to_fuse_errno};
-use crate::nodes::locked;
+use crate::sync::locked;
 
 /// A virtual xattr that reports the number of FUSE requests, of calls on the current brick connections, and
 /// of blocked lock requests.

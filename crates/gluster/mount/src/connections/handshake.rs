@@ -1,0 +1,82 @@
+//! Establishes a connection to a brick: port lookup, TCP connect and SETVOLUME.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use gluster_format::dict::{Dict, Value};
+use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
+use gluster_format::lease::FEATURE_KEY;
+use gluster_format::program::{FOP, HANDSHAKE, Handshake};
+use gluster_format::volfile::boolean;
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::client::{call, protocol_error};
+use mount_options::glusterfs::Family;
+
+use super::connection::Connection;
+use super::{BrickConnections, BrickLink};
+use crate::portmap::brick_port;
+use crate::tcp::{connect, connect_privileged};
+
+impl BrickConnections {
+    /// Connects to a brick and performs the SETVOLUME handshake.
+    pub(super) fn handshake(&self, link: &BrickLink, count: u32) -> io::Result<Arc<Connection>> {
+        let get = |key: &str| link.translator.get(key).unwrap_or_default();
+        let (host, path) = (get("remote-host"), get("remote-subvolume"));
+        let family: Option<Family> = Family::named(get("transport.address-family"));
+        let port = match get("remote-port").parse() {
+            Ok(port) => port,
+            Err(_) => brick_port(host, path, family)?,
+        };
+        let mut stream = match boolean(get("client-bind-insecure")) {
+            Some(false) => connect_privileged(host, port, family)?,
+            _ => connect(host, port, family)?,
+        };
+        let peer = stream.peer_addr()?.ip();
+        link.is_local.store(peer.is_loopback() || peer == stream.local_addr()?.ip(), Relaxed);
+        let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.translator.name);
+        let mut dict = Dict::from_iter(
+            [
+                ("process-uuid", Value::text(identity)),
+                ("process-name", Value::text("fuse")),
+                ("volfile-key", Value::text(&self.name)),
+                ("fops-version", Value::Int(i64::from(FOP.0))),
+                ("clnt-lk-version", Value::Int(1)),
+                ("client-version", Value::text("10.3")),
+                ("opversion", Value::Int(100_000)),
+            ]
+            .map(|(key, value)| (key.as_bytes().to_vec(), value)),
+        );
+        crate::identity::add_mount_id(&mut dict);
+        // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
+        // password.
+        for (key, value) in &link.translator.options {
+            dict.set(key.clone().into_bytes(), Value::text(value));
+        }
+        if let Some(path) = self.subdirectory.get() {
+            dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
+        }
+        if self.leasing.get().is_some() {
+            dict.set(FEATURE_KEY.as_bytes(), Value::Int(1));
+        }
+        let mut arguments = Vec::new();
+        SetVolume { dict: dict.serialize().into() }.write(&mut arguments);
+        let answer =
+            call(&mut stream, 1, (HANDSHAKE.0, HANDSHAKE.1, Handshake::SetVolume as u32), &arguments)?;
+        let reply = SetVolumeReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
+        let reply_dict = Dict::deserialize(&reply.dict).map_err(protocol_error)?;
+        if reply.result < 0 {
+            let why = String::from_utf8_lossy(reply_dict.text("ERROR").unwrap_or(b"no reason")).into_owned();
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                format!("the brick refused this client: {why}"),
+            ));
+        }
+        link.liveness.attach(&stream)?;
+        Connection::start(
+            stream,
+            &self.reactor,
+            self.leasing.get().filter(|_| reply_dict.contains(FEATURE_KEY)).cloned(),
+        )
+    }
+}

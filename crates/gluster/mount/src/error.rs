@@ -1,0 +1,75 @@
+//! The errors that stop a mount, `glustershd` or `gluster-rebalance`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use gluster_client::Errno;
+
+use crate::volfile::Findings;
+
+/// Why a daemon cannot start, apply a new volfile or finish its work. Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+pub enum DaemonError {
+    #[error("{0}")]
+    Log(io::Error),
+    #[error("cannot install signal handlers: {0}")]
+    Signals(io::Error),
+    #[error("cannot start threads: {0}")]
+    Threads(io::Error),
+    #[error("{}: {cause}", path.display())]
+    File { path: PathBuf, cause: io::Error },
+    /// The mount's source is a volfile that cannot be read. The helper adds its path to the message.
+    #[error("{0}")]
+    SourceVolfile(io::Error),
+    #[error("cannot fetch the volfile from {server}: {cause}")]
+    FetchVolfile { server: String, cause: io::Error },
+    /// None of a mount's volfile servers provided the volfile. Holds each server with its error.
+    #[error("{}", list_failures(.0))]
+    NoVolfileServer(Vec<(String, io::Error)>),
+    #[error(transparent)]
+    Unsupported(#[from] Findings),
+    #[error("cannot exchange state with the supervisor: {0}")]
+    Supervisor(io::Error),
+    #[error("cannot resume the FUSE session: {0}")]
+    Resume(io::Error),
+    #[error("{0}")]
+    Root(RootError),
+    /// The mount's root cannot be looked up, and `bricks` describes the disconnected bricks.
+    #[error("{cause} ({bricks})")]
+    RootWithBricksDown { cause: RootError, bricks: String },
+    #[error("mount(2): {0}")]
+    Mount(io::Error),
+    #[error("FUSE: {0}")]
+    Fuse(io::Error),
+    #[error("cannot rebalance the root directory: {}", os_error(.0))]
+    Rebalance(Errno),
+    #[error("the crawl has panicked")]
+    RebalancePanicked,
+}
+
+impl DaemonError {
+    /// For `map_err`: attaches `path` to an I/O error.
+    pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |cause| Self::File { path: path.to_owned(), cause }
+    }
+}
+
+/// Why the directory that should become a mount's root cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RootError {
+    #[error("cannot look up the volume's root on its bricks: {}", os_error(.0))]
+    VolumeRoot(Errno),
+    #[error("/{path}: {}", os_error(errno))]
+    Subdirectory { path: String, errno: Errno },
+    #[error("/{0} is not a directory")]
+    NotADirectory(String),
+}
+
+fn os_error(errno: &Errno) -> io::Error {
+    io::Error::from_raw_os_error(errno.0)
+}
+
+fn list_failures(failures: &[(String, io::Error)]) -> String {
+    let each: Vec<String> = failures.iter().map(|(server, why)| format!("{server}: {why}")).collect();
+    each.join("; ")
+}

@@ -1,0 +1,53 @@
+//! Looks up bricks' TCP ports in `glusterd`'s port mapper.
+
+use std::io;
+use std::sync::{Mutex, OnceLock};
+
+use gluster_format::handshake::{PortByBrick, PortByBrickReply};
+use gluster_format::program::{PORTMAP, Portmap};
+use gluster_format::xdr::{Reader, Xdr};
+use gluster_rpc::client::{call, protocol_error};
+use mount_options::glusterfs::Family;
+use supervisor::Table;
+use xxhash_rust::xxh64::xxh64;
+
+use crate::management::PORT;
+use crate::tcp::connect;
+
+/// The last known brick ports, which survive a restart of the daemon. A record is a hash of the brick's name,
+/// and its port.
+pub static BRICK_PORTS: OnceLock<Mutex<Table<2>>> = OnceLock::new();
+
+/// Asks the `glusterd` on `host` for a brick's port. Bricks outlive `glusterd`, so if it is down a mount uses
+/// the last known port.
+///
+/// # Errors
+/// If `glusterd` is unreachable and no port is known, or the brick is not running.
+pub fn brick_port(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
+    let queried = ask_port_map(host, path, family);
+    let Some(mut ports) = BRICK_PORTS.get().map(crate::sync::locked) else { return queried };
+    let brick = xxh64(format!("{host}:{path}").as_bytes(), 0).max(1);
+    let known = ports.iter().find(|(_, record)| record[0] == brick);
+    match (&queried, known) {
+        (Ok(port), Some((slot, _))) => ports.set(slot, 1, (*port).into()),
+        (Ok(port), None) => _ = ports.insert([brick, (*port).into()]),
+        (Err(why), Some((_, [_, port]))) if why.kind() == io::ErrorKind::ConnectionRefused => {
+            return Ok(port as u16);
+        }
+        (Err(_), _) => {}
+    }
+    queried
+}
+
+fn ask_port_map(host: &str, path: &str, family: Option<Family>) -> io::Result<u16> {
+    let mut stream = connect(host, PORT, family)?;
+    let mut arguments = Vec::new();
+    PortByBrick { brick: path.as_bytes().into() }.write(&mut arguments);
+    let procedure = (PORTMAP.0, PORTMAP.1, Portmap::PortByBrick as u32);
+    let answer = call(&mut stream, 1, procedure, &arguments)?;
+    let reply = PortByBrickReply::read(&mut Reader::new(&answer)).map_err(protocol_error)?;
+    let port = u16::try_from(reply.port).ok().filter(|port| reply.result >= 0 && *port != 0);
+    port.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::NotConnected, format!("the brick {host}:{path} does not run"))
+    })
+}

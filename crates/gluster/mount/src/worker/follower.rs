@@ -1,0 +1,79 @@
+//! Applies volfile changes to a running mount.
+
+use std::sync::Arc;
+
+use fuse::MountFlags;
+use futures_executor::block_on;
+
+use crate::connections::BrickConnections;
+use crate::handler::Handler;
+use crate::handover::HandoverStore;
+use crate::management::watch;
+use crate::options::MountRequest;
+use crate::volfile::{Findings, Volfile};
+
+/// Switches the mount to each new volfile, and stores it with the supervisor for the next worker.
+pub(super) struct VolfileFollower {
+    request: MountRequest,
+    /// The file system is mounted read-only.
+    is_read_only: bool,
+    handler: Arc<Handler>,
+    connections: Arc<BrickConnections>,
+    store: Arc<HandoverStore>,
+}
+
+impl VolfileFollower {
+    /// `mounted` is the volfile with which the file system was mounted.
+    pub(super) fn new(
+        request: &MountRequest,
+        mounted: &Volfile,
+        handler: &Arc<Handler>,
+        connections: &Arc<BrickConnections>,
+        store: &Arc<HandoverStore>,
+    ) -> Self {
+        Self {
+            request: request.clone(),
+            is_read_only: mounted.is_read_only() || request.flags.contains(MountFlags::RDONLY),
+            handler: Arc::clone(handler),
+            connections: Arc::clone(connections),
+            store: Arc::clone(store),
+        }
+    }
+
+    /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
+    pub(super) fn follow(&self, text: String) {
+        let MountRequest { servers, port, family, volume, .. } = &self.request;
+        watch(servers, (*port, *family), volume, text, |text| self.apply(text));
+    }
+
+    /// Switches to the graph that `text` describes, or puts the mount on hold if it cannot be served.
+    pub(super) fn apply(&self, text: &str) -> Result<(), Findings> {
+        let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
+        let is_refused: bool = findings.objection().is_some();
+        if let Err(why) = self.store.save_held_volfile(is_refused.then_some(text)) {
+            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
+        }
+        self.handler.set_findings(findings.clone());
+        observe::refresh();
+        if is_refused { Err(findings) } else { Ok(()) }
+    }
+
+    fn switch(&self, text: &str) -> Result<Findings, Findings> {
+        let volfile = Volfile::read(text, &self.request.overrides)?;
+        if volfile.is_read_only() && !self.is_read_only {
+            return Err(Findings::refusal(
+                "features/read-only",
+                "a writable mount cannot turn read-only; mount it again",
+            ));
+        }
+        let (volume, bricks) =
+            volfile.build(&self.connections).map_err(|why| Findings::refusal("the volfile", why))?;
+        if let Err(why) = self.store.save_volfile(text) {
+            tracing::warn!(%why, "cannot store the new volfile with the supervisor; a restarted daemon would use the old one");
+        }
+        self.connections.set_timestamp_mode(volfile.times());
+        block_on(self.handler.switch_graph(&volume));
+        self.connections.disconnect_all_except(&bricks);
+        Ok(volfile.findings().clone())
+    }
+}
