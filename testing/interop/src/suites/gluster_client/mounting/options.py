@@ -67,7 +67,7 @@ def subdirectory():
     kill(a)
     assert sorted(os.listdir(a)) == ['new', 'old'] and os.statvfs(a).f_blocks == os.statvfs(whole).f_blocks
     assert (whole / 'some/where/new/file').read_text() == 'text'
-    for below, why in ('none', 'No such file'), ('some/where/old', 'no directory'):
+    for below, why in ('none', 'No such file'), ('some/where/old', 'not a directory'):
         assert why in refused(f'mkdir -p /mnt/b; mount -t glusterfs {SERVER}:/v/{below} /mnt/b')[1]
 
 def allowed_subdirectory():
@@ -97,7 +97,7 @@ def sigterm():
     a = mount('a')
     with open(a / 'file', 'w') as file:
         os.kill(daemon(a, '--daemon'), signal.SIGTERM)
-        until(lambda: 'not unmounted' in log(a))
+        until(lambda: 'cannot unmount after a stop signal' in log(a))
         kill(a)
         file.write('text')
     os.kill(daemon(a, '--daemon'), signal.SIGTERM)
