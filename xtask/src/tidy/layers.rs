@@ -44,6 +44,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "control",
             "fuse",
             "gluster-rpc",
+            "http-server",
             "logging",
             "nbd",
             "observe",

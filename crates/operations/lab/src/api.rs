@@ -4,35 +4,44 @@
 //! The API listens on each server's loopback interface, so network faults do not affect it, like a separate
 //! management network.
 
-mod http;
-
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::AsFd;
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::event::{PollFd, PollFlags, poll};
+use http_server::{Config, Reply, Request, Response, Status, Timeout};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
 use crate::fault::server::{Crash, crash};
-use crate::incarnation::{Incarnation, Status};
+use crate::incarnation::{self, Incarnation};
 use crate::layout::Lab;
 use crate::netns;
 use crate::process::Process;
 use crate::servers;
 use crate::state::{Records, Server};
-use http::{Request, Response};
 
 /// Interval between scans for newly booted servers.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The token that every login receives. A lab has one user, so credentials are not checked.
 const TOKEN: &str = "lab";
+
+const JSON: &str = "application/json";
+
+/// The limits of the API. They are generous, because only the lab's own servers can connect.
+const HTTP: Config = Config {
+    head_bytes_max: 64 << 10,
+    headers_max: 1024,
+    body_bytes_max: 1 << 20,
+    connections_max: usize::MAX,
+    timeout: Timeout::Idle(Duration::from_secs(10)),
+    response_headers: &[],
+};
 
 /// The arguments of `lockstep lab api`.
 #[derive(Args, Debug)]
@@ -70,64 +79,58 @@ fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listener = netns::inside(pidfd.as_fd(), bind)?;
     let lab = lab.clone();
-    thread::Builder::new().spawn(move || {
-        loop {
-            let mut events = [PollFd::new(&pidfd, PollFlags::IN), PollFd::new(&listener, PollFlags::IN)];
-            if poll(&mut events, None).is_err() {
-                continue;
-            }
-            if !events[0].revents().is_empty() {
-                return;
-            }
-            if let Ok((client, _)) = listener.accept() {
-                let lab = lab.clone();
-                // If no thread can be started, the connection closes and the client retries.
-                let _ = thread::Builder::new().spawn(move || serve(&lab, client, port));
-            }
-        }
-    })?;
+    let handle = move |request: Request| -> Reply {
+        let lab: Lab = lab.clone();
+        // Starting a server takes seconds, during which clients must still be able to poll its status.
+        Reply::Deferred(Box::new(move || route(&lab, &request, port)))
+    };
+    thread::Builder::new()
+        .spawn(move || http_server::serve(&listener, &HTTP, Some(pidfd.as_fd()), handle))?;
     Ok(())
 }
 
-fn serve(lab: &Lab, mut client: TcpStream, port: u16) {
-    let Ok(request) = Request::read(&client) else { return };
-    let response = route(lab, &request, port);
-    let _ = response.write(&mut client);
+fn json_response(status: Status, body: &Value) -> Response {
+    Response::new(status, JSON, body.to_string())
 }
 
-fn error_response(status: u16, message: &str) -> Response {
-    Response { status, token: None, body: json!({ "error": { "code": status, "message": message } }) }
+fn error_response(status: Status, message: &str) -> Response {
+    json_response(status, &json!({ "error": { "code": status.code(), "message": message } }))
 }
 
 fn route(lab: &Lab, request: &Request, port: u16) -> Response {
-    let path: Vec<&str> = request.path.split('/').filter(|part| !part.is_empty()).collect();
-    let done = |body| Response { status: 200, token: None, body };
-    match (request.method.as_str(), &path[..]) {
+    let path: Vec<&str> = request.path().split('/').filter(|part| !part.is_empty()).collect();
+    match (request.method(), &path[..]) {
         ("POST", ["v3", "auth", "tokens"]) => {
-            let endpoint = json!({ "interface": "public", "region": "lab", "url": format!("http://127.0.0.1:{port}/v2.1") });
-            let body = json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
-            Response { status: 201, token: Some(TOKEN), body }
+            let url: String = format!("http://127.0.0.1:{port}/v2.1");
+            let endpoint: Value = json!({ "interface": "public", "region": "lab", "url": url });
+            let body: Value =
+                json!({ "token": { "catalog": [{ "type": "compute", "endpoints": [endpoint] }] } });
+            json_response(Status::Created, &body).with_header("X-Subject-Token", TOKEN)
         }
-        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => {
-            error_response(401, "missing or invalid X-Auth-Token; get one from POST /v3/auth/tokens")
-        }
+        (_, ["v2.1", ..]) if request.header("X-Auth-Token") != Some(TOKEN) => error_response(
+            Status::Unauthorized,
+            "missing or invalid X-Auth-Token; get one from POST /v3/auth/tokens",
+        ),
         ("GET", ["v2.1", "servers", "detail"]) => match list_servers(lab) {
-            Ok(servers) => done(json!({ "servers": servers })),
-            Err(why) => error_response(500, &why.to_string()),
+            Ok(servers) => json_response(Status::Ok, &json!({ "servers": servers })),
+            Err(why) => error_response(Status::InternalServerError, &why.to_string()),
         },
-        ("POST", ["v2.1", "servers", id, "action"]) => match server_action(lab, id, &request.body) {
-            Ok(()) => Response { status: 202, token: None, body: Value::Null },
-            Err(why) => error_response(409, &why.to_string()),
-        },
-        _ => error_response(404, "the lab does not implement this method and path"),
+        ("POST", ["v2.1", "servers", id, "action"]) => {
+            let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+            match server_action(lab, id, &body) {
+                Ok(()) => Response::new(Status::Accepted, JSON, String::new()),
+                Err(why) => error_response(Status::Conflict, &why.to_string()),
+            }
+        }
+        _ => error_response(Status::NotFound, "the lab does not implement this method and path"),
     }
 }
 
 fn list_servers(lab: &Lab) -> Result<Vec<Value>> {
     let describe = |server: &Server| {
         let status = match Incarnation::status(Incarnation::load(lab, server.id)?.as_ref()) {
-            Status::Shutoff => "SHUTOFF",
-            Status::Reboot => "REBOOT",
+            incarnation::Status::Shutoff => "SHUTOFF",
+            incarnation::Status::Reboot => "REBOOT",
             _ => "ACTIVE",
         };
         Ok(json!({ "id": server.id, "name": server.name, "status": status }))

@@ -16,11 +16,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
+use http_server::{Response, Status as HttpStatus};
 use observe::{Daemon, Status};
 use status::Reports;
 
 use exposition::Format;
-use http::Response;
 
 /// The timeout for each step of querying a daemon. All steps together stay below Prometheus's default
 /// `scrape_timeout` of 10 s.
@@ -100,14 +100,16 @@ fn serve(address: SocketAddr) -> io::Result<()> {
     http::serve(&listener, http::CONNECTION_TIMEOUT, |path, accept| {
         let daemon = path.strip_prefix("/metrics/");
         if daemon.is_none() && path != "/metrics" {
-            return Response::error("404 Not Found", "try /metrics or /metrics/DAEMON");
+            return Response::error(HttpStatus::NotFound, "try /metrics or /metrics/DAEMON");
         }
         cache.take_if(|(_, collected)| collected.elapsed() > CACHE_TIME);
         let (reports, _) = cache.get_or_insert_with(|| (Reports::collect(DAEMON_TIMEOUT), Instant::now()));
         let format = Format::accepted(accept);
         match select(reports, daemon) {
-            Ok(status) => Response::ok(format.content_type(), exposition::render(&status, format)),
-            Err(error) => Response::error("404 Not Found", &error.to_string()),
+            Ok(status) => {
+                Response::new(HttpStatus::Ok, format.content_type(), exposition::render(&status, format))
+            }
+            Err(error) => Response::error(HttpStatus::NotFound, &error.to_string()),
         }
     })
 }
