@@ -1,94 +1,20 @@
-//! Loop devices (`linux/loop.h`) and their partitions (`linux/blkpg.h`).
+//! The loop devices of the lab's volumes: finding them in sysfs, binding them, and waiting for their release.
+//!
+//! Unlike DRBD's frontend, the lab keeps no descriptor open: a device outlives the command that bound it, and
+//! is identified by its number.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use block::loop_ioctl::{self, LO_FLAGS_DIRECT_IO, LO_FLAGS_PARTSCAN, LoopConfig, LoopInfo};
 use units::SectorRange;
-
-const LOOP_CLR_FD: libc::Ioctl = 0x4C01;
-const LOOP_SET_STATUS64: libc::Ioctl = 0x4C04;
-const LOOP_GET_STATUS64: libc::Ioctl = 0x4C05;
-const LOOP_SET_CAPACITY: libc::Ioctl = 0x4C07;
-const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
-const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
-const LO_FLAGS_PARTSCAN: u32 = 8;
-const LO_FLAGS_DIRECT_IO: u32 = 16;
-
-const BLKPG: libc::Ioctl = 0x1269;
-const BLKPG_ADD_PARTITION: libc::c_int = 1;
-const BLKPG_DEL_PARTITION: libc::c_int = 2;
 
 /// How often to retry when another process takes the free loop device first.
 const BIND_ATTEMPTS_MAX: u32 = 64;
-
-/// `struct loop_info64`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct Info64 {
-    device: u64,
-    inode: u64,
-    rdevice: u64,
-    offset: u64,
-    size_limit: u64,
-    number: u32,
-    encrypt_type: u32,
-    encrypt_key_size: u32,
-    flags: u32,
-    file_name: [u8; 64],
-    crypt_name: [u8; 64],
-    encrypt_key: [u8; 32],
-    init: [u64; 2],
-}
-
-const _: () = assert!(size_of::<Info64>() == 232);
-
-impl Info64 {
-    fn zeroed() -> Self {
-        // SAFETY: integers and arrays of integers; all zero is a valid value.
-        unsafe { std::mem::zeroed() }
-    }
-}
-
-/// `struct loop_config`.
-#[repr(C)]
-struct Config {
-    fd: u32,
-    block_size: u32,
-    info: Info64,
-    reserved: [u64; 8],
-}
-
-const _: () = assert!(size_of::<Config>() == 304);
-
-/// `struct blkpg_partition`.
-#[repr(C)]
-struct BlkpgPartition {
-    start_bytes: i64,
-    length_bytes: i64,
-    number: libc::c_int,
-    device_name: [u8; 64],
-    volume_name: [u8; 64],
-}
-
-/// `struct blkpg_ioctl_arg`.
-#[repr(C)]
-struct BlkpgArg {
-    operation: libc::c_int,
-    flags: libc::c_int,
-    data_len: libc::c_int,
-    data: *mut BlkpgPartition,
-}
-
-/// Issues an ioctl whose argument is a pointer to `argument`.
-fn ioctl<T>(fd: RawFd, request: libc::Ioctl, argument: &mut T) -> io::Result<libc::c_int> {
-    // SAFETY: each request of this file takes a pointer to the very structure its caller passes.
-    let rc = unsafe { libc::ioctl(fd, request, std::ptr::from_mut(argument)) };
-    if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(rc) }
-}
 
 /// A loop device on the host, identified by its number.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -123,23 +49,15 @@ impl LoopDevice {
         // disk.
         let partscan = if partitions_need_partscan() { LO_FLAGS_PARTSCAN } else { 0 };
         let flags = partscan | if direct_io { LO_FLAGS_DIRECT_IO } else { 0 };
-        let mut attempts = 0;
+        let config: LoopConfig = LoopConfig::new(file.as_raw_fd(), 512, flags);
+        let mut attempts: u32 = 0;
         loop {
-            // SAFETY: LOOP_CTL_GET_FREE takes no argument.
-            let index = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) };
-            let device = Self(u32::try_from(index).map_err(|_| io::Error::last_os_error())?);
-            let mut config = Config {
-                fd: file.as_raw_fd() as u32,
-                block_size: 512,
-                info: Info64::zeroed(),
-                reserved: [0; 8],
-            };
-            config.info.flags = flags;
-            let bound =
-                device.open(true).and_then(|node| ioctl(node.as_raw_fd(), LOOP_CONFIGURE, &mut config));
+            let device: Self = Self(loop_ioctl::free_device(&control)?);
+            let bound: io::Result<()> =
+                device.open(true).and_then(|node| loop_ioctl::configure(&node, &config));
             attempts += 1;
             match bound {
-                Ok(_) => return Ok(device),
+                Ok(()) => return Ok(device),
                 Err(error) if error.raw_os_error() == Some(libc::EBUSY) && attempts < BIND_ATTEMPTS_MAX => {}
                 Err(error) => return Err(error),
             }
@@ -172,9 +90,7 @@ impl LoopDevice {
 
     /// Returns the `st_dev` of the file system that holds the backing file.
     pub fn backing_device(self) -> io::Result<u64> {
-        let mut info = Info64::zeroed();
-        ioctl(self.open(false)?.as_raw_fd(), LOOP_GET_STATUS64, &mut info)?;
-        Ok(info.device)
+        Ok(loop_ioctl::status(&self.open(false)?)?.lo_device)
     }
 
     /// Sets `LO_FLAGS_PARTSCAN`, without which the `BLKRRPART` at the end of fdisk(8) fails. Blocks on disk
@@ -186,13 +102,12 @@ impl LoopDevice {
         if !file.to_string_lossy().contains(&volume.to_string()) {
             return Ok(());
         }
-        let mut info = Info64::zeroed();
-        ioctl(node.as_raw_fd(), LOOP_GET_STATUS64, &mut info)?;
-        if info.flags & LO_FLAGS_PARTSCAN != 0 {
+        let mut info: LoopInfo = loop_ioctl::status(&node)?;
+        if info.lo_flags & LO_FLAGS_PARTSCAN != 0 {
             return Ok(());
         }
-        info.flags |= LO_FLAGS_PARTSCAN;
-        ioctl(node.as_raw_fd(), LOOP_SET_STATUS64, &mut info).map(drop)
+        info.lo_flags |= LO_FLAGS_PARTSCAN;
+        loop_ioctl::set_status(&node, &info)
     }
 
     /// Whether neither the device nor any of its partitions is mounted or otherwise opened exclusively.
@@ -227,25 +142,15 @@ impl LoopDevice {
 
     /// Marks the device to be unbound on its last close, without waiting.
     pub fn unbind_lazily(self) -> io::Result<()> {
-        let node = self.open(false)?;
-        // SAFETY: LOOP_CLR_FD takes no argument.
-        if unsafe { libc::ioctl(node.as_raw_fd(), LOOP_CLR_FD) } < 0 {
-            let error = io::Error::last_os_error();
-            if error.raw_os_error() != Some(libc::ENXIO) {
-                return Err(error);
-            }
+        match loop_ioctl::clear(&self.open(false)?) {
+            Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(()),
+            cleared => cleared,
         }
-        Ok(())
     }
 
     /// Updates the device's size from its backing file.
     pub fn update_size(self) -> io::Result<()> {
-        let node = self.open(false)?;
-        // SAFETY: LOOP_SET_CAPACITY takes no argument.
-        if unsafe { libc::ioctl(node.as_raw_fd(), LOOP_SET_CAPACITY) } < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(())
+        loop_ioctl::update_capacity(&self.open(false)?)
     }
 
     /// Lists the device's partitions from sysfs.
@@ -270,27 +175,12 @@ impl LoopDevice {
 
     /// Adds a partition. Fails if it overlaps another or its number is in use.
     pub fn add_partition(self, number: u32, sectors: SectorRange) -> io::Result<()> {
-        self.blkpg(BLKPG_ADD_PARTITION, number, sectors)
+        loop_ioctl::add_partition(&self.open(false)?, number, sectors)
     }
 
     /// Removes a partition. Fails with `ResourceBusy` while it is open.
     pub fn remove_partition(self, number: u32) -> io::Result<()> {
-        self.blkpg(BLKPG_DEL_PARTITION, number, SectorRange::new(0, 0))
-    }
-
-    fn blkpg(self, operation: libc::c_int, number: u32, sectors: SectorRange) -> io::Result<()> {
-        let bytes =
-            |value: u64| i64::try_from(value).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-        let mut partition = BlkpgPartition {
-            start_bytes: bytes(sectors.byte_offset())?,
-            length_bytes: bytes(sectors.bytes())?,
-            number: number as libc::c_int,
-            device_name: [0; 64],
-            volume_name: [0; 64],
-        };
-        let data_len = size_of::<BlkpgPartition>() as libc::c_int;
-        let mut argument = BlkpgArg { operation, flags: 0, data_len, data: &raw mut partition };
-        ioctl(self.open(false)?.as_raw_fd(), BLKPG, &mut argument).map(drop)
+        loop_ioctl::remove_partition(&self.open(false)?, number)
     }
 }
 

@@ -1,5 +1,9 @@
 //! The store's supervisor. It mounts the file system, holds its descriptors, and restarts the worker if that
 //! is killed. The kernel then resends unanswered requests, so servers notice only a pause.
+//!
+//! The `supervisor` crate does not fit here. It executes each worker anew and stores descriptors that the
+//! worker opened, so that the program can be upgraded. The store forks its worker with the FUSE sessions
+//! already set up: a lab survives a rebuild of the program, and killing the supervisor kills the worker.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
