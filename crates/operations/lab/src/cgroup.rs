@@ -21,7 +21,7 @@ use crate::catalog::Flavor;
 use crate::error::{Context, Error, Result};
 use crate::layout::Lab;
 use crate::process::Process;
-use hierarchy::{ControllerRoot, Hierarchies};
+use hierarchy::{ControllerRoot, Hierarchies, MountTableError, NoController};
 
 /// The child cgroup that holds a server's processes in cgroup v2.
 const SERVER: &str = "server";
@@ -61,12 +61,23 @@ impl Limit {
         }
     }
 
-    fn from_attempt(amount: String, attempt: std::result::Result<(), String>) -> Self {
+    fn from_attempt(amount: String, attempt: std::result::Result<(), LimitError<'_>>) -> Self {
         match attempt {
             Ok(()) => Self::Applied(amount),
-            Err(why) => Self::Unavailable(why),
+            Err(why) => Self::Unavailable(why.to_string()),
         }
     }
+}
+
+/// Why a limit could not be applied.
+#[derive(Debug, thiserror::Error)]
+enum LimitError<'a> {
+    #[error("{0}")]
+    MountTable(&'a MountTableError),
+    #[error(transparent)]
+    Controller(NoController),
+    #[error("{}: {source}", directory.display())]
+    Write { directory: PathBuf, source: io::Error },
 }
 
 /// The resource limits that were applied to a server at boot.
@@ -120,7 +131,11 @@ pub fn join(lab: &Lab, server: Uuid, pid: i32) {
 pub fn apply_limits(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     let hierarchies = Hierarchies::mounted();
     let limit = |controller: &str, v1: &str, v2: &str, value: &dyn Fn(bool) -> String| {
-        let location = hierarchies.as_ref().map_err(Clone::clone)?.controller(controller)?;
+        let location = hierarchies
+            .as_ref()
+            .map_err(LimitError::MountTable)?
+            .controller(controller)
+            .map_err(LimitError::Controller)?;
         let (directory, file, value) = match location {
             ControllerRoot::V1(root) => (server_directory(root, lab, server), v1, value(false)),
             ControllerRoot::V2(root) => (server_directory(root, lab, server).join(SERVER), v2, value(true)),
@@ -133,7 +148,7 @@ pub fn apply_limits(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limit
             }
             fs::write(directory.join(file), value)
         };
-        apply().map_err(|error| format!("{}: {error}", directory.display()))
+        apply().map_err(|source| LimitError::Write { directory, source })
     };
     if let Some(root) = hierarchies.as_ref().ok().and_then(Hierarchies::unified) {
         let directory = server_directory(root, lab, server).join(SERVER);
@@ -191,16 +206,16 @@ pub fn exempt_procs_files(lab: &Lab, server: Uuid) -> Vec<(&'static str, PathBuf
 /// [`SESSIONS`], so that shutdown stops the command before it unmounts file systems.
 pub fn session_procs_files(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
-    let mut entrances = Vec::new();
+    let mut directories = Vec::new();
     for root in hierarchies.roots() {
         let mut directory = server_directory(root, lab, server);
         if hierarchies.unified() == Some(root) {
             directory.push(SERVER);
         }
         let sessions = directory.join("system.slice").join(SESSIONS);
-        entrances.push(if sessions.exists() { sessions } else { directory });
+        directories.push(if sessions.exists() { sessions } else { directory });
     }
-    entrances.iter().map(|directory| directory.join("cgroup.procs")).filter(|path| path.exists()).collect()
+    directories.iter().map(|directory| directory.join("cgroup.procs")).filter(|path| path.exists()).collect()
 }
 
 /// Freezes or thaws all of a server's processes, including its block device daemons. Waits at most two
@@ -210,7 +225,7 @@ pub fn session_procs_files(lab: &Lab, server: Uuid) -> Vec<PathBuf> {
 /// # Errors
 /// The host has no freezer, or the server is off.
 pub fn freeze(lab: &Lab, server: Uuid, frozen: bool) -> Result<()> {
-    let hierarchies = Hierarchies::mounted().map_err(Error::refused)?;
+    let hierarchies = Hierarchies::mounted().map_err(|error| Error::refused(error.to_string()))?;
     if let Some(root) = hierarchies.unified() {
         let directory = server_directory(root, lab, server);
         let (value, reached) = if frozen { ("1", "frozen 1") } else { ("0", "frozen 0") };

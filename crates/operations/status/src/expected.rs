@@ -212,6 +212,7 @@ mod tests {
             point: point.into(),
             kind: "fuse.glusterfs".into(),
             source: "a:v".into(),
+            super_options: String::new(),
         };
         let mut host = Host { mounts: vec![mount("/my www"), mount("/usr")], ..Host::default() };
         let fstab = [

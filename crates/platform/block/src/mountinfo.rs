@@ -16,6 +16,8 @@ pub struct Mount {
     pub kind: String,
     /// The mount source, such as a device path.
     pub source: String,
+    /// The comma-separated options of the superblock, such as the controllers of a cgroup hierarchy.
+    pub super_options: String,
 }
 
 /// The mounts that process `pid` sees, in mount order.
@@ -35,7 +37,7 @@ pub fn own() -> io::Result<Vec<Mount>> {
 }
 
 /// Parses a line such as `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`.
-fn parse(line: &str) -> Option<Mount> {
+pub fn parse(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut fields = mount.split(' ').skip(2);
     let (major, minor) = fields.next()?.split_once(':')?;
@@ -47,6 +49,7 @@ fn parse(line: &str) -> Option<Mount> {
         point: unescape(point),
         kind: file_system.next()?.to_owned(),
         source: unescape(file_system.next()?),
+        super_options: file_system.next().unwrap_or_default().to_owned(),
     })
 }
 
@@ -69,6 +72,7 @@ mod tests {
             point: "/mnt 2".into(),
             kind: "ext3".into(),
             source: "/dev/root".into(),
+            super_options: "rw,errors=continue".into(),
         };
         assert_eq!(parse(line), Some(expected));
     }

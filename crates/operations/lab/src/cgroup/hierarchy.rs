@@ -1,7 +1,24 @@
 //! Discovery of the host's cgroup mounts.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
+
+use block::mountinfo::{self, Mount};
+
+/// Why no hierarchy offers a controller.
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
+pub enum NoController {
+    #[error("no cgroup file system is mounted")]
+    NotMounted,
+    #[error("no {name} controller in {}", root.display())]
+    NotEnabled { name: String, root: PathBuf },
+}
+
+/// The mount table cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("/proc/self/mountinfo: {0}")]
+pub struct MountTableError(io::Error);
 
 /// The mounted cgroup file systems: one per controller in cgroup v1, one for all controllers in v2.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -21,24 +38,19 @@ pub enum ControllerRoot<'a> {
 
 impl Hierarchies {
     /// Reads the cgroup mounts of this process's mount namespace.
-    pub fn mounted() -> Result<Self, String> {
-        let mounts = fs::read_to_string("/proc/self/mounts");
-        mounts.map(|text| Self::parse(&text)).map_err(|error| format!("/proc/self/mounts: {error}"))
+    pub fn mounted() -> Result<Self, MountTableError> {
+        mountinfo::own().map(Self::among).map_err(MountTableError)
     }
 
-    /// Parses lines such as `cgroup /sys/fs/cgroup/cpu cgroup rw,cpu 0 0`. The first mount of a hierarchy
-    /// wins.
-    fn parse(mounts: &str) -> Self {
-        let mut found = Self::default();
-        for line in mounts.lines() {
-            let mut fields = line.split(' ').skip(1);
-            let (Some(path), Some(kind), Some(options)) = (fields.next(), fields.next(), fields.next())
-            else {
-                continue;
-            };
-            match kind {
-                "cgroup" => found.v1.push((path.into(), options.split(',').map(str::to_owned).collect())),
-                "cgroup2" if found.unified.is_none() => found.unified = Some(path.into()),
+    /// Picks the cgroup file systems from a mount table. The first mount of a hierarchy wins.
+    fn among(mounts: Vec<Mount>) -> Self {
+        let mut found: Self = Self::default();
+        for Mount { point, kind, super_options, .. } in mounts {
+            match kind.as_str() {
+                "cgroup" => {
+                    found.v1.push((point.into(), super_options.split(',').map(str::to_owned).collect()))
+                }
+                "cgroup2" if found.unified.is_none() => found.unified = Some(point.into()),
                 _ => {}
             }
         }
@@ -60,16 +72,16 @@ impl Hierarchies {
     }
 
     /// Finds the hierarchy that has the controller `name`. The error says why there is none.
-    pub fn controller(&self, name: &str) -> Result<ControllerRoot<'_>, String> {
+    pub fn controller(&self, name: &str) -> Result<ControllerRoot<'_>, NoController> {
         if let Some(root) = self.v1(name) {
             return Ok(ControllerRoot::V1(root));
         }
-        let root = self.unified().ok_or("no cgroup file system is mounted")?;
+        let root = self.unified().ok_or(NoController::NotMounted)?;
         let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
         if controllers.split_ascii_whitespace().any(|controller| controller == name) {
             return Ok(ControllerRoot::V2(root));
         }
-        Err(format!("no {name} controller in {}", root.display()))
+        Err(NoController::NotEnabled { name: name.to_owned(), root: root.to_owned() })
     }
 
     /// Returns the hierarchies in which servers get cgroups: the v2 hierarchy, and the v1 memory, cpu and
@@ -93,17 +105,21 @@ mod tests {
     use super::{ControllerRoot, Hierarchies};
     use std::path::Path;
 
-    /// `/proc/self/mounts` of Debian 10, which mounts both cgroup versions.
-    const HYBRID: &str = "tmpfs /sys/fs/cgroup tmpfs ro,nosuid,nodev,noexec,mode=755 0 0
-cgroup2 /sys/fs/cgroup/unified cgroup2 rw,nosuid,nodev,noexec,relatime,nsdelegate 0 0
-cgroup /sys/fs/cgroup/systemd cgroup rw,nosuid,nodev,noexec,relatime,xattr,name=systemd 0 0
-cgroup /sys/fs/cgroup/cpu,cpuacct cgroup rw,nosuid,nodev,noexec,relatime,cpu,cpuacct 0 0
-cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,nodev,noexec,relatime,memory 0 0
+    /// The cgroup mounts of Debian 10, which mounts both versions.
+    const HYBRID: &str = "25 18 0:21 / /sys/fs/cgroup ro,nosuid,nodev,noexec shared:9 - tmpfs tmpfs ro,mode=755
+26 25 0:22 / /sys/fs/cgroup/unified rw,nosuid,nodev,noexec,relatime shared:10 - cgroup2 cgroup2 rw,nsdelegate
+27 25 0:23 / /sys/fs/cgroup/systemd rw,nosuid,nodev,noexec,relatime shared:11 - cgroup cgroup rw,xattr,name=systemd
+30 25 0:26 / /sys/fs/cgroup/cpu,cpuacct rw,nosuid,nodev,noexec,relatime shared:15 - cgroup cgroup rw,cpu,cpuacct
+31 25 0:27 / /sys/fs/cgroup/memory rw,nosuid,nodev,noexec,relatime shared:16 - cgroup cgroup rw,memory
 ";
+
+    fn parse(table: &str) -> Hierarchies {
+        Hierarchies::among(table.lines().map(|line| block::mountinfo::parse(line).expect(line)).collect())
+    }
 
     #[test]
     fn a_system_with_both_versions() {
-        let found = Hierarchies::parse(HYBRID);
+        let found = parse(HYBRID);
         assert_eq!(found.controller("memory"), Ok(ControllerRoot::V1(Path::new("/sys/fs/cgroup/memory"))));
         assert_eq!(found.controller("cpu"), Ok(ControllerRoot::V1(Path::new("/sys/fs/cgroup/cpu,cpuacct"))));
         assert_eq!(found.unified(), Some(Path::new("/sys/fs/cgroup/unified")));
@@ -114,15 +130,18 @@ cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,nodev,noexec,relatime,memory 0 0
 
     #[test]
     fn a_missing_controller_is_reported() {
-        let none = Hierarchies::parse("proc /proc proc rw 0 0\n");
-        assert_eq!(none.controller("memory"), Err("no cgroup file system is mounted".to_owned()));
+        let none = parse("20 1 0:4 / /proc rw - proc proc rw\n");
+        assert_eq!(
+            none.controller("memory").map_err(|why| why.to_string()),
+            Err("no cgroup file system is mounted".to_owned())
+        );
         let here = tempfile::tempdir().expect("a directory");
         std::fs::write(here.path().join("cgroup.controllers"), "cpuset cpu io\n").expect("written");
-        let line = format!("cgroup2 {} cgroup2 rw 0 0\n", here.path().display());
-        let unified = Hierarchies::parse(&line);
+        let line = format!("26 25 0:22 / {} rw - cgroup2 cgroup2 rw\n", here.path().display());
+        let unified = parse(&line);
         assert_eq!(unified.controller("cpu"), Ok(ControllerRoot::V2(here.path())));
         assert_eq!(
-            unified.controller("memory"),
+            unified.controller("memory").map_err(|why| why.to_string()),
             Err(format!("no memory controller in {}", here.path().display()))
         );
     }
