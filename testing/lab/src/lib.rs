@@ -10,6 +10,7 @@ pub mod cluster;
 mod leftovers;
 pub mod tutorial;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -224,7 +225,7 @@ impl TestLab {
     }
 
     /// Sets the memory limit of every server. Fails if the host has no memory cgroup for them.
-    pub fn limit_memory(&self, mib: u64) -> Result<(), String> {
+    pub fn limit_memory(&self, mib: u64) -> io::Result<()> {
         let name = format!("lockstep-{}", self.name);
         for (root, file) in [("memory", "memory.limit_in_bytes"), ("", "server/memory.max")] {
             let directory = PathBuf::from("/sys/fs/cgroup").join(root).join(&name);
@@ -237,13 +238,13 @@ impl TestLab {
                 .collect();
             for limit in &limits {
                 std::fs::write(limit, (mib << 20).to_string())
-                    .map_err(|error| format!("{}: {error}", limit.display()))?;
+                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", limit.display())))?;
             }
             if !limits.is_empty() {
                 return Ok(());
             }
         }
-        Err("the servers have no memory cgroup".to_owned())
+        Err(io::Error::new(io::ErrorKind::Unsupported, "the servers have no memory cgroup"))
     }
 
     /// Repeats a shell command in a server until it succeeds. Panics with its last output after the timeout.

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
@@ -18,6 +18,31 @@ const PREFIX_LEN_MAX: u8 = 30;
 const PREFIX_LEN_V6_MAX: u8 = 126;
 
 const LABEL_CHARS_MAX: usize = 255;
+
+/// Why a tenant network cannot be created.
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
+enum NetworkError {
+    #[error("{0:?} is not an IPv4 network; write it as 172.16.16.0/24")]
+    NotIpv4(String),
+    #[error("{0:?} is not an IPv6 network; write it as fd00:16::/64")]
+    NotIpv6(String),
+    #[error("{0} is an address in a network; the network is {network}", network = .0.trunc())]
+    HostBitsSet(IpNet),
+    #[error("{cidr} has no room for two servers; the longest prefix is /{prefix_len_max}")]
+    TooSmall { cidr: IpNet, prefix_len_max: u8 },
+    #[error("{0} is not for servers' interfaces; use 10.0.0.0/8 or 172.16.0.0/12 or parts")]
+    ReservedIpv4(Ipv4Net),
+    #[error("{0} is not for servers' interfaces; use a part of fd00::/8 or 2000::/3")]
+    ReservedIpv6(Ipv6Net),
+    #[error("label {0:?}: use 1 to {LABEL_CHARS_MAX} printable characters")]
+    InvalidLabel(String),
+    #[error("network {label} exists already, with id {id} and {cidr}")]
+    LabelInUse { label: String, id: Uuid, cidr: Ipv4Net },
+    #[error("network {label} is the cloud's own, with id {id} and {cidr}; choose another label")]
+    LabelBuiltIn { label: String, id: Uuid, cidr: Ipv4Net },
+    #[error("{new} overlaps {existing} of network {label}")]
+    Overlap { new: IpNet, existing: IpNet, label: String },
+}
 
 /// Returns the networks `public` and `private`, which are created with the first server that uses them.
 /// `public` has documentation addresses (RFC 5737, RFC 3849), and `private` those of the tutorial's service
@@ -36,42 +61,38 @@ pub fn built_in() -> [Network; 2] {
 }
 
 /// Parses and validates the IPv4 range of a tenant network.
-fn parse_v4_network(cidr: &str) -> std::result::Result<Ipv4Net, String> {
+fn parse_v4_network(cidr: &str) -> std::result::Result<Ipv4Net, NetworkError> {
     let Ok(cidr) = cidr.parse::<Ipv4Net>() else {
-        return Err(format!("{cidr:?} is not an IPv4 network; write it as 172.16.16.0/24"));
+        return Err(NetworkError::NotIpv4(cidr.to_owned()));
     };
     if cidr.trunc() != cidr {
-        return Err(format!("{cidr} is an address in a network; the network is {}", cidr.trunc()));
+        return Err(NetworkError::HostBitsSet(cidr.into()));
     }
     if cidr.prefix_len() > PREFIX_LEN_MAX {
-        return Err(format!("{cidr} has no room for two servers; the longest prefix is /{PREFIX_LEN_MAX}"));
+        return Err(NetworkError::TooSmall { cidr: cidr.into(), prefix_len_max: PREFIX_LEN_MAX });
     }
     let unfit =
         cidr.network().is_loopback() || cidr.network().is_multicast() || cidr.network().octets()[0] == 0;
     if unfit {
-        return Err(format!(
-            "{cidr} is not for servers' interfaces; use 10.0.0.0/8 or 172.16.0.0/12 or parts"
-        ));
+        return Err(NetworkError::ReservedIpv4(cidr));
     }
     Ok(cidr)
 }
 
 /// Parses and validates the IPv6 prefix of a tenant network.
-fn parse_v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
+fn parse_v6_network(cidr: &str) -> std::result::Result<Ipv6Net, NetworkError> {
     let Ok(cidr) = cidr.parse::<Ipv6Net>() else {
-        return Err(format!("{cidr:?} is not an IPv6 network; write it as fd00:16::/64"));
+        return Err(NetworkError::NotIpv6(cidr.to_owned()));
     };
     if cidr.trunc() != cidr {
-        return Err(format!("{cidr} is an address in a network; the network is {}", cidr.trunc()));
+        return Err(NetworkError::HostBitsSet(cidr.into()));
     }
     if cidr.prefix_len() > PREFIX_LEN_V6_MAX {
-        return Err(format!(
-            "{cidr} has no room for two servers; the longest prefix is /{PREFIX_LEN_V6_MAX}"
-        ));
+        return Err(NetworkError::TooSmall { cidr: cidr.into(), prefix_len_max: PREFIX_LEN_V6_MAX });
     }
     let first = cidr.network();
     if first.is_multicast() || first.is_unicast_link_local() || first.segments()[0] == 0 {
-        return Err(format!("{cidr} is not for servers' interfaces; use a part of fd00::/8 or 2000::/3"));
+        return Err(NetworkError::ReservedIpv6(cidr));
     }
     Ok(cidr)
 }
@@ -81,11 +102,11 @@ fn parse_v6_network(cidr: &str) -> std::result::Result<Ipv6Net, String> {
 /// # Errors
 /// A range is invalid, or the label or a range conflicts with another network.
 pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Result<Network> {
-    let refused = |message: String| Error::refused(format!("network-create: {message}"));
+    let refused = |error: NetworkError| Error::refused(format!("network-create: {error}"));
     let cidr = parse_v4_network(cidr).map_err(refused)?;
     let cidr_v6 = cidr_v6.map(parse_v6_network).transpose().map_err(refused)?;
     if label.is_empty() || label.chars().count() > LABEL_CHARS_MAX || label.chars().any(char::is_control) {
-        return Err(refused(format!("label {label:?}: use 1 to {LABEL_CHARS_MAX} printable characters")));
+        return Err(refused(NetworkError::InvalidLabel(label.to_owned())));
     }
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
@@ -101,20 +122,24 @@ pub fn create(lab: &Lab, label: &str, cidr: &str, cidr_v6: Option<&str>) -> Resu
 }
 
 /// Fails if two networks have the same label or overlapping addresses.
-fn check_conflict(new: &Network, other: &Network) -> std::result::Result<(), String> {
+fn check_conflict(new: &Network, other: &Network) -> std::result::Result<(), NetworkError> {
     let Network { id, label, cidr, cidr_v6 } = other;
     if *label == new.label {
         return Err(match NetworkKind::of(*id) {
-            NetworkKind::Tenant => format!("network {label} exists already, with id {id} and {cidr}"),
-            _ => format!("network {label} is the cloud's own, with id {id} and {cidr}; choose another label"),
+            NetworkKind::Tenant => NetworkError::LabelInUse { label: label.clone(), id: *id, cidr: *cidr },
+            _ => NetworkError::LabelBuiltIn { label: label.clone(), id: *id, cidr: *cidr },
         });
     }
     if cidr.contains(&new.cidr) || new.cidr.contains(cidr) {
-        return Err(format!("{} overlaps {cidr} of network {label}", new.cidr));
+        return Err(NetworkError::Overlap {
+            new: new.cidr.into(),
+            existing: (*cidr).into(),
+            label: label.clone(),
+        });
     }
     match (new.cidr_v6, cidr_v6) {
         (Some(new), Some(cidr)) if cidr.contains(&new) || new.contains(cidr) => {
-            Err(format!("{new} overlaps {cidr} of network {label}"))
+            Err(NetworkError::Overlap { new: new.into(), existing: (*cidr).into(), label: label.clone() })
         }
         _ => Ok(()),
     }
@@ -158,7 +183,7 @@ mod tests {
             ("224.0.0.0/24", "not for servers"),
             ("fd00::/64", "not an IPv4 network"),
         ] {
-            let message = parse_v4_network(cidr).expect_err(cidr);
+            let message = parse_v4_network(cidr).expect_err(cidr).to_string();
             assert!(message.contains(expected), "{cidr}: {message}");
         }
         for (cidr, expected) in [
@@ -169,7 +194,7 @@ mod tests {
             ("ff02::/64", "not for servers"),
             ("::/64", "not for servers"),
         ] {
-            let message = parse_v6_network(cidr).expect_err(cidr);
+            let message = parse_v6_network(cidr).expect_err(cidr).to_string();
             assert!(message.contains(expected), "{cidr}: {message}");
         }
     }
@@ -194,7 +219,7 @@ mod tests {
                 "overlaps 2001:db8:4800::/64 of network public",
             ),
         ] {
-            let message = check_conflict(&other, &public).expect_err(expected);
+            let message = check_conflict(&other, &public).expect_err(expected).to_string();
             assert!(message.contains(expected), "{message}");
         }
     }

@@ -3,6 +3,7 @@
 //! [`parser`] reads the file, [`plan`] draws all times and choices from the seed in advance, and [`play`]
 //! executes the plan. The same file and seed therefore give the same plan, whatever happens in the lab.
 
+pub mod error;
 pub mod parser;
 pub mod plan;
 pub mod play;
@@ -10,10 +11,12 @@ pub mod play;
 /// The description of the scenario language, for lockstep-scenario(5).
 pub const MANUAL: &str = include_str!("scenario/manual.txt");
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
 use crate::error::{Context, Error, Result};
+use error::LineError;
 use parser::Script;
 
 /// The size limit of a scenario file.
@@ -30,10 +33,10 @@ pub fn load(path: &Path) -> Result<Script> {
         )));
     }
     let text = fs::read_to_string(path).context(context)?;
-    parser::parse(&text).map_err(|message| error_at(path, message.line, &message.message))
+    parser::parse(&text).map_err(|LineError { line, error }| error_at(path, line, &error))
 }
 
 /// Creates an error that points to a line of a scenario file.
-fn error_at(path: &Path, line: usize, what: &str) -> Error {
-    Error::refused(format!("{}:{line}: {what}", path.display()))
+fn error_at(path: &Path, line: usize, error: &dyn Display) -> Error {
+    Error::refused(format!("{}:{line}: {error}", path.display()))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ureq_proto::BodyMode;
 use ureq_proto::client::state::{Prepare, RecvBody, Redirect};
 use ureq_proto::client::{Call, RecvBodyResult, RecvResponseResult, SendRequestResult};
+use ureq_proto::http::uri::InvalidUri;
 use ureq_proto::http::{Response, Uri};
 
 /// siege's default `timeout`.
@@ -16,7 +17,41 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size of each read, which also limits the size of a response's header.
 const BUFFER_BYTES: usize = 128 << 10;
 
-pub type Error = Box<dyn std::error::Error>;
+/// Why a URL cannot be requested.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    #[error("not a URL: {0}")]
+    Syntax(#[from] InvalidUri),
+    #[error("only http:// is supported")]
+    Scheme,
+    #[error("the port is not a number below 65536")]
+    Port,
+}
+
+/// Why a transaction failed without a complete response.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Request(#[from] ureq_proto::http::Error),
+    #[error(transparent)]
+    Protocol(#[from] ureq_proto::Error),
+    #[error("the request's headers announce a body")]
+    RequestBody,
+    #[error("connection closed without a response")]
+    NoResponse,
+    #[error("the body is truncated after {0} bytes")]
+    Truncated(u64),
+    #[error("a header is longer than {BUFFER_BYTES} bytes")]
+    HeaderTooLong,
+    #[error("silent for {IDLE_TIMEOUT:?}")]
+    Idle,
+    #[error("more than {0} redirects")]
+    TooManyRedirects(usize),
+}
 
 /// A complete response.
 pub struct Fetched {
@@ -34,12 +69,11 @@ pub struct Client {
 }
 
 /// Returns the host and port of an `http://` URL.
-pub fn address(url: &Uri) -> Result<(&str, u16), &'static str> {
-    let authority =
-        url.authority().filter(|_| url.scheme_str() == Some("http")).ok_or("only http:// is supported")?;
+pub fn address(url: &Uri) -> Result<(&str, u16), UrlError> {
+    let authority = url.authority().filter(|_| url.scheme_str() == Some("http")).ok_or(UrlError::Scheme)?;
     let host = authority.host();
     let port = authority.port_u16().or(authority.as_str().ends_with(host).then_some(80));
-    Ok((host.trim_matches(['[', ']']), port.ok_or("the port is not a number below 65536")?))
+    Ok((host.trim_matches(['[', ']']), port.ok_or(UrlError::Port)?))
 }
 
 fn connect(url: &Uri) -> Result<TcpStream, Error> {
@@ -68,7 +102,7 @@ impl Client {
             stream.write_all(&self.output[..bytes])?;
         }
         let Some(SendRequestResult::RecvResponse(mut call)) = call.proceed()? else {
-            return Err("the request's headers announce a body".into());
+            return Err(Error::RequestBody);
         };
         let head = loop {
             let (used, head) = call.try_response(&self.input[self.unparsed.clone()], false)?;
@@ -76,7 +110,7 @@ impl Client {
             match head {
                 Some(head) if call.can_proceed() => break head,
                 _ if used > 0 || self.receive(&mut stream)? => {}
-                _ => return Err("connection closed without a response".into()),
+                _ => return Err(Error::NoResponse),
             }
         };
         let (body_bytes, redirect) = match call.proceed() {
@@ -105,7 +139,7 @@ impl Client {
         match call.proceed() {
             Some(RecvBodyResult::Redirect(call)) => Ok((body_bytes, Some(call))),
             Some(RecvBodyResult::Cleanup(_)) => Ok((body_bytes, None)),
-            None => Err(format!("the body is truncated after {body_bytes} bytes").into()),
+            None => Err(Error::Truncated(body_bytes)),
         }
     }
 
@@ -114,7 +148,7 @@ impl Client {
         self.input.copy_within(self.unparsed.clone(), 0);
         self.unparsed = 0..self.unparsed.len();
         if self.unparsed.end == BUFFER_BYTES {
-            return Err(format!("a header is longer than {BUFFER_BYTES} bytes").into());
+            return Err(Error::HeaderTooLong);
         }
         match stream.read(&mut self.input[self.unparsed.end..]) {
             Ok(bytes) => {
@@ -122,9 +156,7 @@ impl Client {
                 Ok(bytes > 0)
             }
             Err(why) if why.kind() == ErrorKind::Interrupted => Ok(true),
-            Err(why) if why.kind() == ErrorKind::WouldBlock => {
-                Err(format!("silent for {IDLE_TIMEOUT:?}").into())
-            }
+            Err(why) if why.kind() == ErrorKind::WouldBlock => Err(Error::Idle),
             Err(why) => Err(why.into()),
         }
     }

@@ -13,6 +13,7 @@ mod run;
 mod tests;
 
 use std::ffi::OsString;
+use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,7 +21,7 @@ use std::sync::atomic::AtomicBool;
 use clap::{CommandFactory, Parser};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use options::Options;
+use options::{Options, UrlFileError};
 use run::StopReason;
 
 /// Generate HTTP load and report the results
@@ -28,6 +29,19 @@ use run::StopReason;
 #[command(name = "lockstep bench", disable_help_subcommand = true)]
 enum Bench {
     Siege(Options),
+}
+
+/// Why a run did not start or did not finish.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error(transparent)]
+    UrlFile(#[from] UrlFileError),
+    #[error("signals: {0}")]
+    Signals(io::Error),
+    #[error("cannot start all users: {0}")]
+    Threads(io::Error),
+    #[error("aborted after {0} failed transactions")]
+    Aborted(u64),
 }
 
 /// The command line of `lockstep bench`, for its manual page.
@@ -47,18 +61,17 @@ pub fn bench(args: Vec<OsString>) -> ExitCode {
     )
 }
 
-fn siege(options: &Options) -> Result<(), String> {
+fn siege(options: &Options) -> Result<(), RunError> {
     let urls = options.urls()?;
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(|why| format!("signals: {why}"))?;
+        signal_hook::flag::register(signal, Arc::clone(&stop)).map_err(RunError::Signals)?;
     }
     if !options.is_quiet() {
         eprintln!("** Preparing {} concurrent users for battle.", options.concurrent);
         eprintln!("The server is now under siege...");
     }
-    let (report, end) =
-        run::run(options, urls, stop).map_err(|why| format!("cannot start all users: {why}"))?;
+    let (report, end) = run::run(options, urls, stop).map_err(RunError::Threads)?;
     if options.json_output {
         print!("{}", report.json());
     } else if !options.quiet {
@@ -70,7 +83,7 @@ fn siege(options: &Options) -> Result<(), String> {
         );
     }
     match end {
-        StopReason::Aborted => Err(format!("aborted after {} failed transactions", report.failed)),
+        StopReason::Aborted => Err(RunError::Aborted(report.failed)),
         StopReason::Finished | StopReason::Lifted => Ok(()),
     }
 }

@@ -1,11 +1,13 @@
 //! siege's command line.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ureq_proto::http::{HeaderName, HeaderValue, Uri};
+
+use crate::http::UrlError;
 
 /// Each user has a thread and a socket; this fits the usual limit of 1,024 descriptors.
 const USERS_MAX: i64 = 1000;
@@ -84,29 +86,42 @@ impl Options {
     }
 
     /// Returns the URL from the command line, or those in `--file`. The list is never empty.
-    pub fn urls(&self) -> Result<Vec<Uri>, String> {
+    pub fn urls(&self) -> Result<Vec<Uri>, UrlFileError> {
         let Some(path) = &self.file else { return Ok(self.url.iter().cloned().collect()) };
-        let (name, mut text) = (path.display(), String::new());
-        let read =
-            File::open(path).and_then(|file| file.take(URL_FILE_BYTES_MAX + 1).read_to_string(&mut text));
-        if read.map_err(|why| format!("{name}: {why}"))? as u64 > URL_FILE_BYTES_MAX {
-            return Err(format!("{name}: larger than {} MiB", URL_FILE_BYTES_MAX >> 20));
+        let mut text: String = String::new();
+        let bytes: usize = File::open(path)
+            .and_then(|file| file.take(URL_FILE_BYTES_MAX + 1).read_to_string(&mut text))
+            .map_err(|source| UrlFileError::Read { path: path.clone(), source })?;
+        if bytes as u64 > URL_FILE_BYTES_MAX {
+            return Err(UrlFileError::TooLarge { path: path.clone() });
         }
-        let lines = text
-            .lines()
-            .map(str::trim)
-            .zip(1..)
-            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-        let urls = lines.map(|(line, number)| url(line).map_err(|why| format!("{name}:{number}: {why}")));
-        let urls = urls.collect::<Result<Vec<_>, _>>()?;
-        if urls.is_empty() { Err(format!("{name}: contains no URL")) } else { Ok(urls) }
+        let urls: Vec<Uri> = (text.lines().map(str::trim).zip(1..))
+            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+            .map(|(line, number)| {
+                url(line).map_err(|source| UrlFileError::Line { path: path.clone(), number, source })
+            })
+            .collect::<Result<_, _>>()?;
+        if urls.is_empty() { Err(UrlFileError::Empty { path: path.clone() }) } else { Ok(urls) }
     }
 }
 
-fn url(text: &str) -> Result<Uri, String> {
+/// Why the file of `--file` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlFileError {
+    #[error("{}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{}: larger than {} MiB", path.display(), URL_FILE_BYTES_MAX >> 20)]
+    TooLarge { path: PathBuf },
+    #[error("{}:{number}: {source}", path.display())]
+    Line { path: PathBuf, number: usize, source: UrlError },
+    #[error("{}: contains no URL", path.display())]
+    Empty { path: PathBuf },
+}
+
+fn url(text: &str) -> Result<Uri, UrlError> {
     let has_scheme = text.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'));
     let scheme = if has_scheme { "" } else { "http://" };
-    let url: Uri = format!("{scheme}{text}").parse().map_err(|why| format!("not a URL: {why}"))?;
+    let url: Uri = format!("{scheme}{text}").parse()?;
     crate::http::address(&url)?;
     Ok(url)
 }

@@ -126,6 +126,6 @@ impl Siege {
             let Some(next) = redirect.as_new_call(RedirectAuthHeaders::SameHost)? else { return Ok(()) };
             call = next;
         }
-        Err(format!("more than {REDIRECTS_MAX} redirects").into())
+        Err(Error::TooManyRedirects(REDIRECTS_MAX))
     }
 }

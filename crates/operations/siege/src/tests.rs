@@ -54,7 +54,7 @@ fn respond(mut stream: TcpStream) {
 fn ours(words: &str) -> Result<(Report, StopReason), String> {
     let words = ["bench", "siege"].into_iter().chain(words.split(' '));
     let Bench::Siege(options) = Bench::try_parse_from(words).map_err(|why| why.to_string())?;
-    Ok(run(&options, options.urls()?, Arc::default()).expect("threads"))
+    Ok(run(&options, options.urls().map_err(|why| why.to_string())?, Arc::default()).expect("threads"))
 }
 
 #[test]

@@ -4,25 +4,11 @@ use std::time::Duration;
 
 use clap::Parser;
 
+use super::error::{LineError, ROUNDS_MAX, ScriptError, TIME_MAX};
 use crate::fault::command::Fault;
 
-/// The largest time that a scenario may contain.
-const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// The maximum number of rounds of one `repeat`.
-const ROUNDS_MAX: u32 = 10_000;
-
-/// A syntax error in a scenario.
-#[derive(Debug, Eq, PartialEq)]
-pub struct SyntaxError {
-    /// The line number, starting at 1.
-    pub line: usize,
-    /// What is wrong and how to write it correctly.
-    pub message: String,
-}
-
 /// The result of parsing part of a line. The caller adds the line number to an error.
-type Parsed<T> = std::result::Result<T, String>;
+type Parsed<T> = Result<T, ScriptError>;
 
 /// An inclusive range from which a time is drawn.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -89,24 +75,24 @@ struct FaultArgs {
 /// Parses a fault's arguments as `lockstep lab fault` would, but rejects `list`.
 pub fn fault(words: &[String]) -> Parsed<Fault> {
     match FaultArgs::try_parse_from(words) {
-        Ok(FaultArgs { fault: Fault::List }) => Err("`list` is not a fault; remove this line".to_owned()),
+        Ok(FaultArgs { fault: Fault::List }) => Err(ScriptError::ListIsNoFault),
         Ok(FaultArgs { fault }) => Ok(fault),
         Err(error) => {
             let text = error.to_string();
             let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
             let joined: Vec<&str> = first.lines().map(str::trim).collect();
-            Err(format!("{}; see lockstep lab fault --help", joined.join(" ")))
+            Err(ScriptError::InvalidFault(joined.join(" ")))
         }
     }
 }
 
 /// Parses a scenario, stopping at the first error.
-pub fn parse(text: &str) -> std::result::Result<Script, SyntaxError> {
+pub fn parse(text: &str) -> Result<Script, LineError> {
     let mut script = Script::default();
     let mut open: Option<usize> = None;
     for (index, line) in text.lines().enumerate() {
         let line_number = index + 1;
-        let syntax_error = |message: String| SyntaxError { line: line_number, message };
+        let syntax_error = |error: ScriptError| LineError { line: line_number, error };
         let words = split(line).map_err(syntax_error)?;
         let Some((first, rest)) = words.split_first() else { continue };
         match first.as_str() {
@@ -119,23 +105,21 @@ pub fn parse(text: &str) -> std::result::Result<Script, SyntaxError> {
                 }
             }
             "repeat" if open.is_some() => {
-                return Err(syntax_error("repeats cannot be nested; close the first with `end`".into()));
+                return Err(syntax_error(ScriptError::NestedRepeat));
             }
             "repeat" => {
                 script.items.push(repeat(rest).map_err(syntax_error)?);
                 open = Some(line_number);
             }
             "end" if open.take().is_some() && rest.is_empty() => {}
-            "end" => return Err(syntax_error("`end` stands alone, and ends a repeat".into())),
+            "end" => return Err(syntax_error(ScriptError::StrayEnd)),
             other => {
-                return Err(syntax_error(format!(
-                    "{other:?}: a line begins with seed, at, within, repeat or end"
-                )));
+                return Err(syntax_error(ScriptError::UnknownStatement(other.to_owned())));
             }
         }
     }
     match open {
-        Some(line) => Err(SyntaxError { line, message: "this repeat has no `end`".to_owned() }),
+        Some(line) => Err(LineError { line, error: ScriptError::UnclosedRepeat }),
         None => Ok(script),
     }
 }
@@ -159,7 +143,7 @@ fn split(line: &str) -> Parsed<Vec<String>> {
         }
     }
     if let Some(quote) = quote {
-        return Err(format!("unterminated quotation; close it with {quote}"));
+        return Err(ScriptError::UnclosedQuote(quote));
     }
     words.extend(word);
     Ok(words)
@@ -167,37 +151,36 @@ fn split(line: &str) -> Parsed<Vec<String>> {
 
 fn set_seed(script: &mut Script, rest: &[String]) -> Parsed<()> {
     if script.seed.is_some() || !script.items.is_empty() {
-        return Err("`seed` may appear only once, before all other lines".to_owned());
+        return Err(ScriptError::MisplacedSeed);
     }
-    let [number] = rest else { return Err("write it as: seed 7".to_owned()) };
-    let number =
-        number.parse().map_err(|_| format!("seed {number:?} is not a number from 0 to {}", u64::MAX))?;
+    let [number] = rest else { return Err(ScriptError::SeedUsage) };
+    let number = number.parse().map_err(|_| ScriptError::InvalidSeed(number.clone()))?;
     script.seed = Some(number);
     Ok(())
 }
 
 fn entry(line: usize, first: &str, rest: &[String]) -> Parsed<Entry> {
     let Some((time, rest)) = rest.split_first() else {
-        return Err(format!("`{first}` needs a time and a fault: {first} 2s power-cut drbd0"));
+        return Err(ScriptError::MissingTime { keyword: first.to_owned() });
     };
     let when = span(time)?;
     match first {
         "at" if time.contains("..") => {
-            return Err(format!("at {time}: for a time in between write `within {time}`"));
+            return Err(ScriptError::RangeAfterAt { time: time.clone() });
         }
         "within" if !time.contains("..") => {
-            return Err(format!("within {time}: write it as within 3s..5s, or `at {time}`"));
+            return Err(ScriptError::NoRangeAfterWithin { time: time.clone() });
         }
         _ => {}
     }
     let (choices, words) = choices(rest)?;
     if words.is_empty() {
-        return Err(format!("{first} {time}: a fault is missing, such as: power-cut drbd0"));
+        return Err(ScriptError::MissingFault { keyword: first.to_owned(), time: time.clone() });
     }
     let entry = Entry { line, when, choices, words };
     let uses_choice = entry.words.iter().any(|word| word.contains("$1"));
     if uses_choice == entry.choices.is_empty() {
-        return Err("`one-of A B:` and $1 go together: at 6s one-of drbd0 drbd1: power-cut $1".to_owned());
+        return Err(ScriptError::UnpairedChoice);
     }
     // Validate every alternative, because the seed may pick any.
     for words in entry.alternatives() {
@@ -226,13 +209,12 @@ fn choices(words: &[String]) -> Parsed<(Vec<String>, Vec<String>)> {
     let Some((_, rest)) = words.split_first().filter(|(first, _)| *first == "one-of") else {
         return Ok((Vec::new(), words.to_vec()));
     };
-    let wrong = || "write it as: one-of drbd0 drbd1: power-cut $1".to_owned();
-    let last = rest.iter().position(|word| word.ends_with(':')).ok_or_else(wrong)?;
+    let last = rest.iter().position(|word| word.ends_with(':')).ok_or(ScriptError::ChoiceUsage)?;
     let choices: Vec<String> =
         rest[..=last].iter().map(|word| word.trim_end_matches(':').to_owned()).collect();
     let choices: Vec<String> = choices.into_iter().filter(|choice| !choice.is_empty()).collect();
     if choices.is_empty() {
-        return Err(wrong());
+        return Err(ScriptError::ChoiceUsage);
     }
     Ok((choices, rest[last + 1..].to_vec()))
 }
@@ -241,11 +223,11 @@ fn choices(words: &[String]) -> Parsed<(Vec<String>, Vec<String>)> {
 fn repeat(words: &[String]) -> Parsed<Item> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let [rounds, "from", from, "every", every] = words.as_slice() else {
-        return Err("write it as: repeat 5 from 30s every 10s..20s".to_owned());
+        return Err(ScriptError::RepeatUsage);
     };
     let rounds = match rounds.parse() {
         Ok(rounds) if (1..=ROUNDS_MAX).contains(&rounds) => rounds,
-        _ => return Err(format!("repeat {rounds:?}: use a number from 1 to {ROUNDS_MAX}")),
+        _ => return Err(ScriptError::InvalidRounds((*rounds).to_owned())),
     };
     Ok(Item::Repeat { rounds, from: span(from)?, every: span(every)?, entries: Vec::new() })
 }
@@ -255,14 +237,14 @@ fn span(text: &str) -> Parsed<Span> {
     let (earliest, latest) = text.split_once("..").unwrap_or((text, text));
     let span = Span { earliest: time(earliest)?, latest: time(latest)? };
     if span.earliest > span.latest {
-        return Err(format!("{text}: the earlier time comes first, as in {latest}..{earliest}"));
+        return Err(ScriptError::ReversedRange { start: earliest.to_owned(), end: latest.to_owned() });
     }
     Ok(span)
 }
 
 /// Parses a number with a unit, rounded to milliseconds.
 fn time(text: &str) -> Parsed<Duration> {
-    let wrong = || format!("{text:?} is not a time; write it as 250ms, 2s, 1.5s or 3m");
+    let wrong = || ScriptError::InvalidTime(text.to_owned());
     let digits = text.find(|letter: char| letter != '.' && !letter.is_ascii_digit()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(digits);
     let number: f64 = number.parse().map_err(|_| wrong())?;
@@ -273,14 +255,14 @@ fn time(text: &str) -> Parsed<Duration> {
         _ => return Err(wrong()),
     };
     if ms > TIME_MAX.as_millis() as f64 {
-        return Err(format!("{text} is longer than {} days", TIME_MAX.as_secs() / 86_400));
+        return Err(ScriptError::TimeTooLong(text.to_owned()));
     }
     Ok(Duration::from_millis(ms.round() as u64))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{SyntaxError, parse};
+    use super::{LineError, parse};
 
     #[test]
     fn errors_name_the_line_and_the_remedy() {
@@ -307,10 +289,10 @@ mod tests {
             ("end", "ends a repeat"),
             ("repeat 2 from 1s every 2s", "no `end`"),
         ] {
-            let SyntaxError { line: number, message } =
+            let LineError { line: number, error } =
                 parse(&format!("# a file\nseed 7\n{line}\n")).expect_err(line);
             assert_eq!(number, 3, "{line}");
-            assert!(message.contains(expected), "{line}: {message}");
+            assert!(error.to_string().contains(expected), "{line}: {error}");
         }
     }
 

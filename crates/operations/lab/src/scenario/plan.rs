@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::error::{LineError, STEPS_MAX, ScriptError};
 use super::parser::{self, Entry, Item, Script, Span};
 use crate::fault::command::Fault;
 use crate::random::SplitMix64;
-
-/// The maximum number of faults in a plan.
-const STEPS_MAX: usize = 100_000;
 
 /// A fault with its scheduled time.
 #[derive(Clone, Debug, Serialize)]
@@ -38,8 +36,8 @@ pub struct Plan {
 /// Draws all times and choices of `script` from `seed`.
 ///
 /// # Errors
-/// The plan has too many faults. The error carries the line number.
-pub fn plan(script: &Script, seed: u64) -> std::result::Result<Plan, (usize, String)> {
+/// The plan has too many faults.
+pub fn plan(script: &Script, seed: u64) -> Result<Plan, LineError> {
     let mut planner = Planner { random: SplitMix64(seed), steps: Vec::new() };
     for item in &script.items {
         match item {
@@ -71,15 +69,15 @@ impl Planner {
         span.earliest + Duration::from_millis(self.random.below(range_ms + 1))
     }
 
-    fn step(&mut self, begins: Duration, entry: &Entry) -> std::result::Result<(), (usize, String)> {
+    fn step(&mut self, begins: Duration, entry: &Entry) -> Result<(), LineError> {
         if self.steps.len() >= STEPS_MAX {
-            return Err((entry.line, format!("more than {STEPS_MAX} faults")));
+            return Err(LineError { line: entry.line, error: ScriptError::TooManyFaults });
         }
         let at_ms = (begins + self.time(entry.when)).as_millis() as u64;
         let choice = self.random.below(entry.choices.len() as u64) as usize;
         let words =
             entry.choices.get(choice).map_or_else(|| entry.words.clone(), |choice| entry.substitute(choice));
-        let fault = parser::fault(&words).map_err(|what| (entry.line, what))?;
+        let fault = parser::fault(&words).map_err(|error| LineError { line: entry.line, error })?;
         self.steps.push(Step { at_ms, line: entry.line, words, fault });
         Ok(())
     }

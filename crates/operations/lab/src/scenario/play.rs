@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde::Serialize;
 
+use super::error::LineError;
 use super::parser::{self, Script};
 use super::plan::{Plan, Step, plan};
 use super::{error_at, load};
@@ -70,7 +71,7 @@ pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
     let file = &command.file;
     let script = load(file)?;
     let seed = command.seed.or(script.seed).unwrap_or_else(random_seed);
-    let plan = plan(&script, seed).map_err(|(line, what)| error_at(file, line, &what))?;
+    let plan = plan(&script, seed).map_err(|LineError { line, error }| error_at(file, line, &error))?;
     if command.dry_run {
         let json = || serde_json::to_string_pretty(&plan).unwrap_or_default() + "\n";
         print(&if command.json { json() } else { plan.text() });
@@ -122,8 +123,8 @@ fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     let records = Records::load(lab)?;
     for entry in script.entries() {
         for words in entry.alternatives() {
-            let fault = parser::fault(&words).map_err(|what| error_at(file, entry.line, &what))?;
-            fault.check(&records).map_err(|error| error_at(file, entry.line, &error.to_string()))?;
+            let fault = parser::fault(&words).map_err(|error| error_at(file, entry.line, &error))?;
+            fault.check(&records).map_err(|error| error_at(file, entry.line, &error))?;
         }
     }
     Ok(())
