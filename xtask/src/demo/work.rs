@@ -127,7 +127,7 @@ impl Workload {
         let lines = self.lines()?;
         let is_wrong = |&index: &usize| !is_acknowledgement(&lines[index], directory, index + 1);
         if let Some(index) = (0..lines.len()).find(is_wrong) {
-            bail!("the writer said: {}", lines[index].trim_end());
+            bail!("unexpected output from the writer: {}", lines[index].trim_end());
         }
         Ok(lines)
     }

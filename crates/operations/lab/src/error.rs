@@ -28,11 +28,11 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Adds the failed operation to an I/O error.
 pub trait Context<T> {
     /// Wraps an error in [`Error::System`]. The closure describes the operation and runs only on failure.
-    fn context(self, doing: impl FnOnce() -> String) -> Result<T>;
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T>;
 }
 
 impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
-    fn context(self, context: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::System { operation: context(), source: source.into() })
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::System { operation: operation(), source: source.into() })
     }
 }

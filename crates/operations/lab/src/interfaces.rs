@@ -55,18 +55,18 @@ fn parse_nic(nic: &str) -> Result<NicSpec<'_>> {
 
 /// Plans a new server's interfaces: `public` and `private` unless omitted, then one for each `--nic`. Two may
 /// share a network. Adds missing built-in networks to `records`.
-pub fn plan(records: &mut Records, server: &str, wish: &NicOptions<'_>) -> Result<Vec<Nic>> {
-    if wish.nics.len() > NICS_MAX {
+pub fn plan(records: &mut Records, server: &str, options: &NicOptions<'_>) -> Result<Vec<Nic>> {
+    if options.nics.len() > NICS_MAX {
         return Err(Error::refused(format!(
             "boot: {} interfaces exceed the limit of {NICS_MAX}",
-            wish.nics.len()
+            options.nics.len()
         )));
     }
-    let specs = wish.nics.iter().map(|nic| parse_nic(nic)).collect::<Result<Vec<_>>>()?;
+    let specs = options.nics.iter().map(|nic| parse_nic(nic)).collect::<Result<Vec<_>>>()?;
     for network in networks::built_in() {
         let left_out = match network.id {
-            PUBLIC => wish.no_public,
-            _ => wish.no_service_net,
+            PUBLIC => options.no_public,
+            _ => options.no_service_net,
         };
         if !left_out && records.network_by_id(network.id).is_none() {
             records.networks.push(network);
@@ -80,7 +80,7 @@ pub fn plan(records: &mut Records, server: &str, wish: &NicOptions<'_>) -> Resul
         nics.push(Nic { network: network.id, address, address_v6, unplugged: false });
         Ok(())
     };
-    for (id, left_out) in [(PUBLIC, wish.no_public), (SERVICE, wish.no_service_net)] {
+    for (id, left_out) in [(PUBLIC, options.no_public), (SERVICE, options.no_service_net)] {
         if let Some(network) = records.network_by_id(id).filter(|_| !left_out) {
             add(network, None, None)?;
         }
@@ -170,8 +170,8 @@ mod tests {
         records
     }
 
-    fn server(records: &mut Records, name: &str, wish: &NicOptions<'_>) -> Server {
-        let nics = plan(records, name, wish).expect("valid options");
+    fn server(records: &mut Records, name: &str, options: &NicOptions<'_>) -> Server {
+        let nics = plan(records, name, options).expect("valid options");
         let id = Uuid::new_v4();
         Server {
             id,

@@ -98,18 +98,18 @@ fn power_cut(kind: &str) {
         "server",
         "mkfs.ext4 -q /dev/xvdb && mount -o commit=300 /dev/xvdb /mnt && echo root > /etc/kept",
     );
-    for life in 0..3 {
+    for boot in 0..3 {
         // A background process keeps a file open and its pages dirty until the power cut.
         lab.inside(
             "server",
             &format!(
-                "dd if=/dev/urandom of=/mnt/synced{life} bs=64k count=16 conv=fsync status=none; \
-                 sha256sum /mnt/synced{life} >> /etc/sums; sync /mnt; \
-                 dd if=/dev/urandom of=/mnt/unsynced{life} bs=64k count=16 status=none; \
+                "dd if=/dev/urandom of=/mnt/synced{boot} bs=64k count=16 conv=fsync status=none; \
+                 sha256sum /mnt/synced{boot} >> /etc/sums; sync /mnt; \
+                 dd if=/dev/urandom of=/mnt/unsynced{boot} bs=64k count=16 status=none; \
                  (setsid sh -c 'exec 3>/mnt/held; echo held >&3; sleep 600' >/dev/null 2>&1 &)"
             ),
         );
-        if life == 1 {
+        if boot == 1 {
             lab.nova(&["reboot", "--hard", "server"]);
         } else {
             lab.lab(&["fault", "power-cut", "server"]);

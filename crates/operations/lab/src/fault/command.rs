@@ -94,7 +94,7 @@ pub enum Fault {
         percent: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: DirectionArgs,
+        direction: DirectionArgs,
     },
     /// Delay a server's frames; 0 removes the fault
     Delay {
@@ -109,7 +109,7 @@ pub enum Fault {
         jitter: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: DirectionArgs,
+        direction: DirectionArgs,
     },
     /// Limit a server's bandwidth; 0 removes the fault
     Rate {
@@ -121,7 +121,7 @@ pub enum Fault {
         mbit: f64,
         /// Direction of the affected frames
         #[command(flatten)]
-        way: DirectionArgs,
+        direction: DirectionArgs,
     },
     /// Drop all traffic between two servers, on every network
     Partition {
@@ -212,15 +212,15 @@ impl Fault {
             Self::Clock { server, jump } => clock::set(lab, server, *jump)?,
             Self::LinkDown { cables, network } => link::set(lab, &joined(cables, network.as_deref()), false)?,
             Self::LinkUp { cables, network } => link::set(lab, &joined(cables, network.as_deref()), true)?,
-            Self::Loss { cables, percent, way } => {
-                impairment::set(lab, cables, Impairment::Loss(*percent), way.direction())?;
+            Self::Loss { cables, percent, direction } => {
+                impairment::set(lab, cables, Impairment::Loss(*percent), direction.direction())?;
             }
-            Self::Delay { cables, ms, jitter, way } => {
+            Self::Delay { cables, ms, jitter, direction } => {
                 check_jitter(*ms, *jitter)?;
-                impairment::set(lab, cables, Impairment::Delay(*ms, *jitter), way.direction())?;
+                impairment::set(lab, cables, Impairment::Delay(*ms, *jitter), direction.direction())?;
             }
-            Self::Rate { cables, mbit, way } => {
-                impairment::set(lab, cables, Impairment::Rate(*mbit), way.direction())?
+            Self::Rate { cables, mbit, direction } => {
+                impairment::set(lab, cables, Impairment::Rate(*mbit), direction.direction())?
             }
             Self::Partition { server, other, one_way } => network::partition(lab, server, other, *one_way)?,
             Self::Cut { network } => network::set_cut(lab, network, true)?,

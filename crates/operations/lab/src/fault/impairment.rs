@@ -41,17 +41,17 @@ pub enum Impairment {
 
 impl Impairment {
     /// Returns the arguments of `lockstep lab fault` that set this impairment.
-    fn words(self, cables: &str, direction: Option<&str>) -> Vec<String> {
+    fn words(self, nics: &str, direction: Option<&str>) -> Vec<String> {
         let mut words = match self {
-            Self::Loss(percent) => vec!["loss".to_owned(), cables.to_owned(), percent.to_string()],
+            Self::Loss(percent) => vec!["loss".to_owned(), nics.to_owned(), percent.to_string()],
             Self::Delay(ms, jitter_ms) => {
-                let mut words = vec!["delay".to_owned(), cables.to_owned(), ms.to_string()];
+                let mut words = vec!["delay".to_owned(), nics.to_owned(), ms.to_string()];
                 if jitter_ms > 0.0 {
                     words.extend(["--jitter".to_owned(), jitter_ms.to_string()]);
                 }
                 words
             }
-            Self::Rate(mbit) => vec!["rate".to_owned(), cables.to_owned(), mbit.to_string()],
+            Self::Rate(mbit) => vec!["rate".to_owned(), nics.to_owned(), mbit.to_string()],
         };
         words.extend(direction.map(str::to_owned));
         words
@@ -95,29 +95,29 @@ pub fn set(lab: &Lab, wanted: &str, impairment: Impairment, direction: Direction
     let before = Records::load(lab)?;
     let mut records = before.clone();
     let words = impairment.words("", direction.flag());
-    let cables = NicSelection::resolve(&records, &format!("fault {}", words[0]), wanted)?;
-    for &index in &cables.indices {
-        let wire = records.faults.impaired_link_mut(cables.server.id, index);
+    let nics = NicSelection::resolve(&records, &format!("fault {}", words[0]), wanted)?;
+    for &index in &nics.indices {
+        let link = records.faults.impaired_link_mut(nics.server.id, index);
         if direction != Direction::Out {
-            impairment.apply(&mut wire.inbound);
+            impairment.apply(&mut link.inbound);
         }
         if direction != Direction::In {
-            impairment.apply(&mut wire.outbound);
+            impairment.apply(&mut link.outbound);
         }
     }
-    records.faults.impaired_links.retain(|wire| !wire.inbound.is_perfect() || !wire.outbound.is_perfect());
+    records.faults.impaired_links.retain(|link| !link.inbound.is_perfect() || !link.outbound.is_perfect());
     if let Err(error) = link_emulation::apply(lab, &records).and_then(|()| records.save(lab, &lock)) {
         // Roll back, and report the original error.
         let _ = link_emulation::apply(lab, &before);
         return Err(error);
     }
     let kind = if impairment.is_zero() { EventKind::Heal } else { EventKind::Fault };
-    events::append(lab, kind, &impairment.words(&cables.argument(), direction.flag()))
+    events::append(lab, kind, &impairment.words(&nics.argument(), direction.flag()))
 }
 
 /// Lists a link's impairments, each as its command arguments and a description.
-pub fn active(cable: &str, wire: &ImpairedLink) -> Vec<(Vec<String>, String)> {
-    let (inbound, outbound) = (Impairment::all(&wire.inbound), Impairment::all(&wire.outbound));
+pub fn active(cable: &str, link: &ImpairedLink) -> Vec<(Vec<String>, String)> {
+    let (inbound, outbound) = (Impairment::all(&link.inbound), Impairment::all(&link.outbound));
     let both: Vec<Impairment> =
         inbound.iter().copied().filter(|impairment| outbound.contains(impairment)).collect();
     let only = |impairments: &[Impairment], direction: Direction| -> Vec<(Impairment, Direction)> {

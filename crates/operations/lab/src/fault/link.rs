@@ -13,16 +13,16 @@ pub fn set(lab: &Lab, wanted: &str, up: bool) -> Result<()> {
     let (kind, word) = if up { (EventKind::Heal, "link-up") } else { (EventKind::Fault, "link-down") };
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
-    let cables = NicSelection::resolve(&records, &format!("fault {word}"), wanted)?;
-    let running = Incarnation::running(lab, cables.server.id)?.is_some();
-    for &index in &cables.indices {
+    let nics = NicSelection::resolve(&records, &format!("fault {word}"), wanted)?;
+    let running = Incarnation::running(lab, nics.server.id)?.is_some();
+    for &index in &nics.indices {
         if running {
-            fabric::set_carrier(lab, cables.server.id, index, up)?;
+            fabric::set_carrier(lab, nics.server.id, index, up)?;
         }
-        if let Some(record) = records.server_mut(cables.server.id) {
+        if let Some(record) = records.server_mut(nics.server.id) {
             record.nics[index].unplugged = !up;
         }
     }
     records.save(lab, &lock)?;
-    events::append(lab, kind, &[word, &cables.argument()])
+    events::append(lab, kind, &[word, &nics.argument()])
 }

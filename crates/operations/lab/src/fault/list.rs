@@ -97,9 +97,9 @@ fn partitions(records: &Records) -> Vec<ActiveFault> {
 fn server_faults(records: &Records, server: &Server, paused: bool) -> Vec<ActiveFault> {
     let name = &server.name;
     let mut all = Vec::new();
-    for (_, fall) in records.faults.stopped.iter().filter(|(fallen, _)| *fallen == server.id) {
+    for (_, crash) in records.faults.stopped.iter().filter(|(stopped, _)| *stopped == server.id) {
         all.push(
-            ActiveFault::new([fall.as_str(), name], format!("server {name} is off"))
+            ActiveFault::new([crash.as_str(), name], format!("server {name} is off"))
                 .affecting([Component::Server(server.id)]),
         );
     }

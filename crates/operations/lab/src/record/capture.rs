@@ -116,7 +116,7 @@ impl Captures {
         }
         self.leave_fabric();
         let finished = self.captures.iter_mut().map(Capture::finish).fold(Ok(()), Result::and);
-        let cables = self.captures.into_iter().map(|cable| cable.stats).collect();
+        let cables = self.captures.into_iter().map(|capture| capture.stats).collect();
         recorded.and(finished).map(|()| Summary { dropped_frames: self.dropped_frames, cables })
     }
 
@@ -133,8 +133,8 @@ impl Captures {
             }
         }
         if taken == 0 {
-            self.captures.iter_mut().try_for_each(|cable| {
-                cable.writer.flush().context(|| format!("write {}", cable.path.display()))
+            self.captures.iter_mut().try_for_each(|capture| {
+                capture.writer.flush().context(|| format!("write {}", capture.path.display()))
             })?;
             self.follow_fabric()?;
         }
@@ -180,9 +180,9 @@ impl Captures {
         if !self.by_port.contains_key(&name) {
             self.add_new_captures()?;
         }
-        let cable = self.by_port.get(&name).copied();
-        self.by_ifindex.insert(interface, cable);
-        Ok(cable)
+        let capture = self.by_port.get(&name).copied();
+        self.by_ifindex.insert(interface, capture);
+        Ok(capture)
     }
 
     /// Creates a capture for each selected interface that has none yet.

@@ -21,7 +21,7 @@ use crate::incarnation::Incarnation;
 use crate::layout::Lab;
 use crate::loopdev::LoopDevice;
 use crate::partition::{self, TableEntry};
-use crate::root::make_node;
+use crate::root::devices::make_node;
 use crate::state::Records;
 
 /// The mode of disk nodes: read and write for owner and group.
