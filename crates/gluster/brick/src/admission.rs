@@ -1,8 +1,6 @@
 //! Rejects requests that volume options forbid regardless of file permissions: `read-only`, `worm` and
 //! `storage.reserve`.
 
-use std::sync::atomic::Ordering;
-
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     ActiveLock, Attributes, Checksum, Created, Entry, EntryPlus, LeaseOf, Linked, Listing, LockRange,
@@ -33,13 +31,12 @@ impl Brick {
         if matches!(request, Request::Fallocate(_)) {
             self.check_reserve();
         }
-        let is_full = || self.is_full.load(Ordering::Relaxed);
-        if !is_full() || !self.allocates_space(call, request) {
+        if !self.reserve.is_reached() || !self.allocates_space(call, request) {
             return None;
         }
         // The cached flag may be stale: the file system can have grown, or files been deleted.
         self.check_reserve();
-        is_full().then_some(Errno::NOSPC)
+        self.reserve.is_reached().then_some(Errno::NOSPC)
     }
 
     /// Whether the request may allocate disk space. Internal operations are exempt.

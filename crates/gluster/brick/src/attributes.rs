@@ -1,9 +1,6 @@
 //! Builds the `iatt` that clients see from `stat` and the client-supplied times in `trusted.glusterfs.mdata`
 //! (`features.ctime`).
 
-use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use gluster_format::iatt::{BASIC, Iatt, Times};
 use gluster_format::rpc::{ATIME, CTIME, CallTime, MTIME};
 use gluster_format::{Gfid, brick};
@@ -11,6 +8,7 @@ use rustix::fs::{FileType, Stat, XattrFlags};
 use rustix::io::Result;
 
 use crate::object::Object;
+use crate::striped_locks::StripedLocks;
 
 /// The `iatt` validity flags `IATT_INO` and `IATT_GFID`.
 const WITH_GFID: u64 = 0x1100;
@@ -74,43 +72,6 @@ pub fn times(object: &Object) -> Result<Option<Times>> {
 /// Reads an inode's `iatt`, preferring the times in `trusted.glusterfs.mdata`.
 pub fn read_iatt(object: &Object, gfid: Gfid) -> Result<Iatt> {
     Ok(iatt(Some(gfid), &object.stat()?, times(object)?.as_ref()))
-}
-
-/// A fixed set of mutexes, selected by hash, that serializes read-modify-write sequences on an inode or a
-/// name. Unrelated keys can share a mutex.
-#[derive(Debug)]
-pub struct StripedLocks {
-    locks: [Mutex<()>; 64],
-    hasher: RandomState,
-}
-
-impl Default for StripedLocks {
-    fn default() -> Self {
-        Self { locks: [const { Mutex::new(()) }; 64], hasher: RandomState::new() }
-    }
-}
-
-impl StripedLocks {
-    /// Locks the stripe of one key.
-    pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, ()> {
-        self.lock_stripe(self.stripe(key))
-    }
-
-    /// Locks the stripes of several keys in ascending order, which prevents deadlock.
-    pub fn lock_all(&self, keys: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
-        let mut stripes: Vec<usize> = keys.map(|key| self.stripe(&key)).collect();
-        stripes.sort_unstable();
-        stripes.dedup();
-        stripes.into_iter().map(|stripe| self.lock_stripe(stripe)).collect()
-    }
-
-    fn stripe(&self, key: &impl Hash) -> usize {
-        self.hasher.hash_one(key) as usize % self.locks.len()
-    }
-
-    fn lock_stripe(&self, stripe: usize) -> MutexGuard<'_, ()> {
-        self.locks[stripe].lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Advances the times that the call's flags select and returns the new attributes. Times never move

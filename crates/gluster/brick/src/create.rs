@@ -17,7 +17,7 @@ use crate::handle::Directory;
 use crate::object::Object;
 use crate::outcome::{Failure, Outcome};
 use crate::upcall::UP_TIMES;
-use crate::{Brick, Call, OpenedFile};
+use crate::{Brick, Call};
 
 /// This xdata key names an xattr of the parent directory. If the xattr differs from the value that the client
 /// sends, the client's DHT layout is stale.
@@ -30,6 +30,12 @@ const OPEN_FILE_FLAGS: OFlags = OFlags::APPEND
     .union(OFlags::SYNC)
     .union(OFlags::NOATIME)
     .union(OFlags::NONBLOCK);
+
+/// A file that CREATE has opened, with its gfid.
+struct OpenedFile {
+    fd: Fd,
+    gfid: Gfid,
+}
 
 impl Brick {
     /// Handles CREATE: creates and opens a file, or opens the existing file of that name.

@@ -139,7 +139,7 @@ impl Brick {
     pub(crate) fn write(&self, call: &Call<'_>, request: &Write<'_>, bytes: &[u8]) -> Outcome<PrePost> {
         let fd = self.descriptor(call, request.fd, &request.gfid, OFlags::WRONLY)?;
         let object = Object::Open(Arc::clone(&fd));
-        let _write_guard = self.serialize_write(&request.gfid, &request.xdata);
+        let _write_guard = self.write_locks.lock_if_needed(&request.gfid, &request.xdata);
         migration::check_write_protection(&object, &request.xdata)?;
         let pre = self.attributes(&object, request.gfid)?;
         let mut written = 0;
@@ -167,22 +167,6 @@ impl Brick {
         let post = self.touch(call, &object, request.gfid, TimeScope::Inode)?;
         self.invalidate_others(call.client.id, request.gfid, UP_WRITE_FLAGS, &post, &[]);
         Ok(Success::with_xdata(PrePost { pre, post }, xdata).with_op_ret(written))
-    }
-
-    /// Takes the inode's write lock if the client relies on exact pre-op and post-op attributes (to detect an
-    /// append, or to track a sharded file's size), or if the write belongs to a migration.
-    fn serialize_write(
-        &self,
-        gfid: &Gfid,
-        request_xdata: &Dict<'_>,
-    ) -> Option<std::sync::MutexGuard<'_, ()>> {
-        let keys = [
-            "glusterfs.write-is-append",
-            "glusterfs.write-update-atomic",
-            gluster_format::brick::PROTECT_WRITES,
-            migration::AVOID_OVERWRITE,
-        ];
-        keys.iter().any(|key| request_xdata.contains(key)).then(|| self.write_locks.lock(gfid))
     }
 
     /// Runs `change`, updates the inode's times, notifies other clients and returns the pre-op and post-op
@@ -254,7 +238,7 @@ impl Brick {
     ) -> Outcome<PrePost> {
         let fd = self.descriptor(call, fd, &gfid, OFlags::RDWR)?;
         let object = Object::Open(Arc::clone(&fd));
-        let _write_guard = self.serialize_write(&gfid, request_xdata);
+        let _write_guard = self.write_locks.lock_if_needed(&gfid, request_xdata);
         self.with_pre_post(call, &object, gfid, || fd.allocate(flags, offset, size))
     }
 

@@ -67,16 +67,17 @@ impl Brick {
                 let outcome = self.lookup(call, r);
                 let gfid = outcome.as_ref().map_or(r.gfid, |done| done.body.pre.gfid);
                 self.record_access(call.client.id, gfid);
-                let outcome = call.client.present_as_root(outcome, |body| &mut body.pre);
+                let outcome = call.client.root.present_as_root(outcome, |body| &mut body.pre);
                 encode_reply(self.with_lock_counts(outcome, &r.xdata, &gfid, Some((&r.parent, &r.name))))
                     .into()
             }
             Request::Stat(r) => {
-                let outcome = call.client.present_as_root(self.stat(r), |body| &mut body.attributes);
+                let outcome = call.client.root.present_as_root(self.stat(r), |body| &mut body.attributes);
                 encode_reply(self.with_lock_counts(outcome, &r.xdata, &r.gfid, None)).into()
             }
             Request::FStat(r) => {
-                let outcome = call.client.present_as_root(self.fstat(call, r), |body| &mut body.attributes);
+                let outcome =
+                    call.client.root.present_as_root(self.fstat(call, r), |body| &mut body.attributes);
                 encode_reply(self.with_lock_counts(outcome, &r.xdata, &r.gfid, None)).into()
             }
             Request::Access(r) => empty_response(self.access(call, r)),
@@ -183,10 +184,10 @@ impl Brick {
     fn posix_lock(&self, call: &Call<'_>, xid: u32, request: &Lk<'_>) -> Response {
         let Lk { gfid, fd, command, range, .. } = request;
         let granted = encode_reply(Ok(range.clone().into()));
-        let ticket = pending_reply(call, xid, granted.clone());
+        let pending = pending_reply(call, xid, granted.clone());
         let outcome = LockCommand::of(*command)
             .ok_or(Errno::INVAL)
-            .and_then(|command| self.locks.posix_lock(*gfid, owner(call), *fd, range, command, ticket));
+            .and_then(|command| self.locks.posix_lock(*gfid, owner(call), *fd, range, command, pending));
         match outcome {
             Err(errno) => encode_reply::<LockRange<'_>>(Err(errno.into())).into(),
             Ok((LockResult::Blocked(_), _)) => Response::default(),
@@ -202,8 +203,8 @@ impl Brick {
         let range = request.name.strip_prefix(INTERRUPT_LOCK.as_bytes()).and_then(parse_interrupted_range);
         let Some(range) = range else { return encode_reply::<Values<'_>>(Err(Errno::INVAL.into())).into() };
         let mut unblocked = self.locks.interrupt(request.gfid, &owner(call), &range);
-        for ticket in &mut unblocked {
-            ticket.reply = encode_reply::<LockRange<'_>>(Err(Errno::INTR.into()));
+        for pending in &mut unblocked {
+            pending.reply = encode_reply::<LockRange<'_>>(Err(Errno::INTR.into()));
         }
         let message = match unblocked.len() {
             0 => "No locks cleared.".to_owned(),

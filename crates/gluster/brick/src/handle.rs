@@ -13,10 +13,10 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
-use crate::attributes::StripedLocks;
 use crate::disk::{Fd, SyncScope};
 use crate::object::Object;
 use crate::parked;
+use crate::striped_locks::StripedLocks;
 
 /// The size of the cache of open directories. The brick process has about a million descriptors in total.
 const CACHED_DIRECTORIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant is nonzero");
@@ -44,7 +44,7 @@ pub struct HandleTree {
     pub root: Arc<Directory>,
     open: Mutex<LruCache<Gfid, Arc<Directory>>>,
     /// Locked per name while an inode has its name but not yet its gfid.
-    lock_name: StripedLocks,
+    name_locks: StripedLocks,
 }
 
 impl HandleTree {
@@ -54,7 +54,7 @@ impl HandleTree {
         Self {
             root,
             open: Mutex::new(LruCache::sparse(CACHED_DIRECTORIES_MAX)),
-            lock_name: StripedLocks::default(),
+            name_locks: StripedLocks::default(),
         }
     }
 
@@ -167,7 +167,7 @@ impl HandleTree {
     /// Locks a name. Hold the guard from creating the entry until its gfid is set, so that [`Self::entry`]
     /// does not see it without one.
     pub fn lock_name(&self, directory: &Directory, name: &[u8]) -> MutexGuard<'_, ()> {
-        self.lock_name.lock(&(directory.gfid, name))
+        self.name_locks.lock(&(directory.gfid, name))
     }
 
     /// Resolves a name to its inode and gfid, if it has one. Waits for a creation in progress.

@@ -24,7 +24,7 @@ pub use compound::{CompoundError, PreludeSequencer};
 use table::{LeaseTable, ParkedCall};
 
 use crate::admission::error_response;
-use crate::attributes::StripedLocks;
+use crate::striped_locks::StripedLocks;
 use crate::{Brick, Call, Client, ClientId, PendingReply, Response, Upcall};
 
 /// The interval at which the server must call [`Brick::tick`].
@@ -75,11 +75,11 @@ impl Brick {
     /// Executes a request, or parks it until other clients have returned conflicting leases. `payload` is the
     /// data that followed the request.
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
-        let translated = call.client.translate_root(request);
+        let translated = call.client.root.translate_root(request);
         let request = translated.as_ref().unwrap_or(request);
         let (mut answer, _) =
             self.serve_with_leases(&Incoming { call, xid, request, payload, is_compound: false });
-        answer.upcalls.append(&mut self.leases.table().upcalls);
+        answer.upcalls.extend(self.leases.table().take_upcalls());
         answer
     }
 
@@ -87,7 +87,7 @@ impl Brick {
     /// ignoring a recall.
     pub fn tick(&self) -> (Vec<Upcall>, Vec<ClientId>) {
         let mut table = self.leases.table();
-        (std::mem::take(&mut table.upcalls), table.advance(TICK))
+        (table.take_upcalls(), table.advance(TICK))
     }
 
     fn serve_with_leases(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
@@ -180,9 +180,9 @@ impl Brick {
             let call = &Call { caller: &caller, client: &client };
             let (mut answer, statement) =
                 self.serve_with_leases(&Incoming { call, xid, request: &request, payload, is_compound });
-            self.leases.table().upcalls.append(&mut answer.upcalls);
+            self.leases.table().defer_upcalls(answer.upcalls);
             unblocked.append(&mut answer.unblocked);
-            if client.is_disconnected.load(Ordering::SeqCst) {
+            if client.is_disconnected() {
                 // The client was released before this call took a lock or opened a file, so release it again.
                 unblocked.extend(self.release_client(&client));
             } else if let Some(reply) = answer.reply {

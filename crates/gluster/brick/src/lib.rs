@@ -12,6 +12,7 @@ mod admission;
 mod arbiter;
 mod attributes;
 mod callback;
+mod client;
 mod create;
 mod credentials;
 mod data_ops;
@@ -35,33 +36,38 @@ mod setattr;
 mod setup;
 mod space;
 mod statistics;
+mod striped_locks;
 mod subdirectory;
 #[cfg(test)]
 mod tests;
 mod upcall;
+mod write_locks;
 mod xattr_fill;
 mod xattrop;
 mod xattrs;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::Arc;
 
 use gluster_format::iatt::{Iatt, Times};
-use gluster_format::rpc::{CallTime, Caller};
+use gluster_format::rpc::CallTime;
 use gluster_format::{Gfid, brick};
 use rustix::io::{Errno, Result};
 
-use attributes::{StripedLocks, TimeScope};
-use disk::Fd;
-use fd_table::{FdTable, OpenInodes};
+use attributes::TimeScope;
+use fd_table::OpenInodes;
 use handle::{Directory, HandleTree};
 use index::Index;
-use leases::{Leases, PreludeSequencer};
+use leases::Leases;
 use object::Object;
+use policy::CurrentPolicy;
+use space::ReserveState;
 use statistics::Statistics;
+use striped_locks::StripedLocks;
 use upcall::UpcallRegistry;
+use write_locks::WriteLocks;
 
 pub use callback::Upcall;
+pub use client::{Call, Client};
 pub use dispatch::Response;
 pub use fd_table::OpenFileCount;
 pub use leases::{CompoundError, TICK};
@@ -72,60 +78,25 @@ pub use space::Reserve;
 pub use statistics::{TopOp, TopScore};
 
 /// An open brick: its gfid handles, heal index, open files, locks and leases. Shared by all threads that
-/// serve requests.
+/// serve requests. Each part keeps its state private to its module.
 ///
 /// A path that a client sends is a single name below a directory identified by gfid. No operation follows a
 /// symbolic link, so a client cannot reach anything outside the brick.
 #[derive(Debug)]
 pub struct Brick {
     config: BrickConfig,
-    policy: RwLock<Arc<Policy>>,
+    policy: CurrentPolicy,
     tree: HandleTree,
+    /// Serializes read-modify-write sequences on an inode's xattrs.
     inode_locks: StripedLocks,
-    /// Serializes writes to one inode when the client needs exact pre-op and post-op attributes.
-    write_locks: StripedLocks,
+    write_locks: WriteLocks,
     open_inodes: OpenInodes,
     index: Index,
     locks: Locks,
     leases: Leases,
     upcall_registry: UpcallRegistry,
     statistics: Statistics,
-    /// Free space has fallen to `storage.reserve`.
-    is_full: AtomicBool,
-}
-
-/// The brick's state for one client connection. Its open files, locks and leases last until
-/// [`Brick::release_client`].
-#[derive(Clone, Debug)]
-pub struct Client {
-    /// Identifies the connection in the lock and lease tables.
-    pub id: ClientId,
-    fd_table: Arc<FdTable>,
-    preludes: Arc<PreludeSequencer>,
-    is_disconnected: Arc<AtomicBool>,
-    /// The gfid of the mounted subdirectory, for a subdirectory mount.
-    root: OnceLock<Gfid>,
-}
-
-impl Client {
-    /// Creates the state for a new connection. `id` must be unique among the brick's clients.
-    pub fn new(id: ClientId) -> Self {
-        Self {
-            id,
-            fd_table: Arc::default(),
-            preludes: Arc::default(),
-            is_disconnected: Arc::default(),
-            root: OnceLock::new(),
-        }
-    }
-}
-
-/// The origin of a request: the caller's credentials and the connection that it arrived on.
-#[derive(Clone, Copy, Debug)]
-pub struct Call<'a> {
-    /// The uid, gids, pid and lock owner from the RPC header.
-    pub caller: &'a Caller<'a>,
-    pub client: &'a Client,
+    reserve: ReserveState,
 }
 
 impl Brick {
@@ -237,16 +208,9 @@ impl Brick {
     /// Closes the files of a disconnected client and releases its locks and leases. Returns the replies for
     /// other clients' calls that this unblocks.
     pub fn release_client(&self, client: &Client) -> Vec<PendingReply> {
-        client.is_disconnected.store(true, Ordering::SeqCst);
-        client.fd_table.clear(&self.open_inodes);
+        client.disconnect(&self.open_inodes);
         let mut unblocked = self.locks.remove_client(client.id);
         unblocked.extend(self.release_leases(client));
         unblocked
     }
-}
-
-/// A file that CREATE has opened, with its gfid.
-struct OpenedFile {
-    fd: Fd,
-    gfid: Gfid,
 }

@@ -1,6 +1,6 @@
 //! The volume options that affect a brick. They can change while the brick is serving.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use crate::Brick;
@@ -95,10 +95,15 @@ impl Policy {
     }
 }
 
+/// The options in force. Only [`Brick::set_policy`] replaces them, always as a whole, so a snapshot never mixes
+/// two volfiles.
+#[derive(Debug, Default)]
+pub struct CurrentPolicy(RwLock<Arc<Policy>>);
+
 impl Brick {
     /// A snapshot of the current options.
     pub fn policy(&self) -> Arc<Policy> {
-        Arc::clone(&self.policy.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.policy.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Replaces the options, sets the root's owner and rechecks the free space.
@@ -113,7 +118,7 @@ impl Brick {
                 SetupError::System("cannot change the owner of the brick directory", path, errno)
             })?;
         }
-        *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+        *self.policy.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
         self.check_reserve();
         Ok(())
     }

@@ -1,8 +1,6 @@
 //! Opens a directory as a brick and creates the `.glusterfs` structure in it.
 
 use std::path::{Path, PathBuf};
-use std::sync::RwLock;
-use std::sync::atomic::AtomicBool;
 
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{Mode, XattrFlags};
@@ -10,16 +8,18 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use crate::Brick;
-use crate::attributes::StripedLocks;
 use crate::disk::{Fd, Local};
 use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
 use crate::index::Index;
 use crate::locks::Locks;
 use crate::object::Object;
-use crate::policy::Policy;
+use crate::policy::{CurrentPolicy, Policy};
+use crate::space::ReserveState;
 use crate::statistics::Statistics;
+use crate::striped_locks::StripedLocks;
 use crate::upcall::UpcallRegistry;
+use crate::write_locks::WriteLocks;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
 const PRIVATE_DIRECTORIES: [(&str, u32); 6] = [
@@ -47,28 +47,18 @@ pub struct BrickConfig {
 }
 
 /// Why a directory cannot be opened or configured as a brick.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// A system call failed. Holds a description of the step, the brick's path and the error.
+    #[error("{path}: {0}: {2}", path = .1.display())]
     System(&'static str, PathBuf, Errno),
     /// The directory is marked with this other volume's id.
+    #[error(
+        "{path} belongs to the volume with the id {1} (attribute {xattr}); check that the right file system is mounted there",
+        path = .0.display(),
+        xattr = brick::VOLUME_ID
+    )]
     OtherVolume(PathBuf, Uuid),
-}
-
-impl std::error::Error for SetupError {}
-
-impl std::fmt::Display for SetupError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::System(step, path, error) => write!(f, "{}: {step}: {error}", path.display()),
-            Self::OtherVolume(path, id) => write!(
-                f,
-                "{} belongs to the volume with the id {id} (attribute {}); check that the right file system is mounted there",
-                path.display(),
-                brick::VOLUME_ID
-            ),
-        }
-    }
 }
 
 impl Brick {
@@ -77,11 +67,11 @@ impl Brick {
     ///
     /// # Errors
     /// If the directory is missing, does not support xattrs, or belongs to another volume.
-    pub fn open(options: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
-        let root = Local::root(&options.directory).map_err(|error| {
-            SetupError::System("cannot open the brick directory", options.directory.clone(), error)
+    pub fn open(config: BrickConfig, policy: Policy) -> Result<Self, SetupError> {
+        let root = Local::root(&config.directory).map_err(|error| {
+            SetupError::System("cannot open the brick directory", config.directory.clone(), error)
         })?;
-        Self::open_on(root, options, policy)
+        Self::open_on(root, config, policy)
     }
 
     /// Opens a brick on an already open root directory, which may be on a simulated file system.
@@ -116,27 +106,27 @@ impl Brick {
         let index = Index::open(&tree, &config.volume).map_err(system("cannot open the heal index"))?;
         let brick = Self {
             config,
-            policy: RwLock::default(),
+            policy: CurrentPolicy::default(),
             tree,
             inode_locks: StripedLocks::default(),
-            write_locks: StripedLocks::default(),
+            write_locks: WriteLocks::default(),
             open_inodes: OpenInodes::default(),
             index,
             locks: Locks::default(),
             leases: crate::leases::Leases::default(),
             upcall_registry: UpcallRegistry::default(),
             statistics: Statistics::default(),
-            is_full: AtomicBool::new(false),
+            reserve: ReserveState::default(),
         };
         brick.set_policy(policy)?;
         Ok(brick)
     }
 
     /// Checks the root's volume id. Marks an unmarked root with the volume id and the root gfid.
-    fn claim_root(root: &Object, options: &BrickConfig, path: &Path) -> Result<(), SetupError> {
+    fn claim_root(root: &Object, config: &BrickConfig, path: &Path) -> Result<(), SetupError> {
         let system =
             |error| SetupError::System("cannot read or write extended attributes", path.to_owned(), error);
-        let own = options.volume_id.as_bytes();
+        let own = config.volume_id.as_bytes();
         match root.xattr(brick::VOLUME_ID).map_err(system)? {
             None => root.set_xattr(brick::VOLUME_ID, own, XattrFlags::CREATE).map_err(system)?,
             Some(id) if id == own => {}

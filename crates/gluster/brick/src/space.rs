@@ -1,7 +1,7 @@
 //! Free space and `storage.reserve`. A brick rejects new data before its disk is full, which leaves space for
 //! deletion, self-heal and rebalance.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_format::fop::StatFs;
 use rustix::fs::StatVfs;
@@ -26,13 +26,31 @@ impl Reserve {
     }
 }
 
+/// Caches whether free space has fallen to the reserve, so that a write needs no statvfs. The flag may lag
+/// behind the disk, so a request is rejected only after a fresh check.
+#[derive(Debug, Default)]
+pub struct ReserveState {
+    is_reached: AtomicBool,
+}
+
+impl ReserveState {
+    fn update(&self, reserve: Reserve, disk: &StatVfs) {
+        let reserved: u64 = reserve.blocks(disk);
+        self.is_reached.store(reserved > 0 && disk.f_bfree <= reserved, Ordering::Relaxed);
+    }
+
+    /// The result of the last [`Brick::check_reserve`].
+    pub fn is_reached(&self) -> bool {
+        self.is_reached.load(Ordering::Relaxed)
+    }
+}
+
 impl Brick {
     /// Rereads the free space and records whether it has fallen to the reserve.
     pub fn check_reserve(&self) {
         let reserve = self.policy().reserve;
         if let Ok(disk) = self.tree.root.fd.statvfs() {
-            let reserved = reserve.blocks(&disk);
-            self.is_full.store(reserved > 0 && disk.f_bfree <= reserved, Ordering::Relaxed);
+            self.reserve.update(reserve, &disk);
         }
     }
 

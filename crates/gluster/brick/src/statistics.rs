@@ -59,7 +59,7 @@ impl TopOp {
 
     /// Converts a `gf1_cli_top_op` number.
     pub fn from_number(number: i64) -> Option<Self> {
-        Self::ALL.into_iter().find(|busy| *busy as i64 == number)
+        Self::ALL.into_iter().find(|ranking| *ranking as i64 == number)
     }
 
     fn for_request(request: &Request<'_>) -> Option<(Self, Gfid)> {
@@ -173,46 +173,64 @@ impl Statistics {
     fn counters(&self) -> MutexGuard<'_, Counters> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl Brick {
-    /// Adds a served request to the profile and the top lists.
-    pub fn record_call(&self, request: &Request<'_>, answer: &Response, latency_sample: Duration) {
+    fn record(&self, request: &Request<'_>, response: &Response, latency: Duration) {
         let procedure = request.procedure();
         let bytes = match request {
             Request::Write(write) => u64::from(write.size),
-            _ => answer.payload.len() as u64,
+            _ => response.payload.len() as u64,
         };
-        let mut counters = self.statistics.counters();
-        counters.cumulative.add(procedure, latency_sample, bytes);
-        counters.interval.add(procedure, latency_sample, bytes);
-        let Some((busy, gfid)) = TopOp::for_request(request) else { return };
+        let mut counters = self.counters();
+        counters.cumulative.add(procedure, latency, bytes);
+        counters.interval.add(procedure, latency, bytes);
+        let Some((ranking, gfid)) = TopOp::for_request(request) else { return };
         let now = TopScore { value: 0, at: SystemTime::now() };
-        let used = counters.top[busy as usize - 1].get_or_insert_mut(gfid, || now);
-        *used = TopScore { value: used.value + 1, ..now };
-        let speed = match busy {
+        let score = counters.top[ranking as usize - 1].get_or_insert_mut(gfid, || now);
+        *score = TopScore { value: score.value + 1, ..now };
+        let speed = match ranking {
             TopOp::Read => TopOp::ReadSpeed,
             TopOp::Write => TopOp::WriteSpeed,
             _ => return,
         };
         // Bytes per microsecond equal MB/s.
-        let value = u128::from(bytes) / latency_sample.as_micros().max(1);
+        let value = u128::from(bytes) / latency.as_micros().max(1);
         let fastest = counters.top[speed as usize - 1].get_or_insert_mut(gfid, || now);
         if value >= u128::from(fastest.value) {
             *fastest = TopScore { value: value as u64, ..now };
         }
     }
 
-    /// Returns the cumulative profile and that of the current interval. With `starts_interval`, also starts a
-    /// new interval.
-    pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
-        let mut counters = self.statistics.counters();
+    fn profile(&self, starts_interval: bool) -> [Period; 2] {
+        let mut counters = self.counters();
         let both = [counters.cumulative.period(None), counters.interval.period(Some(counters.intervals))];
         if starts_interval {
             counters.interval = PeriodCounters::new();
             counters.intervals += 1;
         }
         both
+    }
+
+    /// The files of one top list, highest score first.
+    fn ranked(&self, ranking: TopOp) -> Vec<(TopScore, Gfid)> {
+        let counters = self.counters();
+        let known = counters.top[ranking as usize - 1].iter();
+        let mut files: Vec<(TopScore, Gfid)> = known.map(|(gfid, score)| (*score, *gfid)).collect();
+        drop(counters);
+        files.sort_unstable_by_key(|(score, gfid)| std::cmp::Reverse((score.value, *gfid)));
+        files
+    }
+}
+
+impl Brick {
+    /// Adds a served request to the profile and the top lists.
+    pub fn record_call(&self, request: &Request<'_>, response: &Response, latency: Duration) {
+        self.statistics.record(request, response, latency);
+    }
+
+    /// Returns the cumulative profile and that of the current interval. With `starts_interval`, also starts a
+    /// new interval.
+    pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
+        self.statistics.profile(starts_interval)
     }
 
     /// Resets both profile periods and the high-water mark of open files.
@@ -227,12 +245,8 @@ impl Brick {
     /// Returns up to `files_max` files of one top list with their paths, highest score first. Omits deleted
     /// files.
     pub fn top_files(&self, ranking: TopOp, files_max: usize) -> Vec<(TopScore, Vec<u8>)> {
-        let counters = self.statistics.counters();
-        let known = counters.top[ranking as usize - 1].iter();
-        let mut files: Vec<(TopScore, Gfid)> = known.map(|(gfid, busy)| (*busy, *gfid)).collect();
-        drop(counters);
-        files.sort_unstable_by_key(|(busy, gfid)| std::cmp::Reverse((busy.value, *gfid)));
-        let existing = files.into_iter().filter_map(|(busy, gfid)| Some((busy, self.path(&gfid).ok()?)));
+        let files = self.statistics.ranked(ranking);
+        let existing = files.into_iter().filter_map(|(score, gfid)| Some((score, self.path(&gfid).ok()?)));
         existing.take(files_max).collect()
     }
 

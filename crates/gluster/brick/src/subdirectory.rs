@@ -3,6 +3,8 @@
 //! As in upstream, this confines only name resolution. A client that knows a gfid outside the directory can
 //! still reach that inode.
 
+use std::sync::OnceLock;
+
 use gluster_format::fop::Request;
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
@@ -10,6 +12,11 @@ use rustix::io::{Errno, Result};
 
 use crate::outcome::Outcome;
 use crate::{Brick, Client};
+
+/// The gfid of the directory that a client mounted. It is set at most once, and stays unset for a mount of the
+/// whole volume.
+#[derive(Clone, Debug, Default)]
+pub struct MountRoot(OnceLock<Gfid>);
 
 impl Brick {
     /// Makes the directory at `path` the client's root. The client must not send compound calls afterwards,
@@ -21,15 +28,15 @@ impl Brick {
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
         let gfid = names.try_fold(ROOT, |parent, name| self.resolve(&parent, name)?.ok_or(Errno::NOENT))?;
         self.directory(&gfid)?;
-        client.root.set(gfid).map_err(|_| Errno::ALREADY)
+        client.root.0.set(gfid).map_err(|_| Errno::ALREADY)
     }
 }
 
-impl Client {
+impl MountRoot {
     /// Replaces the root gfid in a request with that of the mounted subdirectory. Returns `None` if the
     /// client mounted the whole volume.
     pub(crate) fn translate_root<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
-        let (root, mut request) = (self.root.get()?, request.clone());
+        let (root, mut request) = (self.0.get()?, request.clone());
         gfids(&mut request).into_iter().filter(|gfid| **gfid == ROOT).for_each(|gfid| *gfid = *root);
         Some(request)
     }
@@ -42,7 +49,7 @@ impl Client {
         of: fn(&mut B) -> &mut Iatt,
     ) -> Outcome<B> {
         if let Ok(attributes) = outcome.as_mut().map(|done| of(&mut done.body))
-            && self.root.get() == Some(&attributes.gfid)
+            && self.0.get() == Some(&attributes.gfid)
         {
             (attributes.gfid, attributes.ino) = (ROOT, 1);
         }

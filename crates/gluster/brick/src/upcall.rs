@@ -81,6 +81,23 @@ impl UpcallRegistry {
             state.upcalls.extend(upcalls);
         }
     }
+
+    /// Queues an upcall for every client but `client` that has accessed the inode within `timeout`.
+    fn notify_others(
+        &self,
+        gfid: Gfid,
+        client: ClientId,
+        timeout: Duration,
+        upcall: impl Fn(ClientId) -> Upcall,
+    ) {
+        let (mut state, now) = (self.state(), Instant::now());
+        let Some(seen) = state.accesses.peek(&gfid) else { return };
+        let others = seen
+            .iter()
+            .filter(|(other, accessed_at)| *other != client && now.duration_since(*accessed_at) < timeout);
+        let upcalls: Vec<Upcall> = others.map(|(other, _)| upcall(*other)).collect();
+        state.upcalls.extend(upcalls);
+    }
 }
 
 fn invalidation(
@@ -125,14 +142,7 @@ impl Brick {
         parents: &[&Iatt],
     ) {
         let Some(timeout) = self.policy().invalidation_timeout else { return };
-        let (mut state, now) = (self.upcall_registry.state(), Instant::now());
-        let Some(seen) = state.accesses.peek(&gfid) else { return };
-        let others = seen
-            .iter()
-            .filter(|(other, accessed_at)| *other != client && now.duration_since(*accessed_at) < timeout);
-        let upcalls: Vec<Upcall> = others
-            .map(|(other, _)| invalidation(*other, gfid, flags, timeout, attributes, parents))
-            .collect();
-        state.upcalls.extend(upcalls);
+        let upcall = |other| invalidation(other, gfid, flags, timeout, attributes, parents);
+        self.upcall_registry.notify_others(gfid, client, timeout, upcall);
     }
 }

@@ -99,7 +99,7 @@ impl Brick {
         let (mut answer, mut parked) = (Response::default(), Vec::new());
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
         answer.unblocked.extend(self.resume(parked));
-        answer.upcalls.append(&mut self.leases.table().upcalls);
+        answer.upcalls.extend(self.leases.table().take_upcalls());
         (answer, outcome.err())
     }
 

@@ -66,11 +66,21 @@ pub struct LeaseTable {
     /// The time at which each outstanding recall was issued.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,
     parked: BTreeMap<Gfid, Vec<ParkedCall>>,
-    /// Recalls that the caller has yet to send.
-    pub upcalls: Vec<Upcall>,
+    /// Recalls, and the upcalls of resumed calls, that have yet to be sent.
+    upcalls: Vec<Upcall>,
 }
 
 impl LeaseTable {
+    /// Takes the queued upcalls, for the caller to send.
+    pub fn take_upcalls(&mut self) -> Vec<Upcall> {
+        std::mem::take(&mut self.upcalls)
+    }
+
+    /// Queues the upcalls of a resumed call, which has no response to carry them.
+    pub fn defer_upcalls(&mut self, upcalls: Vec<Upcall>) {
+        self.upcalls.extend(upcalls);
+    }
+
     /// Recalls other clients' leases that conflict with a request. Returns whether any such lease is held.
     pub fn recall(&mut self, client: ClientId, gfid: Gfid, effect: Effect) -> bool {
         let lagging = self.lagging.get(&gfid).map(|(changer, _)| *changer);

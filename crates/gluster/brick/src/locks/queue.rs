@@ -118,9 +118,9 @@ impl<L: Lock> Queue<L> {
         let mut at = 0;
         while let Some((lock, _)) = self.waiting.get(at) {
             if self.can_grant(lock, at) {
-                let (lock, ticket) = self.waiting.remove(at).expect("the index was just checked");
+                let (lock, reply) = self.waiting.remove(at).expect("the index was just checked");
                 self.held.push(Granted { lock, notified_at: None });
-                unblocked.push(ticket);
+                unblocked.push(reply);
             } else {
                 at += 1;
             }

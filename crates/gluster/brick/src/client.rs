@@ -1,0 +1,55 @@
+//! The brick's view of a client connection and of the origin of a request.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use gluster_format::rpc::Caller;
+
+use crate::ClientId;
+use crate::fd_table::{FdTable, OpenInodes};
+use crate::leases::PreludeSequencer;
+use crate::subdirectory::MountRoot;
+
+/// The brick's state for one client connection. Its open files, locks and leases last until
+/// [`crate::Brick::release_client`].
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// Identifies the connection in the lock and lease tables.
+    pub id: ClientId,
+    pub(crate) fd_table: Arc<FdTable>,
+    pub(crate) preludes: Arc<PreludeSequencer>,
+    is_disconnected: Arc<AtomicBool>,
+    pub(crate) root: MountRoot,
+}
+
+impl Client {
+    /// Creates the state for a new connection. `id` must be unique among the brick's clients.
+    pub fn new(id: ClientId) -> Self {
+        Self {
+            id,
+            fd_table: Arc::default(),
+            preludes: Arc::default(),
+            is_disconnected: Arc::default(),
+            root: MountRoot::default(),
+        }
+    }
+
+    /// Marks the client as gone and closes its files. The mark comes first, so that a parked call that opens a
+    /// file meanwhile sees it and releases the client again.
+    pub(crate) fn disconnect(&self, open_inodes: &OpenInodes) {
+        self.is_disconnected.store(true, Ordering::SeqCst);
+        self.fd_table.clear(open_inodes);
+    }
+
+    pub(crate) fn is_disconnected(&self) -> bool {
+        self.is_disconnected.load(Ordering::SeqCst)
+    }
+}
+
+/// The origin of a request: the caller's credentials and the connection that it arrived on.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    /// The uid, gids, pid and lock owner from the RPC header.
+    pub caller: &'a Caller<'a>,
+    pub client: &'a Client,
+}
