@@ -25,8 +25,9 @@ pub enum Trust {
 
 /// The translator types in the volume's client and brick graphs.
 pub fn translators(volume: &Volume) -> HashSet<String> {
-    let place = BrickContext { directory: "", shared_bricks: 1, bind_address: None, has_simple_quota: false };
-    let served = volume.bricks.first().map(|first| brick::graph(volume, first, &place));
+    let context =
+        BrickContext { directory: "", shared_bricks: 1, bind_address: None, has_simple_quota: false };
+    let served = volume.bricks.first().map(|first| brick::graph(volume, first, &context));
     let graphs = served.into_iter().chain([client::graph(volume, Trust::Untrusted)]);
     graphs.flat_map(|graph| graph.nodes).map(|node| node.kind).collect()
 }

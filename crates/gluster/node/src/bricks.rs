@@ -5,6 +5,7 @@ mod access;
 mod brick_ops;
 mod grace;
 mod groups;
+mod handshake;
 #[cfg(test)]
 mod hostile;
 mod monitor;
@@ -20,12 +21,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
 use gluster_brick::{Brick, Client, ClientId, PendingReply, Upcall};
-use gluster_format::Malformed;
-use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
-use gluster_format::handshake::{
-    Done, MOUNT_ID_KEY, SetLockVersion, SetLockVersionReply, SetVolume, SetVolumeReply,
-};
+use gluster_format::handshake::{Done, SetLockVersion, SetLockVersionReply, SetVolume};
 use gluster_format::lease;
 use gluster_format::program::{self, Fop};
 use gluster_format::rpc::{AcceptError, Call, Caller};
@@ -207,87 +204,6 @@ impl BrickService {
         }
     }
 
-    /// Handles SETVOLUME, in which a client selects a brick and authenticates.
-    fn set_volume(
-        &self,
-        connection: &Connection<Session>,
-        request: &SetVolume<'_>,
-    ) -> Result<Vec<u8>, Malformed> {
-        let handshake = Dict::deserialize(&request.dict)?;
-        let (result, errno, answer) = match self.admit(connection, &handshake) {
-            Ok(binding) => {
-                let session = connection.session();
-                if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
-                    binding.brick.identify(&session.client, mount as u64);
-                }
-                let id = self.bricks[binding.number].export.volume_id.to_string();
-                let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(1)));
-                let _ = session.binding.set(binding);
-                let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
-                connection.is_identified.store(true, Ordering::Release);
-                let pairs = [
-                    ("child_up", Value::Int(1)),
-                    ("volume-id", Value::text(id)),
-                    ("ERROR", Value::text("Success")),
-                    ("process-uuid", Value::text(&self.process)),
-                    ("clnt-lk-version", Value::Uint(0)),
-                    ("transport-ptr", Value::Uint(connection.id)),
-                ];
-                (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
-            }
-            Err((errno, reason)) => {
-                tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
-                (-1, errno, Dict::from_iter([(&b"ERROR"[..], Value::text(reason))]))
-            }
-        };
-        Ok(encode(&SetVolumeReply { result, errno, dict: answer.serialize().into() }))
-    }
-
-    fn admit(
-        &self,
-        connection: &Connection<Session>,
-        handshake: &Dict<'_>,
-    ) -> Result<Binding, (i32, String)> {
-        const ENOENT: i32 = 2;
-        const EACCES: i32 = 13;
-        const EINVAL: i32 = 22;
-        let name = handshake
-            .text("remote-subvolume")
-            .ok_or((EINVAL, "No remote-subvolume option specified".into()))?;
-        let name = String::from_utf8_lossy(name).into_owned();
-        let number = self.bricks.iter().position(|entry| entry.export.name == name);
-        let found = number.and_then(|number| Some((number, self.bricks[number].brick()?)));
-        let (number, brick) =
-            found.ok_or_else(|| (ENOENT, format!("remote-subvolume \"{name}\" is not found")))?;
-        let served = &self.bricks[number].export;
-        if handshake.text("process-uuid").is_none() {
-            return Err((EINVAL, "UUID not specified".into()));
-        }
-        let id = served.volume_id.to_string();
-        if handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
-            return Err((
-                EINVAL,
-                "Volume-ID different, possible case of same brick re-used in another volume".into(),
-            ));
-        }
-        if !served.access_policy().access.admits(connection.peer, handshake) {
-            return Err((EACCES, "Authentication failed".into()));
-        }
-        let directory = access::subdirectory(handshake).to_vec();
-        let is_whole = directory == b"/";
-        if !is_whole && brick.confine(&connection.session().client, &directory).is_err() {
-            return Err((
-                ENOENT,
-                format!("subdirectory for mount \"{}\" is not found", directory.escape_ascii()),
-            ));
-        }
-        // With mapped credentials only the brick can check permissions, so the client must not cache under
-        // leases.
-        let has_leases =
-            handshake.contains(lease::FEATURE_KEY) && !served.access_policy().maps_callers() && is_whole;
-        Ok(Binding { number, brick, is_trusted: handshake.text("username").is_some(), has_leases, directory })
-    }
-
     fn serve_fop(&self, connection: &Connection<Session>, call: &Call<'_>, mut from: Reader<'_>) -> Outcome {
         let session = connection.session();
         let binding = session.binding.get().filter(|_| connection.is_identified.load(Ordering::Acquire));
@@ -308,9 +224,9 @@ impl BrickService {
         let caller = call.caller.as_ref().unwrap_or(&default_caller);
         let mapped: Option<Caller<'_>> = self.bricks[*number].export.access_policy().map(caller, *is_trusted);
         let caller = mapped.as_ref().unwrap_or(caller);
-        let handshake = gluster_brick::Call { caller, client: &session.client };
+        let origin = gluster_brick::Call { caller, client: &session.client };
         let started = Instant::now();
-        let answer = brick.serve(&handshake, call.xid, &request, from.rest());
+        let answer = brick.serve(&origin, call.xid, &request, from.rest());
         brick.record_call(&request, &answer, started.elapsed());
         tracing::trace!("{request:?}: {answer:?}");
         self.deliver(answer)
@@ -322,11 +238,11 @@ impl BrickService {
             return Outcome::ProtocolViolation("sent a compound call without negotiating leases".into());
         };
         let default_caller = Caller::default();
-        let handshake = gluster_brick::Call {
+        let origin = gluster_brick::Call {
             caller: call.caller.as_ref().unwrap_or(&default_caller),
             client: &session.client,
         };
-        let (answer, failure) = brick.serve_compound(&handshake, call.xid, arguments);
+        let (answer, failure) = brick.serve_compound(&origin, call.xid, arguments);
         let outcome = self.deliver(answer);
         failure.map_or(outcome, |reason| Outcome::ProtocolViolation(reason.to_string()))
     }

@@ -5,11 +5,15 @@
 //! its files and processes follow the committed configuration. Bricks and other child processes outlive the
 //! daemon.
 
+mod address_book;
 mod adoption;
 mod brick_ops;
 mod brick_path;
 mod commands;
+mod configuration;
 mod consensus;
+mod daemon;
+mod detached;
 mod disks;
 mod healing;
 mod holding;
@@ -20,6 +24,7 @@ mod option_changes;
 mod peer_monitor;
 mod peer_requests;
 mod peers;
+mod pool_secret;
 mod processes;
 mod rebalance_processes;
 mod rebalancing;
@@ -38,36 +43,25 @@ mod signals;
 mod state_file;
 mod statistics;
 mod store_files;
+mod store_writer;
 mod takeover;
 mod volfiles;
+mod volume_lifecycle;
+mod volume_status;
 mod watchers;
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::Arc;
-use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{CommandFactory, Parser};
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 use tracing::level_filters::LevelFilter;
 
-use consensus::{Consensus, RaftStorage};
-use gluster_rpc::{Listener, Server};
-use peers::Secret;
-use processes::Processes;
-use server::{DaemonHost, Glusterd};
-use service::ManagementService;
 use settings::Settings;
-
-/// The threads that serve clients and peers. Requests are rare, but some wait for disks.
-const THREADS: usize = 8;
 
 /// How long the background process may take to open its control socket.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -116,7 +110,7 @@ pub fn glusterd(args: Vec<OsString>) -> ExitCode {
         }
     };
     let outcome = Settings::read(&arguments.volfile, &arguments.options).and_then(|settings| {
-        if arguments.no_daemon { serve(&arguments, settings) } else { daemonize(&args, &settings) }
+        if arguments.no_daemon { daemon::serve(&arguments, settings) } else { daemonize(&args, &settings) }
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -139,11 +133,7 @@ fn daemonize(args: &[OsString], settings: &Settings) -> anyhow::Result<()> {
     let errors = settings.run.join("glusterd.stderr");
     std::fs::create_dir_all(&settings.run).with_context(|| settings.run.display().to_string())?;
     command.stderr(File::create(&errors).with_context(|| errors.display().to_string())?);
-    // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
-    unsafe {
-        command.pre_exec(|| rustix::process::setsid().map(drop).map_err(std::io::Error::from));
-    }
-    let mut child = command.spawn()?;
+    let mut child = detached::spawn_detached(&mut command)?;
     let until = Instant::now() + START_TIMEOUT;
     while control::Client::connect(&socket, START_TIMEOUT).is_err() {
         if let Some(status) = child.try_wait()? {
@@ -166,92 +156,4 @@ fn raft_log_path(settings: &Settings) -> PathBuf {
 /// The file that holds the pool's shared secret.
 fn secret_path(settings: &Settings) -> PathBuf {
     settings.directory.join("lockstep/secret")
-}
-
-fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
-    let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
-    logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
-    crate::abort_on_panic();
-    for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
-        std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-    }
-    // Binding the socket excludes a second glusterd, so it comes before any state is read.
-    let control = control::Server::bind(&settings.control_socket())?;
-    let address = settings.listen_at(settings.port);
-    let port = TcpListener::bind(address).with_context(|| format!("cannot listen at {address}"))?;
-    let _ = std::fs::remove_file(&settings.socket);
-    let local =
-        control::bind_private(&settings.socket).with_context(|| settings.socket.display().to_string())?;
-
-    let id = takeover::identity(&settings)?;
-    let state = raft_log_path(&settings);
-    let storage = RaftStorage::read(&state, id).with_context(|| state.display().to_string())?;
-    let secret = Secret::read(&secret_path(&settings)).with_context(|| "cannot read the pool's secret")?;
-    let (storage, secret) = match (storage, secret) {
-        (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
-            (if arguments.force_new_pool { storage.into_new_pool() } else { storage }, secret)
-        }
-        (Some(_), None) => bail!(
-            "{} exists, but the file `secret` beside it is missing; copy it from another server",
-            state.display()
-        ),
-        _ => {
-            let secret = Secret::new();
-            secret.write(&secret_path(&settings))?;
-            let storage = match takeover::pool(&settings, id)? {
-                Some(pool) => {
-                    tracing::info!(
-                        "serving the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
-                    );
-                    RaftStorage::non_voter(&state, id, pool)
-                }
-                None => RaftStorage::alone(&state, id),
-            };
-            (storage, secret)
-        }
-    };
-    storage.write().with_context(|| state.display().to_string())?;
-
-    let (committed, committed_receiver) = channel();
-    let processes = Processes::new(settings.clone())?;
-    let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, committed));
-    glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
-    let reconciled = Arc::clone(&glusterd);
-    std::thread::Builder::new()
-        .name("reconciler".into())
-        .spawn(move || reconciler::run(&reconciled, &committed_receiver))?;
-    let supervisor = Arc::clone(&glusterd);
-    std::thread::Builder::new()
-        .name("rebalance".into())
-        .spawn(move || rebalance_processes::supervise(&supervisor))?;
-    let (observed, surveyor) = (Arc::clone(&glusterd), Arc::clone(&glusterd));
-    let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
-    std::thread::Builder::new().name("survey".into()).spawn(move || peer_monitor::run(&surveyor))?;
-    let counter = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("server-quorum".into()).spawn(move || server_quorum::run(&counter))?;
-    let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
-    let server = Arc::new(Server::new(ManagementService(Arc::clone(&glusterd)), listeners)?);
-    if let Some(path) = &arguments.pid_file {
-        std::fs::write(path, format!("{}\n", std::process::id()))
-            .with_context(|| path.display().to_string())?;
-    }
-    tracing::info!("server {id} listens at {address}");
-
-    let applicant = Arc::clone(&glusterd);
-    std::thread::Builder::new().name("rejoining".into()).spawn(move || rejoining::run(&applicant))?;
-
-    let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    let (stopper, stopped) = (control.stopper(), Arc::clone(&server));
-    std::thread::spawn(move || {
-        signals.forever().next();
-        stopped.shutdown();
-        stopper.stop();
-    });
-    std::thread::scope(|scope| {
-        scope.spawn(|| server.run(THREADS));
-        control.serve_with_roles(roles::required, |_peer, request| glusterd.handle_command(request))
-    })?;
-    glusterd.consensus().end();
-    tracing::info!("exiting; bricks keep running");
-    Ok(())
 }

@@ -33,20 +33,20 @@ pub fn parse_bricks(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
     let mut bricks: Vec<BrickSpec> = Vec::new();
     for word in words {
         let refused = |reason: String| Err(Failure::Usage(reason));
-        let Some(place) = parse_brick(word) else {
+        let Some(spec) = parse_brick(word) else {
             return refused(format!("Wrong brick type: {word}, use <HOSTNAME>:<export-dir-abs-path>"));
         };
-        if place.host == "localhost" || place.host == "127.0.0.1" || place.host.starts_with("0.") {
+        if spec.host == "localhost" || spec.host == "127.0.0.1" || spec.host.starts_with("0.") {
             return refused(
                 "Please provide a valid hostname/ip other than localhost, 127.0.0.1 or loopback address (0.0.0.0 to \
                  0.255.255.255)."
                     .into(),
             );
         }
-        if bricks.contains(&place) {
+        if bricks.contains(&spec) {
             return refused(format!("Found duplicate exports {word}"));
         }
-        bricks.push(place);
+        bricks.push(spec);
     }
     if bricks.is_empty() {
         return Err(Failure::Usage("No bricks specified".into()));
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn brick_paths_are_normalized() {
-        let path = |word: &str| parse_brick(word).map(|place| place.path);
+        let path = |word: &str| parse_brick(word).map(|spec| spec.path);
         assert_eq!(path("host:/exports//a/./b/").as_deref(), Some("/exports/a/b"));
         assert_eq!((path("host:relative"), path("/only/a/path"), path("host:/a/../b")), (None, None, None));
     }

@@ -92,7 +92,7 @@ pub fn pool(peers: &[PeerStatus]) -> String {
 /// The label of a process in `volume status`.
 pub fn process(status: &ProcessStatus) -> String {
     match &status.role {
-        ProcessRole::Brick(place) => format!("Brick {place}"),
+        ProcessRole::Brick(spec) => format!("Brick {spec}"),
         ProcessRole::SelfHeal => format!("Self-heal Daemon on {}", status.host),
     }
 }
@@ -276,7 +276,7 @@ pub fn top(statistics: &BrickStatistics, is_speed: bool) -> String {
         row("MBps", "Filename", "Time");
         row("====", "========", "====");
         for file in &statistics.busiest {
-            let end = file.path.char_indices().rev().nth(43).map_or(0, |(place, _)| place);
+            let end = file.path.char_indices().rev().nth(43).map_or(0, |(offset, _)| offset);
             let path =
                 if file.path.len() < 47 { file.path.clone() } else { format!("...{}", &file.path[end..]) };
             row(&file.value.to_string(), &path, &time(file.at));

@@ -179,7 +179,7 @@ pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], view:
 
 fn process(status: &ProcessStatus, view: StatusView) -> Node {
     let (host, path) = match &status.role {
-        ProcessRole::Brick(place) => (place.host.as_str(), place.path.as_str()),
+        ProcessRole::Brick(spec) => (spec.host.as_str(), spec.path.as_str()),
         ProcessRole::SelfHeal => ("Self-heal Daemon", status.host.as_str()),
     };
     let port = match status.pid {

@@ -14,6 +14,32 @@ use rustix::io::Errno;
 use super::{BrickService, encode, throughput};
 use gluster_rpc::Outcome;
 
+/// Why a brick op failed.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+enum BrickOpError {
+    #[error("this process does not serve that brick")]
+    UnknownBrick,
+    #[error("the brick is offline")]
+    Offline,
+    #[error("only the status of clients is supported")]
+    UnsupportedStatus,
+    #[error("unknown top operation")]
+    UnknownTopOp,
+    #[error("cannot write the file for the throughput test")]
+    ThroughputTest,
+}
+
+impl BrickOpError {
+    const fn errno(self) -> Errno {
+        match self {
+            Self::UnknownBrick | Self::Offline => Errno::NOENT,
+            Self::UnsupportedStatus => Errno::OPNOTSUPP,
+            Self::UnknownTopOp => Errno::INVAL,
+            Self::ThroughputTest => Errno::IO,
+        }
+    }
+}
+
 impl BrickService {
     /// Handles a brick op: detaches a brick, or reports its clients or its statistics.
     pub(super) fn serve_brick_op(&self, procedure: u32, mut from: Reader<'_>) -> Outcome {
@@ -27,7 +53,7 @@ impl BrickService {
         };
         let number = self.bricks.iter().position(|entry| entry.export.name.as_bytes() == &*request.name);
         let outcome = match (number, operation) {
-            (None, _) => Err((Errno::NOENT, "this process does not serve that brick")),
+            (None, _) => Err(BrickOpError::UnknownBrick),
             (Some(number), Brick::Terminate) => {
                 self.detach(number);
                 Ok(Dict::default())
@@ -35,19 +61,19 @@ impl BrickService {
             (Some(number), _) => {
                 let input = Dict::deserialize(&request.input).unwrap_or_default();
                 match (input.number("cmd"), self.bricks[number].brick()) {
-                    (_, None) => Err((Errno::NOENT, "the brick is offline")),
+                    (_, None) => Err(BrickOpError::Offline),
                     (_, Some(brick)) if operation == Brick::XlatorInfo => statistics(&brick, &input),
                     (Some(what), _) if what & STATUS_CLIENTS != 0 => Ok(self.clients(number)),
-                    _ => Err((Errno::OPNOTSUPP, "only the status of clients is supported")),
+                    _ => Err(BrickOpError::UnsupportedStatus),
                 }
             }
         };
         let reply = match &outcome {
             Ok(output) => BrickOpReply { output: output.serialize().into(), ..BrickOpReply::default() },
-            Err((errno, error)) => BrickOpReply {
+            Err(error) => BrickOpReply {
                 result: -1,
-                errno: errno.raw_os_error(),
-                error: error.as_bytes().into(),
+                errno: error.errno().raw_os_error(),
+                error: error.to_string().into_bytes().into(),
                 ..BrickOpReply::default()
             },
         };
@@ -80,10 +106,7 @@ impl BrickService {
 }
 
 /// Answers `volume profile` and `volume top` with the keys of upstream's io-stats.
-fn statistics(
-    brick: &gluster_brick::Brick,
-    input: &Dict<'_>,
-) -> Result<Dict<'static>, (Errno, &'static str)> {
+fn statistics(brick: &gluster_brick::Brick, input: &Dict<'_>) -> Result<Dict<'static>, BrickOpError> {
     let is_cleared = || Dict::from_iter([(&b"stats-cleared"[..], Value::Int(1))]);
     let is_set = |key: &str| input.number(key).is_some_and(|number| number != 0);
     if is_set("clear-stats") {
@@ -92,12 +115,12 @@ fn statistics(
     }
     let mut output = Dict::default();
     if let Some(number) = input.number("top-op") {
-        let ranking = TopOp::from_number(number).ok_or((Errno::INVAL, "unknown top operation"))?;
+        let ranking = TopOp::from_number(number).ok_or(BrickOpError::UnknownTopOp)?;
         if let (TopOp::ReadSpeed | TopOp::WriteSpeed, Some(size), Some(count)) =
             (ranking, input.number("blk-size"), input.number("blk-cnt"))
         {
             let speed = throughput::measure(brick.root_path(), size, count, ranking == TopOp::ReadSpeed);
-            let speed = speed.map_err(|_| (Errno::IO, "cannot write the file for the throughput test"))?;
+            let speed = speed.map_err(|_| BrickOpError::ThroughputTest)?;
             output.push(&b"throughput"[..], Value::Double(speed.megabytes_per_second));
             output.push(&b"time"[..], Value::Double(speed.microseconds));
         }

@@ -55,29 +55,20 @@ impl AccessPolicy {
 }
 
 /// Why a volfile cannot be used to serve a brick.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum VolfileError {
     /// The text does not parse.
+    #[error("{0}")]
     Malformed(Malformed),
     /// A required translator or option, described here, is absent.
+    #[error("the brick's volfile lacks {0}")]
     Missing(&'static str),
     /// The volfile enables a feature that Lockstep lacks and cannot safely ignore.
+    #[error("{0}")]
     Unsupported(Unsupported),
     /// A boolean option has an invalid value.
+    #[error("{0}")]
     Invalid(Refusal),
-}
-
-impl std::error::Error for VolfileError {}
-
-impl std::fmt::Display for VolfileError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Malformed(error) => error.fmt(f),
-            Self::Unsupported(setting) => setting.fmt(f),
-            Self::Invalid(refusal) => refusal.fmt(f),
-            Self::Missing(what) => write!(f, "the brick's volfile lacks {what}"),
-        }
-    }
 }
 
 impl Export {

@@ -122,9 +122,9 @@ impl Glusterd {
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name does not resolve");
         for address in peer.names.iter().flat_map(|name| resolve::addresses(name)) {
             match peers::send_invitation(self.route(address), &invitation) {
-                Ok(welcome) => {
-                    self.record_address(raft_id(peer.id), address);
-                    return Ok(welcome);
+                Ok(invitation_reply) => {
+                    self.address_book.record(raft_id(peer.id), address);
+                    return Ok(invitation_reply);
                 }
                 Err(error) => last = error,
             }

@@ -26,9 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// If the daemon does not reply, or rejects the operation.
 pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Result<Vec<u8>> {
     let mut input = Dict::default();
-    for (place, set) in sets.iter().enumerate() {
+    for (index, set) in sets.iter().enumerate() {
         let translator = format!("{}-replicate-{set}", volume.name);
-        input.push(format!("xl-{place}").into_bytes(), Value::text(&translator));
+        input.push(format!("xl-{index}").into_bytes(), Value::text(&translator));
         input.push(translator.into_bytes(), Value::Int(i64::from(*set)));
     }
     input.push(&b"count"[..], Value::Int(sets.len() as i64));
@@ -62,7 +62,7 @@ pub fn clients(socket: &Path, brick: &str) -> io::Result<Vec<ClientStatus>> {
 ///
 /// # Errors
 /// If the brick does not reply, or rejects the request.
-pub fn statistics(socket: &Path, place: BrickSpec, query: &StatisticsQuery) -> io::Result<BrickStatistics> {
+pub fn statistics(socket: &Path, spec: BrickSpec, query: &StatisticsQuery) -> io::Result<BrickStatistics> {
     let input = match query {
         StatisticsQuery::Periods { what, is_peek } => {
             vec![("info-op", Value::Int(*what as i64)), ("peek", Value::Int(i64::from(*is_peek)))]
@@ -79,7 +79,7 @@ pub fn statistics(socket: &Path, place: BrickSpec, query: &StatisticsQuery) -> i
         }
     };
     let input = Dict::from_iter(input.into_iter().map(|(key, value)| (key.as_bytes(), value)));
-    let output = call(socket, Brick::XlatorInfo, &place.path, &input)?;
+    let output = call(socket, Brick::XlatorInfo, &spec.path, &input)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     let text = |key: String| output.text(key).map(|text| String::from_utf8_lossy(text).into_owned());
     let count = |key: String| output.number(key).map(|count| count as u64);
@@ -92,7 +92,7 @@ pub fn statistics(socket: &Path, place: BrickSpec, query: &StatisticsQuery) -> i
     });
     let fraction = |key: &str| output.get(key).and_then(Value::as_float);
     Ok(BrickStatistics {
-        brick: place,
+        brick: spec,
         is_cleared: output.contains("stats-cleared"),
         periods: Period::all(&output),
         open_files: open_files(),

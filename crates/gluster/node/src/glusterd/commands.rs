@@ -1,10 +1,10 @@
 //! Executes the requests of the `gluster` CLI.
 
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Request, Response, Volume, VolumeState};
-use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
+use gluster_api::{BrickSpec, Refusal, Request, Response, Volume};
+use gluster_engine::pool::{Change, NewBrick, Pool};
 use uuid::Uuid;
 
 use super::peers::{PeerReply, PeerRequest};
@@ -15,9 +15,6 @@ use super::signals::BrickSignal;
 
 /// How long a command waits for bricks to start or stop, or for the reconciler.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The interval at which a command polls the bricks' status.
-const POLL: Duration = Duration::from_millis(50);
 
 /// Selects the wording of an error from another server. Upstream has two generations of its transaction
 /// protocol, each with its own.
@@ -155,14 +152,14 @@ impl Glusterd {
     /// Commits a change, then waits until this server's reconciler has applied it and notified its clients.
     pub(super) fn commit(&self, change: Change) -> Result<(), Refusal> {
         self.consensus().propose(change)?;
-        self.progress.wait(SETTLE_TIMEOUT);
+        self.configuration.wait_until_reconciled(SETTLE_TIMEOUT);
         Ok(())
     }
 
     pub(super) fn resolve(&self, pool: &Pool, specs: &[BrickSpec]) -> Result<Vec<NewBrick>, Refusal> {
-        let resolve_one = |place: &BrickSpec| {
-            let server = resolve::peer_id(pool, self.id, &place.host)?;
-            Ok(NewBrick { server, host: place.host.clone(), path: place.path.clone() })
+        let resolve_one = |spec: &BrickSpec| {
+            let server = resolve::peer_id(pool, self.id, &spec.host)?;
+            Ok(NewBrick { server, host: spec.host.clone(), path: spec.path.clone() })
         };
         specs.iter().map(resolve_one).collect()
     }
@@ -188,168 +185,5 @@ impl Glusterd {
                 Refusal::new(format!("Host {host} not connected"))
             }
         }
-    }
-
-    fn create(
-        &self,
-        pool: &Pool,
-        name: String,
-        replicas: u32,
-        has_arbiter: bool,
-        bricks: &[BrickSpec],
-        force: bool,
-    ) -> Result<(), Refusal> {
-        if pool.volume(&name).is_ok() {
-            return Refusal::new(format!("Volume {name} already exists"));
-        }
-        let bricks = self.resolve(pool, bricks)?;
-        let id = Uuid::new_v4();
-        let new = NewVolume {
-            name,
-            id,
-            replicas,
-            has_arbiter,
-            bricks: bricks.clone(),
-            user: Uuid::new_v4().to_string(),
-            password: Uuid::new_v4().to_string(),
-            force,
-        };
-        self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)
-    }
-
-    /// Prepares the bricks' directories on their servers and commits the change. Undoes the preparation on
-    /// failure.
-    pub(super) fn propose_with_brick_paths(
-        &self,
-        pool: &Pool,
-        change: Change,
-        bricks: &[NewBrick],
-        volume_id: Uuid,
-        force: bool,
-    ) -> Result<(), Refusal> {
-        pool.clone().apply(&change)?;
-        let step = if matches!(change, Change::Create(_)) { Phase::Staging } else { Phase::PreValidation };
-        self.with_brick_paths(bricks, volume_id, force, step, || self.commit(change))
-    }
-
-    /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on
-    /// failure.
-    pub(super) fn with_brick_paths(
-        &self,
-        bricks: &[NewBrick],
-        volume_id: Uuid,
-        force: bool,
-        step: Phase,
-        commit: impl FnOnce() -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
-        let mut prepared = 0;
-        let outcome = bricks.iter().try_for_each(|brick| {
-            let (path, host) = (brick.path.clone(), brick.host.clone());
-            let request = PeerRequest::PrepareBrick { path, host, volume_id, force };
-            self.require(brick.server, &brick.host, request, step)?;
-            prepared += 1;
-            Ok(())
-        });
-        let outcome = outcome.and_then(|()| commit());
-        if outcome.is_err() {
-            for brick in &bricks[..prepared] {
-                let _ = self
-                    .request(brick.server, PeerRequest::ForgetBrick { path: brick.path.clone(), volume_id });
-            }
-        }
-        outcome
-    }
-
-    /// `volume start`: succeeds once the bricks of all reachable servers are listening.
-    fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
-        let change = Change::Start { volume: name.clone(), force };
-        pool.clone().apply(&change)?;
-        if !force {
-            let volume = pool.volume(&name)?;
-            for (server, host) in volume.bricks.iter().map(|brick| (brick.server, &brick.host)) {
-                let request = PeerRequest::CheckBricks { volume: name.clone() };
-                self.require(server, host, request, Phase::PreValidation)?;
-            }
-        }
-        self.commit(change)?;
-        self.wait_for(&name, |process| process.pid.is_some());
-        let processes: Vec<ProcessStatus> = self.processes_of(self.pool().volume(&name)?, false);
-        let down = processes.iter().filter_map(|process| match &process.role {
-            ProcessRole::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
-            _ => None,
-        });
-        match down.collect::<Vec<String>>().join(", ") {
-            down if down.is_empty() => Ok(()),
-            down => Refusal::new(format!(
-                "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
-            )),
-        }
-    }
-
-    /// `volume stop`: returns once the bricks of all reachable servers have exited.
-    fn stop(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
-        self.propose(pool, Change::Stop { volume: name.clone(), force })?;
-        self.wait_for(&name, |process| process.pid.is_none());
-        Ok(())
-    }
-
-    /// Waits until `is_done` holds for every brick on the reachable servers, or until `SETTLE_TIMEOUT`.
-    pub(super) fn wait_for(&self, name: &str, is_done: impl Fn(&ProcessStatus) -> bool) {
-        let until = Instant::now() + SETTLE_TIMEOUT;
-        while Instant::now() < until {
-            let Ok(processes) = self.pool().volume(name).map(|volume| self.processes_of(volume, false))
-            else {
-                return;
-            };
-            if processes.iter().all(|process| process.role == ProcessRole::SelfHeal || is_done(process)) {
-                return;
-            }
-            std::thread::sleep(POLL);
-        }
-    }
-
-    /// `volume status`: the bricks in volume order, then the self-heal daemons, this server's first.
-    pub(super) fn status(
-        &self,
-        pool: &Pool,
-        name: &str,
-        in_depth: bool,
-    ) -> Result<Vec<ProcessStatus>, Refusal> {
-        let volume = pool.volume(name)?;
-        if volume.state != VolumeState::Started {
-            return Refusal::new(format!("Volume {name} is not started"));
-        }
-        let mut all = self.processes_of(volume, in_depth);
-        let place = |process: &ProcessStatus| match &process.role {
-            ProcessRole::Brick(place) => {
-                let place = place.to_string();
-                volume.bricks.iter().position(|brick| brick.to_string() == place).unwrap_or(usize::MAX - 1)
-            }
-            ProcessRole::SelfHeal => usize::MAX,
-        };
-        all.sort_by_key(place);
-        for process in &mut all {
-            if process.server == self.id {
-                process.host = "localhost".into();
-            }
-        }
-        Ok(all)
-    }
-
-    /// Collects a volume's processes from all reachable servers.
-    pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
-        let mut servers: Vec<Uuid> = vec![self.id];
-        for brick in &volume.bricks {
-            if !servers.contains(&brick.server) {
-                servers.push(brick.server);
-            }
-        }
-        let request = |_| PeerRequest::Status { volume: volume.name.clone(), in_depth };
-        let replies = self.request_all(servers.into_iter(), request);
-        let processes = replies.into_iter().filter_map(|(_, reply)| match reply {
-            Ok(PeerReply::Status(processes)) => Some(processes),
-            _ => None,
-        });
-        processes.flatten().collect()
     }
 }

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use recovery::LogCopy;
-pub use storage::{RaftStorage, write_atomically};
+pub use storage::RaftStorage;
 
 /// The interval of Raft's logical clock.
 const TICK: Duration = Duration::from_millis(200);
@@ -107,7 +107,7 @@ pub trait RaftHost: Send + 'static {
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>);
 
     /// Reports a new state of the configuration.
-    fn changed(&self, news: Committed);
+    fn changed(&self, committed: Committed);
 }
 
 /// A handle to the Raft thread.
@@ -220,7 +220,7 @@ struct RaftDriver {
 
 fn new_raw_node(storage: RaftStorage) -> Result<RawNode<RaftStorage>, raft::Error> {
     let config = Config {
-        id: storage.raft_id,
+        id: storage.raft_id(),
         election_tick: ELECTION_TICKS,
         heartbeat_tick: HEARTBEAT_TICKS,
         applied: storage.applied(),
@@ -320,7 +320,7 @@ impl RaftDriver {
     fn publish(&self, changes: Vec<Change>) {
         let storage = self.node.store();
         self.is_member.store(storage.is_member(), Ordering::Release);
-        let (pool, is_replicated) = (Arc::clone(&storage.pool), storage.is_member());
+        let (pool, is_replicated) = (Arc::clone(storage.pool()), storage.is_member());
         self.host.changed(Committed { pool, changes, is_replicated });
     }
 

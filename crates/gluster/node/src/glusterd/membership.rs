@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::PoisonError;
 
 use gluster_api::{PeerStatus, Refusal};
 use gluster_engine::pool::{Change, Peer};
@@ -62,7 +61,7 @@ impl Glusterd {
                 Ok(if is_new { known() } else { None })
             }
             InvitationReply::Joined { id, caller } => {
-                self.record_address(raft_id(id), *address);
+                self.address_book.record(raft_id(id), *address);
                 let outcome = self.add_peer(id, host, caller);
                 if outcome.is_err() {
                     let _ = self.request(id, PeerRequest::Leave);
@@ -86,7 +85,7 @@ impl Glusterd {
         if invitation.from == self.id {
             return InvitationReply::Yourself;
         }
-        let _guard = self.join_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.pool_secret.lock_for_invitation();
         let pool = self.pool();
         let is_same = self.secret() == invitation.secret;
         let roster = invitation.roster.as_ref().filter(|roster| roster.members.contains(&self.id));
@@ -109,7 +108,7 @@ impl Glusterd {
             return InvitationReply::Refused(Refusal(gluster_conf::findings::lines(found)));
         }
         if let Some(address) = from {
-            self.record_address(raft_id(invitation.from), address.to_canonical());
+            self.address_book.record(raft_id(invitation.from), address.to_canonical());
         }
         if let Some(address) = from.filter(|_| is_voter && !invitation.is_dry_run) {
             let recovered = self.recover(&invitation.secret, address.to_canonical());
@@ -128,11 +127,9 @@ impl Glusterd {
         }
     }
 
+    /// Switches to the secret and the log of another pool.
     pub(super) fn change_pool(&self, secret: Secret, storage: RaftStorage) {
-        if let Err(error) = secret.write(&super::secret_path(&self.settings)) {
-            tracing::error!("cannot save the pool's secret: {error}");
-        }
-        *self.secret.write().unwrap_or_else(PoisonError::into_inner) = secret;
+        self.pool_secret.replace(secret);
         self.consensus().replace_log(storage);
     }
 

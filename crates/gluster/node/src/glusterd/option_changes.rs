@@ -130,7 +130,7 @@ impl Glusterd {
             self.id,
             changed,
         ));
-        self.progress.wait(SETTLE_TIMEOUT);
+        self.configuration.wait_until_reconciled(SETTLE_TIMEOUT);
         Ok(Response::Done { remark })
     }
 }

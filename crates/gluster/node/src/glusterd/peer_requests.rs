@@ -113,10 +113,11 @@ impl Glusterd {
             PeerRequest::Crawls { volume } => {
                 self.local_crawls(&volume).map_or_else(PeerReply::Refused, PeerReply::Crawls)
             }
-            PeerRequest::NodeState { volume } => self
-                .pool()
-                .volume(&volume)
-                .map_or_else(PeerReply::Refused, |volume| PeerReply::NodeState(self.node_state(volume))),
+            PeerRequest::NodeState { volume } => {
+                self.pool().volume(&volume).map_or_else(PeerReply::Refused, |volume| {
+                    PeerReply::NodeState(self.rebalance.node_state(volume))
+                })
+            }
             PeerRequest::CheckDrained { volume, path } => done(self.check_drained(&volume, &path)),
             PeerRequest::InspectBrick { volume, volume_id, brick, set } => {
                 self.inspect_local(&volume, volume_id, &brick, &set)

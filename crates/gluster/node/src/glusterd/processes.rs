@@ -7,21 +7,18 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use gluster_api::{Brick, Implementation, Volume};
-use rustix::event::{PollFd, PollFlags};
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::process::{Pid, Signal};
 use uuid::Uuid;
 
+use super::detached::{find_process, reap, spawn_detached, terminate};
 use super::settings::{Settings, brick_volfile_id};
 
 /// How long a brick may take to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How long a process may take to exit after each signal.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a starting brick's port is probed.
 const POLL: Duration = Duration::from_millis(20);
@@ -45,59 +42,13 @@ pub struct BrickProcess {
 pub struct Processes {
     settings: Settings,
     /// This executable, which also runs as `glusterfsd` and the other daemons.
-    pub(super) program: PathBuf,
-}
-
-/// Returns the pid and arguments of a pid file's process, if it is running. An argument must contain `word`,
-/// because pids are reused.
-pub(super) fn find_process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
-    let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let arguments: Vec<String> = String::from_utf8_lossy(&arguments).split('\0').map(str::to_owned).collect();
-    arguments.iter().any(|argument| argument.contains(word)).then_some((pid, arguments))
+    program: PathBuf,
 }
 
 /// Extracts a brick's port from its command line: `--listen` for Lockstep, `--brick-port` for GlusterFS.
 fn port(arguments: &[String]) -> Option<u16> {
     let at = arguments.iter().position(|word| word == "--listen" || word == "--brick-port")?;
     arguments.get(at + 1)?.rsplit(':').next()?.parse().ok()
-}
-
-/// Terminates a process, with SIGKILL if necessary, and waits until it has exited and released its ports.
-pub(super) fn terminate(pid: u32) {
-    let Some(process) = Pid::from_raw(pid as i32) else { return };
-    // Wait on a pidfd: an exiting process loses its command line before it closes its files.
-    let Ok(pidfd) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
-    for signal in [Signal::TERM, Signal::KILL] {
-        if rustix::process::pidfd_send_signal(&pidfd, signal).is_err() {
-            return;
-        }
-        let mut ended = [PollFd::new(&pidfd, PollFlags::IN)];
-        let timeout = EXIT_TIMEOUT.try_into().expect("the timeout fits a timespec");
-        if rustix::event::poll(&mut ended, Some(&timeout)).is_ok_and(|count| count > 0) {
-            return;
-        }
-        tracing::warn!("process {pid} did not exit after {signal:?}");
-    }
-}
-
-/// Starts a process in a new session, so that it outlives this one.
-pub(super) fn spawn_detached(command: &mut Command) -> io::Result<Child> {
-    // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
-    unsafe {
-        command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from));
-    }
-    command.spawn()
-}
-
-/// Reaps a child on a new thread and logs its exit status.
-pub(super) fn reap(mut child: Child, what: String) {
-    std::thread::spawn(move || {
-        if let Ok(status) = child.wait() {
-            tracing::info!("{what}: process {} exited: {status}", child.id());
-            observe::refresh();
-        }
-    });
 }
 
 impl Processes {

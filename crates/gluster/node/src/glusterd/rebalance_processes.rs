@@ -4,10 +4,9 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::sync::PoisonError;
+use std::process::Stdio;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gluster_api::rebalance::{NodeState, Task, TaskStatus};
@@ -16,11 +15,14 @@ use gluster_conf::findings::Component;
 use gluster_conf::options;
 use gluster_conf::store::FileKind;
 use gluster_engine::volgen;
+use uuid::Uuid;
 
-use super::processes::{find_process, reap, spawn_detached, terminate};
-use super::reconciler::write_if_changed;
+use super::configuration::Configuration;
+use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::processes::Processes;
 use super::server::Glusterd;
-use super::store_files;
+use super::settings::Settings;
+use super::store_files::{self, write_if_changed};
 
 /// The interval at which dead rebalance processes are restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
@@ -50,12 +52,34 @@ fn parallelism(volume: &Volume) -> usize {
 }
 
 impl Glusterd {
+    /// Makes the volume's rebalance process match its current task.
+    pub(super) fn reconcile_rebalance(&self, name: &str) -> io::Result<()> {
+        self.rebalance.reconcile(name, &self.configuration, &self.processes)
+    }
+}
+
+/// Starts and stops this server's rebalance processes. At most one runs for each volume.
+#[derive(Debug)]
+pub struct RebalanceProcesses {
+    settings: Settings,
+    /// This server's UUID.
+    id: Uuid,
+    /// Held from reading the configuration until the pid file is written, because several threads reconcile.
+    lock: Mutex<()>,
+}
+
+impl RebalanceProcesses {
+    /// Creates the manager for the server with this UUID.
+    pub fn new(settings: Settings, id: Uuid) -> Self {
+        Self { settings, id, lock: Mutex::default() }
+    }
+
     fn node_state_path(&self, volume: &Volume) -> PathBuf {
         self.settings.volume_directory(&volume.name).join("node_state.info")
     }
 
     /// The pid file of the rebalance process, at upstream's path.
-    fn rebalance_pid_path(&self, volume: &Volume) -> PathBuf {
+    fn pid_path(&self, volume: &Volume) -> PathBuf {
         self.settings.volume_directory(&volume.name).join(format!("rebalance/{}.pid", self.id))
     }
 
@@ -70,33 +94,33 @@ impl Glusterd {
 
     /// Starts or stops the rebalance process, and updates `node_state.info`, to match the volume's current
     /// task.
-    pub(super) fn reconcile_rebalance(&self, name: &str) -> io::Result<()> {
-        let _guard = self.rebalance_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let pool = self.pool();
+    fn reconcile(&self, name: &str, configuration: &Configuration, processes: &Processes) -> io::Result<()> {
+        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let pool = configuration.current();
         let Ok(volume) = pool.volume(name) else { return Ok(()) };
         let active = volume
             .task
             .as_ref()
             .filter(|task| !task.is_stopped && volume.state == VolumeState::Started && !pool.is_handed_back);
-        if let Some((pid, _)) = find_process(&self.rebalance_pid_path(volume), "rebalance") {
+        if let Some((pid, _)) = find_process(&self.pid_path(volume), "rebalance") {
             if active.is_some_and(|task| task.id == self.stored_node_state(volume).id) {
                 return Ok(());
             }
             terminate(pid);
         }
         // A stale pid file could later match an unrelated process.
-        let _ = fs::remove_file(self.rebalance_pid_path(volume));
+        let _ = fs::remove_file(self.pid_path(volume));
         let state = self.node_state(volume);
         store_files::merge(&self.node_state_path(volume), FileKind::NodeState, &state.store())?;
         match active {
             Some(task) if state.status == TaskStatus::InProgress && !volume.is_held(Component::Clients) => {
-                self.spawn_rebalance(volume, task)
+                self.spawn(volume, task, processes)
             }
             _ => Ok(()),
         }
     }
 
-    fn spawn_rebalance(&self, volume: &Volume, task: &Task) -> io::Result<()> {
+    fn spawn(&self, volume: &Volume, task: &Task, processes: &Processes) -> io::Result<()> {
         let (name, directory) = (&volume.name, self.settings.volume_directory(&volume.name));
         let volfile = directory.join(format!("{name}-rebalance.vol"));
         write_if_changed(&volfile, &volgen::rebalance(volume))?;
@@ -104,8 +128,8 @@ impl Glusterd {
         let log_path = self.settings.logs.join(format!("{name}-rebalance.log"));
         fs::create_dir_all(&self.settings.logs)?;
         let log = File::options().create(true).append(true).mode(0o600).open(&log_path)?;
-        let mut command = Command::new(&self.processes.program);
-        command.arg0("lockstep").arg("gluster-rebalance").arg("--volfile").arg(volfile);
+        let mut command = processes.subcommand("gluster-rebalance");
+        command.arg("--volfile").arg(volfile);
         command.arg("--state-file").arg(self.node_state_path(volume)).arg("--log-file").arg(log_path);
         command.arg(format!("--commit-hash={}", task.commit_hash()));
         command.arg(format!("--parallelism={}", parallelism(volume)));
@@ -114,6 +138,6 @@ impl Glusterd {
             spawn_detached(command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
         let pid = child.id();
         reap(child, format!("rebalance of {name}"));
-        fs::write(self.rebalance_pid_path(volume), format!("{pid}\n")).inspect_err(|_| terminate(pid))
+        fs::write(self.pid_path(volume), format!("{pid}\n")).inspect_err(|_| terminate(pid))
     }
 }

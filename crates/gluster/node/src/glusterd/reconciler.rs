@@ -3,23 +3,17 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use gluster_api::{Brick, Implementation, Volume, VolumeState};
 use gluster_conf::findings::{self, Component, Finding};
-use gluster_conf::store::FileKind;
 use gluster_engine::pool::{Change, Pool};
-use gluster_engine::store::{self, LocalBrickInfo};
-use gluster_engine::volgen::{self, BrickContext, Trust};
-use gluster_format::store::StoreFile;
 
-use super::consensus::{Committed, write_atomically};
+use super::consensus::Committed;
 use super::new_bricks::BrickStarter;
-use super::processes::Processes;
 use super::server::Glusterd;
-use super::{disks, settings, store_files};
+use super::settings;
 
 /// Reconciles each new configuration, until the channel is closed.
 pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
@@ -64,7 +58,7 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
         }
         glusterd.watchers.notify_changed(|key, is_local| glusterd.client_volfile(&pool, key, is_local));
         glusterd.peer_monitor.record_reconciled(&pool);
-        glusterd.progress.record_reconciled();
+        glusterd.configuration.record_reconciled();
         observe::refresh();
         before = pool;
     }
@@ -79,15 +73,6 @@ fn starts_bricks(change: &Change, name: &str) -> bool {
         | Change::ReplaceBrick { volume, .. } => volume == name,
         _ => false,
     }
-}
-
-/// Writes a file if its content differs. Returns whether it did.
-pub(super) fn write_if_changed(path: &Path, text: &str) -> io::Result<bool> {
-    if std::fs::read(path).is_ok_and(|there| there == text.as_bytes()) {
-        return Ok(false);
-    }
-    write_atomically(path, text.as_bytes(), 0o600)?;
-    Ok(true)
 }
 
 impl Glusterd {
@@ -128,118 +113,14 @@ impl Glusterd {
         if implementation == Implementation::Lockstep && !holds.is_empty() {
             return Err(io::Error::other(findings::lines(&holds)));
         }
-        let _start_guard = self.claim_server_quorum(volume, brick)?;
+        let _permit =
+            self.withheld_bricks.permit_start(volume, brick, || self.has_server_quorum(&self.pool()))?;
         if self.processes.brick(&volume.name, brick).is_some() {
             return Ok(());
         }
         let running = self.processes.start_brick(&volume.name, brick, implementation, port)?;
         tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
         self.write_brick(volume, brick, running.port)
-    }
-
-    /// Writes the whole configuration in the format of GlusterFS's store, so that the pool can be handed
-    /// back.
-    pub(super) fn write_store(&self, before: &Pool, pool: &Pool) -> io::Result<()> {
-        let peers = self.settings.directory.join("peers");
-        std::fs::create_dir_all(&peers)?;
-        for peer in before.peers.iter().filter(|peer| pool.peer(peer.id).is_none()) {
-            let _ = std::fs::remove_file(peers.join(peer.id.to_string()));
-        }
-        for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
-            store_files::merge(&peers.join(peer.id.to_string()), FileKind::Peer, &store::peer(peer))?;
-        }
-        if let Some(version) = pool.op_version {
-            let mut identity = StoreFile::default();
-            identity.push("UUID", self.id);
-            identity.push("operating-version", version);
-            store_files::merge(
-                &self.settings.directory.join("glusterd.info"),
-                FileKind::Identity,
-                &identity,
-            )?;
-        }
-        store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
-        pool.volumes.iter().try_for_each(|volume| self.write_volume(volume))
-    }
-
-    fn write_volume(&self, volume: &Volume) -> io::Result<()> {
-        // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
-        let is_stored = || {
-            let info = store_files::read(&self.settings.volume_directory(&volume.name).join("info"))
-                .unwrap_or_default();
-            info.get("version") == Some(&volume.version.to_string())
-                && info.get("volume-id") == Some(&volume.id.to_string())
-        };
-        if !volume.is_held(Component::Mounts) || !is_stored() {
-            self.write_files(volume)?;
-        }
-        self.reconcile_rebalance(&volume.name)
-    }
-
-    /// Writes a volume's volfiles and store files, and makes running bricks reload changed volfiles. `info`
-    /// comes last, so that its version implies that the other files are current.
-    pub(super) fn write_files(&self, volume: &Volume) -> io::Result<()> {
-        let directory = self.settings.volume_directory(&volume.name);
-        std::fs::create_dir_all(directory.join("bricks"))?;
-        let name = &volume.name;
-        let client = |trust| volgen::client(volume, trust);
-        write_if_changed(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Trust::Untrusted))?;
-        write_if_changed(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), &client(Trust::Trusted))?;
-        if volume.is_replicated() {
-            write_if_changed(&directory.join(format!("{name}-shd.vol")), &volgen::self_heal(volume))?;
-        }
-        for brick in &volume.bricks {
-            let running = self.processes.brick(name, brick);
-            self.write_brick(volume, brick, running.map_or(0, |running| running.port))?;
-            let path = self.settings.brick_volfile(name, brick);
-            let has_changed = write_if_changed(&path, &self.brick_volfile(volume, brick))?;
-            if let Some(running) = running.filter(|_| has_changed) {
-                Processes::reload(running);
-            }
-        }
-        store_files::replace(&directory.join("info"), &store::volume(volume))
-    }
-
-    fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
-        let mut local = LocalBrickInfo {
-            port,
-            real_path: brick.path.clone(),
-            mount_directory: "/".into(),
-            file_system: 0,
-        };
-        if brick.server == self.id {
-            (local.real_path, local.mount_directory, local.file_system) =
-                disks::locate(Path::new(&brick.path));
-        }
-        let path: PathBuf = self.settings.brick_store(&volume.name, brick);
-        let mut file: StoreFile = store::brick(volume, brick, &local);
-        if brick.server != self.id && path.exists() {
-            // Only the brick's own server knows these values.
-            file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
-        }
-        store_files::merge(&path, FileKind::Brick, &file)
-    }
-
-    /// Generates a brick's volfile with this server's local details.
-    pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick) -> String {
-        let own = disks::locate(Path::new(&brick.path)).2;
-        let shares = |other: &&Brick| disks::locate(Path::new(&other.path)).2 == own;
-        let shared_bricks =
-            if brick.server == self.id { self.local_bricks(volume).filter(shares).count() } else { 0 };
-        let bind = self.settings.bind.map(|address| address.to_string());
-        let directory = self.settings.directory.to_string_lossy();
-        let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
-        let has_simple_quota: bool = stored.is_ok_and(|text| text.contains("type features/simple-quota"));
-        volgen::brick(
-            volume,
-            brick,
-            &BrickContext {
-                directory: &directory,
-                shared_bricks,
-                bind_address: bind.as_deref(),
-                has_simple_quota,
-            },
-        )
     }
 
     /// Finds the brick that has this volfile id.

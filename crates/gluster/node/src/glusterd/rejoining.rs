@@ -5,7 +5,6 @@
 //! privileged port.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use gluster_api::Refusal;
@@ -18,7 +17,7 @@ use super::peers::{
     self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Roster, Secret,
 };
 use super::server::Glusterd;
-use super::{raft_log_path, resolve, secret_path};
+use super::{raft_log_path, resolve};
 
 /// The interval between attempts to rejoin.
 const RETRY: Duration = Duration::from_secs(3);
@@ -202,15 +201,18 @@ impl Glusterd {
         let storage: RaftStorage = RaftStorage::recovered(&path, self.id, &copies)?;
         // The pool's messages must reach only the recovered log, and a crash must not leave the pool's secret
         // beside a single-server log.
-        let mut current = self.secret.write().unwrap_or_else(PoisonError::into_inner);
-        if self.consensus().is_member() {
-            self.consensus().replace_log(RaftStorage::non_voter(&path, self.id, Pool::clone(&self.pool())));
-        }
-        secret
-            .write(&secret_path(&self.settings))
+        let stop_voting = || {
+            if self.consensus().is_member() {
+                self.consensus().replace_log(RaftStorage::non_voter(
+                    &path,
+                    self.id,
+                    Pool::clone(&self.pool()),
+                ));
+            }
+        };
+        self.pool_secret
+            .replace_between(secret, stop_voting, || self.consensus().replace_log(storage))
             .map_err(|error| Refusal(format!("cannot save the pool's secret: {error}")))?;
-        self.consensus().replace_log(storage);
-        *current = secret.clone();
         tracing::info!("this server has rejoined its pool");
         Ok(())
     }
@@ -229,7 +231,7 @@ impl Glusterd {
         }
         // Committing any change brings this server up to date and makes it write all its files.
         self.check_majority(&pool)?;
-        self.progress.wait(super::commands::SETTLE_TIMEOUT);
+        self.configuration.wait_until_reconciled(super::commands::SETTLE_TIMEOUT);
         volume.map_or(Ok(()), |name| self.pool().volume(name).map(drop))
     }
 }

@@ -72,7 +72,7 @@ impl Glusterd {
     /// If the volume is started, waits until these new bricks are listening.
     pub(super) fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
         if self.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
-            let is_new = |role: &ProcessRole| matches!(role, ProcessRole::Brick(place) if bricks.iter().any(|new| new.to_string() == place.to_string()));
+            let is_new = |role: &ProcessRole| matches!(role, ProcessRole::Brick(spec) if bricks.iter().any(|new| new.to_string() == spec.to_string()));
             self.wait_for(name, |process| process.pid.is_some() || !is_new(&process.role));
         }
     }

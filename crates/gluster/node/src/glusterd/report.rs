@@ -88,7 +88,7 @@ impl Glusterd {
     }
 
     fn check_rebalance(&self, subject: &mut Subject, volume: &Volume) {
-        let state = self.node_state(volume);
+        let state = self.rebalance.node_state(volume);
         let moved = format!("{} ({}) moved", count(state.files, "file"), bytes(state.bytes));
         if state.status == TaskStatus::InProgress {
             subject.raise(&condition::VOLUME_REBALANCING, format!("{moved} so far"));

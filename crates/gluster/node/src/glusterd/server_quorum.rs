@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gluster_api::{Brick, Implementation, Volume, VolumeState};
@@ -14,6 +14,7 @@ use gluster_conf::findings::Component;
 use gluster_engine::pool::{Peer, Pool};
 use uuid::Uuid;
 
+use super::processes::Processes;
 use super::resolve;
 use super::server::Glusterd;
 
@@ -26,8 +27,58 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many checks in a row must fail before bricks stop, so that restarting another `glusterd` stops none.
 const MISSES_MAX: u32 = 3;
 
-/// The bricks that wait for server quorum, each as its volume's id and its path.
-pub type Withheld = HashSet<(Uuid, String)>;
+/// Bricks, each as its volume's id and its path.
+type BrickSet = HashSet<(Uuid, String)>;
+
+/// The bricks that were stopped or not started for lack of server quorum. Only these start when it returns.
+///
+/// The set is locked while any brick starts, so that no brick starts twice or escapes a concurrent stop.
+#[derive(Debug, Default)]
+pub struct WithheldBricks(Mutex<BrickSet>);
+
+/// Permits one brick start. Must be kept until the brick's pid file is written.
+pub struct StartPermit<'a> {
+    _guard: MutexGuard<'a, BrickSet>,
+}
+
+impl WithheldBricks {
+    /// Waits for other starts, then permits this one if the volume's server quorum allows it.
+    ///
+    /// # Errors
+    /// If the volume needs server quorum and lacks it. The brick is then started when quorum returns.
+    pub fn permit_start(
+        &self,
+        volume: &Volume,
+        brick: &Brick,
+        has_quorum: impl FnOnce() -> bool,
+    ) -> io::Result<StartPermit<'_>> {
+        let mut withheld = self.lock();
+        if volume.wants_server_quorum() && !has_quorum() {
+            withheld.insert((volume.id, brick.path.clone()));
+            return Err(io::Error::other("server quorum is not met; the brick starts when it is"));
+        }
+        Ok(StartPermit { _guard: withheld })
+    }
+
+    /// Stops and withholds those of `bricks` that are running.
+    fn withhold<'a>(&self, volume: &Volume, bricks: impl Iterator<Item = &'a Brick>, processes: &Processes) {
+        let mut withheld = self.lock();
+        for brick in bricks.filter(|brick| processes.brick(&volume.name, brick).is_some()) {
+            tracing::warn!("server quorum is lost: stopping brick {brick}");
+            withheld.insert((volume.id, brick.path.clone()));
+            processes.stop_brick(&volume.name, brick);
+        }
+    }
+
+    /// Removes a brick from the set. Returns whether it was withheld.
+    fn release(&self, volume: &Volume, brick: &Brick) -> bool {
+        self.lock().remove(&(volume.id, brick.path.clone()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BrickSet> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 fn is_subject(volume: &Volume) -> bool {
     volume.state == VolumeState::Started && volume.wants_server_quorum() && !volume.is_held(Component::Bricks)
@@ -44,20 +95,17 @@ pub fn run(glusterd: &Glusterd) {
         // The check takes time, and a volume may have been stopped meanwhile.
         for volume in &glusterd.pool().volumes {
             if misses >= MISSES_MAX && is_subject(volume) {
-                glusterd.withhold(volume);
+                glusterd.withheld_bricks.withhold(volume, glusterd.local_bricks(volume), &glusterd.processes);
             } else if !is_lost || !is_subject(volume) {
-                glusterd.release(volume);
+                glusterd.start_withheld(volume);
             }
         }
     }
 }
 
 impl Glusterd {
-    fn withheld(&self) -> MutexGuard<'_, Withheld> {
-        self.withheld.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn has_server_quorum(&self, pool: &Pool) -> bool {
+    /// Whether enough servers accept a connection. Blocks for the slowest of them.
+    pub(super) fn has_server_quorum(&self, pool: &Pool) -> bool {
         let accepts = |address: IpAddr| {
             TcpStream::connect_timeout(&SocketAddr::new(address, self.settings.port), CONNECT_TIMEOUT).is_ok()
         };
@@ -71,38 +119,9 @@ impl Glusterd {
         up >= pool.server_quorum()
     }
 
-    /// Takes the lock that serializes brick starts, if the volume's server quorum allows a start.
-    ///
-    /// # Errors
-    /// If the volume needs server quorum and lacks it. The brick is then started when quorum returns.
-    pub(super) fn claim_server_quorum(
-        &self,
-        volume: &Volume,
-        brick: &Brick,
-    ) -> io::Result<MutexGuard<'_, Withheld>> {
-        let mut withheld = self.withheld();
-        if volume.wants_server_quorum() && !self.has_server_quorum(&self.pool()) {
-            withheld.insert((volume.id, brick.path.clone()));
-            return Err(io::Error::other("server quorum is not met; the brick starts when it is"));
-        }
-        Ok(withheld)
-    }
-
-    fn withhold(&self, volume: &Volume) {
-        let mut withheld = self.withheld();
-        for brick in
-            self.local_bricks(volume).filter(|brick| self.processes.brick(&volume.name, brick).is_some())
-        {
-            tracing::warn!("server quorum is lost: stopping brick {brick}");
-            withheld.insert((volume.id, brick.path.clone()));
-            self.processes.stop_brick(&volume.name, brick);
-        }
-    }
-
-    fn release(&self, volume: &Volume) {
+    fn start_withheld(&self, volume: &Volume) {
         for brick in self.local_bricks(volume) {
-            let was_withheld: bool = self.withheld().remove(&(volume.id, brick.path.clone()));
-            if was_withheld
+            if self.withheld_bricks.release(volume, brick)
                 && volume.state == VolumeState::Started
                 && let Err(error) = self.start_brick(volume, brick, Implementation::Lockstep, None)
             {

@@ -1,18 +1,18 @@
 //! The RPC service on port 24007: volfiles and brick ports for clients, and the peer protocol for other
 //! servers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+mod peer_calls;
+
+use std::sync::{Arc, Mutex};
 
 use gluster_format::Malformed;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{Done, GetSpec, GetSpecReply, PortByBrick, PortByBrickReply};
 use gluster_format::program;
-use gluster_format::rpc::{AcceptError, Call};
+use gluster_format::rpc::Call;
 use gluster_format::xdr::{Reader, Xdr};
-use uuid::Uuid;
 
-use super::consensus::raft_id;
-use super::peers::{self, SessionMac, random, read_parts, write_parts};
+use super::peers::{self, SessionMac};
 use super::server::Glusterd;
 use super::{local_user, resolve};
 use gluster_rpc::{Connection, Outcome, ProgramTable, Service};
@@ -116,68 +116,6 @@ impl ManagementService {
             None => PortByBrickReply { result: -1, errno: ENOENT, ..PortByBrickReply::default() },
         }))
     }
-
-    /// Handles a call of the peer protocol. An error closes the connection.
-    fn serve_peer(
-        &self,
-        connection: &Connection<Session>,
-        procedure: u32,
-        from: Reader<'_>,
-    ) -> Result<Outcome, String> {
-        let parts = read_parts(from).map_err(|error| error.to_string())?;
-        let reply = |parts: &[&[u8]]| {
-            let mut bytes = Vec::new();
-            write_parts(parts, &mut bytes);
-            Ok(Outcome::Reply(bytes, Vec::new()))
-        };
-        let mut session_mac = connection.session().mac.lock().unwrap_or_else(PoisonError::into_inner);
-        match (procedure, &parts[..]) {
-            (peers::HELLO, [caller, nonce]) => {
-                let own = random();
-                let new = SessionMac::new(&self.0.secret(), nonce, &own);
-                let proof = new.proof();
-                *session_mac = Some(new);
-                if let (Ok(id), Some(peer)) = (Uuid::from_slice(caller), connection.peer) {
-                    self.0.record_address(raft_id(id), peer.ip().to_canonical());
-                }
-                reply(&[&own, &proof])
-            }
-            (peers::JOIN, _) if is_local(connection) && !is_local_root(connection) => {
-                Err("is an unprivileged local user, and sent a pool invitation".into())
-            }
-            (peers::JOIN, [invitation]) => {
-                let invitation = serde_json::from_slice(invitation).map_err(|error| error.to_string())?;
-                let invitation_reply =
-                    self.0.handle_invitation(&invitation, connection.peer.map(|peer| peer.ip()));
-                reply(&[&serde_json::to_vec(&invitation_reply).map_err(|error| error.to_string())?])
-            }
-            (peers::REJOIN, [rejoin_request]) => {
-                let rejoin_request =
-                    serde_json::from_slice(rejoin_request).map_err(|error| error.to_string())?;
-                let rejoin_reply = self.0.handle_rejoin_request(
-                    rejoin_request,
-                    connection.peer.ok_or("sent a request to rejoin over the Unix socket")?,
-                );
-                reply(&[&serde_json::to_vec(&rejoin_reply).map_err(|error| error.to_string())?])
-            }
-            (peers::RAFT | peers::REQUEST, [mac, body]) => {
-                let session_mac = session_mac.as_mut().ok_or("sent a peer request before HELLO")?;
-                if !session_mac.verify_call(procedure, body, mac) {
-                    return Err("does not know the pool's secret".into());
-                }
-                let answer = if procedure == peers::RAFT {
-                    self.0.consensus().receive(body).map_err(|error| error.to_string())?;
-                    Vec::new()
-                } else {
-                    let request = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-                    serde_json::to_vec(&self.0.handle_peer_request(request))
-                        .map_err(|error| error.to_string())?
-                };
-                reply(&[&session_mac.sign_reply(&answer), &answer])
-            }
-            _ => Ok(Outcome::Rejected(AcceptError::Procedure)),
-        }
-    }
 }
 
 impl Service for ManagementService {
@@ -197,7 +135,9 @@ impl Service for ManagementService {
             // show it.
             (program::PORTMAP, 4 | 5) if is_local(connection) => Ok(Outcome::Reply(vec![0; 8], Vec::new())),
             (program::PORTMAP, 1) => self.port_by_brick(from).map_err(|error| error.to_string()),
-            (peers::PROGRAM, _) => self.serve_peer(connection, procedure, from),
+            (peers::PROGRAM, _) => {
+                self.serve_peer(connection, procedure, from).map_err(|error| error.to_string())
+            }
             _ => return Outcome::Rejected(OFFER.rejection(program, version)),
         };
         served.unwrap_or_else(Outcome::ProtocolViolation)

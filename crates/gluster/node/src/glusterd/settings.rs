@@ -141,12 +141,12 @@ impl Settings {
     /// The path of a brick's management socket. It is a hash, to stay short however long the brick's path is
     /// (`glusterd_set_brick_socket_filepath`).
     pub fn brick_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
-        let place = self.run.join("vols").join(volume).join(format!(
+        let upstream_path = self.run.join("vols").join(volume).join(format!(
             "run/{}-{}",
             brick.host,
             flatten_path(&brick.path)
         ));
-        self.run.join(format!("{:016x}.socket", xxh64(place.as_os_str().as_encoded_bytes(), 0)))
+        self.run.join(format!("{:016x}.socket", xxh64(upstream_path.as_os_str().as_encoded_bytes(), 0)))
     }
 
     /// The path of a brick's log file.

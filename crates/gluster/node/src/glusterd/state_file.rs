@@ -104,7 +104,7 @@ impl Glusterd {
         add("quorum_status", &"not_applicable");
         add("snapd_svc.online_status", &"Offline");
         add("snapd_svc.inited", &"True");
-        let task = self.node_state(volume);
+        let task = self.rebalance.node_state(volume);
         add("rebalance.id", &task.id);
         add(
             "rebalance.status",

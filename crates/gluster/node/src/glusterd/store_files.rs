@@ -8,8 +8,7 @@ use anyhow::Context;
 use gluster_conf::store::FileKind;
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
-
-use super::consensus::write_atomically;
+use os::atomic_file::{self, Durability};
 
 /// Reads a text file, tolerating other encodings and line endings.
 pub fn text(path: &Path) -> io::Result<String> {
@@ -47,6 +46,20 @@ pub fn replace(path: &Path, new: &StoreFile) -> io::Result<()> {
         bytes.push(b'\n');
     }
     write_atomically(path, &bytes, 0o600)
+}
+
+/// Replaces a file atomically. The new content is durable when this returns.
+pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    atomic_file::replace(path, bytes, mode, Durability::Synced)
+}
+
+/// Writes a file if its content differs. Returns whether it did.
+pub fn write_if_changed(path: &Path, text: &str) -> io::Result<bool> {
+    if std::fs::read(path).is_ok_and(|there| there == text.as_bytes()) {
+        return Ok(false);
+    }
+    write_atomically(path, text.as_bytes(), 0o600)?;
+    Ok(true)
 }
 
 #[cfg(test)]

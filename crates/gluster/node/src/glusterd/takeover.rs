@@ -10,9 +10,8 @@ use gluster_engine::store;
 use gluster_format::store::StoreFile;
 use uuid::Uuid;
 
-use super::consensus::write_atomically;
 use super::settings::Settings;
-use super::store_files::read;
+use super::store_files::{read, write_atomically};
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
@@ -23,8 +22,8 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
             return Ok(id);
         }
         // A new UUID is harmless while no volume or peer refers to the old one.
-        let is_empty = |folder: &&str| {
-            fs::read_dir(settings.directory.join(folder)).map_or(true, |mut entries| entries.next().is_none())
+        let is_empty = |name: &&str| {
+            fs::read_dir(settings.directory.join(name)).map_or(true, |mut entries| entries.next().is_none())
         };
         let is_alone = ["vols", "peers"].iter().all(is_empty);
         ensure!(is_alone, "{}: `UUID=` is missing or is not a UUID", path.display());
@@ -83,14 +82,14 @@ mod tests {
 
     #[test]
     fn a_lost_uuid_is_replaced_only_without_volumes_and_peers() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let settings = Settings { directory: folder.path().to_owned(), ..Settings::default() };
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let settings = Settings { directory: temporary.path().to_owned(), ..Settings::default() };
         let first = identity(&settings).expect("a new one");
         assert_eq!(identity(&settings).expect("the same"), first);
-        fs::write(folder.path().join("glusterd.info"), "operating-version=100000\n").expect("written");
+        fs::write(temporary.path().join("glusterd.info"), "operating-version=100000\n").expect("written");
         assert_ne!(identity(&settings).expect("another one"), first);
-        fs::write(folder.path().join("glusterd.info"), "operating-version=100000\n").expect("written");
-        fs::create_dir_all(folder.path().join("vols/v")).expect("a volume");
+        fs::write(temporary.path().join("glusterd.info"), "operating-version=100000\n").expect("written");
+        fs::create_dir_all(temporary.path().join("vols/v")).expect("a volume");
         identity(&settings).expect_err("the volume's bricks refer to the old UUID");
     }
 }

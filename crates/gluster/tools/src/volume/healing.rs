@@ -138,14 +138,14 @@ fn heal_count(gluster: &Cli, name: &str, of: Option<&BrickSpec>) -> Result<Strin
             continue;
         }
         for brick in set {
-            let place = BrickSpec::from(brick);
+            let spec = BrickSpec::from(brick);
             let is_it =
-                |status: &&ProcessStatus| matches!(&status.role, ProcessRole::Brick(own) if *own == place);
+                |status: &&ProcessStatus| matches!(&status.role, ProcessRole::Brick(own) if *own == spec);
             let running = processes.iter().find(is_it).filter(|status| status.pid.is_some());
             text += &match running.and_then(|status| status.pending_heals) {
-                Some(count) => format!("\nBrick {place}\nNumber of entries: {count}\n"),
+                Some(count) => format!("\nBrick {spec}\nNumber of entries: {count}\n"),
                 None => format!(
-                    "\nBrick {place}\nStatus: Brick is not connected\nNo gathered input for this brick\n"
+                    "\nBrick {spec}\nStatus: Brick is not connected\nNo gathered input for this brick\n"
                 ),
             };
         }

@@ -84,7 +84,7 @@ pub fn top(gluster: &Cli, name: &str, what: &str, options: &[&str]) -> Result<St
     let (mut brick, mut files_max, mut size, mut count) = (None, FILES_MAX, None, None);
     for option in options.chunks(2) {
         match option {
-            ["brick", place] => brick = Some(bricks::require_brick(place)?),
+            ["brick", spec] => brick = Some(bricks::require_brick(spec)?),
             ["list-cnt", count] => {
                 files_max =
                     count.parse().ok().filter(|count| *count <= FILES_MAX).ok_or_else(|| {

@@ -97,11 +97,11 @@ pub fn remove_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String,
 fn distinct(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
     let mut distinct_bricks = Vec::new();
     for word in words {
-        let place = bricks::require_brick(word)?;
-        if distinct_bricks.contains(&place) {
-            return Err(Failure::Usage(format!("Duplicate bricks found {place}")));
+        let spec = bricks::require_brick(word)?;
+        if distinct_bricks.contains(&spec) {
+            return Err(Failure::Usage(format!("Duplicate bricks found {spec}")));
         }
-        distinct_bricks.push(place);
+        distinct_bricks.push(spec);
     }
     if distinct_bricks.is_empty() {
         Err(Failure::Usage("No bricks specified".into()))

@@ -66,7 +66,7 @@ pub fn status(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             let volume = volumes.iter().find(|volume| volume.name == name);
             let all =
                 volume.into_iter().flat_map(|volume| &volume.bricks).map(BrickSpec::from).collect::<Vec<_>>();
-            select_processes(volume, only, &all, processes).map_err(Failure::Refused)
+            select_processes(volume, only, &all, processes)
         });
         match one {
             Ok(processes) => shown.push((name.to_owned(), processes, task(gluster, name)?)),
@@ -108,22 +108,26 @@ fn select_processes(
     only: Option<&str>,
     bricks: &[BrickSpec],
     mut processes: Vec<ProcessStatus>,
-) -> Result<Vec<ProcessStatus>, String> {
+) -> Result<Vec<ProcessStatus>, Failure> {
     let (Some(only), Some(volume)) = (only, volume) else { return Ok(processes) };
     let name = &volume.name;
     match only {
-        "shd" if !volume.is_replicated() => return Err(format!("Volume {name} is not Self-heal compatible")),
+        "shd" if !volume.is_replicated() => {
+            return Err(Failure::Refused(format!("Volume {name} is not Self-heal compatible")));
+        }
         "shd" if !volume.wants_self_heal() => {
-            return Err(format!("Self-heal Daemon is disabled for volume {name}"));
+            return Err(Failure::Refused(format!("Self-heal Daemon is disabled for volume {name}")));
         }
         "shd" => processes.retain(|status| status.role == ProcessRole::SelfHeal),
-        "nfs" => return Err(format!("NFS server is disabled for volume {name}")),
-        "quotad" => return Err(format!("Volume {name} does not have quota enabled")),
-        "snapd" => return Err(format!("Volume {name} does not have uss enabled")),
-        "bitd" | "scrub" => return Err(format!("Volume {name} does not have bitrot enabled")),
+        "nfs" => return Err(Failure::Refused(format!("NFS server is disabled for volume {name}"))),
+        "quotad" => return Err(Failure::Refused(format!("Volume {name} does not have quota enabled"))),
+        "snapd" => return Err(Failure::Refused(format!("Volume {name} does not have uss enabled"))),
+        "bitd" | "scrub" => {
+            return Err(Failure::Refused(format!("Volume {name} does not have bitrot enabled")));
+        }
         _ => {
             let brick = bricks.iter().find(|brick| brick.to_string() == only);
-            let brick = brick.ok_or_else(|| format!("No brick {only} in volume {name}"))?;
+            let brick = brick.ok_or_else(|| Failure::Refused(format!("No brick {only} in volume {name}")))?;
             processes.retain(|status| matches!(&status.role, ProcessRole::Brick(own) if own == brick));
         }
     }

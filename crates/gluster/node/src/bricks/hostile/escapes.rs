@@ -254,8 +254,8 @@ fn identity_xattrs_cannot_be_changed() {
             let mut value = [0; 64];
             rustix::fs::getxattr(&path, name, &mut value).map(|length| value[..length].to_vec())
         };
-        let (names, place) = brick::gfid2path(&ROOT, b"file");
-        assert_eq!(value(&names), Ok(place));
+        let (names, expected) = brick::gfid2path(&ROOT, b"file");
+        assert_eq!(value(&names), Ok(expected));
         (value(brick::GFID), value(brick::VOLUME_ID))
     };
     let before = (Ok(FILE.to_vec()), Err(Errno::NODATA));
@@ -324,8 +324,8 @@ fn keys_outside_the_known_spaces_reach_nothing() {
     };
     assert_eq!(read_text(&mut client, FILE, "glusterfs.gfidtopath").as_deref(), Some("/file"));
     assert_eq!(read_text(&mut client, LINK, "glusterfs.gfidtopath"), None);
-    let place = read_text(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
-    assert!(place.ends_with(&format!("{}/file>", test_brick.name)), "{place}");
+    let pathinfo = read_text(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
+    assert!(pathinfo.ends_with(&format!("{}/file>", test_brick.name)), "{pathinfo}");
     // A forged gfid2path xattr does not make the brick access that path.
     let (key, lie) = ("trusted.gfid2path.0", format!("{}/../outside/secret", uuid::Uuid::from_bytes(ROOT)));
     rustix::fs::setxattr(

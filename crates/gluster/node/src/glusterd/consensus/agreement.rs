@@ -121,8 +121,8 @@ impl World {
         let Some(member) = &self.members[server] else { return };
         let storage = member.node.store();
         if storage.is_member() {
-            let agreed = self.agreed.entry(storage.applied()).or_insert_with(|| Arc::clone(&storage.pool));
-            assert_eq!(*agreed, storage.pool, "server {server} at {}", storage.applied());
+            let agreed = self.agreed.entry(storage.applied()).or_insert_with(|| Arc::clone(storage.pool()));
+            assert_eq!(*agreed, *storage.pool(), "server {server} at {}", storage.applied());
         }
     }
 
@@ -151,8 +151,8 @@ impl World {
 
     fn deliver(&mut self, (to, is_snapshot, bytes): Envelope, loss: f64) {
         let message = Message::parse_from_bytes(&bytes).expect("Raft wrote it");
-        let place = |number_of: u64| (0..SERVERS).position(|server| raft_id(id(server)) == number_of);
-        let (Some(from), Some(to)) = (place(message.from), place(to)) else { return };
+        let index_of = |wanted: u64| (0..SERVERS).position(|server| raft_id(id(server)) == wanted);
+        let (Some(from), Some(to)) = (index_of(message.from), index_of(to)) else { return };
         let is_lost = self.is_partitioned[from]
             || self.is_partitioned[to]
             || self.members[to].is_none()
@@ -229,7 +229,7 @@ impl World {
             self.tick();
         }
         let pools: Vec<_> =
-            self.members.iter().flatten().map(|member| Arc::clone(&member.node.store().pool)).collect();
+            self.members.iter().flatten().map(|member| Arc::clone(member.node.store().pool())).collect();
         assert!(pools.iter().all(|pool| *pool == pools[0]), "after {CONVERGENCE_TICKS} ticks: {pools:#?}");
         assert!(!self.confirmed.is_empty(), "nothing was ever confirmed");
         for name in &self.confirmed {
@@ -280,7 +280,7 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
     world.start(2, storage);
     (0..CONVERGENCE_TICKS).for_each(|_| world.tick());
     let lacked = world.members[3].as_ref().expect("the server is running");
-    assert!(lacked.node.store().pool.peer_named("kept").is_some());
+    assert!(lacked.node.store().pool().peer_named("kept").is_some());
     world.assert_convergence();
 }
 

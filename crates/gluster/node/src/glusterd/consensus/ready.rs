@@ -1,6 +1,5 @@
 //! Processes Raft's `Ready`: persists state, sends messages and applies committed entries.
 
-use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use gluster_api::Refusal;
@@ -34,7 +33,7 @@ impl RaftDriver {
             let must_persist = has_snapshot || !ready.entries().is_empty() || ready.must_sync();
             self.node.mut_store().append(ready.entries());
             if let Some(hard) = hard {
-                self.node.mut_store().hard_state = hard;
+                self.node.mut_store().record_hard_state(hard);
             }
             if must_persist {
                 self.persist();
@@ -42,7 +41,7 @@ impl RaftDriver {
             self.send(ready.take_persisted_messages());
             let mut light = self.node.advance(ready);
             if let Some(commit) = light.commit_index() {
-                self.node.mut_store().hard_state.commit = commit;
+                self.node.mut_store().commit_to(commit);
             }
             self.send(light.take_messages());
             self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
@@ -81,7 +80,7 @@ impl RaftDriver {
         }
         let members = ConfChangeV2::parse_from_bytes(&entry.data).expect("Raft wrote it");
         match self.node.apply_conf_change(&members) {
-            Ok(members) => self.node.mut_store().members = members,
+            Ok(members) => self.node.mut_store().apply_members(members),
             Err(error) => tracing::error!("cannot change the pool's Raft voters: {error}"),
         }
     }
@@ -90,7 +89,7 @@ impl RaftDriver {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
             if let Some(proposal) = Proposal::decode(&entry) {
-                let outcome = Arc::make_mut(&mut self.node.mut_store().pool).apply(&proposal.change);
+                let outcome = self.node.mut_store().apply_change(&proposal.change);
                 if outcome.is_ok() {
                     self.change_members(&entry);
                     changes.push(proposal.change);

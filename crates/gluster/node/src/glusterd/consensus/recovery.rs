@@ -37,9 +37,9 @@ impl LogCopy {
 impl RaftDriver {
     pub(super) fn copy(&self) -> LogCopy {
         let storage: &RaftStorage = self.node.store();
-        let voters = storage.pool.peers.iter().filter(|peer| storage.voters().contains(&raft_id(peer.id)));
+        let voters = storage.pool().peers.iter().filter(|peer| storage.voters().contains(&raft_id(peer.id)));
         LogCopy {
-            server: storage.raft_id,
+            server: storage.raft_id(),
             leader: self.node.raft.leader_id,
             voters: voters.cloned().collect(),
             log: storage.compacted(),
@@ -63,7 +63,7 @@ impl RaftStorage {
             );
         }
         let answered: Vec<u64> = logs.keys().copied().collect();
-        let term: u64 = logs.values().map(|log| log.hard_state.term).max().unwrap_or_default();
+        let term: u64 = logs.values().map(|log| log.current_term()).max().unwrap_or_default();
         let latest: Option<Self> =
             logs.into_values().max_by_key(Self::last_term_and_index).filter(Self::is_member);
         let mut storage: Self =
@@ -82,7 +82,7 @@ impl RaftStorage {
             return Refusal::new("the pool's leader does not answer: try again");
         }
         // This server may already have voted in the term, so it must not vote again.
-        (storage.hard_state.term, storage.hard_state.vote) = (term, own);
+        storage.resume_in_term(term);
         Ok(storage)
     }
 }

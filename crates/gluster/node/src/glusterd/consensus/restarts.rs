@@ -32,8 +32,8 @@ impl RaftHost for DirectHost {
         }
     }
 
-    fn changed(&self, news: Committed) {
-        let _ = self.published.send(news.pool);
+    fn changed(&self, committed: Committed) {
+        let _ = self.published.send(committed.pool);
     }
 }
 

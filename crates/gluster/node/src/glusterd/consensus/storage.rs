@@ -3,11 +3,12 @@
 //! The file starts with a magic number and a version. Raft's hard state, the snapshot and the entries after
 //! it follow, each as a length-prefixed protobuf message. A CRC-32C of all preceding bytes ends the file.
 
-use std::io::{self};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gluster_engine::pool::{Peer, Pool};
+use gluster_api::Refusal;
+use gluster_engine::pool::{Change, Peer, Pool};
 use os::atomic_file::{self, Durability};
 use protobuf::Message;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
@@ -25,18 +26,21 @@ const VERSION: u32 = 1;
 const ENTRIES_MAX: usize = 64;
 
 /// Raft's persistent state, together with the configuration that results from the applied entries.
+///
+/// `pool` and `members` always equal the snapshot plus the entries up to `applied`, except in a non-voter that
+/// has no snapshot yet. Changes reach the disk only in [`RaftStorage::write`].
 #[derive(Debug)]
 pub struct RaftStorage {
     path: PathBuf,
     /// This server's Raft id.
-    pub(super) raft_id: u64,
-    pub(super) hard_state: HardState,
-    /// Its data is the configuration at the snapshot's index, as JSON.
+    raft_id: u64,
+    hard_state: HardState,
+    /// Holds the configuration at the snapshot's index, as JSON.
     snapshot: Snapshot,
     entries: Vec<Entry>,
     /// The configuration after all applied entries.
-    pub(super) pool: Arc<Pool>,
-    pub(super) members: ConfState,
+    pool: Arc<Pool>,
+    members: ConfState,
     /// The index and term of the last applied entry.
     applied: (u64, u64),
 }
@@ -161,7 +165,7 @@ impl RaftStorage {
     /// # Errors
     /// If the file cannot be written.
     pub fn write(&self) -> io::Result<()> {
-        write_atomically(&self.path, &self.encode(&self.snapshot), 0o600)
+        atomic_file::replace(&self.path, &self.encode(&self.snapshot), 0o600, Durability::Synced)
     }
 
     /// Encodes the log as if it had just been compacted.
@@ -217,6 +221,31 @@ impl RaftStorage {
         }
     }
 
+    /// Records the term, vote and commit index that Raft has reached.
+    pub(super) fn record_hard_state(&mut self, hard_state: HardState) {
+        self.hard_state = hard_state;
+    }
+
+    /// Records that all entries up to `index` are committed.
+    pub(super) const fn commit_to(&mut self, index: u64) {
+        self.hard_state.commit = index;
+    }
+
+    /// Enters `term` with this server's vote already spent, because a lost log may have held a vote in it.
+    pub(super) const fn resume_in_term(&mut self, term: u64) {
+        (self.hard_state.term, self.hard_state.vote) = (term, self.raft_id);
+    }
+
+    /// Applies a committed change to the configuration. [`RaftStorage::applied_to`] must follow.
+    pub(super) fn apply_change(&mut self, change: &Change) -> Result<(), Refusal> {
+        Arc::make_mut(&mut self.pool).apply(change)
+    }
+
+    /// Records the voters that result from a committed change of membership.
+    pub(super) fn apply_members(&mut self, members: ConfState) {
+        self.members = members;
+    }
+
     /// Records the last applied entry. Compacts a long log, and also one that was handed back, so that a
     /// reader of the file sees the hand-back without replaying it.
     pub(super) fn applied_to(&mut self, index: u64, term: u64) {
@@ -229,6 +258,21 @@ impl RaftStorage {
 
     fn current_snapshot(&self) -> Snapshot {
         snapshot(&self.pool, &self.members, self.applied)
+    }
+
+    /// This server's Raft id.
+    pub(super) const fn raft_id(&self) -> u64 {
+        self.raft_id
+    }
+
+    /// The latest term that this server has seen.
+    pub(super) const fn current_term(&self) -> u64 {
+        self.hard_state.term
+    }
+
+    /// The configuration after all applied entries.
+    pub(super) const fn pool(&self) -> &Arc<Pool> {
+        &self.pool
     }
 
     pub(super) const fn applied(&self) -> u64 {
@@ -259,11 +303,6 @@ impl RaftStorage {
         let metadata = self.snapshot.get_metadata();
         (metadata.index, metadata.term)
     }
-}
-
-/// Replaces a file atomically. The new content is durable when this returns.
-pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    atomic_file::replace(path, bytes, mode, Durability::Synced)
 }
 
 /// A cursor over length-prefixed records.

@@ -7,7 +7,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
-use crate::glusterd::consensus::write_atomically;
+use crate::glusterd::store_files::write_atomically;
 
 /// The key that all servers of a pool share, and by which they authenticate each other.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]

@@ -79,9 +79,9 @@ impl Inspection {
     /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
     fn record_blame(&mut self, root: &Path, gfid: &Gfid, own: &str, set: &[String]) {
         let directory: Option<PathBuf> = directory_path(root, gfid);
-        let place: PathBuf = root.join(directory.clone().unwrap_or_else(|| handle(gfid).into()));
-        for id in set.iter().filter(|id| blames(&place, id).unwrap_or(*id != own)) {
-            self.add(id, || match directory.clone().or_else(|| file_path(root, &place)) {
+        let disk_path: PathBuf = root.join(directory.clone().unwrap_or_else(|| handle(gfid).into()));
+        for id in set.iter().filter(|id| blames(&disk_path, id).unwrap_or(*id != own)) {
+            self.add(id, || match directory.clone().or_else(|| file_path(root, &disk_path)) {
                 Some(path) => observe::text::printable(&Path::new("/").join(path).to_string_lossy()),
                 None => format!("<gfid:{}>", Uuid::from_bytes(*gfid)),
             });

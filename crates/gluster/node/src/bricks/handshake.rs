@@ -1,0 +1,116 @@
+//! SETVOLUME, the handshake in which a client selects a brick and authenticates.
+
+use std::sync::atomic::Ordering;
+
+use gluster_format::Malformed;
+use gluster_format::dict::{Dict, Value};
+use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
+use gluster_format::lease;
+use rustix::io::Errno;
+
+use gluster_rpc::Connection;
+
+use super::{Binding, BrickService, Session, access, encode};
+
+/// Why a client is not admitted. Clients log these texts, which are upstream's.
+#[derive(Debug, thiserror::Error)]
+enum SetVolumeError {
+    #[error("No remote-subvolume option specified")]
+    NoBrickName,
+    #[error("remote-subvolume \"{0}\" is not found")]
+    UnknownBrick(String),
+    #[error("UUID not specified")]
+    NoProcessUuid,
+    #[error("Volume-ID different, possible case of same brick re-used in another volume")]
+    OtherVolume,
+    #[error("Authentication failed")]
+    Denied,
+    #[error("subdirectory for mount \"{}\" is not found", .0.escape_ascii())]
+    UnknownSubdirectory(Vec<u8>),
+}
+
+impl SetVolumeError {
+    const fn errno(&self) -> Errno {
+        match self {
+            Self::NoBrickName | Self::NoProcessUuid | Self::OtherVolume => Errno::INVAL,
+            Self::UnknownBrick(_) | Self::UnknownSubdirectory(_) => Errno::NOENT,
+            Self::Denied => Errno::ACCESS,
+        }
+    }
+}
+
+impl BrickService {
+    /// Handles SETVOLUME, in which a client selects a brick and authenticates.
+    pub(super) fn set_volume(
+        &self,
+        connection: &Connection<Session>,
+        request: &SetVolume<'_>,
+    ) -> Result<Vec<u8>, Malformed> {
+        let handshake = Dict::deserialize(&request.dict)?;
+        let (result, errno, answer) = match self.admit(connection, &handshake) {
+            Ok(binding) => {
+                let session = connection.session();
+                if let Some(mount) = handshake.number(MOUNT_ID_KEY) {
+                    binding.brick.identify(&session.client, mount as u64);
+                }
+                let id = self.bricks[binding.number].export.volume_id.to_string();
+                let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(1)));
+                let _ = session.binding.set(binding);
+                let _ = session.op_version.set(handshake.number("opversion").unwrap_or_default());
+                connection.is_identified.store(true, Ordering::Release);
+                let pairs = [
+                    ("child_up", Value::Int(1)),
+                    ("volume-id", Value::text(id)),
+                    ("ERROR", Value::text("Success")),
+                    ("process-uuid", Value::text(&self.process)),
+                    ("clnt-lk-version", Value::Uint(0)),
+                    ("transport-ptr", Value::Uint(connection.id)),
+                ];
+                (0, 0, pairs.into_iter().chain(agreed).map(|(key, value)| (key.as_bytes(), value)).collect())
+            }
+            Err(reason) => {
+                tracing::warn!("client at {:?} was denied access: {reason}", connection.peer);
+                (
+                    -1,
+                    reason.errno().raw_os_error(),
+                    Dict::from_iter([(&b"ERROR"[..], Value::text(reason.to_string()))]),
+                )
+            }
+        };
+        Ok(encode(&SetVolumeReply { result, errno, dict: answer.serialize().into() }))
+    }
+
+    /// Checks a SETVOLUME request, and confines the client if it mounts a subdirectory.
+    fn admit(
+        &self,
+        connection: &Connection<Session>,
+        handshake: &Dict<'_>,
+    ) -> Result<Binding, SetVolumeError> {
+        let name = handshake.text("remote-subvolume").ok_or(SetVolumeError::NoBrickName)?;
+        let name = String::from_utf8_lossy(name).into_owned();
+        let number = self.bricks.iter().position(|entry| entry.export.name == name);
+        let found = number.and_then(|number| Some((number, self.bricks[number].brick()?)));
+        let (number, brick) = found.ok_or(SetVolumeError::UnknownBrick(name))?;
+        let served = &self.bricks[number].export;
+        if handshake.text("process-uuid").is_none() {
+            return Err(SetVolumeError::NoProcessUuid);
+        }
+        let id = served.volume_id.to_string();
+        if handshake.text("volume-id").is_some_and(|other| other != id.as_bytes()) {
+            return Err(SetVolumeError::OtherVolume);
+        }
+        if !served.access_policy().access.admits(connection.peer, handshake) {
+            return Err(SetVolumeError::Denied);
+        }
+        let directory = access::subdirectory(handshake).to_vec();
+        let is_whole = directory == b"/";
+        if !is_whole && brick.confine(&connection.session().client, &directory).is_err() {
+            return Err(SetVolumeError::UnknownSubdirectory(directory));
+        }
+        // With mapped credentials only the brick can check permissions, so the client must not cache under
+        // leases.
+        let has_leases =
+            handshake.contains(lease::FEATURE_KEY) && !served.access_policy().maps_callers() && is_whole;
+        Ok(Binding { number, brick, is_trusted: handshake.text("username").is_some(), has_leases, directory })
+    }
+}

@@ -1,0 +1,69 @@
+//! The pool's configuration as this server has applied it, and how far the reconciler has followed.
+
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+
+use gluster_engine::pool::Pool;
+
+use super::consensus::Committed;
+
+/// The numbers of configurations published and reconciled since startup.
+#[derive(Debug, Default)]
+struct Progress {
+    published: u64,
+    reconciled: u64,
+}
+
+/// Passes each configuration from the Raft thread to its readers and to the reconciler.
+///
+/// A configuration is visible and counted before the reconciler receives it, so `reconciled` never exceeds
+/// `published`.
+#[derive(Debug)]
+pub struct Configuration {
+    current: RwLock<Arc<Pool>>,
+    reconciler: Mutex<Sender<Committed>>,
+    progress: Mutex<Progress>,
+    progressed: Condvar,
+}
+
+impl Configuration {
+    /// Starts with an empty configuration. Each later one is sent to `reconciler`.
+    pub fn new(reconciler: Sender<Committed>) -> Self {
+        Self {
+            current: RwLock::default(),
+            reconciler: Mutex::new(reconciler),
+            progress: Mutex::default(),
+            progressed: Condvar::new(),
+        }
+    }
+
+    /// A snapshot of the latest configuration.
+    pub fn current(&self) -> Arc<Pool> {
+        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Makes a configuration the current one and queues it for the reconciler.
+    pub fn publish(&self, committed: Committed) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&committed.pool);
+        self.progress().published += 1;
+        let _ = self.reconciler.lock().unwrap_or_else(PoisonError::into_inner).send(committed);
+    }
+
+    /// Records that the reconciler has finished another configuration.
+    pub fn record_reconciled(&self) {
+        self.progress().reconciled += 1;
+        self.progressed.notify_all();
+    }
+
+    /// Waits until every configuration published so far has been reconciled, or until `timeout`.
+    pub fn wait_until_reconciled(&self, timeout: Duration) {
+        let progress = self.progress();
+        let published: u64 = progress.published;
+        drop(self.progressed.wait_timeout_while(progress, timeout, |now| now.reconciled < published));
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

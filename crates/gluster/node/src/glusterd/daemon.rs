@@ -1,0 +1,123 @@
+//! Runs `glusterd` in the foreground: opens its sockets, loads the pool and starts its threads.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+
+use anyhow::{Context, bail};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use uuid::Uuid;
+
+use super::consensus::{Consensus, RaftStorage};
+use super::peers::Secret;
+use super::processes::Processes;
+use super::server::{DaemonHost, Glusterd};
+use super::service::ManagementService;
+use super::settings::Settings;
+use super::{
+    Arguments, peer_monitor, raft_log_path, rebalance_processes, reconciler, rejoining, roles, secret_path,
+    server_quorum, takeover,
+};
+use gluster_rpc::{Listener, Server};
+
+/// The threads that serve clients and peers. Requests are rare, but some wait for disks.
+const THREADS: usize = 8;
+
+/// Serves until SIGTERM or SIGINT.
+pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
+    let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
+    logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
+    crate::abort_on_panic();
+    for directory in [settings.directory.join("lockstep"), settings.run.clone()] {
+        std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    }
+    // Binding the socket excludes a second glusterd, so it comes before any state is read.
+    let control = control::Server::bind(&settings.control_socket())?;
+    let address = settings.listen_at(settings.port);
+    let port = TcpListener::bind(address).with_context(|| format!("cannot listen at {address}"))?;
+    let _ = std::fs::remove_file(&settings.socket);
+    let local =
+        control::bind_private(&settings.socket).with_context(|| settings.socket.display().to_string())?;
+
+    let id = takeover::identity(&settings)?;
+    let (storage, secret) = load_pool(&settings, id, arguments.force_new_pool)?;
+
+    let (committed, committed_receiver) = channel();
+    let processes = Processes::new(settings.clone())?;
+    let glusterd = Arc::new(Glusterd::new(settings, id, secret, processes, committed));
+    glusterd.set_consensus(Consensus::start(storage, DaemonHost(Arc::clone(&glusterd)))?);
+    spawn("reconciler", &glusterd, move |glusterd| reconciler::run(glusterd, &committed_receiver))?;
+    spawn("rebalance", &glusterd, rebalance_processes::supervise)?;
+    let observed = Arc::clone(&glusterd);
+    let _registration = observe::serve(observe::Program::Glusterd, "", move || observed.report());
+    spawn("peer-monitor", &glusterd, peer_monitor::run)?;
+    spawn("server-quorum", &glusterd, server_quorum::run)?;
+    let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
+    let server = Arc::new(Server::new(ManagementService(Arc::clone(&glusterd)), listeners)?);
+    if let Some(path) = &arguments.pid_file {
+        std::fs::write(path, format!("{}\n", std::process::id()))
+            .with_context(|| path.display().to_string())?;
+    }
+    tracing::info!("server {id} listens at {address}");
+
+    spawn("rejoining", &glusterd, rejoining::run)?;
+
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let (stopper, stopped) = (control.stopper(), Arc::clone(&server));
+    std::thread::spawn(move || {
+        signals.forever().next();
+        stopped.shutdown();
+        stopper.stop();
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| server.run(THREADS));
+        control.serve_with_roles(roles::required, |_peer, request| glusterd.handle_command(request))
+    })?;
+    glusterd.consensus().end();
+    tracing::info!("exiting; bricks keep running");
+    Ok(())
+}
+
+/// Loads the Raft log and the secret. A server that is not a member of a pool gets a new secret, and a new log
+/// with the volumes of GlusterFS's store, if there are any.
+fn load_pool(settings: &Settings, id: Uuid, force_new_pool: bool) -> anyhow::Result<(RaftStorage, Secret)> {
+    let path = raft_log_path(settings);
+    let storage = RaftStorage::read(&path, id).with_context(|| path.display().to_string())?;
+    let secret = Secret::read(&secret_path(settings)).with_context(|| "cannot read the pool's secret")?;
+    let (storage, secret) = match (storage, secret) {
+        (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
+            (if force_new_pool { storage.into_new_pool() } else { storage }, secret)
+        }
+        (Some(_), None) => bail!(
+            "{} exists, but the file `secret` beside it is missing; copy it from another server",
+            path.display()
+        ),
+        _ => {
+            let secret = Secret::new();
+            secret.write(&secret_path(settings))?;
+            let storage = match takeover::pool(settings, id)? {
+                Some(pool) => {
+                    tracing::info!(
+                        "serving the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
+                    );
+                    RaftStorage::non_voter(&path, id, pool)
+                }
+                None => RaftStorage::alone(&path, id),
+            };
+            (storage, secret)
+        }
+    };
+    storage.write().with_context(|| path.display().to_string())?;
+    Ok((storage, secret))
+}
+
+/// Runs `task` on a named thread that is never joined.
+fn spawn(
+    name: &str,
+    glusterd: &Arc<Glusterd>,
+    task: impl FnOnce(&Glusterd) + Send + 'static,
+) -> std::io::Result<()> {
+    let glusterd = Arc::clone(glusterd);
+    std::thread::Builder::new().name(name.into()).spawn(move || task(&glusterd)).map(drop)
+}

@@ -1,0 +1,60 @@
+//! Starts, finds and ends child processes that outlive `glusterd`.
+
+use std::fs;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags};
+use rustix::process::{Pid, PidfdFlags, Signal};
+
+/// How long a process may take to exit after each signal.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the pid and arguments of a pid file's process, if it is running. An argument must contain `word`,
+/// because pids are reused.
+pub fn find_process(pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)> {
+    let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok()?;
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let arguments: Vec<String> = String::from_utf8_lossy(&arguments).split('\0').map(str::to_owned).collect();
+    arguments.iter().any(|argument| argument.contains(word)).then_some((pid, arguments))
+}
+
+/// Terminates a process, with SIGKILL if necessary, and waits until it has exited and released its ports.
+pub fn terminate(pid: u32) {
+    let Some(process) = Pid::from_raw(pid as i32) else { return };
+    // Wait on a pidfd: an exiting process loses its command line before it closes its files.
+    let Ok(pidfd) = rustix::process::pidfd_open(process, PidfdFlags::empty()) else { return };
+    for signal in [Signal::TERM, Signal::KILL] {
+        if rustix::process::pidfd_send_signal(&pidfd, signal).is_err() {
+            return;
+        }
+        let mut ended = [PollFd::new(&pidfd, PollFlags::IN)];
+        let timeout = EXIT_TIMEOUT.try_into().expect("the timeout fits a timespec");
+        if rustix::event::poll(&mut ended, Some(&timeout)).is_ok_and(|count| count > 0) {
+            return;
+        }
+        tracing::warn!("process {pid} did not exit after {signal:?}");
+    }
+}
+
+/// Starts a process in a new session, so that it outlives this one.
+pub fn spawn_detached(command: &mut Command) -> io::Result<Child> {
+    // SAFETY: setsid(2) is safe to call between fork and exec, and touches no memory.
+    unsafe {
+        command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from));
+    }
+    command.spawn()
+}
+
+/// Reaps a child on a new thread and logs its exit status.
+pub fn reap(mut child: Child, what: String) {
+    std::thread::spawn(move || {
+        if let Ok(status) = child.wait() {
+            tracing::info!("{what}: process {} exited: {status}", child.id());
+            observe::refresh();
+        }
+    });
+}

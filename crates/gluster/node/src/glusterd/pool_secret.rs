@@ -1,0 +1,59 @@
+//! The shared secret of the pool that this server belongs to.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+
+use super::peers::Secret;
+
+/// The secret in use and its file. A new secret is written to the file before any peer call can use it.
+pub struct PoolSecret {
+    path: PathBuf,
+    current: RwLock<Secret>,
+    invitation_lock: Mutex<()>,
+}
+
+impl PoolSecret {
+    /// `secret` must be the content of the file at `path`.
+    pub fn new(path: PathBuf, secret: Secret) -> Self {
+        Self { path, current: RwLock::new(secret), invitation_lock: Mutex::default() }
+    }
+
+    /// The secret in use. Blocks while [`PoolSecret::replace_between`] runs.
+    pub fn current(&self) -> Secret {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Serializes invitations, each of which may replace the secret, so that only one pool finds this server
+    /// free.
+    pub fn lock_for_invitation(&self) -> MutexGuard<'_, ()> {
+        self.invitation_lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Switches to a new secret. If it cannot be saved, logs the error and switches nevertheless.
+    pub fn replace(&self, secret: Secret) {
+        if let Err(error) = secret.write(&self.path) {
+            tracing::error!("cannot save the pool's secret: {error}");
+        }
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = secret;
+    }
+
+    /// Runs `before_save`, saves the new secret, runs `after_save` and switches. No peer session can be opened
+    /// meanwhile.
+    ///
+    /// # Errors
+    /// If the secret cannot be saved. The old one then stays in use, and `after_save` does not run.
+    pub fn replace_between(
+        &self,
+        secret: &Secret,
+        before_save: impl FnOnce(),
+        after_save: impl FnOnce(),
+    ) -> io::Result<()> {
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        before_save();
+        secret.write(&self.path)?;
+        after_save();
+        *current = secret.clone();
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Writes the committed configuration to the working directory, as GlusterFS's store files and volfiles.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use gluster_api::{Brick, Volume};
+use gluster_conf::findings::Component;
+use gluster_conf::store::FileKind;
+use gluster_engine::pool::Pool;
+use gluster_engine::store::{self, LocalBrickInfo};
+use gluster_engine::volgen::{self, BrickContext, Trust};
+use gluster_format::store::StoreFile;
+
+use super::processes::Processes;
+use super::server::Glusterd;
+use super::store_files::write_if_changed;
+use super::{disks, store_files};
+
+impl Glusterd {
+    /// Writes the whole configuration in the format of GlusterFS's store, so that the pool can be handed
+    /// back.
+    pub(super) fn write_store(&self, before: &Pool, pool: &Pool) -> io::Result<()> {
+        let peers = self.settings.directory.join("peers");
+        std::fs::create_dir_all(&peers)?;
+        for peer in before.peers.iter().filter(|peer| pool.peer(peer.id).is_none()) {
+            let _ = std::fs::remove_file(peers.join(peer.id.to_string()));
+        }
+        for peer in pool.peers.iter().filter(|peer| peer.id != self.id) {
+            store_files::merge(&peers.join(peer.id.to_string()), FileKind::Peer, &store::peer(peer))?;
+        }
+        if let Some(version) = pool.op_version {
+            let mut identity = StoreFile::default();
+            identity.push("UUID", self.id);
+            identity.push("operating-version", version);
+            store_files::merge(
+                &self.settings.directory.join("glusterd.info"),
+                FileKind::Identity,
+                &identity,
+            )?;
+        }
+        store_files::replace(&self.settings.directory.join("options"), &store::options(pool))?;
+        pool.volumes.iter().try_for_each(|volume| self.write_volume(volume))
+    }
+
+    fn write_volume(&self, volume: &Volume) -> io::Result<()> {
+        // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
+        let is_stored = || {
+            let info = store_files::read(&self.settings.volume_directory(&volume.name).join("info"))
+                .unwrap_or_default();
+            info.get("version") == Some(&volume.version.to_string())
+                && info.get("volume-id") == Some(&volume.id.to_string())
+        };
+        if !volume.is_held(Component::Mounts) || !is_stored() {
+            self.write_files(volume)?;
+        }
+        self.reconcile_rebalance(&volume.name)
+    }
+
+    /// Writes a volume's volfiles and store files, and makes running bricks reload changed volfiles. `info`
+    /// comes last, so that its version implies that the other files are current.
+    pub(super) fn write_files(&self, volume: &Volume) -> io::Result<()> {
+        let directory = self.settings.volume_directory(&volume.name);
+        std::fs::create_dir_all(directory.join("bricks"))?;
+        let name = &volume.name;
+        let client = |trust| volgen::client(volume, trust);
+        write_if_changed(&directory.join(format!("{name}.tcp-fuse.vol")), &client(Trust::Untrusted))?;
+        write_if_changed(&directory.join(format!("trusted-{name}.tcp-fuse.vol")), &client(Trust::Trusted))?;
+        if volume.is_replicated() {
+            write_if_changed(&directory.join(format!("{name}-shd.vol")), &volgen::self_heal(volume))?;
+        }
+        for brick in &volume.bricks {
+            let running = self.processes.brick(name, brick);
+            self.write_brick(volume, brick, running.map_or(0, |running| running.port))?;
+            let path = self.settings.brick_volfile(name, brick);
+            let has_changed = write_if_changed(&path, &self.brick_volfile(volume, brick))?;
+            if let Some(running) = running.filter(|_| has_changed) {
+                Processes::reload(running);
+            }
+        }
+        store_files::replace(&directory.join("info"), &store::volume(volume))
+    }
+
+    /// Writes a brick's store file. `port` is 0 for a brick that is not running.
+    pub(super) fn write_brick(&self, volume: &Volume, brick: &Brick, port: u16) -> io::Result<()> {
+        let mut local = LocalBrickInfo {
+            port,
+            real_path: brick.path.clone(),
+            mount_directory: "/".into(),
+            file_system: 0,
+        };
+        if brick.server == self.id {
+            (local.real_path, local.mount_directory, local.file_system) =
+                disks::locate(Path::new(&brick.path));
+        }
+        let path: PathBuf = self.settings.brick_store(&volume.name, brick);
+        let mut file: StoreFile = store::brick(volume, brick, &local);
+        if brick.server != self.id && path.exists() {
+            // Only the brick's own server knows these values.
+            file.0.retain(|(key, _)| !["real_path", "listen-port", "brick-fsid"].contains(&key.as_str()));
+        }
+        store_files::merge(&path, FileKind::Brick, &file)
+    }
+
+    /// Generates a brick's volfile with this server's local details.
+    pub(super) fn brick_volfile(&self, volume: &Volume, brick: &Brick) -> String {
+        let own = disks::locate(Path::new(&brick.path)).2;
+        let shares = |other: &&Brick| disks::locate(Path::new(&other.path)).2 == own;
+        let shared_bricks =
+            if brick.server == self.id { self.local_bricks(volume).filter(shares).count() } else { 0 };
+        let bind = self.settings.bind.map(|address| address.to_string());
+        let directory = self.settings.directory.to_string_lossy();
+        let stored = store_files::text(&self.settings.brick_volfile(&volume.name, brick));
+        let has_simple_quota: bool = stored.is_ok_and(|text| text.contains("type features/simple-quota"));
+        volgen::brick(
+            volume,
+            brick,
+            &BrickContext {
+                directory: &directory,
+                shared_bricks,
+                bind_address: bind.as_deref(),
+                has_simple_quota,
+            },
+        )
+    }
+}

@@ -1,0 +1,55 @@
+//! `volume status`: collects a volume's processes from the servers of the pool.
+
+use gluster_api::{ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
+use gluster_engine::pool::Pool;
+use uuid::Uuid;
+
+use super::peers::{PeerReply, PeerRequest};
+use super::server::Glusterd;
+
+impl Glusterd {
+    /// `volume status`: the bricks in volume order, then the self-heal daemons, this server's first.
+    pub(super) fn status(
+        &self,
+        pool: &Pool,
+        name: &str,
+        in_depth: bool,
+    ) -> Result<Vec<ProcessStatus>, Refusal> {
+        let volume = pool.volume(name)?;
+        if volume.state != VolumeState::Started {
+            return Refusal::new(format!("Volume {name} is not started"));
+        }
+        let mut all = self.processes_of(volume, in_depth);
+        let position = |process: &ProcessStatus| match &process.role {
+            ProcessRole::Brick(spec) => {
+                let spec = spec.to_string();
+                volume.bricks.iter().position(|brick| brick.to_string() == spec).unwrap_or(usize::MAX - 1)
+            }
+            ProcessRole::SelfHeal => usize::MAX,
+        };
+        all.sort_by_key(position);
+        for process in &mut all {
+            if process.server == self.id {
+                process.host = "localhost".into();
+            }
+        }
+        Ok(all)
+    }
+
+    /// Collects a volume's processes from all reachable servers.
+    pub(super) fn processes_of(&self, volume: &Volume, in_depth: bool) -> Vec<ProcessStatus> {
+        let mut servers: Vec<Uuid> = vec![self.id];
+        for brick in &volume.bricks {
+            if !servers.contains(&brick.server) {
+                servers.push(brick.server);
+            }
+        }
+        let request = |_| PeerRequest::Status { volume: volume.name.clone(), in_depth };
+        let replies = self.request_all(servers.into_iter(), request);
+        let processes = replies.into_iter().filter_map(|(_, reply)| match reply {
+            Ok(PeerReply::Status(processes)) => Some(processes),
+            _ => None,
+        });
+        processes.flatten().collect()
+    }
+}
