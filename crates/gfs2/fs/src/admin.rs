@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::quota::{QuotaMode, QuotaUsage};
+use crate::quota::state::QuotaMode;
+use crate::quota::sync::QuotaUsage;
 
 /// The user or group to which a quota applies, by numeric ID.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -145,7 +146,7 @@ impl FileSystem {
                 | Request::Upgrade
                 | Request::Grow { is_dry_run: true, .. }
         );
-        if is_change && self.core()?.is_frozen {
+        if is_change && self.core()?.gate.is_frozen() {
             return Ok(Reply::Refused("the file system is frozen; thaw it first".to_owned()));
         }
         if self.is_shared() && matches!(request, Request::Upgrade) {
@@ -157,7 +158,7 @@ impl FileSystem {
         let blocks = |bytes: u64| bytes.div_ceil(block_bytes);
         match request {
             Request::Quotas => {
-                let mode = self.core()?.quotas.mode;
+                let mode = self.core()?.quotas.mode();
                 let quota = |(id, QuotaUsage { used, limit, warn }): (QuotaId, QuotaUsage)| {
                     let [used_bytes, limit_bytes, warn_bytes] =
                         [used, limit, warn].map(|blocks| blocks.saturating_mul(block_bytes));
@@ -186,7 +187,7 @@ impl FileSystem {
             },
             Request::Thaw => match self.thaw() {
                 Err(Error::Refused(rustix::io::Errno::INVAL)) => {
-                    let is_frozen = self.core()?.is_frozen;
+                    let is_frozen = self.core()?.gate.is_frozen();
                     let why = if is_frozen {
                         "another node has frozen the file system; thaw it there"
                     } else {

@@ -6,7 +6,7 @@ use gfs2_format::Malformed;
 use gfs2_format::quota::QuotaId;
 use rustix::io::Errno;
 
-use crate::glock::{LockMode, LockName};
+use crate::glock::name::{LockMode, LockName};
 
 /// The reason why an attempt at an operation was rolled back. Most reasons lead to a retry.
 #[derive(Debug)]

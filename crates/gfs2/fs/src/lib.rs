@@ -6,47 +6,55 @@
 //! An operation is sequential code on cached metadata blocks, run under one mutex. If it lacks a block, a
 //! glock or journal space, it is rolled back, and retried once that is available. Disk I/O and lock requests
 //! happen outside the mutex. docs/design/gfs2.md describes the design.
+//!
+//! The modules form three layers, and files import only from their own layer or a lower one:
+//!
+//! 1. State with private fields and no knowledge of the rest: `glock::table`, `journal::log`, `journal::writer`,
+//!    `quota::state`, `rgrp::index`, `statfs::counters` and `redo`.
+//! 2. `Transaction`: one attempt at an operation on that state. `inode`, `rgrp` and `quota` add its steps.
+//! 3. [`FileSystem`]: the code that blocks, in `operations`, `mount`, `grow`, and the rest of `glock` and
+//!    `journal`.
 
 #![forbid(unsafe_code)]
 
-mod acl;
 pub mod admin;
-mod bmap;
-mod cache;
-mod commit;
-mod directory;
-mod discard;
+mod clock;
 mod error;
-mod file;
 mod file_system;
 mod glock;
 mod grow;
 mod inode;
-mod io_lock;
 mod journal;
-mod log;
-mod open;
+mod mount;
 mod operations;
 mod quota;
 mod redo;
-mod reservation;
 mod rgrp;
+mod statfs;
 mod transaction;
-mod xattr;
 
-pub use directory::DirectoryEntry;
-pub use error::{Corruption, Error};
-pub use file::Seek;
-pub use file_system::FileSystem;
 pub use gfs2_format::dinode::{FileType, Flags, Timestamp};
 pub use gfs2_format::quota::QuotaId;
 pub use gfs2_format::rgrp_plan::Stripe;
 pub use gfs2_format::xattr::Namespace;
-pub use glock::{CacheInvalidator, LockKind, LockMode, LockModule, LockName, ReplyGuard};
-pub use grow::GrowthPlan;
-pub use inode::{AttributeChanges, Attributes, NewInode, RenameMode};
-pub use open::{OpenError, Options, check_sector_size, lock_table};
-pub use operations::Statistics;
-pub use quota::{QuotaMode, QuotaUsage, ignoring_quota_limits};
-pub use redo::{RedoLog, for_request};
-pub use xattr::SetXattrMode;
+
+pub use error::{Corruption, Error};
+pub use file_system::FileSystem;
+pub use glock::cluster::{CacheInvalidator, LockModule};
+pub use glock::invalidate::ReplyGuard;
+pub use glock::name::{LockKind, LockMode, LockName};
+pub use grow::rgrps::GrowthPlan;
+pub use inode::attributes::{AttributeChanges, Attributes, NewInode};
+pub use inode::directory::listing::DirectoryEntry;
+pub use inode::file::Seek;
+pub use inode::namespace::RenameMode;
+pub use inode::xattr::SetXattrMode;
+pub use mount::error::OpenError;
+pub use mount::options::Options;
+pub use mount::superblock::{check_sector_size, lock_table};
+pub use quota::charge::ignoring_quota_limits;
+pub use quota::state::QuotaMode;
+pub use quota::sync::QuotaUsage;
+pub use redo::RedoLog;
+pub use redo::request::for_request;
+pub use statfs::counters::Statistics;

@@ -12,23 +12,25 @@
 //! are dropped on commit, so each thread also stores the ID of its last request, and each new daemon
 //! preserves the IDs of its predecessors.
 
-use std::cell::Cell;
+pub(crate) mod request;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use gfs2_format::quota::StatfsChange;
 use rustc_hash::FxHashSet;
 use rustix::fs::MemfdFlags;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::cache::BufferState;
-use crate::transaction::{DataWrite, WriteSource};
+use crate::redo::request::{THREAD_SLOTS, current_request};
+use crate::transaction::cache::BufferState;
+use crate::transaction::data_write::{DataWrite, WriteSource};
 
 /// Size of each of the two record areas. A transaction is committed once it fills half of its area.
 const AREA_BYTES: u64 = 16 << 20;
@@ -39,47 +41,11 @@ const PAGE_BYTES: u64 = 4096;
 const THREAD_SLOTS_OFFSET: u64 = PAGE_BYTES;
 const INHERITED_IDS_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
-
-/// Number of request IDs that fit into a page.
-const THREAD_SLOTS: usize = PAGE_BYTES as usize / size_of::<u64>();
+const _: () = assert!(THREAD_SLOTS * size_of::<u64>() == PAGE_BYTES as usize);
 
 /// Changed ranges separated by fewer unchanged bytes than this are merged, since a new step would take more
 /// space.
 const GAP_BYTES: usize = size_of::<StepHeader>();
-
-/// The index at which a thread stores the ID of its last request. It is reusable when the thread exits, since
-/// that request has been answered by then.
-struct ThreadSlot(usize);
-
-static FREE_SLOTS: Mutex<Vec<usize>> = Mutex::new(Vec::new());
-static USED_SLOTS: AtomicUsize = AtomicUsize::new(0);
-
-thread_local! {
-    static REQUEST: Cell<u64> = const { Cell::new(0) };
-    static THREAD_SLOT: ThreadSlot = ThreadSlot::new();
-}
-
-impl ThreadSlot {
-    fn new() -> Self {
-        let free = FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        Self(free.unwrap_or_else(|| USED_SLOTS.fetch_add(1, Relaxed) % THREAD_SLOTS))
-    }
-}
-
-impl Drop for ThreadSlot {
-    fn drop(&mut self) {
-        FREE_SLOTS.lock().unwrap_or_else(PoisonError::into_inner).push(self.0);
-    }
-}
-
-/// Runs `operations` on behalf of the request with ID `request`, so that a resend after a crash is recognized
-/// as completed. ID 0 means no request.
-pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
-    let before = REQUEST.replace(request);
-    let done = operations();
-    REQUEST.set(before);
-    done
-}
 
 /// A log of uncommitted operations in a memfd. The supervisor keeps a copy of the descriptor and passes it to
 /// the next daemon.
@@ -272,7 +238,7 @@ impl RedoLog {
             self.area = Area { sequence, bytes: 0 };
         }
         let steps_bytes = (self.record.len() - size_of::<RecordHeader>()) as u64;
-        let (request, thread_slot) = (REQUEST.get(), THREAD_SLOT.with(|place| place.0 as u64));
+        let (request, thread_slot) = current_request();
         let head =
             RecordHeader { is_written: 0, checksum: 0, sequence, request, thread_slot, statfs, steps_bytes };
         self.record[..size_of::<RecordHeader>()].copy_from_slice(head.as_bytes());
@@ -426,97 +392,4 @@ fn parse_steps(mut bytes: &[u8], is_written: bool) -> Option<Vec<RedoOp>> {
         });
     }
     Some(steps)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::FileExt;
-    use std::sync::Arc;
-
-    use gfs2_format::quota::StatfsChange;
-
-    use super::{RedoLog, RedoOp, for_request};
-    use crate::cache::BufferState;
-    use crate::transaction::{DataWrite, WriteSource};
-
-    fn append(redo: &mut RedoLog, sequence: u64, byte: u8, writes: &[DataWrite]) -> Option<u64> {
-        let (before, mut after) = ([0; 512], [0; 512]);
-        after[40] = byte;
-        redo.begin();
-        redo.change(7, BufferState::Metadata, Some(&before), &after);
-        redo.end(sequence, StatfsChange::default(), writes).unwrap()
-    }
-
-    #[test]
-    fn the_next_process_reads_uncommitted_records() {
-        let mut redo = RedoLog::new().unwrap();
-        for sequence in 5..8 {
-            for_request(sequence * 10, || append(&mut redo, sequence, sequence as u8, &[]));
-            append(&mut redo, sequence, 1, &[]);
-        }
-        let left = RedoLog::inherit(redo.memory.try_clone().unwrap().into()).unwrap();
-        let requests = |after| {
-            let records = left.records(after).unwrap();
-            records.iter().map(|record| record.request).collect::<Vec<_>>()
-        };
-        assert_eq!(requests(5), [60, 0, 70, 0]);
-        assert_eq!(requests(6), [70, 0]);
-        assert!(requests(7).is_empty());
-        let mut bytes = vec![0; 8];
-        bytes[0] = 6;
-        let change = RedoOp::Change { addr: 7, state: BufferState::Metadata, is_new: false, at: 40, bytes };
-        assert_eq!(left.records(5).unwrap()[0].steps, [change]);
-    }
-
-    #[test]
-    fn completed_requests_survive_many_restarts() {
-        let mut redo = RedoLog::new().unwrap();
-        let memory = Arc::clone(&redo.memory);
-        let run_process = |request| {
-            let mut next = RedoLog::inherit(memory.try_clone().unwrap().into()).unwrap();
-            for_request(request, || append(&mut next, request, 1, &[]));
-        };
-        let known = |redo: &mut RedoLog, after| {
-            let records = redo.records(after).unwrap();
-            let mut known = Vec::from_iter(redo.take_over(&records).unwrap());
-            known.sort_unstable();
-            known
-        };
-        run_process(1);
-        // Simulate a crash before the request ID was stored.
-        redo.memory.write_all_at(&[0; super::PAGE_BYTES as usize], super::THREAD_SLOTS_OFFSET).unwrap();
-        assert_eq!(known(&mut redo, 0), [1]);
-        redo.clear().unwrap();
-        for request in 2..2000 {
-            run_process(request);
-            // Treat the transaction as committed, so that its record no longer counts.
-            let ids = known(&mut redo, request);
-            assert_eq!(*ids.last().unwrap(), request);
-            assert!(ids.contains(&request.saturating_sub(500).max(1)), "{ids:?}");
-        }
-    }
-
-    #[test]
-    fn completed_writes_are_not_redone() {
-        let mut redo = RedoLog::new().unwrap();
-        let write = |offset| DataWrite { offset, source: WriteSource::Bytes(vec![1, 2, 3]) };
-        let done = append(&mut redo, 1, 1, &[write(4096)]).unwrap();
-        append(&mut redo, 1, 2, &[write(8192)]).unwrap();
-        redo.write_marker().mark_written(done).unwrap();
-        let records = redo.records(0).unwrap();
-        assert_eq!((records[0].steps.len(), records[1].steps.len()), (1, 2));
-        assert_eq!(records[1].steps[1], RedoOp::Write { offset: 8192, bytes: vec![1, 2, 3] });
-    }
-
-    #[test]
-    fn a_torn_record_is_ignored() {
-        let mut redo = RedoLog::new().unwrap();
-        append(&mut redo, 1, 1, &[]);
-        append(&mut redo, 1, 2, &[]);
-        let end = super::area_offset(1) + redo.area.bytes - 1;
-        redo.memory.write_all_at(&[9], end).unwrap();
-        assert_eq!(redo.records(0).unwrap().len(), 1);
-        redo.clear().unwrap();
-        assert!(redo.records(0).unwrap().is_empty());
-    }
 }

@@ -2,14 +2,14 @@
 //! takes it exclusively. A node freezes itself before it releases the glock, and thaws when it has reacquired
 //! it.
 
-use std::sync::PoisonError;
-
-use gfs2_format::log::FLUSH_FREEZE;
 use rustix::io::Errno;
 
-use super::{LockMode, LockName};
+use super::name::{LockMode, LockName};
+use super::table::GlockTable;
+use super::table::acquire::Exclusive;
 use crate::error::Error;
 use crate::file_system::FileSystem;
+use crate::transaction::gate::Closure;
 
 impl FileSystem {
     /// Takes the freeze glock exclusively, which freezes all other nodes until `thaw_others`.
@@ -17,24 +17,20 @@ impl FileSystem {
     /// # Errors
     /// EBUSY if the file system is frozen already.
     pub(crate) fn freeze_others(&self) -> Result<(), Error> {
-        let Some(locks) = &self.lock_module else { return Ok(()) };
-        let mut core = self.core()?;
-        let glock = core.glocks.as_mut().and_then(|glocks| glocks.glocks.get_mut(&LockName::FREEZE));
-        let glock = glock.filter(|glock| !glock.is_changing && glock.holders == 0);
-        let glock = glock.ok_or(Error::Refused(Errno::BUSY))?;
-        glock.holders = 1;
-        if glock.mode == Some(LockMode::Exclusive) {
-            // No other node has requested the glock since the previous freeze.
-            return Ok(());
+        let Some(locks) = self.cluster.lock_module() else { return Ok(()) };
+        let step: Exclusive =
+            self.core()?.glocks.as_mut().map_or(Exclusive::Busy, GlockTable::try_hold_freeze);
+        match step {
+            Exclusive::Busy => return Err(Error::Refused(Errno::BUSY)),
+            Exclusive::Held => return Ok(()),
+            Exclusive::Request(_) => {}
         }
-        glock.is_changing = true;
-        drop(core);
         // Release first: two nodes that both convert from shared to exclusive would deadlock.
         let exclusive = locks
             .set_mode(LockName::FREEZE, None, true)
             .and_then(|_| locks.set_mode(LockName::FREEZE, Some(LockMode::Exclusive), true));
         exclusive.map_err(|errno| self.lock_module_failed(errno))?;
-        self.finish_demote(LockName::FREEZE, Some(LockMode::Exclusive))
+        self.finish_change(LockName::FREEZE, Some(LockMode::Exclusive))
     }
 
     /// Allows the freeze glock to be demoted, so that the other nodes can reacquire it and thaw.
@@ -42,44 +38,40 @@ impl FileSystem {
     /// # Errors
     /// EINVAL if this node did not freeze the file system.
     pub(crate) fn thaw_others(&self) -> Result<(), Error> {
-        if self.lock_module.is_none() {
+        if !self.is_shared() {
             return Ok(());
         }
-        let mut core = self.core()?;
-        let glock = core.glocks.as_mut().and_then(|glocks| glocks.glocks.get_mut(&LockName::FREEZE));
-        let glock = glock.filter(|glock| !glock.is_changing && glock.holders > 0);
-        glock.ok_or(Error::Refused(Errno::INVAL))?.holders = 0;
-        drop(core);
-        self.glocks_changed.notify_all();
+        if !self.core()?.glocks.as_mut().is_some_and(GlockTable::release_freeze) {
+            return Err(Error::Refused(Errno::INVAL));
+        }
+        self.cluster.notify();
         Ok(())
     }
 
     /// Freezes this node at another node's request, and blocks until that node thaws the file system.
     pub(super) fn follow_remote_freeze(&self) {
-        let Some(locks) = &self.lock_module else { return };
+        let Some(locks) = self.cluster.lock_module() else { return };
         // A refusal is harmless: it means that the mount is read-only or frozen already.
-        if let Err(Error::Withdrawn(_) | Error::Disk(_)) =
-            self.quiesce(FLUSH_FREEZE, |core| &mut core.is_frozen)
-        {
+        if let Err(Error::Withdrawn(_) | Error::Disk(_)) = self.quiesce(Closure::Freeze) {
             return;
         }
         let reacquired = locks
             .set_mode(LockName::FREEZE, None, true)
             .and_then(|_| locks.set_mode(LockName::FREEZE, Some(LockMode::Shared), true));
         if let Err(errno) = reacquired {
-            let is_closed = self.core.lock().unwrap_or_else(PoisonError::into_inner).glocks.is_none();
+            let is_closed = self.core_unchecked().glocks.is_none();
             if !is_closed {
                 self.lock_module_failed(errno);
             }
             return;
         }
         if let Ok(mut core) = self.core() {
-            core.is_frozen = false;
+            core.gate.lift(Closure::Freeze);
             drop(core);
-            self.thawed.notify_all();
+            self.notify_thawed();
             // An error means a withdraw, which is logged where it happens.
-            let _ = self.finish_demote(LockName::FREEZE, Some(LockMode::Shared));
-            self.glocks_changed.notify_all();
+            let _ = self.finish_change(LockName::FREEZE, Some(LockMode::Shared));
+            self.cluster.notify();
         }
     }
 }

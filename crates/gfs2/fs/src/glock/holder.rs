@@ -1,31 +1,21 @@
 //! Acquires glocks, and tracks the holders that keep them from being demoted.
 
-use std::cell::RefCell;
-use std::sync::{MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::MutexGuard;
+use std::time::Duration;
 
-use rustc_hash::FxHashMap;
 use rustix::io::Errno;
 
-use super::{LockKind, LockMode, LockModule, LockName, PageCacheState, RequiredGlocks};
-use crate::commit::WITHDRAW_POLL_INTERVAL;
+use super::cluster::LockModule;
+use super::name::{LockKind, LockMode, LockName, RequiredGlocks};
+use super::table::GlockTable;
+use super::table::acquire::{Acquire, Exclusive};
+use super::thread::{add_thread_holder, is_held_by_thread, remove_thread_holder};
 use crate::error::Error;
-use crate::file_system::FileSystem;
-use crate::io_lock::IoMode;
-use crate::transaction::Core;
+use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
+use crate::transaction::state::Core;
 
 /// The delay before retrying the lookup of an inode that another node is deleting.
 const IOPEN_RETRY_DELAY: Duration = Duration::from_millis(1);
-
-thread_local! {
-    /// The glocks that this thread holds, with counts, so that it never waits for itself.
-    static HELD_BY_THREAD: RefCell<FxHashMap<LockName, u32>> = RefCell::default();
-}
-
-/// Returns whether the current thread already has a holder on the glock.
-pub(super) fn is_held_by_thread(name: LockName) -> bool {
-    HELD_BY_THREAD.with_borrow(|held| held.contains_key(&name))
-}
 
 /// Keeps a set of glocks from being demoted until dropped (`struct gfs2_holder`). Must be dropped on the
 /// thread that acquired it.
@@ -39,21 +29,15 @@ impl Drop for GlockHolders<'_> {
         if self.names.is_empty() {
             return;
         }
-        let mut core = self.fs.core.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut core = self.fs.core_unchecked();
         let mut has_waiters = false;
         for name in self.names.drain(..) {
-            HELD_BY_THREAD.with_borrow_mut(|counts| {
-                let count = counts.get_mut(&name).expect("the holder is registered for this thread");
-                *count -= 1;
-                if *count == 0 {
-                    counts.remove(&name);
-                }
-            });
+            remove_thread_holder(name);
             has_waiters |= core.glocks.as_mut().is_some_and(|glocks| glocks.release_holders(name, 1));
         }
         drop(core);
         if has_waiters {
-            self.fs.glocks_changed.notify_all();
+            self.fs.cluster.notify();
         }
     }
 }
@@ -65,7 +49,7 @@ impl<'a> GlockHolders<'a> {
 
     /// Takes ownership of a holder that the caller has already counted in the glock.
     pub(super) fn add(&mut self, name: LockName) {
-        HELD_BY_THREAD.with_borrow_mut(|held| *held.entry(name).or_default() += 1);
+        add_thread_holder(name);
         self.names.push(name);
     }
 }
@@ -78,12 +62,12 @@ pub(crate) struct RecoveryHolder<'a> {
 
 impl Drop for RecoveryHolder<'_> {
     fn drop(&mut self) {
-        let mut core = self.fs.core.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(glock) = core.glocks.as_mut().and_then(|glocks| glocks.glocks.get_mut(&self.name)) {
-            glock.is_changing = false;
+        let mut core = self.fs.core_unchecked();
+        if let Some(glocks) = core.glocks.as_mut() {
+            glocks.end_reservation(self.name);
         }
         drop(core);
-        self.fs.glocks_changed.notify_all();
+        self.fs.cluster.notify();
     }
 }
 
@@ -92,33 +76,28 @@ impl FileSystem {
     /// Only for journal recovery, during which other threads must not read the blocks that it protects.
     pub(crate) fn acquire_for_recovery(&self, name: LockName) -> Result<RecoveryHolder<'_>, Error> {
         let holder = || Ok(RecoveryHolder { fs: self, name });
-        let Some(locks) = &self.lock_module else { return holder() };
-        let mut core = self.core()?;
+        let Some(locks) = self.cluster.lock_module() else { return holder() };
+        let mut core: MutexGuard<'_, Core> = self.core()?;
         loop {
             self.check_not_withdrawn()?;
             // The file system is being unmounted.
             let Some(glocks) = core.glocks.as_mut() else { return holder() };
-            let glock = glocks.glocks.entry(name).or_default();
-            if glock.is_changing || glock.is_demote_pending || glock.holders > 0 {
-                core = self.wait_for_glock_change(core);
-                continue;
-            }
-            glock.is_changing = true;
-            if glock.mode == Some(LockMode::Exclusive) {
-                return holder();
-            }
-            let before = glock.mode;
+            let before: Option<LockMode> = match glocks.try_reserve(name) {
+                Exclusive::Held => return holder(),
+                Exclusive::Busy => {
+                    core = self.wait_for_glock_change(core);
+                    continue;
+                }
+                Exclusive::Request(before) => before,
+            };
             drop(core);
-            let granted = self.promote(&**locks, name, LockMode::Exclusive, before);
-            let granted = granted.map_err(|errno| self.lock_module_failed(errno))?;
+            let granted: Option<LockMode> = self
+                .promote(locks, name, LockMode::Exclusive, before)
+                .map_err(|errno| self.lock_module_failed(errno))?;
             core = self.core()?;
-            let Some(glocks) = core.glocks.as_mut() else { return holder() };
-            let glock = glocks.glocks.get_mut(&name).expect("only this thread changes the glock");
-            (glock.mode, glock.granted_at, glock.checked_at) = (granted, Some(Instant::now()), None);
-            if granted == Some(LockMode::Exclusive) {
+            if core.glocks.as_mut().is_none_or(|glocks| glocks.finish_reserve(name, granted)) {
                 return holder();
             }
-            glock.is_changing = false;
         }
     }
 
@@ -126,7 +105,7 @@ impl FileSystem {
     /// unless the mount is shared.
     pub(crate) fn acquire_glocks(&self, required: &RequiredGlocks) -> Result<GlockHolders<'_>, Error> {
         let mut holders = GlockHolders::empty(self);
-        if self.lock_module.is_some() {
+        if self.is_shared() {
             self.release_reply_glocks();
             for (name, mode) in required {
                 if self.acquire(*name, *mode)? {
@@ -138,35 +117,31 @@ impl FileSystem {
     }
 
     /// Acquires the glock of inode `ino` and holds it until the result is dropped.
-    pub(crate) fn acquire_inode_glock(&self, ino: u64, mode: IoMode) -> Result<GlockHolders<'_>, Error> {
-        self.acquire_glocks(&RequiredGlocks::from([(LockName::inode(ino), mode.into())]))
+    pub(crate) fn acquire_inode_glock(&self, ino: u64, mode: LockMode) -> Result<GlockHolders<'_>, Error> {
+        self.acquire_glocks(&RequiredGlocks::from([(LockName::inode(ino), mode)]))
     }
 
     /// Acquires one glock and adds a holder to it. Returns false for the iopen glock of an inode that another
     /// node is deleting; the retried operation then finds that the name is gone.
     fn acquire(&self, name: LockName, mode: LockMode) -> Result<bool, Error> {
-        let locks = self.lock_module.as_ref().expect("the mount is shared");
-        let is_own = is_held_by_thread(name);
-        let mut core = self.core()?;
+        let locks: &dyn LockModule = self.cluster.lock_module().expect("the mount is shared");
+        let is_own: bool = is_held_by_thread(name);
+        let mut core: MutexGuard<'_, Core> = self.core()?;
         loop {
             self.check_not_withdrawn()?;
             let Some(glocks) = core.glocks.as_mut() else { return Ok(true) };
-            let glock = glocks.glocks.entry(name).or_default();
-            if name.kind == LockKind::Iopen && (glock.is_async_pending || glock.is_demote_pending) {
-                drop(core);
-                std::thread::sleep(IOPEN_RETRY_DELAY);
-                return Ok(false);
-            }
-            let is_free = !glock.is_changing && (is_own || !glock.is_demote_pending);
-            if is_free && glock.mode >= Some(mode) {
-                glock.holders += 1;
-                return Ok(true);
-            }
-            // Holders of the weaker mode must finish before the glock is promoted.
-            let others = glock.holders - u64::from(is_own).min(glock.holders);
-            if !is_free || others > 0 {
-                core = self.wait_for_glock_change(core);
-                continue;
+            match glocks.try_hold(name, mode, is_own) {
+                Acquire::Held => return Ok(true),
+                Acquire::BeingDeleted => {
+                    drop(core);
+                    std::thread::sleep(IOPEN_RETRY_DELAY);
+                    return Ok(false);
+                }
+                Acquire::Wait => {
+                    core = self.wait_for_glock_change(core);
+                    continue;
+                }
+                Acquire::Promote => {}
             }
             if !locks.is_recovered() {
                 // Wait without marking the glock as changing, because recovery may need it.
@@ -175,31 +150,21 @@ impl FileSystem {
                 core = self.core()?;
                 continue;
             }
-            glock.is_changing = true;
-            let before = glock.mode;
+            let before: Option<LockMode> = glocks.begin_promote(name);
             drop(core);
-            let changed = if name.kind == LockKind::Iopen {
+            let changed: Result<Option<LockMode>, Errno> = if name.kind == LockKind::Iopen {
                 locks
                     .set_mode(name, Some(mode), false)
                     .map(|is_done| if is_done { Some(mode) } else { before })
             } else {
-                self.promote(&**locks, name, mode, before)
+                self.promote(locks, name, mode, before)
             };
-            let granted = changed.map_err(|errno| self.lock_module_failed(errno))?;
+            let granted: Option<LockMode> = changed.map_err(|errno| self.lock_module_failed(errno))?;
             core = self.core()?;
-            let glocks = core.glocks.as_mut().expect("the glock table exists until unmount");
-            let (now, is_wanted) =
-                (Instant::now(), name.kind == LockKind::Inode && glocks.demote_requests.contains_key(&name));
-            let glock = glocks.glocks.get_mut(&name).expect("only this thread changes the glock");
-            (glock.mode, glock.is_changing) = (granted, false);
-            (glock.granted_at, glock.checked_at) = (Some(now), is_wanted.then_some(now));
-            if granted >= Some(mode) {
-                glock.holders += 1;
-            } else if granted.is_none() {
-                glocks.glocks.remove(&name);
-            }
+            let glocks: &mut GlockTable = core.glocks.as_mut().expect("the glock table exists until unmount");
+            glocks.finish_promote(name, mode, granted);
             if glocks.has_waiters() {
-                self.glocks_changed.notify_all();
+                self.cluster.notify();
             }
             if granted >= Some(mode) {
                 return Ok(true);
@@ -214,28 +179,11 @@ impl FileSystem {
     }
 
     /// Registers the thread as a waiter and blocks until a glock may have changed.
-    pub(super) fn wait_for_glock_change<'a>(
-        &'a self,
-        mut core: MutexGuard<'a, Core>,
-    ) -> MutexGuard<'a, Core> {
-        let count = |core: &mut Core, by: i32| {
-            let waiting = core.glocks.as_mut().map(|glocks| &mut glocks.waiters);
-            waiting.into_iter().for_each(|waiting| *waiting = waiting.saturating_add_signed(by));
-        };
-        count(&mut core, 1);
-        let mut core = self.wait_for_glock_event(core, WITHDRAW_POLL_INTERVAL);
-        count(&mut core, -1);
+    fn wait_for_glock_change<'a>(&'a self, mut core: MutexGuard<'a, Core>) -> MutexGuard<'a, Core> {
+        core.glocks.iter_mut().for_each(GlockTable::add_waiter);
+        core = self.cluster.wait(core, WITHDRAW_POLL_INTERVAL);
+        core.glocks.iter_mut().for_each(GlockTable::remove_waiter);
         core
-    }
-
-    /// Blocks until a glock may have changed, or for `timeout`. The timeout is needed because a withdraw
-    /// wakes no waiters.
-    pub(super) fn wait_for_glock_event<'a>(
-        &'a self,
-        core: MutexGuard<'a, Core>,
-        timeout: Duration,
-    ) -> MutexGuard<'a, Core> {
-        self.glocks_changed.wait_timeout(core, timeout).unwrap_or_else(PoisonError::into_inner).0
     }
 
     /// Asks the lock manager for a stronger mode, and returns the mode held afterwards. That is `before` if
@@ -266,13 +214,6 @@ impl FileSystem {
     /// thread that serves a request must not invalidate pages, because the kernel may be waiting for that
     /// request.
     fn defer_to_demote_worker(&self, name: LockName, mode: LockMode) -> bool {
-        let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(glocks) = core.glocks.as_mut() else { return false };
-        let has_pages =
-            glocks.glocks.get(&name).is_some_and(|glock| glock.page_cache != PageCacheState::Empty);
-        if has_pages {
-            glocks.demote_requests.insert(name, mode);
-        }
-        has_pages
+        self.core_unchecked().glocks.as_mut().is_some_and(|glocks| glocks.request_demote_if_paged(name, mode))
     }
 }

@@ -5,48 +5,17 @@
 //! back as write requests, and reads in progress must finish. So pages are invalidated before the glock is
 //! closed to new holders.
 
-use std::sync::PoisonError;
+use std::sync::MutexGuard;
 use std::time::Duration;
 
-use super::{Glock, GlockTable, LockMode, LockName};
+use super::name::{LockMode, LockName};
 use crate::error::Error;
 use crate::file_system::FileSystem;
-use crate::io_lock::IoMode;
-use crate::transaction::Core;
-
-/// The state of an inode's pages in the kernel's page cache.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum PageCacheState {
-    /// The kernel has no pages of the inode.
-    #[default]
-    Empty,
-    /// The kernel may have pages of the inode.
-    Cached,
-    /// An invalidation is in progress.
-    Invalidating {
-        /// Pages were read after the invalidation began, so it must be repeated.
-        has_new_pages: bool,
-        /// The invalidation has been repeated at least once.
-        is_retry: bool,
-    },
-}
+use crate::transaction::state::Core;
 
 /// How long a read waits to let a repeated invalidation finish. It must be bounded, because the invalidation
 /// may be waiting for that read.
 const READER_BACKOFF: Duration = Duration::from_millis(2);
-
-impl Glock {
-    /// Returns whether cached pages must be invalidated before the glock is demoted to `target`.
-    pub(super) fn must_invalidate_pages(&self, target: Option<LockMode>, is_mapped: bool) -> bool {
-        self.page_cache != PageCacheState::Empty && (target.is_none() || is_mapped)
-    }
-}
-
-impl GlockTable {
-    pub(super) fn is_mapped(&self, name: LockName) -> bool {
-        self.mapped.contains_key(&name.number)
-    }
-}
 
 impl FileSystem {
     /// Reads file data at `offset` for the kernel's page cache, and records that it must be invalidated
@@ -55,24 +24,16 @@ impl FileSystem {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read_for_page_cache(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        let name = LockName::inode(ino);
-        let is_being_invalidated = |core: &mut Core| {
-            let glock = core.glocks.as_ref().and_then(|glocks| glocks.glocks.get(&name));
-            glock.is_some_and(|glock| {
-                matches!(glock.page_cache, PageCacheState::Invalidating { is_retry: true, .. })
-            })
+        let name: LockName = LockName::inode(ino);
+        let is_retrying = |core: &mut Core| {
+            core.glocks.as_ref().is_some_and(|glocks| glocks.is_retrying_invalidation(name))
         };
-        let waited =
-            self.glocks_changed.wait_timeout_while(self.core()?, READER_BACKOFF, is_being_invalidated);
-        let core = waited.unwrap_or_else(PoisonError::into_inner).0;
-        let is_mapped = core.glocks.as_ref().is_some_and(|glocks| glocks.is_mapped(name));
+        let core: MutexGuard<'_, Core> = self.cluster.wait_while(self.core()?, READER_BACKOFF, is_retrying);
+        let is_mapped: bool = core.glocks.as_ref().is_some_and(|glocks| glocks.is_mapped(ino));
         drop(core);
-        let _guard = self.lock_inode(ino, if is_mapped { IoMode::Exclusive } else { IoMode::Shared })?;
-        if let Some(glock) = self.core()?.glocks.as_mut().and_then(|glocks| glocks.glocks.get_mut(&name)) {
-            match &mut glock.page_cache {
-                PageCacheState::Invalidating { has_new_pages, .. } => *has_new_pages = true,
-                state => *state = PageCacheState::Cached,
-            }
+        let _guard = self.lock_inode(ino, if is_mapped { LockMode::Exclusive } else { LockMode::Shared })?;
+        if let Some(glocks) = self.core()?.glocks.as_mut() {
+            glocks.note_page_read(name);
         }
         self.read_locked(ino, offset, into)
     }
@@ -80,9 +41,10 @@ impl FileSystem {
     /// Returns whether the kernel may have cached pages of the inode. Always false unless the mount is
     /// shared.
     pub fn has_cached_pages(&self, ino: u64) -> bool {
-        let core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
-        let glock = core.glocks.as_ref().and_then(|glocks| glocks.glocks.get(&LockName::inode(ino)));
-        glock.is_some_and(|glock| glock.page_cache != PageCacheState::Empty)
+        self.core_unchecked()
+            .glocks
+            .as_ref()
+            .is_some_and(|glocks| glocks.has_cached_pages(LockName::inode(ino)))
     }
 
     /// Registers an open file through which the inode's pages may be modified by a mapping. Pair each call
@@ -91,24 +53,19 @@ impl FileSystem {
     /// # Errors
     /// If the file system has withdrawn.
     pub fn add_mapping(&self, ino: u64) -> Result<(), Error> {
-        if self.lock_module.is_some() {
-            let _guard = self.lock_inode(ino, IoMode::Exclusive)?;
-            let mut core = self.core()?;
-            let glocks = core.glocks.as_mut();
-            glocks.into_iter().for_each(|glocks| *glocks.mapped.entry(ino).or_default() += 1);
+        if self.is_shared() {
+            let _guard = self.lock_inode(ino, LockMode::Exclusive)?;
+            if let Some(glocks) = self.core()?.glocks.as_mut() {
+                glocks.add_mapping(ino);
+            }
         }
         Ok(())
     }
 
     /// Undoes one call of `add_mapping`, when that file is closed.
     pub fn remove_mapping(&self, ino: u64) {
-        let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(glocks) = core.glocks.as_mut() else { return };
-        if let Some(count) = glocks.mapped.get_mut(&ino) {
-            *count -= 1;
-            if *count == 0 {
-                glocks.mapped.remove(&ino);
-            }
+        if let Some(glocks) = self.core_unchecked().glocks.as_mut() {
+            glocks.remove_mapping(ino);
         }
     }
 
@@ -116,23 +73,14 @@ impl FileSystem {
     /// be demoted.
     pub(super) fn invalidate_page_cache(&self, name: LockName) {
         loop {
-            self.invalidator
-                .get()
-                .into_iter()
-                .for_each(|invalidator| invalidator.invalidate_pages(name.number));
-            let mut core = self.core.lock().unwrap_or_else(PoisonError::into_inner);
-            let Some(glock) = core.glocks.as_mut().and_then(|glocks| glocks.glocks.get_mut(&name)) else {
-                return;
-            };
-            let is_done =
-                !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
-            if is_done {
-                (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, true);
-            } else {
-                glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: true };
-            }
-            drop(core);
-            self.glocks_changed.notify_all();
+            self.cluster.with_invalidator(|kernel| kernel.invalidate_pages(name.number));
+            let round: Option<bool> = self
+                .core_unchecked()
+                .glocks
+                .as_mut()
+                .and_then(|glocks| glocks.finish_page_invalidation(name));
+            let Some(is_done) = round else { return };
+            self.cluster.notify();
             if is_done {
                 return;
             }

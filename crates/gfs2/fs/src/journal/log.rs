@@ -1,8 +1,8 @@
 //! The in-memory state of this node's journal: the running transaction, and the committed blocks that await a
 //! checkpoint.
 //!
-//! Journal positions increase forever; the journal block is the position modulo the length. `tail <=
-//! checkpointed <= head`:
+//! Journal positions increase forever; the journal block is the position modulo the length. They satisfy
+//! `tail <= checkpointed <= head`:
 //!
 //! | From | To | Contents |
 //! |---|---|---|
@@ -13,16 +13,15 @@
 
 use std::sync::Arc;
 
-use gfs2_format::Geometry;
 use gfs2_format::log::{DescriptorKind, LogDescriptor, LogHeader};
 use gfs2_format::quota::StatfsChange;
-use gfs2_format::{BlockKind, HEADER_BYTES, MAGIC};
+use gfs2_format::{BlockKind, Geometry, HEADER_BYTES, MAGIC};
 use rustc_hash::{FxHashMap, FxHashSet};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U32, U64};
 
-use crate::cache::{Block, BufferState};
-use crate::journal::Journal;
+use super::disk::Journal;
+use crate::transaction::cache::{Block, BufferState};
 
 /// Journal blocks kept free for headers that only move the tail, and for the node's `statfs_change` block.
 const SPARE_BLOCKS: u64 = 16;
@@ -31,7 +30,7 @@ const SPARE_BLOCKS: u64 = 16;
 /// `begin_checkpoint` return the blocks to write.
 #[derive(Debug)]
 pub(crate) struct Log {
-    pub journal: Journal,
+    journal: Journal,
     head: u64,
     tail: u64,
     checkpointed: u64,
@@ -43,11 +42,11 @@ pub(crate) struct Log {
     /// Committed blocks that have not been written to their home locations yet.
     pending: FxHashMap<u64, Block>,
     /// The newest header marks the journal as clean.
-    pub is_closed: bool,
+    is_closed: bool,
     /// For each logged block, the journal position of the transaction with its newest copy.
     logged_at: FxHashMap<u64, u64>,
     /// The number of the running transaction, starting at 1 on mount.
-    pub generation: u64,
+    generation: u64,
 }
 
 /// A closed transaction that is being written to the journal.
@@ -81,6 +80,26 @@ impl Log {
             logged_at: FxHashMap::default(),
             generation: 1,
         }
+    }
+
+    /// The ID of this node's journal.
+    pub fn jid(&self) -> u32 {
+        self.journal.jid
+    }
+
+    /// The number of the running transaction.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The number of the newest transaction that has changes, which a sync must make durable.
+    pub fn newest_generation(&self) -> u64 {
+        if self.is_dirty() { self.generation } else { self.generation - 1 }
+    }
+
+    /// Returns whether the newest log header marks the journal as clean.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// Adds a block to the running transaction, or removes it if `state` is `Clean`.
@@ -210,8 +229,9 @@ impl Log {
         batch
     }
 
-    /// Advances the tail once the header of `batch` is durable.
-    pub fn end_commit(&mut self, batch: &Batch) {
+    /// Advances the tail once the header of `batch` is durable. `is_clean` is set for an unmount header.
+    pub fn end_commit(&mut self, batch: &Batch, is_clean: bool) {
+        self.is_closed = is_clean;
         if self.tail != batch.tail {
             self.tail = batch.tail;
             self.logged_at.retain(|_, position| *position >= batch.tail);

@@ -2,16 +2,16 @@
 //! block.
 
 use gfs2_format::dinode::{Dinode, FileType, Flags};
-use gfs2_format::xattr::{self, Namespace, VALUE_BYTES_MAX, Value, attributes, record_size};
-use gfs2_format::{BlockKind, HEADER_BYTES};
+use gfs2_format::xattr::{Namespace, VALUE_BYTES_MAX, Value, attributes, record_size};
+use gfs2_format::{BlockKind, HEADER_BYTES, xattr};
 use rustix::io::Errno;
 use zerocopy::FromBytes;
 use zerocopy::big_endian::{U32, U64};
 
-use crate::acl::{ACCESS, Acl, DEFAULT, InheritedAcls};
-use crate::bmap::pointers_mut;
+use super::acl::{ACCESS, Acl, DEFAULT, InheritedAcls};
+use super::attributes::NewInode;
+use super::bmap::pointers_mut;
 use crate::error::{Abort, AtBlock, Attempt};
-use crate::inode::NewInode;
 use crate::transaction::Transaction;
 
 /// Whether `setxattr` requires the attribute to exist already.

@@ -9,20 +9,12 @@ use rustix::io::Errno;
 use zerocopy::FromBytes;
 use zerocopy::big_endian::{U16, U64};
 
+use super::extent::Extent;
 use crate::error::{Abort, Attempt};
-use crate::reservation::BlockRun;
-use crate::rgrp::AllocRequest;
-use crate::transaction::{DataWrite, Transaction, WriteSource};
-
-/// A run of a file's blocks that is contiguous on disk, or is a hole.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Extent {
-    /// The first block's number within the file.
-    pub logical: u64,
-    /// The first block's disk address, or `None` for a hole.
-    pub physical: Option<u64>,
-    pub blocks: u64,
-}
+use crate::rgrp::reservation::BlockRun;
+use crate::rgrp::search::AllocRequest;
+use crate::transaction::Transaction;
+use crate::transaction::data_write::WriteSource;
 
 /// The bounds on the size of a reservation, which is twice the size of the file's last allocation.
 const RESERVE_BLOCKS: Range<u32> = 8..2048;
@@ -130,7 +122,7 @@ impl Transaction<'_> {
         while at < end {
             let extent = self.map(ino, at, end - at)?;
             if let Some(first) = extent.physical {
-                (first..first + extent.blocks).for_each(|addr| drop(self.core.cache.remove(addr)));
+                (first..first + extent.blocks).for_each(|addr| self.core.evict(addr));
             }
             at += extent.blocks;
         }
@@ -253,7 +245,7 @@ impl Transaction<'_> {
                 let mut bytes = content.to_vec();
                 bytes.resize(self.core.geometry.block.bytes(), 0);
                 let offset = new << self.core.geometry.block.shift();
-                self.writes.push(DataWrite { offset, source: WriteSource::Bytes(bytes) });
+                self.queue_write(offset, WriteSource::Bytes(bytes));
             }
             new
         };

@@ -5,16 +5,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 use rustc_hash::FxHashMap;
 
-use crate::error::Error;
-use crate::file_system::FileSystem;
-use crate::glock::GlockHolders;
-
-/// The mode of an inode's I/O lock: shared for reading data, exclusive for changing it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum IoMode {
-    Shared,
-    Exclusive,
-}
+use crate::glock::name::LockMode;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LockState {
@@ -42,19 +33,19 @@ pub(crate) struct IoGuard<'a> {
 
 impl InodeIoLocks {
     /// Blocks until the I/O lock of inode `ino` is available in `mode`, and takes it.
-    pub fn lock(&self, ino: u64, mode: IoMode) -> IoGuard<'_> {
+    pub fn lock(&self, ino: u64, mode: LockMode) -> IoGuard<'_> {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
-        if mode == IoMode::Exclusive {
+        if mode == LockMode::Exclusive {
             states.entry(ino).or_default().waiting_writers += 1;
         }
         loop {
             let state = states.entry(ino).or_default();
             match mode {
-                IoMode::Shared if state.holders != EXCLUSIVE && state.waiting_writers == 0 => {
+                LockMode::Shared if state.holders != EXCLUSIVE && state.waiting_writers == 0 => {
                     state.holders += 1;
                     break;
                 }
-                IoMode::Exclusive if state.holders == 0 => {
+                LockMode::Exclusive if state.holders == 0 => {
                     (state.holders, state.waiting_writers) = (EXCLUSIVE, state.waiting_writers - 1);
                     break;
                 }
@@ -62,31 +53,6 @@ impl InodeIoLocks {
             }
         }
         IoGuard { locks: self, ino }
-    }
-}
-
-impl FileSystem {
-    /// Locks an inode's data against other nodes (glock) and other threads (I/O lock) until the guards are
-    /// dropped.
-    pub(crate) fn lock_inode(
-        &self,
-        ino: u64,
-        mode: IoMode,
-    ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        // Take the glock first: while it is awaited, other local threads may need the I/O lock to make
-        // progress.
-        let holders = self.acquire_inode_glock(ino, mode)?;
-        Ok((self.io_locks.lock(ino, mode), holders))
-    }
-
-    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end, so that readers
-    /// are not blocked meanwhile.
-    pub(crate) fn lock_inode_for_write(&self, ino: u64) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
-        if self.is_shared() {
-            let thawed = self.thawed.wait_while(self.core()?, |core| core.is_frozen);
-            drop(thawed.unwrap_or_else(PoisonError::into_inner));
-        }
-        self.lock_inode(ino, IoMode::Exclusive)
     }
 }
 
@@ -109,7 +75,8 @@ impl Drop for IoGuard<'_> {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use super::{InodeIoLocks, IoMode};
+    use super::InodeIoLocks;
+    use crate::glock::name::LockMode;
 
     #[test]
     fn an_exclusive_holder_excludes_all_others() {
@@ -121,7 +88,7 @@ mod tests {
                     for step in 0..500 {
                         let is_exclusive = (thread + step) % 3 == 0;
                         let _guard =
-                            locks.lock(7, if is_exclusive { IoMode::Exclusive } else { IoMode::Shared });
+                            locks.lock(7, if is_exclusive { LockMode::Exclusive } else { LockMode::Shared });
                         let before = inside.fetch_add(if is_exclusive { 100 } else { 1 }, Ordering::SeqCst);
                         assert!(if is_exclusive { before == 0 } else { before < 100 });
                         inside.fetch_sub(if is_exclusive { 100 } else { 1 }, Ordering::SeqCst);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::glock::LockName;
+use crate::glock::name::LockName;
 
 /// The contents of a block. It is copied on write, so a reference is an immutable snapshot.
 pub(crate) type Block = Arc<[u8]>;
@@ -23,16 +23,16 @@ pub(crate) enum BufferState {
 
 /// One cached block and its transaction and lock state.
 #[derive(Clone, Debug)]
-pub(crate) struct Buffer {
-    pub data: Block,
-    pub state: BufferState,
+pub(super) struct Buffer {
+    pub(super) data: Block,
+    pub(super) state: BufferState,
     /// For a modified bitmap block, its last committed contents. Blocks freed since then must not be
     /// reallocated, because after a crash they would still belong to their previous inode.
-    pub committed: Option<Block>,
+    pub(super) committed: Option<Block>,
     /// ID of the last attempt that saved this buffer in its undo log.
-    pub saved_by: u64,
+    pub(super) saved_by: u64,
     /// The glock that protects the block, or `None` until a transaction first uses the block.
-    pub glock: Option<LockName>,
+    pub(super) glock: Option<LockName>,
     recently_used: bool,
 }
 
@@ -47,7 +47,7 @@ impl Buffer {
 /// Invariants: modified, pinned and uncommitted bitmap blocks are never evicted, and a disk read never
 /// overwrites a block that changed while the read was in flight.
 #[derive(Debug)]
-pub(crate) struct BufferCache {
+pub(super) struct BufferCache {
     buffers: FxHashMap<u64, Buffer>,
     /// The addresses of all buffers, next eviction candidate first. May also contain addresses that are no
     /// longer cached.

@@ -7,7 +7,8 @@ use rustix::io::Errno;
 use zerocopy::big_endian::{U16, U32, U64};
 
 use crate::error::{Abort, AtBlock, Attempt};
-use crate::transaction::{DataWrite, Transaction, WriteSource};
+use crate::transaction::Transaction;
+use crate::transaction::data_write::WriteSource;
 
 /// The source of one contiguous part of a read.
 #[derive(Debug)]
@@ -142,7 +143,7 @@ impl Transaction<'_> {
                             self.write_zeroes(whole.start..part.start);
                         }
                         let source = WriteSource::Payload(from..from + len as usize);
-                        self.writes.push(DataWrite { offset: part.start, source });
+                        self.queue_write(part.start, source);
                         if is_new {
                             self.write_zeroes(part.end..whole.end);
                         }
@@ -158,10 +159,7 @@ impl Transaction<'_> {
 
     fn write_zeroes(&mut self, range: Range<u64>) {
         if !range.is_empty() {
-            self.writes.push(DataWrite {
-                offset: range.start,
-                source: WriteSource::Zeroes(range.end - range.start),
-            });
+            self.queue_write(range.start, WriteSource::Zeroes(range.end - range.start));
         }
     }
 

@@ -1,70 +1,28 @@
-//! Discards free blocks on the device, for the `discard` mount option and for fstrim(8).
+//! Discards free blocks: after each commit with the `discard` option, and on request for fstrim(8).
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 
-use gfs2_format::resource_group::{BLOCKS_PER_BYTE, BlockState, state};
 use rustix::io::Errno;
 
 use crate::error::{Abort, Error};
 use crate::file_system::FileSystem;
-use crate::log::Batch;
-use crate::transaction::Core;
+use crate::journal::log::Batch;
 
 /// The size of one discard request of `trim`, which blocks all other operations while it runs.
 const TRIM_BYTES_MAX: u64 = 128 << 20;
 
-impl Core {
-    /// The block ranges that the committed `batch` freed. They cannot be reallocated before `end_commit`.
-    fn freed_by(&mut self, batch: &Batch) -> Vec<Range<u64>> {
-        let mut freed = Vec::new();
-        for (addr, after) in batch.metadata() {
-            let Some(before) = self.cache.peek(*addr).and_then(|slot| slot.committed.as_ref()) else {
-                continue;
-            };
-            let Some((first, bytes)) = self.rgrps.bitmap(*addr, &self.geometry) else { continue };
-            push_freed(&before[bytes.clone()], &after[bytes], first, &mut freed);
-        }
-        freed
-    }
-}
-
-/// Appends the ranges that are free in the bitmap `after` but not in `before`. Both bitmaps start at block
-/// `first`.
-fn push_freed(before: &[u8], after: &[u8], first: u64, freed: &mut Vec<Range<u64>>) {
-    let bytes = before.iter().zip(after).enumerate().filter(|(_, (before, after))| before != after);
-    let pairs =
-        bytes.flat_map(|(at, _)| (0..BLOCKS_PER_BYTE).map(move |pair| at as u32 * BLOCKS_PER_BYTE + pair));
-    let is_freed =
-        |pair: &u32| state(after, *pair) == BlockState::Free && state(before, *pair) != BlockState::Free;
-    for block in pairs.filter(is_freed).map(|pair| first + u64::from(pair)) {
-        match freed.last_mut() {
-            Some(run) if run.end == block => run.end += 1,
-            _ => freed.push(block..block + 1),
-        }
-    }
-}
-
 impl FileSystem {
     /// Enables or disables discarding of blocks as they are freed.
     pub fn set_discards(&self, discards: bool) {
-        self.discards.store(discards, Relaxed);
+        self.online_discard.set_enabled(discards);
     }
 
     /// Discards the blocks that `batch` freed. Must run after the commit is durable and before they can be
     /// reallocated.
     pub(crate) fn discard_freed(&self, batch: &Batch) -> Result<(), Error> {
-        if !self.discards.load(Relaxed) {
-            return Ok(());
-        }
-        let (freed, shift) = (self.core()?.freed_by(batch), self.geometry.block.shift());
-        for run in freed {
-            let Err(why) = self.device.discard(run.start << shift, (run.end - run.start) << shift) else {
-                continue;
-            };
-            tracing::warn!(%why, "a discard request failed; the discard option is now disabled for this mount");
-            self.discards.store(false, Relaxed);
-            break;
+        if self.online_discard.is_enabled() {
+            let freed: Vec<Range<u64>> = self.core()?.freed_by(batch);
+            self.online_discard.discard(&*self.device, self.geometry.block, &freed);
         }
         Ok(())
     }
@@ -75,7 +33,7 @@ impl FileSystem {
     /// # Errors
     /// EROFS on a spectator mount; EOPNOTSUPP if the device does not support discard.
     pub fn trim(&self, range: Range<u64>, min_bytes: u64) -> Result<u64, Error> {
-        if self.core()?.log.is_none() {
+        if self.core()?.log().is_none() {
             return Err(Error::Refused(Errno::ROFS));
         }
         let shift = self.geometry.block.shift();

@@ -1,0 +1,9 @@
+//! The time for inode timestamps and log headers.
+
+use gfs2_format::dinode::Timestamp;
+
+/// The current wall-clock time.
+pub(crate) fn now() -> Timestamp {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Timestamp { s: since.as_secs() as i64, ns: since.subsec_nanos() }
+}

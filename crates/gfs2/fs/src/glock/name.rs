@@ -1,0 +1,81 @@
+//! The names and modes of glocks.
+
+use std::collections::BTreeMap;
+
+use gfs2_format::quota::QuotaId;
+
+/// The type of a glock (`LM_TYPE_*`), which determines the meaning of its number.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[repr(u8)]
+pub enum LockKind {
+    /// A lock on the whole file system. Number 0 is the mount lock, 1 the live lock, and 2 the freeze lock.
+    NonDisk = 1,
+    /// Protects an inode and all its blocks. The number is the dinode's address.
+    Inode = 2,
+    /// Protects a resource group's header and bitmap. The number is the header's address.
+    ResourceGroup = 3,
+    /// Held shared by every node that may have the inode open, which prevents its deletion. The number is the
+    /// dinode's address.
+    Iopen = 5,
+    /// Implements flock(2) on an inode. The number is the dinode's address.
+    Flock = 6,
+    /// Protects one user's or group's quota. The number is the record's index in the `quota` file.
+    Quota = 8,
+    /// Held exclusively by the node that uses or recovers a journal. The number is the journal ID.
+    Journal = 9,
+}
+
+/// The cluster-wide name of a glock (`struct lm_lockname`). Its `Ord` is the order in which glocks are
+/// acquired.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct LockName {
+    pub kind: LockKind,
+    /// A block address, record index or journal ID, depending on `kind`.
+    pub number: u64,
+}
+
+impl LockName {
+    pub(crate) const MOUNT: Self = Self { kind: LockKind::NonDisk, number: 0 };
+    /// `GFS2_LIVE_LOCK`: held shared by every `lock_dlm` mount, and exclusively by a `lock_nolock` mount.
+    pub const LIVE: Self = Self { kind: LockKind::NonDisk, number: 1 };
+    /// `GFS2_FREEZE_LOCK`: held shared by every node that may write, and exclusively by the node that froze
+    /// the file system.
+    pub(crate) const FREEZE: Self = Self { kind: LockKind::NonDisk, number: 2 };
+
+    pub(crate) fn inode(number: u64) -> Self {
+        Self { kind: LockKind::Inode, number }
+    }
+
+    pub(crate) fn rgrp(number: u64) -> Self {
+        Self { kind: LockKind::ResourceGroup, number }
+    }
+
+    pub(crate) fn iopen(number: u64) -> Self {
+        Self { kind: LockKind::Iopen, number }
+    }
+
+    pub(crate) fn quota(id: QuotaId) -> Self {
+        Self { kind: LockKind::Quota, number: id.index() }
+    }
+
+    pub(crate) fn journal(jid: u32) -> Self {
+        Self { kind: LockKind::Journal, number: jid.into() }
+    }
+
+    /// Encodes the name as the 24-character DLM resource name that the kernel uses (`gdlm_make_lkb_name`).
+    pub fn to_bytes(self) -> Vec<u8> {
+        format!("{:8x}{:16x}", self.kind as u8, self.number).into_bytes()
+    }
+}
+
+/// The mode in which a node holds a glock.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum LockMode {
+    /// The DLM's protected read (PR) mode: other nodes may read too.
+    Shared,
+    /// The DLM's exclusive (EX) mode: no other node holds the lock.
+    Exclusive,
+}
+
+/// The glocks that an operation needs, with their modes, in acquisition order.
+pub(crate) type RequiredGlocks = BTreeMap<LockName, LockMode>;

@@ -1,0 +1,224 @@
+//! The state of this node's glocks, as a state machine without I/O.
+//!
+//! Each transition runs under the mutex of the in-core state. If it needs the lock manager, it marks the glock
+//! as changing and tells the caller what to request. The caller does that outside the mutex, and then reports
+//! the result.
+
+pub(super) mod acquire;
+pub(super) mod demote;
+mod kernel;
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use rustc_hash::FxHashMap;
+
+use super::name::{LockMode, LockName};
+use super::thread::is_held_by_thread;
+
+/// How long a node keeps a glock in active use despite requests from other nodes. A handover costs as much as
+/// many operations.
+const MIN_HOLD_TIME: Duration = Duration::from_millis(10);
+
+/// A glock that has not been used for this long no longer counts as in active use.
+const USE_INTERVAL: Duration = Duration::from_micros(100);
+
+/// Maximum number of inodes whose glocks stay cached after the kernel has forgotten them.
+const IDLE_INODES_MAX: usize = 10_000;
+
+/// The state of an inode's pages in the kernel's page cache.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum PageCacheState {
+    /// The kernel has no pages of the inode.
+    #[default]
+    Empty,
+    /// The kernel may have pages of the inode.
+    Cached,
+    /// An invalidation is in progress.
+    Invalidating {
+        /// Pages were read after the invalidation began, so it must be repeated.
+        has_new_pages: bool,
+        /// The invalidation has been repeated at least once.
+        is_retry: bool,
+    },
+}
+
+/// This node's state of one glock.
+#[derive(Debug, Default)]
+struct Glock {
+    mode: Option<LockMode>,
+    /// Number of references that prevent a demotion: running operations, unsent replies and, for iopen, the
+    /// kernel's lookup count.
+    holders: u64,
+    /// A request to the lock manager for another mode is in progress.
+    is_changing: bool,
+    /// An asynchronous exclusive request is outstanding; no thread waits for it.
+    is_async_pending: bool,
+    /// Another node is waiting for the glock, so no new holders are admitted until it has been demoted.
+    is_demote_pending: bool,
+    /// The kernel may have cached attributes or names that are valid only under this glock.
+    is_cached_by_kernel: bool,
+    /// Whether the kernel has cached pages of the inode.
+    page_cache: PageCacheState,
+    /// The time at which the lock manager granted the current mode.
+    granted_at: Option<Instant>,
+    /// The time of the last check for active use. Set only while another node wants the glock.
+    checked_at: Option<Instant>,
+    /// An attempt has used the glock since `checked_at`.
+    is_used: Cell<bool>,
+}
+
+impl Glock {
+    /// Returns whether a demotion should be delayed because the glock is in active use and within its minimum
+    /// hold time. Starts a new `USE_INTERVAL` if the last one is over.
+    fn poll_hold_time(&mut self, now: Instant) -> bool {
+        let (Some(granted_at), Some(checked_at)) = (self.granted_at, self.checked_at) else { return false };
+        if now < checked_at + USE_INTERVAL {
+            return now < granted_at + MIN_HOLD_TIME;
+        }
+        self.checked_at = Some(now);
+        self.is_used.replace(false) && now < granted_at + MIN_HOLD_TIME
+    }
+
+    /// Returns whether cached pages must be invalidated before the glock is demoted to `target`.
+    fn must_invalidate_pages(&self, target: Option<LockMode>, is_mapped: bool) -> bool {
+        self.page_cache != PageCacheState::Empty && (target.is_none() || is_mapped)
+    }
+}
+
+/// The glocks that this node holds or is acquiring, and other nodes' requests for them. Exists only on a
+/// shared mount.
+///
+/// Invariants: a glock with holders is not demoted. While a glock is changing, it admits no holders, and only
+/// the thread that marked it talks to the lock manager about it.
+#[derive(Debug, Default)]
+pub(crate) struct GlockTable {
+    glocks: FxHashMap<LockName, Glock>,
+    /// The strongest mode that other nodes have requested for each glock, from blocking callbacks (BASTs).
+    demote_requests: FxHashMap<LockName, LockMode>,
+    /// Number of threads waiting for a glock to change, excluding the demote worker, which waits on
+    /// `demote_requests`.
+    waiters: u32,
+    /// Inodes that the kernel has forgotten, oldest first. It may have looked some of them up again since.
+    idle_inodes: VecDeque<u64>,
+    /// For each inode, the number of open files through which its pages may be modified by a mapping.
+    mapped: FxHashMap<u64, u32>,
+    /// The glocks that the latest attempt used, possibly with duplicates.
+    used: Vec<LockName>,
+}
+
+impl GlockTable {
+    /// Creates the table of a node that has just mounted. It holds the freeze glock shared, and permanently
+    /// holds the glocks of its `private_files`, which no other node requests.
+    pub fn new(private_files: [u64; 2]) -> Self {
+        let mut glocks: FxHashMap<LockName, Glock> = FxHashMap::default();
+        for file in private_files {
+            let glock: Glock = Glock { mode: Some(LockMode::Exclusive), holders: 1, ..Glock::default() };
+            glocks.insert(LockName::inode(file), glock);
+        }
+        glocks.insert(LockName::FREEZE, Glock { mode: Some(LockMode::Shared), ..Glock::default() });
+        Self { glocks, ..Self::default() }
+    }
+
+    /// Forgets which glocks the previous attempt used.
+    pub fn begin_attempt(&mut self) {
+        self.used.clear();
+    }
+
+    /// Returns whether the current thread may use the glock in `mode` without waiting, and marks it as
+    /// recently used.
+    pub fn is_usable(&self, name: LockName, mode: LockMode) -> bool {
+        self.glocks.get(&name).is_some_and(|glock| {
+            glock.is_used.set(true);
+            !glock.is_changing
+                && glock.mode >= Some(mode)
+                && (!glock.is_demote_pending || is_held_by_thread(name))
+        })
+    }
+
+    /// Records that the current attempt uses these glocks, or returns those that are not usable.
+    pub fn require(&mut self, needs: &[(LockName, LockMode)]) -> Result<(), Vec<(LockName, LockMode)>> {
+        let missing: Vec<(LockName, LockMode)> =
+            needs.iter().filter(|(name, mode)| !self.is_usable(*name, *mode)).copied().collect();
+        if !missing.is_empty() {
+            return Err(missing);
+        }
+        for (name, _) in needs {
+            if self.used.last() != Some(name) {
+                self.used.push(*name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops `holders` references to a glock. Returns whether waiting threads must be woken.
+    pub(super) fn release_holders(&mut self, name: LockName, holders: u64) -> bool {
+        if let Some(glock) = self.glocks.get_mut(&name) {
+            glock.holders = glock.holders.saturating_sub(holders);
+        }
+        self.has_waiters()
+    }
+
+    /// Returns whether any thread, including the demote worker, is waiting for a glock to change.
+    pub(super) fn has_waiters(&self) -> bool {
+        self.waiters > 0 || !self.demote_requests.is_empty()
+    }
+
+    /// Counts a thread that is about to wait for a glock to change.
+    pub(super) fn add_waiter(&mut self) {
+        self.waiters = self.waiters.saturating_add(1);
+    }
+
+    /// Balances one call of `add_waiter`.
+    pub(super) fn remove_waiter(&mut self) {
+        self.waiters = self.waiters.saturating_sub(1);
+    }
+
+    /// Records that the lock manager has changed a glock to `mode`, or released it if that is `None`.
+    pub(super) fn finish_change(&mut self, name: LockName, mode: Option<LockMode>) {
+        if mode.is_none() {
+            self.glocks.remove(&name);
+        } else {
+            let glock: &mut Glock = self.changing(name);
+            (glock.mode, glock.is_changing) = (mode, false);
+        }
+    }
+
+    /// Returns the glocks to release on unmount. Asynchronous requests are omitted, because closing the
+    /// connection cancels them.
+    pub(super) fn into_names(self) -> impl Iterator<Item = LockName> {
+        self.glocks.into_iter().filter(|(_, glock)| !glock.is_async_pending).map(|(name, _)| name)
+    }
+
+    /// Returns a glock whose mode the current thread is changing.
+    fn changing(&mut self, name: LockName) -> &mut Glock {
+        self.glocks.get_mut(&name).expect("only this thread changes the glock")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::{Glock, MIN_HOLD_TIME, USE_INTERVAL};
+
+    #[test]
+    fn a_busy_glock_is_kept_only_for_the_minimum_hold_time() {
+        let start = Instant::now();
+        let mut glock = Glock { granted_at: Some(start), ..Glock::default() };
+        assert!(!glock.poll_hold_time(start), "no other node wants the glock");
+        glock.checked_at = Some(start);
+        let mut now = start;
+        while now < start + MIN_HOLD_TIME {
+            assert!(glock.poll_hold_time(now), "{:?}", now - start);
+            glock.is_used.set(true);
+            now += USE_INTERVAL;
+        }
+        assert!(!glock.poll_hold_time(now), "the minimum hold time is over");
+
+        glock = Glock { granted_at: Some(start), checked_at: Some(start), ..Glock::default() };
+        assert!(glock.poll_hold_time(start));
+        assert!(!glock.poll_hold_time(start + USE_INTERVAL), "the glock was idle for a whole interval");
+    }
+}

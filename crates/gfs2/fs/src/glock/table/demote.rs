@@ -1,0 +1,114 @@
+//! The transitions that give up a glock: other nodes' requests, and the decision when to grant them.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState, USE_INTERVAL};
+use crate::glock::name::{LockKind, LockMode, LockName};
+
+/// A glock that is marked as changing, and is to be demoted or released.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::glock) struct Demotion {
+    pub name: LockName,
+    pub mode: Option<LockMode>,
+    /// The mode to keep, or `None` to release the glock.
+    pub target: Option<LockMode>,
+}
+
+/// The work that the pending demote requests allow now.
+#[derive(Debug, Default)]
+pub(in crate::glock) struct DemotePlan {
+    pub demotions: Vec<Demotion>,
+    /// The glocks whose pages must be invalidated before they can be demoted.
+    pub page_invalidations: Vec<LockName>,
+    /// Another node is freezing the file system, and this node must follow.
+    pub must_freeze: bool,
+    /// When to plan again, if a glock is kept because it is in active use.
+    pub retry_after: Option<Duration>,
+}
+
+impl GlockTable {
+    /// Records that another node needs a glock in `mode`. Returns true for the iopen glock of an inode that
+    /// this node still references.
+    pub(in crate::glock) fn request_demote(&mut self, name: LockName, mode: LockMode) -> bool {
+        let wanted: &mut LockMode = self.demote_requests.entry(name).or_insert(mode);
+        *wanted = mode.max(*wanted);
+        let Some(glock) = self.glocks.get_mut(&name) else { return false };
+        if name.kind == LockKind::Inode && glock.checked_at.is_none() {
+            (glock.checked_at, glock.is_used) = (Some(Instant::now()), Cell::new(false));
+        }
+        name.kind == LockKind::Iopen && glock.holders > 0
+    }
+
+    /// Queues the release of a glock for the demote worker if the kernel has pages under it, and returns
+    /// whether it did.
+    pub(in crate::glock) fn request_demote_if_paged(&mut self, name: LockName, mode: LockMode) -> bool {
+        let has_pages: bool = self.has_cached_pages(name);
+        if has_pages {
+            self.demote_requests.insert(name, mode);
+        }
+        has_pages
+    }
+
+    /// Advances every demote request as far as possible. Requests for glocks that still have holders stay
+    /// queued, and close their glocks to new holders.
+    pub(in crate::glock) fn plan_demotions(&mut self) -> DemotePlan {
+        self.expire_idle_inodes();
+        let mut plan: DemotePlan = DemotePlan::default();
+        self.demote_requests.retain(|name, mode| {
+            let Some(glock) = self.glocks.get_mut(name) else { return false };
+            if glock.poll_hold_time(Instant::now()) {
+                plan.retry_after = Some(USE_INTERVAL);
+                return true;
+            }
+            // If the other node only wants to read, this node can keep a shared lock.
+            let target: Option<LockMode> = Some(LockMode::Shared).filter(|_| *mode == LockMode::Shared);
+            if glock.mode > target
+                && glock.must_invalidate_pages(target, self.mapped.contains_key(&name.number))
+            {
+                if glock.page_cache == PageCacheState::Cached {
+                    glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: false };
+                    // Admit holders again: page reads in progress must finish, and dirty pages must be written
+                    // back.
+                    glock.is_demote_pending = false;
+                    plan.page_invalidations.push(*name);
+                }
+                return true;
+            }
+            if *name == LockName::FREEZE && target.is_none() && !glock.is_changing && glock.holders == 0 {
+                glock.is_changing = true;
+                plan.must_freeze = true;
+                return false;
+            }
+            let waits: bool = glock.is_changing || glock.holders > 0;
+            glock.is_demote_pending = waits;
+            if !waits && glock.mode > target {
+                plan.demotions.push(Demotion { name: *name, mode: glock.mode, target });
+                glock.is_changing = true;
+            }
+            waits
+        });
+        plan
+    }
+
+    /// Queues the glocks of the oldest idle inodes for release, as if another node had requested them.
+    fn expire_idle_inodes(&mut self) {
+        while self.idle_inodes.len() > IDLE_INODES_MAX {
+            let ino: u64 = self.idle_inodes.pop_front().expect("the queue is not empty");
+            if self.glocks.get(&LockName::iopen(ino)).is_some_and(|iopen| iopen.holders == 0) {
+                self.demote_requests.extend(
+                    [LockName::inode(ino), LockName::iopen(ino)].map(|name| (name, LockMode::Exclusive)),
+                );
+            }
+        }
+    }
+
+    /// Starts to give up the iopen glock of a freed inode. Returns `None` if it is absent or changing already.
+    pub(in crate::glock) fn begin_release_iopen(&mut self, name: LockName) -> Option<Demotion> {
+        let glock: &mut Glock = self.glocks.get_mut(&name).filter(|glock| !glock.is_changing)?;
+        glock.is_changing = true;
+        // A new inode may have been created at this address already, and be referenced on this node.
+        let target: Option<LockMode> = Some(LockMode::Shared).filter(|_| glock.holders > 0);
+        Some(Demotion { name, mode: glock.mode, target })
+    }
+}

@@ -1,0 +1,105 @@
+//! The transitions that track what the kernel has cached under each glock: replies, lookups and pages.
+
+use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
+use crate::glock::name::{LockKind, LockName};
+
+impl GlockTable {
+    /// Adds a holder to each glock of the latest attempt whose contents a reply can reveal, and appends its name
+    /// to `names`. Returns whether the kernel may cache the reply, because no other node is waiting for them.
+    pub(in crate::glock) fn hold_for_reply(&mut self, names: &mut Vec<LockName>) -> bool {
+        let mut is_cacheable: bool = true;
+        self.used.sort_unstable();
+        self.used.dedup();
+        // Replies never reveal resource group or quota state.
+        for name in self.used.drain(..).filter(|name| matches!(name.kind, LockKind::Inode | LockKind::Iopen))
+        {
+            let is_requested: bool = self.demote_requests.contains_key(&name);
+            let glock: &mut Glock = self.glocks.get_mut(&name).expect("the operation held the glock");
+            glock.holders += 1;
+            glock.is_cached_by_kernel = true;
+            is_cacheable &= !glock.is_demote_pending && !is_requested;
+            names.push(name);
+        }
+        is_cacheable
+    }
+
+    /// Returns whether the kernel may have cached attributes or names under the glock, and resets that.
+    pub(in crate::glock) fn take_cached_by_kernel(&mut self, name: LockName) -> bool {
+        self.glocks.get_mut(&name).is_some_and(|glock| std::mem::take(&mut glock.is_cached_by_kernel))
+    }
+
+    /// Counts one kernel lookup as a holder of the inode's iopen glock.
+    pub(in crate::glock) fn add_lookup(&mut self, ino: u64) {
+        self.glocks.get_mut(&LockName::iopen(ino)).expect("the operation holds the iopen glock").holders += 1;
+    }
+
+    /// Drops `times` kernel lookups. Returns whether waiting threads must be woken, and whether the inode is now
+    /// unreferenced while another node is waiting to delete it.
+    pub(in crate::glock) fn remove_lookups(&mut self, ino: u64, times: u64) -> (bool, bool) {
+        let name: LockName = LockName::iopen(ino);
+        let mut has_waiters: bool = self.release_holders(name, times);
+        let is_unreferenced: bool = self.glocks.get(&name).is_some_and(|glock| glock.holders == 0);
+        if is_unreferenced {
+            self.idle_inodes.push_back(ino);
+            has_waiters |= self.idle_inodes.len() > IDLE_INODES_MAX;
+        }
+        (has_waiters, is_unreferenced && self.demote_requests.contains_key(&name))
+    }
+
+    /// Counts an open file through which the inode's pages may be modified by a mapping.
+    pub(in crate::glock) fn add_mapping(&mut self, ino: u64) {
+        *self.mapped.entry(ino).or_default() += 1;
+    }
+
+    /// Balances one call of `add_mapping`.
+    pub(in crate::glock) fn remove_mapping(&mut self, ino: u64) {
+        if let Some(count) = self.mapped.get_mut(&ino) {
+            *count -= 1;
+            if *count == 0 {
+                self.mapped.remove(&ino);
+            }
+        }
+    }
+
+    /// Returns whether the inode's pages may be modified through a mapping.
+    pub(in crate::glock) fn is_mapped(&self, ino: u64) -> bool {
+        self.mapped.contains_key(&ino)
+    }
+
+    /// Returns whether the kernel may have pages under the glock.
+    pub(in crate::glock) fn has_cached_pages(&self, name: LockName) -> bool {
+        self.glocks.get(&name).is_some_and(|glock| glock.page_cache != PageCacheState::Empty)
+    }
+
+    /// Returns whether reads have already forced a running page invalidation to start over.
+    pub(in crate::glock) fn is_retrying_invalidation(&self, name: LockName) -> bool {
+        let glock: Option<&Glock> = self.glocks.get(&name);
+        glock.is_some_and(|glock| {
+            matches!(glock.page_cache, PageCacheState::Invalidating { is_retry: true, .. })
+        })
+    }
+
+    /// Records that the kernel is about to cache pages under the glock.
+    pub(in crate::glock) fn note_page_read(&mut self, name: LockName) {
+        if let Some(glock) = self.glocks.get_mut(&name) {
+            match &mut glock.page_cache {
+                PageCacheState::Invalidating { has_new_pages, .. } => *has_new_pages = true,
+                state => *state = PageCacheState::Cached,
+            }
+        }
+    }
+
+    /// Ends one round of page invalidation. If no pages were read meanwhile, closes the glock to new holders and
+    /// returns true. Returns false if another round is needed, and `None` if the glock is gone.
+    pub(in crate::glock) fn finish_page_invalidation(&mut self, name: LockName) -> Option<bool> {
+        let glock: &mut Glock = self.glocks.get_mut(&name)?;
+        let is_done: bool =
+            !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
+        if is_done {
+            (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, true);
+        } else {
+            glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: true };
+        }
+        Some(is_done)
+    }
+}

@@ -1,0 +1,131 @@
+//! Extends a mounted file system with new resource groups.
+//!
+//! Other nodes notice them because they must release the `rindex` glock for the change.
+
+use gfs2_format::BlockKind;
+use gfs2_format::resource_group::{RgrpHeader, RindexEntry};
+use gfs2_format::rgrp_plan::{GROUP_MIB_MAX, GROUP_MIB_MIN, PlanError, RgrpRun, Stripe, plan_rgrps};
+use rustix::io::Errno;
+use zerocopy::IntoBytes;
+
+use crate::error::{Attempt, Error};
+use crate::file_system::FileSystem;
+use crate::glock::name::LockMode;
+use crate::transaction::Transaction;
+
+/// The resource groups that growing the file system to the end of its device adds.
+#[derive(Clone, Copy, Debug)]
+pub struct GrowthPlan {
+    /// Block address of the first new resource group.
+    pub begin: u64,
+    /// Size of the device in blocks.
+    pub device: u64,
+    /// The new resource groups, or `None` if there is too little space for one.
+    runs: Option<[RgrpRun; 2]>,
+}
+
+impl GrowthPlan {
+    /// The number of new resource groups.
+    pub fn groups(&self) -> u64 {
+        self.runs.iter().flatten().map(RgrpRun::groups).sum()
+    }
+}
+
+/// Maximum number of entries appended to `rindex` in one transaction. The first entry is appended alone, into
+/// preallocated space, because the others may need blocks from its resource group.
+const ENTRIES_MAX: usize = 4096;
+
+impl FileSystem {
+    /// Measures the device and plans the new resource groups, without changing anything.
+    ///
+    /// # Errors
+    /// If the device cannot be measured, or the file system has withdrawn.
+    pub fn plan_growth(&self, stripe: Stripe) -> Result<GrowthPlan, Error> {
+        let block = self.geometry.block;
+        let device = self.device.measure()? >> block.shift();
+        // Upstream leaves a gap of one block.
+        let begin = stripe.align(self.run(|tx| Ok(tx.core.rgrps.end()))? + 1);
+        let min_blocks = (u64::from(GROUP_MIB_MIN) << 20) >> block.shift();
+        let runs = device
+            .checked_sub(begin)
+            .ok_or(PlanError::TooLittleSpace)
+            .and_then(|space| plan_rgrps(block, stripe, GROUP_MIB_MAX, begin, space));
+        let runs = runs.ok().filter(|runs| {
+            u64::from(runs[0].distance()) >= min_blocks && runs.iter().any(|run| run.groups() > 0)
+        });
+        Ok(GrowthPlan { begin, device, runs })
+    }
+
+    /// Extends the file system to the end of its device.
+    ///
+    /// # Errors
+    /// EROFS; ENOSPC if no new resource group fits; or if the file system has withdrawn.
+    pub fn grow(&self, stripe: Stripe) -> Result<GrowthPlan, Error> {
+        let file = self.core()?.system_inodes.rindex;
+        let _guard = self.lock_inode(file, LockMode::Exclusive)?;
+        let growth = self.plan_growth(stripe)?;
+        if !self.core()?.is_writable() {
+            return Err(Error::Refused(Errno::ROFS));
+        }
+        let runs = growth.runs.ok_or(Error::Refused(Errno::NOSPC))?;
+        let entries: Vec<RindexEntry> =
+            runs.iter().flat_map(|run| (0..run.groups()).map(|index| run.entry(index))).collect();
+        self.write_groups(&growth, &entries)?;
+        let (first, more) = entries.split_at(1);
+        for chunk in std::iter::once(first).chain(more.chunks(ENTRIES_MAX)) {
+            self.update_rindex(file, |tx| {
+                let end = tx.attributes(file)?.size;
+                tx.plan_write(file, end, chunk.as_bytes())
+            })?;
+        }
+        // Preallocate space for the first entry of the next growth.
+        self.update_rindex(file, |tx| {
+            let end = tx.attributes(file)?.size;
+            tx.preallocate(file, end..end + size_of::<RindexEntry>() as u64, true).map(drop)
+        })?;
+        self.sync_statfs()?;
+        self.sync()?;
+        Ok(growth)
+    }
+
+    /// Applies `change` to the `rindex` file. fsck.gfs2 reads that file before it replays journals, so its
+    /// dinode is written in place, in one write, after all the blocks that it points to. A power failure just
+    /// before that write leaks those blocks.
+    fn update_rindex(
+        &self,
+        file: u64,
+        change: impl Fn(&mut Transaction<'_>) -> Attempt<()>,
+    ) -> Result<(), Error> {
+        let after = self.run(|tx| {
+            let before = tx.dinode(file)?;
+            change(tx)?;
+            let after = tx.dinode(file)?;
+            tx.modify(file, BlockKind::Dinode)?.copy_from_slice(&before);
+            Ok(after)
+        })?;
+        self.write_in_place(file, &after)?;
+        self.core()?.rgrps.invalidate();
+        Ok(())
+    }
+
+    /// Writes the headers and bitmaps of empty resource groups that `rindex` does not list yet.
+    fn write_groups(&self, growth: &GrowthPlan, entries: &[RindexEntry]) -> Result<(), Error> {
+        let block = self.geometry.block;
+        // The discard is only an optimization, so ignore a failure.
+        let _ = self
+            .device
+            .discard(growth.begin << block.shift(), (growth.device - growth.begin) << block.shift());
+        for (at, entry) in entries.iter().enumerate() {
+            let addr = entry.addr.get();
+            let skip = entries.get(at + 1).map_or(0, |next| (next.addr.get() - addr) as u32);
+            let mut bytes = RgrpHeader::new(entry, skip, entry.data.get(), 0).as_bytes().to_vec();
+            for _ in 1..entry.length.get() {
+                bytes.resize(bytes.len().next_multiple_of(block.bytes()), 0);
+                bytes.extend_from_slice(BlockKind::ResourceBitmap.header(0).as_bytes());
+            }
+            bytes.resize(bytes.len().next_multiple_of(block.bytes()), 0);
+            self.device.write_at(&bytes, addr << block.shift())?;
+        }
+        Ok(self.device.flush()?)
+    }
+}

@@ -1,0 +1,197 @@
+//! Reads and changes the attributes in a dinode.
+
+use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags, Timestamp};
+use gfs2_format::resource_group::BlockState;
+use rustix::io::Errno;
+use zerocopy::big_endian::U32;
+
+use crate::error::{Abort, AtBlock, Attempt};
+use crate::transaction::Transaction;
+
+/// The attributes of an inode, as reported by stat(2).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Attributes {
+    /// The inode number, which is the block address of the dinode.
+    pub ino: u64,
+    /// Distinguishes this inode from earlier ones with the same number.
+    pub generation: u64,
+    /// File type and permission bits, as in `st_mode`.
+    pub mode: u32,
+    /// Number of hard links.
+    pub nlink: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// Major and minor number, for a device node.
+    pub device: (u32, u32),
+    pub size: u64,
+    /// Number of file system blocks allocated to the inode, including metadata.
+    pub blocks: u64,
+    pub atime: Timestamp,
+    pub mtime: Timestamp,
+    pub ctime: Timestamp,
+    /// The dinode flags: those of chattr(1), and internal ones.
+    pub flags: Flags,
+    pub has_xattrs: bool,
+}
+
+impl Attributes {
+    /// Extracts the attributes from a validated dinode.
+    pub fn of(dinode: &Dinode) -> Self {
+        Self {
+            ino: dinode.num.addr.get(),
+            generation: dinode.num.formal_ino.get(),
+            mode: dinode.mode.get(),
+            nlink: dinode.nlink.get(),
+            uid: dinode.uid.get(),
+            gid: dinode.gid.get(),
+            device: (dinode.major.get(), dinode.minor.get()),
+            size: dinode.size.get(),
+            blocks: dinode.blocks.get(),
+            atime: dinode.atime(),
+            mtime: dinode.mtime(),
+            ctime: dinode.ctime(),
+            flags: dinode.flags(),
+            has_xattrs: dinode.eattr != 0,
+        }
+    }
+
+    /// The file type, or `None` if the type bits of `mode` are invalid.
+    pub fn file_type(&self) -> Option<FileType> {
+        FileType::from_mode(self.mode)
+    }
+}
+
+/// The parameters for creating an inode.
+#[derive(Clone, Copy, Debug)]
+pub struct NewInode<'a> {
+    /// The requested file type and permission bits, before the umask is applied.
+    pub mode: u32,
+    /// Permission bits to clear. Ignored if the parent directory has a default ACL.
+    pub umask: u32,
+    /// The user ID of the creating process.
+    pub uid: u32,
+    /// The group ID of the creating process. A setgid parent directory overrides it.
+    pub gid: u32,
+    /// Major and minor number, for a device node.
+    pub device: (u32, u32),
+    /// The target of a symbolic link; empty for other types.
+    pub target: &'a [u8],
+}
+
+/// The attributes that a `SETATTR` request changes, except for the size. `None` leaves an attribute
+/// unchanged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AttributeChanges {
+    /// The new permission bits. The file type bits are ignored.
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub atime: Option<Timestamp>,
+    pub mtime: Option<Timestamp>,
+    /// The new status change time; `None` means the current time.
+    pub ctime: Option<Timestamp>,
+    /// The flags (immutable, append-only) that do not prevent this change.
+    pub ignored_flags: Flags,
+}
+
+/// With `relatime`, an access time at least this old is updated, as in the kernel.
+const RELATIME_SECONDS: i64 = 86_400;
+
+impl Transaction<'_> {
+    pub(super) fn copy_of_dinode(&mut self, ino: u64) -> Attempt<Dinode> {
+        let block = self.dinode(ino)?;
+        Dinode::from_block(&block).at(ino).copied()
+    }
+
+    /// Returns the attributes of `ino`, which must be an allocated inode.
+    pub fn attributes(&mut self, ino: u64) -> Attempt<Attributes> {
+        Ok(Attributes::of(&self.copy_of_dinode(ino)?))
+    }
+
+    /// Returns the attributes of the inode that an NFS file handle identifies, or fails with ESTALE.
+    pub fn attributes_by_handle(&mut self, ino: u64, generation: u64) -> Attempt<Attributes> {
+        let is_dinode =
+            self.core.rgrps.containing(ino).is_some() && self.block_state(ino)? == BlockState::Dinode;
+        let attributes =
+            if is_dinode { self.attributes(ino)? } else { return Err(Abort::Refused(Errno::STALE)) };
+        let is_same = generation == attributes.generation && !attributes.flags.contains(Flags::SYSTEM);
+        if is_same { Ok(attributes) } else { Err(Abort::Refused(Errno::STALE)) }
+    }
+
+    /// Returns the target of a symbolic link, or fails with EINVAL for another file type.
+    pub fn read_link(&mut self, ino: u64) -> Attempt<Vec<u8>> {
+        let block = self.dinode(ino)?;
+        let dinode = Dinode::from_block(&block).at(ino)?;
+        if dinode.file_type() != Some(FileType::Symlink) {
+            return Err(Abort::Refused(Errno::INVAL));
+        }
+        Ok(block[DINODE_BYTES..][..dinode.size.get() as usize].to_vec())
+    }
+
+    /// Applies `changes`, transferring quota usage on a change of owner and updating the ACL on a change of
+    /// mode.
+    pub fn set_attributes(&mut self, ino: u64, changes: &AttributeChanges) -> Attempt<Attributes> {
+        let before = self.copy_of_dinode(ino)?;
+        let flags = before.flags().without(changes.ignored_flags);
+        if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
+        }
+        let (uid, gid) = (changes.uid.unwrap_or(before.uid.get()), changes.gid.unwrap_or(before.gid.get()));
+        if (uid, gid) != (before.uid.get(), before.gid.get()) {
+            let blocks = before.blocks.get() as i64;
+            self.charge(before.uid.get(), before.gid.get(), -blocks)?;
+            self.charge(uid, gid, blocks)?;
+        }
+        let now = self.now;
+        let (dinode, _) = self.modify_dinode(ino)?;
+        if let Some(mode) = changes.mode {
+            dinode.mode = U32::new(dinode.mode.get() & !0o7777 | mode & 0o7777);
+        }
+        (dinode.uid, dinode.gid) = (U32::new(uid), U32::new(gid));
+        if let Some(time) = changes.atime {
+            dinode.set_atime(time);
+        }
+        if let Some(time) = changes.mtime {
+            dinode.set_mtime(time);
+        }
+        dinode.set_ctime(changes.ctime.unwrap_or(now));
+        if let Some(mode) = changes.mode {
+            self.chmod_acl(ino, mode)?;
+        }
+        self.attributes(ino)
+    }
+
+    /// Updates the access time by the `relatime` rules, or always if `is_strict` is set. Returns whether it
+    /// was updated.
+    pub fn update_atime(&mut self, ino: u64, is_strict: bool) -> Attempt<bool> {
+        let before = self.copy_of_dinode(ino)?;
+        let (last, now) = (before.atime(), self.now);
+        let is_due = is_strict
+            || last <= before.mtime()
+            || last <= before.ctime()
+            || now.s - last.s >= RELATIME_SECONDS;
+        if !is_due || before.flags().contains(Flags::NO_ATIME) || !self.core.is_writable() {
+            return Ok(false);
+        }
+        self.modify_dinode(ino)?.0.set_atime(now);
+        Ok(true)
+    }
+
+    /// Sets the dinode flags selected by `mask` to their values in `wanted`.
+    pub fn set_flags(&mut self, ino: u64, wanted: Flags, mask: Flags) -> Attempt<()> {
+        let before = self.copy_of_dinode(ino)?;
+        let flags = Flags(before.flags().0 & !mask.0 | wanted.0 & mask.0);
+        if flags == before.flags() {
+            return Ok(());
+        }
+        let changes_journaling = (flags.0 ^ before.flags().0) & Flags::JDATA.0 != 0;
+        if changes_journaling && before.file_type() != Some(FileType::Regular) {
+            return Err(Abort::Refused(Errno::OPNOTSUPP));
+        }
+        let now = self.now;
+        let (dinode, _) = self.modify_dinode(ino)?;
+        dinode.flags = U32::new(flags.0);
+        dinode.set_ctime(now);
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Directory lookup, insertion and removal. Entries are stuffed into the dinode while they fit, and
+//! then move to the leaves of an extendible hash table.
+
+mod exhash;
+pub(crate) mod listing;
+
+use gfs2_format::dinode::{DINODE_BYTES, Dinode, Flags};
+use gfs2_format::directory::{DEPTH_MAX, LEAF_BYTES, Leaf, NewEntry};
+use gfs2_format::{BlockKind, Inum, directory, disk_hash};
+use rustix::io::Errno;
+use zerocopy::big_endian::U32;
+
+use self::exhash::{CHAIN_MAX, hash_index, leaf_cycle};
+use crate::error::{Abort, AtBlock, Attempt};
+use crate::transaction::Transaction;
+
+/// The result of a directory lookup: the entry's inode and type, and its position for removal or replacement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DirentLocation {
+    pub inum: Inum,
+    pub kind: u16,
+    /// Address of the dinode or leaf block that contains the entry.
+    addr: u64,
+    at: usize,
+    previous: Option<usize>,
+}
+
+/// The byte offset of the directory entries in a dinode or leaf block.
+fn entries_offset(kind: BlockKind) -> usize {
+    if kind == BlockKind::Dinode { DINODE_BYTES } else { LEAF_BYTES }
+}
+
+impl Transaction<'_> {
+    /// Returns a copy of the dinode of `dir`, or fails with ENOTDIR.
+    pub fn directory(&mut self, dir: u64) -> Attempt<Dinode> {
+        let block = self.dinode(dir)?;
+        let dinode = *Dinode::from_block(&block).at(dir)?;
+        if dinode.is_directory() { Ok(dinode) } else { Err(Abort::Refused(Errno::NOTDIR)) }
+    }
+
+    /// The address and kind of the first block that can contain entries with this hash.
+    fn first_block_for_hash(&mut self, dir: u64, dinode: &Dinode, hash: u32) -> Attempt<(u64, BlockKind)> {
+        if !dinode.flags().contains(Flags::EXHASH) {
+            return Ok((dir, BlockKind::Dinode));
+        }
+        let index = hash_index(hash, dinode.depth.get());
+        Ok((self.table_entry(dir, dinode, index)?, BlockKind::Leaf))
+    }
+
+    /// Looks up `name` in the directory `dir`.
+    pub fn find_entry(&mut self, dir: u64, name: &[u8]) -> Attempt<Option<DirentLocation>> {
+        let dinode = self.directory(dir)?;
+        let hash = disk_hash(name);
+        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, hash)?;
+        for _ in 0..CHAIN_MAX {
+            let block = self.block(addr, kind)?;
+            if let Some((entry, previous)) =
+                directory::find(&block[entries_offset(kind)..], name, hash).at(addr)?
+            {
+                let (inum, kind) = (entry.dirent.inum, entry.dirent.kind.get());
+                return Ok(Some(DirentLocation { inum, kind, addr, at: entry.offset, previous }));
+            }
+            if kind == BlockKind::Dinode {
+                return Ok(None);
+            }
+            addr = Leaf::check(&block).at(addr)?.next.get();
+            if addr == 0 {
+                return Ok(None);
+            }
+        }
+        Err(leaf_cycle(dir))
+    }
+
+    /// Finds space for `new` without growing the directory. Returns the block's address and kind, and the
+    /// offset to insert at.
+    fn find_space(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<Option<(u64, BlockKind, usize)>> {
+        let dinode = self.directory(dir)?;
+        let (mut addr, kind) = self.first_block_for_hash(dir, &dinode, new.hash)?;
+        for _ in 0..CHAIN_MAX {
+            let block = self.block(addr, kind)?;
+            if let Some(at) =
+                directory::find_space(&block[entries_offset(kind)..], new.name.len()).at(addr)?
+            {
+                return Ok(Some((addr, kind, at)));
+            }
+            if kind == BlockKind::Dinode {
+                return Ok(None);
+            }
+            addr = Leaf::check(&block).at(addr)?.next.get();
+            if addr == 0 {
+                return Ok(None);
+            }
+        }
+        Err(leaf_cycle(dir))
+    }
+
+    /// Adds an entry, growing the directory as needed. The name must not exist yet.
+    ///
+    /// # Errors
+    /// ENOSPC.
+    pub fn add_entry(&mut self, dir: u64, new: &NewEntry<'_>) -> Attempt<()> {
+        let now = self.now;
+        loop {
+            if let Some((addr, kind, at)) = self.find_space(dir, new)? {
+                directory::insert(&mut self.modify(addr, kind)?[entries_offset(kind)..], at, new);
+                self.adjust_leaf_count(addr, kind, 1)?;
+                let (dinode, _) = self.modify_dinode(dir)?;
+                dinode.entries = U32::new(dinode.entries.get() + 1);
+                dinode.set_mtime(now);
+                dinode.set_ctime(now);
+                return Ok(());
+            }
+            let dinode = self.directory(dir)?;
+            if !dinode.flags().contains(Flags::EXHASH) {
+                self.convert_to_exhash(dir)?;
+            } else if self.split_leaf(dir, new.hash)? {
+            } else if dinode.depth.get() < DEPTH_MAX {
+                self.double_table(dir)?;
+            } else {
+                self.add_leaf(dir, new.hash)?;
+            }
+        }
+    }
+
+    /// Removes an entry returned by `find_entry`, and updates the directory's count and times.
+    pub fn remove_entry(&mut self, dir: u64, found: &DirentLocation) -> Attempt<()> {
+        let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
+        directory::remove(
+            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            found.at,
+            found.previous,
+        );
+        self.adjust_leaf_count(found.addr, kind, -1)?;
+        let now = self.now;
+        let (dinode, _) = self.modify_dinode(dir)?;
+        dinode.entries = U32::new(dinode.entries.get().saturating_sub(1));
+        dinode.set_mtime(now);
+        dinode.set_ctime(now);
+        Ok(())
+    }
+
+    /// Points an entry returned by `find_entry` at another inode.
+    pub fn replace_entry(
+        &mut self,
+        dir: u64,
+        found: &DirentLocation,
+        inum: Inum,
+        file_kind: u16,
+    ) -> Attempt<()> {
+        let kind = if found.addr == dir { BlockKind::Dinode } else { BlockKind::Leaf };
+        directory::replace(
+            &mut self.modify(found.addr, kind)?[entries_offset(kind)..],
+            found.at,
+            inum,
+            file_kind,
+        );
+        let now = self.now;
+        let (dinode, _) = self.modify_dinode(dir)?;
+        dinode.set_mtime(now);
+        dinode.set_ctime(now);
+        Ok(())
+    }
+}

@@ -1,0 +1,332 @@
+//! Namespace operations: lookup, create, link, unlink, rename, and the deletion of unlinked inodes.
+
+use gfs2_format::dinode::{DINODE_BYTES, Dinode, FileType, Flags};
+use gfs2_format::directory::{NAME_BYTES_MAX, NewEntry, PAYLOAD_FORMAT};
+use gfs2_format::resource_group::BlockState;
+use gfs2_format::{BlockKind, Inum, directory};
+use rustix::io::Errno;
+use zerocopy::big_endian::{U32, U64};
+
+use super::acl::InheritedAcls;
+use super::attributes::{Attributes, NewInode};
+use crate::error::{Abort, Attempt};
+use crate::transaction::Transaction;
+
+/// The behavior of `rename` when the destination name exists.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum RenameMode {
+    /// Replace the destination.
+    Replace,
+    /// Fail with EEXIST (`RENAME_NOREPLACE`).
+    NoReplace,
+    /// Swap source and destination (`RENAME_EXCHANGE`).
+    Exchange,
+}
+
+const SETGID: u32 = 0o2000;
+
+fn check_name(name: &[u8]) -> Attempt<()> {
+    match name {
+        b"" | b"." | b".." => Err(Abort::Refused(Errno::INVAL)),
+        name if name.len() > NAME_BYTES_MAX => Err(Abort::Refused(Errno::NAMETOOLONG)),
+        _ => Ok(()),
+    }
+}
+
+/// Fails with EPERM if the inode is immutable or append-only.
+fn check_mutable(dinode: &Dinode) -> Attempt<()> {
+    let flags = dinode.flags();
+    if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
+        Err(Abort::Refused(Errno::PERM))
+    } else {
+        Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    /// Resolves `name` in `dir`, requiring the iopen glock of the inode found.
+    pub fn lookup(&mut self, dir: u64, name: &[u8]) -> Attempt<Attributes> {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(Abort::Refused(Errno::NAMETOOLONG));
+        }
+        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        self.require_iopen(found.inum.addr.get())?;
+        self.attributes(found.inum.addr.get())
+    }
+
+    /// Returns the dinode of `dir` if it allows a change of entries: an addition if `adds` is set, otherwise
+    /// a removal.
+    fn mutable_directory(&mut self, dir: u64, adds: bool) -> Attempt<Dinode> {
+        let dinode = self.directory(dir)?;
+        let flags = dinode.flags();
+        if flags.contains(Flags::IMMUTABLE) || !adds && flags.contains(Flags::APPEND_ONLY) {
+            return Err(Abort::Refused(Errno::PERM));
+        }
+        if dinode.nlink == 0 { Err(Abort::Refused(Errno::NOENT)) } else { Ok(dinode) }
+    }
+
+    /// Allocates an inode and links it into `dir` as `name`.
+    ///
+    /// # Errors
+    /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG.
+    pub fn create_inode(&mut self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Attempt<Attributes> {
+        check_name(name)?;
+        let kind = FileType::from_mode(new.mode).ok_or(Abort::Refused(Errno::INVAL))?;
+        let parent = self.mutable_directory(dir, true)?;
+        if self.find_entry(dir, name)?.is_some() {
+            return Err(Abort::Refused(Errno::EXIST));
+        }
+        if new.target.len() >= self.core.geometry.stuffed_bytes_max {
+            return Err(Abort::Refused(Errno::NAMETOOLONG));
+        }
+        let inherits_group = parent.mode.get() & SETGID != 0;
+        let gid = if inherits_group { parent.gid.get() } else { new.gid };
+        let acls = if kind == FileType::Symlink {
+            InheritedAcls::none(new.mode)
+        } else {
+            self.inherited_acls(dir, new)?
+        };
+        let mode = acls.mode | if inherits_group && kind == FileType::Directory { SETGID } else { 0 };
+
+        let is_spread =
+            kind == FileType::Directory && (parent.flags().contains(Flags::TOP_DIR) || dir == self.core.root);
+        let near = if is_spread { self.core.rgrps.next_spread_goal() } else { parent.goal_meta.get() + 1 };
+        let (ino, generation) = self.allocate_dinode(near)?;
+        self.require_new_inode_glocks(ino)?;
+        if !parent.flags().contains(Flags::SYSTEM) {
+            self.charge(new.uid, gid, 1)?;
+        }
+        let inum = Inum::new(generation, ino);
+        self.write_dinode(inum, kind, &parent, &NewInode { mode, gid, ..*new })?;
+        if kind == FileType::Directory {
+            self.write_dot_entries(inum, parent.num)?;
+            self.add_links(dir, 1)?;
+        }
+        self.set_inherited_acls(ino, &acls)?;
+        self.add_entry(dir, &NewEntry::new(name, inum, kind.dirent_kind()))?;
+        self.attributes(ino)
+    }
+
+    fn write_dinode(
+        &mut self,
+        inum: Inum,
+        kind: FileType,
+        parent: &Dinode,
+        new: &NewInode<'_>,
+    ) -> Attempt<()> {
+        let (now, is_directory) = (self.now, kind == FileType::Directory);
+        let stuffed = self.core.geometry.stuffed_bytes_max as u64;
+        let inherited =
+            parent.flags().0 & (Flags::SYSTEM.0 | if is_directory { Flags::INHERIT_JDATA.0 } else { 0 });
+        let is_journaled =
+            is_directory || kind == FileType::Regular && parent.flags().contains(Flags::INHERIT_JDATA);
+        let addr = inum.addr.get();
+        self.create(addr, BlockKind::Dinode)?;
+        let block = self.modify(addr, BlockKind::Dinode)?;
+        block[DINODE_BYTES..][..new.target.len()].copy_from_slice(new.target);
+        let (dinode, _) =
+            <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
+        dinode.num = inum;
+        dinode.mode = U32::new(new.mode);
+        (dinode.uid, dinode.gid) = (U32::new(new.uid), U32::new(new.gid));
+        dinode.nlink = U32::new(if is_directory { 2 } else { 1 });
+        dinode.size = U64::new(if is_directory { stuffed } else { new.target.len() as u64 });
+        dinode.blocks = U64::new(1);
+        dinode.set_atime(now);
+        dinode.set_mtime(now);
+        dinode.set_ctime(now);
+        (dinode.major, dinode.minor) = (U32::new(new.device.0), U32::new(new.device.1));
+        (dinode.goal_meta, dinode.goal_data) = (inum.addr, inum.addr);
+        dinode.generation = inum.formal_ino;
+        dinode.flags = U32::new(inherited | if is_journaled { Flags::JDATA.0 } else { 0 });
+        dinode.payload_format = U32::new(if is_directory { PAYLOAD_FORMAT } else { 0 });
+        Ok(())
+    }
+
+    fn write_dot_entries(&mut self, own: Inum, parent: Inum) -> Attempt<()> {
+        let (dinode, names) = self.modify_dinode(own.addr.get())?;
+        directory::clear(names);
+        let kind = FileType::Directory.dirent_kind();
+        for (at, name, inum) in [(0, &b"."[..], own), (0, b"..", parent)] {
+            directory::insert(names, at, &NewEntry::new(name, inum, kind));
+        }
+        dinode.entries = U32::new(2);
+        Ok(())
+    }
+
+    /// Adjusts an inode's link count, updates its ctime, and returns the new count.
+    fn add_links(&mut self, ino: u64, change: i32) -> Attempt<u32> {
+        let now = self.now;
+        let (dinode, _) = self.modify_dinode(ino)?;
+        let links = dinode.nlink.get().checked_add_signed(change).ok_or(Abort::Refused(Errno::MLINK))?;
+        dinode.nlink = U32::new(links);
+        dinode.set_ctime(now);
+        Ok(links)
+    }
+
+    /// Creates the hard link `name` in `dir` to the inode `ino`.
+    pub fn link(&mut self, ino: u64, dir: u64, name: &[u8]) -> Attempt<Attributes> {
+        check_name(name)?;
+        self.mutable_directory(dir, true)?;
+        let dinode = self.copy_of_dinode(ino)?;
+        check_mutable(&dinode)?;
+        let kind = dinode.file_type().ok_or(Abort::Refused(Errno::INVAL))?;
+        if kind == FileType::Directory {
+            return Err(Abort::Refused(Errno::PERM));
+        }
+        if dinode.nlink == 0 {
+            return Err(Abort::Refused(Errno::NOENT));
+        }
+        if self.find_entry(dir, name)?.is_some() {
+            return Err(Abort::Refused(Errno::EXIST));
+        }
+        self.require_iopen(ino)?;
+        self.add_links(ino, 1)?;
+        self.add_entry(dir, &NewEntry::new(name, dinode.num, kind.dirent_kind()))?;
+        self.attributes(ino)
+    }
+
+    /// Removes `name` from `dir`, as rmdir if `is_directory` is set and as unlink otherwise. Returns the
+    /// inode number and whether that was its last link.
+    pub fn unlink(&mut self, dir: u64, name: &[u8], is_directory: bool) -> Attempt<(u64, bool)> {
+        check_name(name)?;
+        self.mutable_directory(dir, false)?;
+        let found = self.find_entry(dir, name)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        let ino = found.inum.addr.get();
+        let dinode = self.copy_of_dinode(ino)?;
+        match (dinode.is_directory(), is_directory) {
+            (true, false) => return Err(Abort::Refused(Errno::ISDIR)),
+            (false, true) => return Err(Abort::Refused(Errno::NOTDIR)),
+            _ => {}
+        }
+        check_mutable(&dinode)?;
+        self.remove_entry(dir, &found)?;
+        Ok((ino, self.drop_link(dir, &dinode)?))
+    }
+
+    /// Updates link counts after an entry for `dinode` was removed from `dir`. Returns true if the inode is
+    /// now unlinked.
+    fn drop_link(&mut self, dir: u64, dinode: &Dinode) -> Attempt<bool> {
+        let ino = dinode.num.addr.get();
+        if dinode.is_directory() {
+            if dinode.entries.get() > 2 {
+                return Err(Abort::Refused(Errno::NOTEMPTY));
+            }
+            self.add_links(dir, -1)?;
+            self.add_links(ino, -(dinode.nlink.get().min(i32::MAX as u32) as i32))?;
+        } else if self.add_links(ino, -1)? > 0 {
+            return Ok(false);
+        }
+        self.mark_unlinked(ino)?;
+        Ok(true)
+    }
+
+    /// Returns whether `dir` is the directory `above` or lies in its subtree.
+    fn is_descendant(&mut self, dir: u64, above: u64) -> Attempt<bool> {
+        let mut at = dir;
+        // Bound the walk, in case corruption has created a cycle.
+        for _ in 0..1 << 20 {
+            if at == above {
+                return Ok(true);
+            }
+            let parent = self.find_entry(at, b"..")?.map_or(at, |found| found.inum.addr.get());
+            if parent == at {
+                return Ok(false);
+            }
+            at = parent;
+        }
+        Err(Abort::Refused(Errno::LOOP))
+    }
+
+    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
+    /// its last link.
+    pub fn rename(&mut self, from: (u64, &[u8]), to: (u64, &[u8]), how: RenameMode) -> Attempt<Option<u64>> {
+        check_name(from.1)?;
+        check_name(to.1)?;
+        self.mutable_directory(from.0, false)?;
+        let target = self.mutable_directory(to.0, false)?;
+        let old = self.find_entry(from.0, from.1)?.ok_or(Abort::Refused(Errno::NOENT))?;
+        let moved = self.copy_of_dinode(old.inum.addr.get())?;
+        check_mutable(&moved)?;
+        let ino = moved.num.addr.get();
+        if from.0 != to.0 && moved.is_directory() && self.is_descendant(to.0, ino)? {
+            return Err(Abort::Refused(Errno::INVAL));
+        }
+        let existing = self.find_entry(to.0, to.1)?;
+        match (existing, how) {
+            (Some(_), RenameMode::NoReplace) => Err(Abort::Refused(Errno::EXIST)),
+            (None, RenameMode::Exchange) => Err(Abort::Refused(Errno::NOENT)),
+            (Some(other), _) if other.inum.addr == old.inum.addr => Ok(None),
+            (Some(other), RenameMode::Exchange) => {
+                let back = self.copy_of_dinode(other.inum.addr.get())?;
+                check_mutable(&back)?;
+                if from.0 != to.0 && back.is_directory() && self.is_descendant(from.0, back.num.addr.get())? {
+                    return Err(Abort::Refused(Errno::INVAL));
+                }
+                self.replace_entry(to.0, &other, moved.num, old.kind)?;
+                self.replace_entry(from.0, &old, back.num, other.kind)?;
+                self.update_after_move(&moved, from.0, to.0)?;
+                self.update_after_move(&back, to.0, from.0)?;
+                Ok(None)
+            }
+            (Some(other), _) => {
+                let replaced = self.copy_of_dinode(other.inum.addr.get())?;
+                check_mutable(&replaced)?;
+                match (moved.is_directory(), replaced.is_directory()) {
+                    (true, false) => return Err(Abort::Refused(Errno::NOTDIR)),
+                    (false, true) => return Err(Abort::Refused(Errno::ISDIR)),
+                    _ => {}
+                }
+                self.replace_entry(to.0, &other, moved.num, old.kind)?;
+                let is_unlinked = self.drop_link(to.0, &replaced)?;
+                self.remove_entry(from.0, &old)?;
+                self.update_after_move(&moved, from.0, to.0)?;
+                Ok(is_unlinked.then_some(replaced.num.addr.get()))
+            }
+            (None, _) => {
+                self.remove_entry(from.0, &old)?;
+                self.add_entry(to.0, &NewEntry::new(to.1, moved.num, old.kind))?;
+                self.update_after_move(&moved, from.0, target.num.addr.get())?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Updates a renamed inode's ctime. For a directory with a new parent, also updates `..` and both
+    /// parents' link counts.
+    fn update_after_move(&mut self, dinode: &Dinode, from: u64, to: u64) -> Attempt<()> {
+        let ino = dinode.num.addr.get();
+        if dinode.is_directory() && from != to {
+            let parent = self.directory(to)?.num;
+            let found = self.find_entry(ino, b"..")?.ok_or(Abort::Refused(Errno::IO))?;
+            self.replace_entry(ino, &found, parent, FileType::Directory.dirent_kind())?;
+            self.add_links(from, -1)?;
+            self.add_links(to, 1)?;
+        }
+        self.add_links(ino, 0).map(drop)
+    }
+
+    /// Frees a bounded part of an unlinked inode that no node has open. Returns true when nothing is left to
+    /// free.
+    pub fn free_inode(&mut self, ino: u64, steps: u32) -> Attempt<bool> {
+        if self.block_state(ino)? != BlockState::Unlinked {
+            return Ok(true);
+        }
+        let dinode = self.copy_of_dinode(ino)?;
+        if dinode.nlink != 0 {
+            return Ok(true);
+        }
+        if dinode.is_directory() && !self.free_leaves(ino, steps)? {
+            return Ok(false);
+        }
+        if !self.free_xattrs(ino, steps)? || self.free_range(ino, 0..u64::MAX, steps)? > 0 {
+            return Ok(false);
+        }
+        if !dinode.flags().contains(Flags::SYSTEM) {
+            self.charge(dinode.uid.get(), dinode.gid.get(), -1)?;
+        }
+        self.free_dinode(ino)?;
+        self.core.rgrps.reservations.remove(ino);
+        Ok(true)
+    }
+}

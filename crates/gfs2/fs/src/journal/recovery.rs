@@ -1,0 +1,165 @@
+//! Recovers the journals of failed nodes, in steps that another node can repeat if this one fails too.
+
+use std::io;
+
+use gfs2_format::dinode::DINODE_BYTES;
+use gfs2_format::log::{LogHeader, UNMOUNT};
+use gfs2_format::quota::StatfsChange;
+use zerocopy::big_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use crate::error::Error;
+use crate::file_system::FileSystem;
+use crate::glock::name::{LockMode, LockName};
+use crate::mount::error::OpenError;
+use crate::mount::system_files::NodeFiles;
+use crate::statfs::counters::add_counters;
+
+/// The content of the shared `statfs` file, followed by Lockstep's private marker beyond the end of the file.
+#[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout)]
+#[repr(C)]
+struct MasterStatfs {
+    counters: StatfsChange,
+    last_merged: MergeMarker,
+}
+
+/// Identifies the journal whose statfs changes were merged last, so that an interrupted recovery does not
+/// merge them twice.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, FromBytes, Immutable, IntoBytes, KnownLayout)]
+#[repr(C)]
+struct MergeMarker {
+    jid: U64,
+    /// The sequence number of that journal's newest header at the time of the merge.
+    sequence: U64,
+}
+
+impl MergeMarker {
+    fn new(node: &NodeFiles, last: &LogHeader) -> Self {
+        Self { jid: U64::new(node.journal.jid.into()), sequence: last.sequence }
+    }
+}
+
+impl FileSystem {
+    /// Replays the journals of failed nodes. Call it after a node fails, before granting any lock that the
+    /// node may have held. Afterwards `scan_next_rgrp_for_unlinked` finds the inodes that the node left
+    /// behind.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn recover_journals(&self) -> Result<(), Error> {
+        let Some(locks) = self.cluster.lock_module() else { return Ok(()) };
+        let lock_failed = |errno| self.lock_module_failed(errno);
+        let _guard = self.cluster.lock_recovery();
+        locks.set_mode(LockName::MOUNT, Some(LockMode::Exclusive), true).map_err(lock_failed)?;
+        let own = self.journal_writer.jid();
+        let files = self.core()?.system_inodes;
+        // Lock `statfs` before examining the journals. If a failed node held it, that node's journal is
+        // replayed below, and no later failure can affect the file. The holder also keeps local threads from
+        // reading the stale block.
+        let statfs_lock = self.acquire_for_recovery(LockName::inode(files.statfs))?;
+        // The failed node may have used a journal that was added after this node mounted.
+        let nodes = self
+            .read_node_files_unlocked(files.master, true)
+            .map_err(|why| self.withdraw(why.to_string()))?;
+        let mut dirty = Vec::new();
+        for node in nodes.iter().filter(|node| Some(node.journal.jid) != own) {
+            let name = LockName::journal(node.journal.jid);
+            if locks.set_mode(name, Some(LockMode::Exclusive), false).map_err(lock_failed)? {
+                let last = self.replay(node, false).map_err(|why| self.withdraw(why.to_string()))?;
+                if last.flags.get() & UNMOUNT == 0 {
+                    let last = node.journal.mark_replayed(&*self.device, &last);
+                    dirty.push((node, last.map_err(|why| self.withdraw(why.to_string()))?));
+                } else {
+                    locks.set_mode(name, None, true).map_err(lock_failed)?;
+                }
+            }
+        }
+        let has_replayed = !dirty.is_empty();
+        if has_replayed {
+            self.flush_and_checkpoint()?;
+        }
+        for (node, last) in self.sort_for_recovery(dirty, files.statfs)? {
+            let done = self.finish_recovery(node, files.statfs, &last);
+            done.map_err(|why| self.withdraw(why.to_string()))?;
+            locks.set_mode(LockName::journal(node.journal.jid), None, true).map_err(lock_failed)?;
+        }
+        let mut core = self.core()?;
+        // Without a replay, the cached block may hold unwritten changes of this node and must stay.
+        if has_replayed {
+            core.evict(files.statfs);
+        }
+        core.rgrps.restart_unlinked_scan();
+        drop(core);
+        drop(statfs_lock);
+        locks.set_mode(LockName::MOUNT, None, true).map(drop).map_err(lock_failed)
+    }
+
+    /// Replays a journal unless it is clean, and returns its newest log header.
+    pub(crate) fn replay(&self, node: &NodeFiles, is_spectator: bool) -> Result<LogHeader, OpenError> {
+        let last = node.journal.find_head(&*self.device)?;
+        if last.flags.get() & UNMOUNT != 0 {
+            return Ok(last);
+        }
+        let jid = node.journal.jid;
+        if is_spectator {
+            return Err(OpenError::Dirty(jid));
+        }
+        let done = node.journal.replay(&*self.device, &last)?;
+        tracing::info!(
+            jid,
+            replayed = done.replayed,
+            found = done.found,
+            revokes = done.revokes,
+            "journal replayed"
+        );
+        Ok(last)
+    }
+
+    /// Merges a journal's statfs changes into the `statfs` file, marks the journal clean, and returns its new
+    /// header. The caller must hold the `statfs` glock exclusively and have replayed all journals, since any
+    /// of them may contain that file.
+    pub(crate) fn finish_recovery(
+        &self,
+        node: &NodeFiles,
+        statfs: u64,
+        last: &LogHeader,
+    ) -> Result<LogHeader, OpenError> {
+        self.recover_statfs(node, statfs, last).map_err(Error::from)?;
+        Ok(node.journal.mark_clean(&*self.device, last)?)
+    }
+
+    fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
+        let (before, this) = (self.read_master_statfs(statfs)?, MergeMarker::new(node, last));
+        if before.last_merged != this {
+            let after =
+                MasterStatfs { counters: add_counters(&before.counters, &last.statfs), last_merged: this };
+            self.device.write_at(after.as_bytes(), self.content_offset(statfs))?;
+        }
+        self.device.write_at(StatfsChange::default().as_bytes(), self.content_offset(node.statfs_change))?;
+        // The merge must be durable before the journal is marked clean.
+        self.device.flush()
+    }
+
+    /// Moves the journal named by the merge marker to the front, so that it is marked clean before the marker
+    /// is overwritten.
+    pub(crate) fn sort_for_recovery<'n>(
+        &self,
+        mut dirty: Vec<(&'n NodeFiles, LogHeader)>,
+        statfs: u64,
+    ) -> Result<Vec<(&'n NodeFiles, LogHeader)>, Error> {
+        let latest = self.read_master_statfs(statfs)?.last_merged;
+        dirty.sort_by_key(|(node, last)| MergeMarker::new(node, last) != latest);
+        Ok(dirty)
+    }
+
+    fn read_master_statfs(&self, statfs: u64) -> io::Result<MasterStatfs> {
+        let mut recorded = MasterStatfs::default();
+        self.device.read_at(recorded.as_mut_bytes(), self.content_offset(statfs))?;
+        Ok(recorded)
+    }
+
+    /// The device offset in bytes of a stuffed file's content.
+    fn content_offset(&self, ino: u64) -> u64 {
+        (ino << self.geometry.block.shift()) + DINODE_BYTES as u64
+    }
+}

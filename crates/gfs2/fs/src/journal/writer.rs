@@ -1,0 +1,154 @@
+//! Synchronizes the threads that write this node's journal.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use block::Device;
+use gfs2_format::BlockSize;
+
+use super::disk::Journal;
+
+/// Exclusive access to the journal, for one commit or checkpoint at a time.
+pub(crate) struct FlushGuard<'a>(MutexGuard<'a, u64>);
+
+impl FlushGuard<'_> {
+    /// Returns whether the transaction with this number has been committed.
+    pub fn is_durable(&self, generation: u64) -> bool {
+        *self.0 >= generation
+    }
+
+    /// Records that the transaction with this number has been committed.
+    pub fn mark_durable(&mut self, generation: u64) {
+        *self.0 = generation;
+    }
+}
+
+/// Writes to this node's journal, and orders those writes against each other and against file data.
+///
+/// Invariants: only the holder of the `FlushGuard` commits or checkpoints, and a transaction is logged only
+/// after its file data has been written, as in `data=ordered` mode.
+#[derive(Debug, Default)]
+pub(crate) struct JournalWriter {
+    /// `None` on a spectator mount.
+    journal: Option<Journal>,
+    /// The flush lock. Its value is the number of the last durable transaction.
+    durable: Mutex<u64>,
+    /// For each transaction, the number of operations whose data writes are in flight.
+    data_writes: Mutex<BTreeMap<u64, usize>>,
+    data_written: Condvar,
+    /// Number of device flushes started so far.
+    flushes: AtomicU64,
+    /// A background thread flushes the journal. Otherwise operations do that themselves.
+    has_thread: AtomicBool,
+    /// Wakes the background thread. Used with the mutex of the in-core state.
+    due: Condvar,
+}
+
+impl JournalWriter {
+    /// Creates a writer for `journal`. The default writer has no journal, and refuses to write.
+    pub fn new(journal: Journal) -> Self {
+        Self { journal: Some(journal), ..Self::default() }
+    }
+
+    /// This node's journal, or an error on a spectator mount.
+    pub fn journal(&self) -> io::Result<&Journal> {
+        self.journal.as_ref().ok_or_else(|| io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    /// The ID of this node's journal, or `None` on a spectator mount.
+    pub fn jid(&self) -> Option<u32> {
+        self.journal.as_ref().map(|journal| journal.jid)
+    }
+
+    /// Takes the flush lock. It must be taken before the mutex of the in-core state.
+    pub fn lock(&self) -> FlushGuard<'_> {
+        FlushGuard(self.durable.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Registers an operation's data writes, which delay the commit of transaction `generation`.
+    pub fn begin_data_writes(&self, generation: u64) {
+        *self.data_writes().entry(generation).or_default() += 1;
+    }
+
+    /// Balances one call of `begin_data_writes`, whether or not the writes succeeded.
+    pub fn end_data_writes(&self, generation: u64) {
+        let mut writes: MutexGuard<'_, BTreeMap<u64, usize>> = self.data_writes();
+        if let Some(count) = writes.get_mut(&generation) {
+            *count -= 1;
+            if *count == 0 {
+                writes.remove(&generation);
+                self.data_written.notify_all();
+            }
+        }
+    }
+
+    /// Blocks until no data write of transaction `generation`, or of an earlier one, is in flight.
+    pub fn wait_for_data_writes(&self, generation: u64) {
+        let is_in_flight = |writes: &mut BTreeMap<u64, usize>| writes.range(..=generation).next().is_some();
+        drop(
+            self.data_written
+                .wait_while(self.data_writes(), is_in_flight)
+                .unwrap_or_else(PoisonError::into_inner),
+        );
+    }
+
+    fn data_writes(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
+        self.data_writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes whole blocks at a journal position, wrapping around the ring.
+    pub fn write(&self, device: &dyn Device, size: BlockSize, position: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut rest: &[u8] = bytes;
+        let blocks: u64 = (bytes.len() >> size.shift()) as u64;
+        for (offset, len) in self.journal()?.byte_ranges(position, blocks) {
+            let (here, more): (&[u8], &[u8]) = rest.split_at(len);
+            device.write_at(here, offset)?;
+            rest = more;
+        }
+        Ok(())
+    }
+
+    /// Flushes the device's write cache. The flush is counted before it starts.
+    pub fn flush(&self, device: &dyn Device) -> io::Result<()> {
+        self.flushes.fetch_add(1, Relaxed);
+        device.flush()
+    }
+
+    /// The number of flushes started so far. A later, higher count means that earlier writes are covered.
+    pub fn flush_count(&self) -> u64 {
+        self.flushes.load(Relaxed)
+    }
+
+    /// Declares that a background thread flushes the journal from now on.
+    pub fn register_thread(&self) {
+        self.has_thread.store(true, Relaxed);
+    }
+
+    /// Wakes the background thread. Returns false if there is none, in which case the caller must flush.
+    pub fn wake_thread(&self) -> bool {
+        let has_thread: bool = self.has_thread.load(Relaxed);
+        if has_thread {
+            self.due.notify_one();
+        }
+        has_thread
+    }
+
+    /// Wakes the background thread after the log was stopped, so that it exits.
+    pub fn notify_stopped(&self) {
+        self.due.notify_all();
+    }
+
+    /// Blocks the background thread while `is_idle` holds, for at most `timeout`.
+    pub fn wait_while<'a, T>(
+        &self,
+        core: MutexGuard<'a, T>,
+        timeout: Duration,
+        is_idle: impl FnMut(&mut T) -> bool,
+    ) -> MutexGuard<'a, T> {
+        self.due.wait_timeout_while(core, timeout, is_idle).unwrap_or_else(PoisonError::into_inner).0
+    }
+}

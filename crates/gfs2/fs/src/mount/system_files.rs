@@ -1,0 +1,131 @@
+//! Locates and reads the system files below the master directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs2_format::Malformed;
+use gfs2_format::dinode::{DINODE_BYTES, Dinode};
+use gfs2_format::quota::StatfsChange;
+use zerocopy::FromBytes;
+
+use super::error::OpenError;
+use crate::error::{Abort, AtBlock, Attempt};
+use crate::file_system::FileSystem;
+use crate::inode::extent::Extent;
+use crate::journal::disk::Journal;
+use crate::statfs::counters::Statfs;
+use crate::transaction::Transaction;
+use crate::transaction::state::SystemInodes;
+
+/// How often to read the journal index, which another node may be changing, before giving up.
+const JINDEX_READ_TRIES: u32 = 100;
+const JINDEX_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// The system files that belong to one journal ID.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeFiles {
+    pub journal: Journal,
+    pub statfs_change: u64,
+    pub quota_change: u64,
+}
+
+impl Transaction<'_> {
+    /// Returns the inode number of the system file `name` in `dir`. A missing file is corruption.
+    pub fn system_file(&mut self, dir: u64, name: &str) -> Attempt<u64> {
+        let missing = || Abort::corrupt(dir, Malformed::new("system directory", "name", "missing", name));
+        Ok(self.find_entry(dir, name.as_bytes())?.ok_or_else(missing)?.inum.addr.get())
+    }
+
+    /// Returns the size of a file in bytes, and the extents and holes of all its whole blocks.
+    pub fn extents(&mut self, ino: u64) -> Attempt<(u64, Vec<Extent>)> {
+        let block = self.dinode(ino)?;
+        let size = Dinode::from_block(&block).at(ino)?.size.get();
+        let (blocks, mut at, mut extents) = (size >> self.core.geometry.block.shift(), 0, Vec::new());
+        while at < blocks {
+            let extent = self.map(ino, at, blocks - at)?;
+            at += extent.blocks;
+            extents.push(extent);
+        }
+        Ok((size, extents))
+    }
+
+    /// Reads the record at the start of a stuffed system file.
+    pub fn read_stuffed<T: FromBytes>(&mut self, ino: u64) -> Attempt<T> {
+        let block = self.dinode(ino)?;
+        let short = |_| Malformed::new("system file", "length", block.len(), DINODE_BYTES + size_of::<T>());
+        T::read_from_prefix(&block[DINODE_BYTES..]).map(|(value, _)| value).map_err(short).at(ino)
+    }
+}
+
+impl FileSystem {
+    /// Reads the resource group index and checks that the file system fits on the device.
+    pub(super) fn load_rindex(&self, master: u64) -> Result<(), OpenError> {
+        let file = self.run(|tx| tx.system_file(master, "rindex"))?;
+        self.core()?.system_inodes.rindex = file;
+        let needs = self.run(|tx| Ok(tx.core.rgrps.end()))?;
+        let has = self.device.size_bytes() >> self.geometry.block.shift();
+        if needs > has { Err(OpenError::TooShort { has, needs }) } else { Ok(()) }
+    }
+
+    /// Reads all journals' locations directly from disk. Takes no glocks, because their holders may be
+    /// waiting for this recovery. Retries on a shared mount, where another node may be adding a journal;
+    /// journals in use are always on disk.
+    pub(crate) fn read_node_files_unlocked(
+        &self,
+        master: u64,
+        is_shared: bool,
+    ) -> Result<Vec<NodeFiles>, OpenError> {
+        let mut tries_left = if is_shared { JINDEX_READ_TRIES } else { 1 };
+        loop {
+            tries_left -= 1;
+            let nodes = Self::new(Arc::clone(&self.device), self.geometry.clone(), 0).read_node_files(master);
+            if nodes.is_ok() || tries_left == 0 {
+                return nodes;
+            }
+            std::thread::sleep(JINDEX_RETRY_DELAY);
+        }
+    }
+
+    fn read_node_files(&self, master: u64) -> Result<Vec<NodeFiles>, OpenError> {
+        let (index, per_node) =
+            self.run(|tx| Ok((tx.system_file(master, "jindex")?, tx.system_file(master, "per_node")?)))?;
+        let names = self.list(index, 0, usize::MAX)?;
+        let mut nodes = Vec::new();
+        for jid in 0_u32.. {
+            let name = format!("journal{jid}");
+            let Some(entry) = names.iter().find(|entry| entry.name == name.as_bytes()) else { break };
+            let (bytes, extents) = self.run(|tx| tx.extents(entry.ino))?;
+            let journal = Journal::new(jid, entry.ino, bytes, self.geometry.block, &extents)?;
+            let files = self.run(|tx| {
+                let mut find = |name: &str| tx.find_entry(per_node, format!("{name}{jid}").as_bytes());
+                Ok(find("statfs_change")?.zip(find("quota_change")?))
+            })?;
+            // `gfs2_jadd` was interrupted, so this journal has never been used.
+            let Some(files) = files else { break };
+            let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
+            nodes.push(NodeFiles { journal, statfs_change, quota_change });
+        }
+        Ok(nodes)
+    }
+
+    /// Locates this node's system files, and reads the statfs counters from them.
+    pub(super) fn load_statfs(&self, master: u64, own: &NodeFiles) -> Result<(), OpenError> {
+        let (files, master_statfs, local) = self.run(|tx| {
+            let files = SystemInodes {
+                master,
+                rindex: 0,
+                statfs: tx.system_file(master, "statfs")?,
+                quota: tx.system_file(master, "quota")?,
+                statfs_change: own.statfs_change,
+                quota_change: own.quota_change,
+            };
+            Ok((
+                files,
+                tx.read_stuffed::<StatfsChange>(files.statfs)?,
+                tx.read_stuffed::<StatfsChange>(own.statfs_change)?,
+            ))
+        })?;
+        self.core()?.load_system_files(files, Statfs::new(master_statfs, local));
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! The operations that access or free file data. They lock the inode, because they take several steps.
+
+use std::ops::Range;
+
+use gfs2_format::dinode::Flags;
+use rustix::io::Errno;
+
+use crate::error::Error;
+use crate::file_system::FileSystem;
+use crate::glock::holder::GlockHolders;
+use crate::glock::name::LockMode;
+use crate::inode::attributes::Attributes;
+use crate::inode::file::{ReadSegment, Seek};
+use crate::inode::io_lock::IoGuard;
+
+/// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
+/// the journal.
+const FREE_STEPS_MAX: u32 = 64;
+
+impl FileSystem {
+    /// Locks an inode's data against other nodes (glock) and other threads (I/O lock) until the guards are
+    /// dropped.
+    pub(crate) fn lock_inode(
+        &self,
+        ino: u64,
+        mode: LockMode,
+    ) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
+        // Take the glock first: while it is awaited, other local threads may need the I/O lock to make
+        // progress.
+        let holders = self.acquire_inode_glock(ino, mode)?;
+        Ok((self.io_locks.lock(ino, mode), holders))
+    }
+
+    /// Locks an inode's data exclusively. On a shared mount, first waits for a freeze to end, so that readers
+    /// are not blocked meanwhile.
+    pub(crate) fn lock_inode_for_write(&self, ino: u64) -> Result<(IoGuard<'_>, GlockHolders<'_>), Error> {
+        if self.is_shared() {
+            self.wait_until_thawed(self.core()?);
+        }
+        self.lock_inode(ino, LockMode::Exclusive)
+    }
+
+    /// Sets the chattr(1) flags selected by `mask` to their values in `wanted`.
+    ///
+    /// # Errors
+    /// EOPNOTSUPP for changing `JDATA` on anything but a regular file.
+    pub fn set_flags(&self, ino: u64, wanted: Flags, mask: Flags) -> Result<(), Error> {
+        let _guard = self.lock_inode_for_write(ino)?;
+        let leaves_journal = mask.contains(Flags::JDATA)
+            && !wanted.contains(Flags::JDATA)
+            && self.attributes(ino)?.flags.contains(Flags::JDATA);
+        if leaves_journal {
+            // Data now bypasses the journal, so no older copy may remain there for a replay to restore.
+            self.flush_and_checkpoint()?;
+        }
+        self.run(|tx| {
+            if leaves_journal {
+                tx.evict_journaled_data(ino)?;
+            }
+            tx.set_flags(ino, wanted, mask)
+        })
+    }
+
+    /// Reads file data at `offset` into `into`, and returns the number of bytes read.
+    ///
+    /// # Errors
+    /// EISDIR, EIO.
+    pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
+        let _guard = self.lock_inode(ino, LockMode::Shared)?;
+        self.read_locked(ino, offset, into)
+    }
+
+    pub(crate) fn read_locked(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
+        let mut rest = into;
+        let mut done = 0;
+        for segment in self.run(|tx| tx.plan_read(ino, offset, rest.len()))? {
+            let len = match &segment {
+                ReadSegment::Bytes(bytes) => bytes.len(),
+                ReadSegment::Disk { len, .. } | ReadSegment::Zeroes(len) => *len,
+            };
+            let (here, more) = std::mem::take(&mut rest).split_at_mut(len);
+            match segment {
+                ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
+                ReadSegment::Disk { offset, .. } => self.device.read_at(here, offset)?,
+                ReadSegment::Zeroes(_) => here.fill(0),
+            }
+            (rest, done) = (more, done + len);
+        }
+        Ok(done)
+    }
+
+    /// Writes all of `payload` at `offset`. There are no short writes.
+    ///
+    /// # Errors
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
+    pub fn write(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+        if payload.is_empty() {
+            return Ok(());
+        }
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.write_locked(ino, offset, payload)
+    }
+
+    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
+        self.finish_truncate(ino)?;
+        self.run_with(payload, |tx| tx.plan_write(ino, offset, payload))
+    }
+
+    /// Atomically appends all of `payload` to the file, and returns the offset at which it was written.
+    ///
+    /// # Errors
+    /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written.
+    pub fn append(&self, ino: u64, payload: &[u8]) -> Result<u64, Error> {
+        let _guard = self.lock_inode_for_write(ino)?;
+        let end = self.attributes(ino)?.size;
+        self.write_locked(ino, end, payload).map(|()| end)
+    }
+
+    /// Drops the inode's block reservation. Call it when the file is closed.
+    pub fn release_reservation(&self, ino: u64) {
+        if let Ok(mut core) = self.core() {
+            core.rgrps.reservations.remove(ino);
+        }
+    }
+
+    /// Truncates or extends a file to `size` bytes.
+    ///
+    /// # Errors
+    /// EFBIG, EPERM, ENOSPC.
+    pub fn resize(&self, ino: u64, size: u64) -> Result<Attributes, Error> {
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.finish_truncate(ino)?;
+        self.run(|tx| tx.resize(ino, size))?;
+        self.finish_truncate(ino)?;
+        self.attributes(ino)
+    }
+
+    /// Frees the blocks beyond the end of a file with the `TRUNCATING` flag. Also completes a truncation that
+    /// a crash interrupted.
+    fn finish_truncate(&self, ino: u64) -> Result<(), Error> {
+        let attributes = self.attributes(ino)?;
+        if !attributes.flags.contains(Flags::TRUNCATING) {
+            return Ok(());
+        }
+        self.free_range(ino, self.geometry.blocks(attributes.size)..u64::MAX)?;
+        self.run(|tx| tx.end_truncate(ino))
+    }
+
+    fn free_range(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
+        let mut end = range.end;
+        while end > range.start {
+            end = self.in_steps(|steps| self.run(|tx| tx.free_range(ino, range.start..end, steps)))?;
+        }
+        Ok(())
+    }
+
+    /// Runs `operation` with the largest step count that fits into the journal.
+    fn in_steps<T>(&self, mut operation: impl FnMut(u32) -> Result<T, Error>) -> Result<T, Error> {
+        let mut steps = FREE_STEPS_MAX;
+        loop {
+            match operation(steps) {
+                Err(Error::Refused(Errno::NOBUFS)) if steps > 1 => steps /= 2,
+                result => return result,
+            }
+        }
+    }
+
+    /// Allocates zeroed blocks for the holes in a byte range (fallocate(2)), extending the file unless
+    /// `keeps_size` is set.
+    ///
+    /// # Errors
+    /// ENOSPC, EDQUOT, EFBIG, EPERM.
+    pub fn allocate(&self, ino: u64, range: Range<u64>, keeps_size: bool) -> Result<(), Error> {
+        let _guard = self.lock_inode_for_write(ino)?;
+        self.finish_truncate(ino)?;
+        let mut start = range.start;
+        while start < range.end {
+            start = self.run(|tx| tx.preallocate(ino, start..range.end, keeps_size))?;
+        }
+        Ok(())
+    }
+
+    /// Deallocates a byte range of a file, which then reads as zeroes. The size does not change.
+    ///
+    /// # Errors
+    /// EPERM.
+    pub fn punch_hole(&self, ino: u64, range: Range<u64>) -> Result<(), Error> {
+        let _guard = self.lock_inode_for_write(ino)?;
+        let blocks = self.run(|tx| tx.begin_punch_hole(ino, range.clone()))?;
+        self.free_range(ino, blocks)
+    }
+
+    /// Returns the offset of the next data or hole at or after `offset`.
+    ///
+    /// # Errors
+    /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
+    pub fn seek(&self, ino: u64, offset: u64, wanted: Seek) -> Result<u64, Error> {
+        let _guard = self.lock_inode(ino, LockMode::Shared)?;
+        self.run(|tx| tx.seek(ino, offset, wanted))
+    }
+
+    /// Frees an unlinked inode that is not open on this node; an inode that has links is left unchanged.
+    /// Returns false if another node still references it, in which case call again after `lock_granted`.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn delete_unlinked(&self, ino: u64) -> Result<bool, Error> {
+        let Some(iopen) = self.try_lock_iopen_exclusive(ino)? else { return Ok(false) };
+        let guard = self.lock_inode_for_write(ino)?;
+        while !self.in_steps(|steps| self.run(|tx| tx.free_inode(ino, steps)))? {}
+        drop(guard);
+        drop(iopen);
+        self.release_iopen(ino)?;
+        Ok(true)
+    }
+}

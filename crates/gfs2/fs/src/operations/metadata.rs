@@ -1,0 +1,194 @@
+//! The operations that are a single transaction on names, attributes and extended attributes.
+
+use gfs2_format::xattr::Namespace;
+use rustix::io::Errno;
+
+use crate::error::Error;
+use crate::file_system::FileSystem;
+use crate::inode::attributes::{AttributeChanges, Attributes, NewInode};
+use crate::inode::directory::listing::DirectoryEntry;
+use crate::inode::namespace::RenameMode;
+use crate::inode::xattr::SetXattrMode;
+
+impl FileSystem {
+    /// Returns the inode number of the root directory.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn root(&self) -> Result<u64, Error> {
+        Ok(self.core()?.root)
+    }
+
+    /// Returns the attributes of `ino`, which must be an allocated inode.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn, which makes every other operation fail too.
+    pub fn attributes(&self, ino: u64) -> Result<Attributes, Error> {
+        self.run(|tx| tx.attributes(ino))
+    }
+
+    /// Returns the attributes of the inode that an NFS file handle identifies by number and generation.
+    ///
+    /// # Errors
+    /// ESTALE if that inode no longer exists.
+    pub fn attributes_by_handle(&self, ino: u64, generation: u64) -> Result<Attributes, Error> {
+        self.run(|tx| tx.attributes_by_handle(ino, generation))
+    }
+
+    /// Resolves `name` in the directory `dir` and returns the inode's attributes.
+    ///
+    /// # Errors
+    /// ENOENT, ENOTDIR, ENAMETOOLONG.
+    pub fn lookup(&self, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
+        self.run(|tx| tx.lookup(dir, name))
+    }
+
+    /// Lists a directory from the cookie `from`, including `.` and `..`. Returns at least `max` entries
+    /// unless it reaches the end. The order is stable, so an entry that exists throughout a listing appears
+    /// exactly once.
+    ///
+    /// # Errors
+    /// ENOTDIR.
+    pub fn list(&self, dir: u64, from: u64, max: usize) -> Result<Vec<DirectoryEntry>, Error> {
+        self.run(|tx| tx.list(dir, from, max))
+    }
+
+    /// Lists a directory like `list`, with the attributes of every entry but `.` and `..`. The dinodes are
+    /// read in one batch.
+    ///
+    /// # Errors
+    /// ENOTDIR.
+    pub fn list_with_attributes(
+        &self,
+        dir: u64,
+        from: u64,
+        max: usize,
+    ) -> Result<Vec<(DirectoryEntry, Option<Attributes>)>, Error> {
+        let has_attributes = |entry: &DirectoryEntry| !matches!(&entry.name[..], b"." | b"..");
+        self.run(|tx| {
+            let entries = tx.list(dir, from, max)?;
+            let inodes: Vec<u64> =
+                entries.iter().filter(|entry| has_attributes(entry)).map(|entry| entry.ino).collect();
+            tx.prefetch_inodes(&inodes)?;
+            let with_attributes = entries.into_iter().map(|entry| {
+                let inode = has_attributes(&entry).then(|| tx.attributes(entry.ino)).transpose()?;
+                Ok((entry, inode))
+            });
+            with_attributes.collect()
+        })
+    }
+
+    /// Creates an inode of the type in `new.mode` and links it into `dir` as `name`.
+    ///
+    /// # Errors
+    /// EEXIST, ENOSPC, EDQUOT, EMLINK, ENAMETOOLONG; ENOENT if `dir` has been removed.
+    pub fn create(&self, dir: u64, name: &[u8], new: &NewInode<'_>) -> Result<Attributes, Error> {
+        self.run(|tx| tx.create_inode(dir, name, new))
+    }
+
+    /// Creates the hard link `name` in `dir` to the inode `ino`.
+    ///
+    /// # Errors
+    /// EEXIST, ENOSPC; EPERM if `ino` is a directory.
+    pub fn link(&self, ino: u64, dir: u64, name: &[u8]) -> Result<Attributes, Error> {
+        self.run(|tx| tx.link(ino, dir, name))
+    }
+
+    /// Removes a directory entry. Returns the inode number and whether that was its last link; if so, call
+    /// `delete_unlinked` once the inode is no longer open.
+    ///
+    /// # Errors
+    /// ENOENT, EISDIR, ENOTDIR, ENOTEMPTY, EPERM.
+    pub fn unlink(&self, dir: u64, name: &[u8], is_directory: bool) -> Result<(u64, bool), Error> {
+        self.run(|tx| tx.unlink(dir, name, is_directory))
+    }
+
+    /// Moves an entry; `from` and `to` are pairs of directory and name. Returns the replaced inode if it lost
+    /// its last link.
+    ///
+    /// # Errors
+    /// ENOENT, EEXIST, ENOTEMPTY, EISDIR, ENOTDIR, ENOSPC; EINVAL for moving a directory into itself.
+    pub fn rename(
+        &self,
+        from: (u64, &[u8]),
+        to: (u64, &[u8]),
+        how: RenameMode,
+    ) -> Result<Option<u64>, Error> {
+        self.run(|tx| tx.rename(from, to, how))
+    }
+
+    /// Returns the target of a symbolic link.
+    ///
+    /// # Errors
+    /// EINVAL if `ino` is not a symbolic link.
+    pub fn read_link(&self, ino: u64) -> Result<Vec<u8>, Error> {
+        self.run(|tx| tx.read_link(ino))
+    }
+
+    /// Changes an inode's mode, owner or times, and returns the new attributes. Use `resize` to change the
+    /// size.
+    ///
+    /// # Errors
+    /// EPERM, EDQUOT.
+    pub fn set_attributes(&self, ino: u64, changes: &AttributeChanges) -> Result<Attributes, Error> {
+        self.run(|tx| tx.set_attributes(ino, changes))
+    }
+
+    /// Updates the access time after a read: once after each change and once a day (`relatime`), or always if
+    /// `is_strict` is set. Returns whether it was updated, which it is not while read-only or frozen.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn update_atime(&self, ino: u64, is_strict: bool) -> Result<bool, Error> {
+        self.run(|tx| tx.update_atime(ino, is_strict))
+    }
+
+    /// Returns the value of an extended attribute. `name` excludes the namespace prefix.
+    ///
+    /// # Errors
+    /// ENODATA if the attribute does not exist.
+    pub fn xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<Vec<u8>, Error> {
+        self.run(|tx| tx.xattr(ino, space, name))?.ok_or(Error::Refused(Errno::NODATA))
+    }
+
+    /// Lists the names of an inode's extended attributes, including their namespace prefixes.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn xattr_names(&self, ino: u64) -> Result<Vec<Vec<u8>>, Error> {
+        self.run(|tx| tx.xattr_names(ino))
+    }
+
+    /// Creates or replaces an extended attribute. Setting the access ACL also updates the mode.
+    ///
+    /// # Errors
+    /// EEXIST, ENODATA, ERANGE, ENOSPC, EPERM.
+    pub fn set_xattr(
+        &self,
+        ino: u64,
+        space: Namespace,
+        name: &[u8],
+        value: &[u8],
+        how: SetXattrMode,
+    ) -> Result<(), Error> {
+        self.run(|tx| tx.set_xattr(ino, space, name, value, how))
+    }
+
+    /// Removes an extended attribute and frees the blocks of its value.
+    ///
+    /// # Errors
+    /// ENODATA, EPERM.
+    pub fn remove_xattr(&self, ino: u64, space: Namespace, name: &[u8]) -> Result<(), Error> {
+        self.run(|tx| tx.remove_xattr(ino, space, name))
+    }
+
+    /// Returns the unlinked inodes of the next resource group not yet scanned, or `None` once all are
+    /// scanned. Such inodes are still open, or were left by a failed node.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn scan_next_rgrp_for_unlinked(&self) -> Result<Option<Vec<u64>>, Error> {
+        let Some(group) = self.core()?.rgrps.next_unscanned() else { return Ok(None) };
+        self.run(|tx| tx.unlinked_inodes(group)).map(Some)
+    }
+}

@@ -1,0 +1,116 @@
+//! Charges allocations to users and groups, and accesses the quota files within an attempt.
+
+use std::cell::Cell;
+
+use gfs2_format::BlockKind;
+use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
+use rustix::io::Errno;
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::state::QuotaMode;
+use crate::error::{Abort, Attempt};
+use crate::glock::name::{LockMode, LockName};
+use crate::inode::file::ReadSegment;
+use crate::transaction::Transaction;
+use crate::transaction::cache::Block;
+
+thread_local! {
+    static IS_LIMITED: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Runs `operations` without enforcing quota limits on this thread (`CAP_SYS_RESOURCE`). Usage is still
+/// accounted.
+pub fn ignoring_quota_limits<T>(operations: impl FnOnce() -> T) -> T {
+    let before = IS_LIMITED.replace(false);
+    let done = operations();
+    IS_LIMITED.set(before);
+    done
+}
+
+impl Transaction<'_> {
+    /// Adds `blocks`, which may be negative, to the usage of a user and a group.
+    ///
+    /// # Errors
+    /// EDQUOT if that exceeds an enforced limit.
+    pub fn charge(&mut self, uid: u32, gid: u32, blocks: i64) -> Attempt<()> {
+        if self.core.quotas.mode() == QuotaMode::Off || blocks == 0 {
+            return Ok(());
+        }
+        for id in [QuotaId::User(uid), QuotaId::Group(gid)] {
+            let change = self.change_quota(id, blocks)?;
+            if blocks > 0 && self.core.quotas.mode().is_enforced() {
+                let shared = self.cached_quota(id)?;
+                let used = shared.value.get().saturating_add(change).max(0) as u64;
+                if self.core.glocks.is_some() {
+                    self.core.quotas.check_need_sync(id, &shared, change);
+                }
+                let exceeds = |limit: u64, used: u64| limit > 0 && used > limit;
+                if exceeds(shared.limit.get(), used) && IS_LIMITED.get() {
+                    return Err(Abort::Refused(Errno::DQUOT));
+                }
+                let warn = shared.warn.get();
+                let is_new = exceeds(warn, used) && !exceeds(warn, used.saturating_sub(blocks as u64));
+                if is_new && self.core.quotas.mode() != QuotaMode::Quiet {
+                    tracing::warn!(whose = ?id, blocks = used, warn, "quota warning limit exceeded");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds `blocks` to the ID's record in this node's `quota_change` file, and returns the record's new
+    /// value.
+    pub(super) fn change_quota(&mut self, id: QuotaId, blocks: i64) -> Attempt<i64> {
+        self.core.quotas.assign_record(id);
+        let location: Option<(u64, usize)> = self.core.quotas.locate_record(id, &self.core.geometry);
+        let (addr, offset): (u64, usize) = location.ok_or(Abort::Refused(Errno::NOSPC))?;
+        self.with_inode(self.core.system_inodes.quota_change, |tx| {
+            let bytes: &mut [u8] = &mut tx.modify(addr, BlockKind::QuotaChange)?[offset..];
+            let record: &mut QuotaChange = QuotaChange::mut_from_prefix(bytes).expect("within the block").0;
+            let change: i64 = record.change.get().saturating_add(blocks);
+            *record = QuotaChange::new(id, change);
+            Ok(change)
+        })
+    }
+
+    /// Returns this node's change of usage for `id` that is not yet in the `quota` file.
+    pub(super) fn quota_change(&mut self, id: QuotaId) -> Attempt<i64> {
+        let Some((addr, offset)) = self.core.quotas.locate_record(id, &self.core.geometry) else {
+            return Ok(0);
+        };
+        let block: Block = self
+            .with_inode(self.core.system_inodes.quota_change, |tx| tx.block(addr, BlockKind::QuotaChange))?;
+        Ok(QuotaChange::ref_from_prefix(&block[offset..]).map_or(0, |(record, _)| record.change.get()))
+    }
+
+    /// Returns the cached shared record, or aborts so that it is loaded. An allocation must not wait for the
+    /// `quota` file while it holds other glocks.
+    fn cached_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
+        self.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
+        self.core.quotas.cached(id).ok_or(Abort::NeedsQuota(id))
+    }
+
+    /// Reads the record for `id` from the shared `quota` file. A hole reads as a zeroed record.
+    pub(super) fn read_shared_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
+        let mut bytes = [0; size_of::<Quota>()];
+        let mut done = 0;
+        for segment in self.plan_read(self.core.system_inodes.quota, id.offset(), bytes.len())? {
+            done += match segment {
+                ReadSegment::Bytes(part) => {
+                    bytes[done..done + part.len()].copy_from_slice(&part);
+                    part.len()
+                }
+                ReadSegment::Zeroes(len) | ReadSegment::Disk { len, .. } => len,
+            };
+        }
+        Ok(Quota::read_from_bytes(&bytes).expect("the slice has the size of a record"))
+    }
+
+    pub(super) fn write_shared_quota(&mut self, id: QuotaId, quota: &Quota) -> Attempt<()> {
+        // The exclusive glock invalidates other nodes' cached copies.
+        self.require_glocks(&[(LockName::quota(id), LockMode::Exclusive)])?;
+        // Drop the cached record instead of updating it, because this attempt may still be rolled back.
+        self.core.quotas.uncache(id);
+        self.plan_write(self.core.system_inodes.quota, id.offset(), quota.as_bytes())
+    }
+}

@@ -1,0 +1,183 @@
+//! Syncs this node's usage to the shared `quota` file, and reads and sets limits there.
+
+use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
+use gfs2_format::{BlockKind, HEADER_BYTES};
+use rustc_hash::FxHashMap;
+use zerocopy::FromBytes;
+use zerocopy::big_endian::{I64, U64};
+
+use super::state::QuotaMode;
+use crate::error::{Attempt, Error};
+use crate::file_system::FileSystem;
+use crate::glock::name::{LockMode, LockName};
+use crate::inode::file::Seek;
+
+/// The usage and limits of a user or group, in file system blocks.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct QuotaUsage {
+    pub used: u64,
+    /// The hard limit, beyond which allocations fail; 0 means no limit.
+    pub limit: u64,
+    /// The usage beyond which a warning is logged; 0 means no warning.
+    pub warn: u64,
+}
+
+/// Number of `quota_change` blocks read in one batch. A larger batch might not fit into the cache.
+const READ_BATCH_BLOCKS: usize = 64;
+
+/// Maximum number of users and groups synced to the `quota` file in one transaction.
+const SYNC_BATCH_IDS: usize = 64;
+
+impl FileSystem {
+    /// Changes the quota mode, loading this node's `quota_change` file if accounting was off.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn set_quota_mode(&self, mode: QuotaMode) -> Result<(), Error> {
+        let core = self.core()?;
+        let (were_counted, file) = (core.quotas.mode() != QuotaMode::Off, core.system_inodes.quota_change);
+        drop(core);
+        if mode != QuotaMode::Off && !were_counted {
+            self.read_quota_changes(file)?;
+        }
+        self.core()?.quotas.set_mode(mode);
+        Ok(())
+    }
+
+    /// Indexes this node's `quota_change` file, including changes that the journal's previous user left
+    /// unsynced.
+    fn read_quota_changes(&self, file: u64) -> Result<(), Error> {
+        let (_, extents) = self.run(|tx| tx.extents(file))?;
+        let places =
+            extents.iter().filter_map(|extent| Some(extent.physical?..extent.physical? + extent.blocks));
+        let blocks: Vec<u64> = places.flatten().collect();
+        let mut records = FxHashMap::default();
+        let mut number = 0;
+        for batch in blocks.chunks(READ_BATCH_BLOCKS) {
+            let read = self.run(|tx| {
+                tx.require_blocks(batch)?;
+                let mut read = |addr: &u64| tx.with_inode(file, |tx| tx.block(*addr, BlockKind::QuotaChange));
+                batch.iter().map(&mut read).collect::<Attempt<Vec<_>>>()
+            })?;
+            for bytes in
+                read.iter().flat_map(|block| block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>()))
+            {
+                let change = QuotaChange::read_from_bytes(bytes).expect("the slice has the size of a record");
+                if change.change != 0 {
+                    records.insert(change.quota_id(), number);
+                }
+                number += 1;
+            }
+        }
+        self.core()?.quotas.load_changes(blocks, records);
+        Ok(())
+    }
+
+    /// Adds this node's usage changes to the shared `quota` file. Does nothing while read-only or frozen.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn sync_quotas(&self) -> Result<(), Error> {
+        let core = self.core()?;
+        if !core.is_writable() {
+            return Ok(());
+        }
+        let ids: Vec<QuotaId> = core.quotas.tracked_ids();
+        drop(core);
+        self.sync_quotas_of(&ids)
+    }
+
+    pub(crate) fn sync_quotas_of(&self, ids: &[QuotaId]) -> Result<(), Error> {
+        for batch in ids.chunks(SYNC_BATCH_IDS) {
+            self.run(|tx| {
+                for id in batch {
+                    let change = tx.quota_change(*id)?;
+                    if change == 0 {
+                        continue;
+                    }
+                    let mut quota = tx.read_shared_quota(*id)?;
+                    quota.value = I64::new(quota.value.get().saturating_add(change).max(0));
+                    tx.write_shared_quota(*id, &quota)?;
+                    tx.change_quota(*id, change.saturating_neg())?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Caches the shared record for `id`, so that an operation aborted for lack of it can be retried.
+    pub(crate) fn load_quota(&self, id: QuotaId) -> Result<(), Error> {
+        self.run(|tx| {
+            tx.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
+            let quota = tx.read_shared_quota(id)?;
+            tx.core.quotas.cache(id, quota);
+            Ok(())
+        })
+    }
+
+    /// Returns the limits and usage of a user or group, including this node's unsynced changes.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn quota(&self, id: QuotaId) -> Result<QuotaUsage, Error> {
+        self.run(|tx| {
+            let change = tx.quota_change(id)?;
+            let quota = tx.read_shared_quota(id)?;
+            let used = quota.value.get().saturating_add(change).max(0) as u64;
+            Ok(QuotaUsage { used, limit: quota.limit.get(), warn: quota.warn.get() })
+        })
+    }
+
+    /// Sets the hard and warning limits of a user or group, in blocks; 0 removes a limit.
+    ///
+    /// # Errors
+    /// ENOSPC, EROFS.
+    pub fn set_quota_limits(&self, id: QuotaId, limit: u64, warn: u64) -> Result<(), Error> {
+        self.run(|tx| {
+            let mut quota = tx.read_shared_quota(id)?;
+            (quota.limit, quota.warn) = (U64::new(limit), U64::new(warn));
+            tx.write_shared_quota(id, &quota)
+        })
+    }
+
+    /// Overwrites the recorded usage of a user or group, in blocks, after a recount.
+    ///
+    /// # Errors
+    /// ENOSPC, EROFS.
+    pub fn set_quota_usage(&self, id: QuotaId, used: u64) -> Result<(), Error> {
+        self.run(|tx| {
+            let change = tx.quota_change(id)?;
+            let mut quota = tx.read_shared_quota(id)?;
+            quota.value = I64::new(used as i64 - change);
+            tx.write_shared_quota(id, &quota)
+        })
+    }
+
+    /// Lists all users and groups that have usage or limits.
+    ///
+    /// # Errors
+    /// If the file system has withdrawn.
+    pub fn quotas(&self) -> Result<Vec<(QuotaId, QuotaUsage)>, Error> {
+        let file = self.core()?.system_inodes.quota;
+        let size = size_of::<Quota>() as u64;
+        let mut ids: Vec<QuotaId> = self.core()?.quotas.tracked_ids();
+        let (mut at, end) = (0, self.attributes(file)?.size);
+        while at < end {
+            let Ok(data) = self.seek(file, at, Seek::Data) else { break };
+            let hole = self.seek(file, data, Seek::Hole)?;
+            ids.extend((data / size..hole.div_ceil(size)).filter_map(|index| {
+                let id = u32::try_from(index / 2).ok()?;
+                Some(if index % 2 == 0 { QuotaId::User(id) } else { QuotaId::Group(id) })
+            }));
+            at = hole;
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        let all = ids.into_iter().map(|id| Ok((id, self.quota(id)?)));
+        let is_used = |entry: &Result<(QuotaId, QuotaUsage), Error>| {
+            entry.as_ref().map_or(true, |(_, quota)| *quota != QuotaUsage::default())
+        };
+        all.filter(is_used).collect()
+    }
+}

@@ -1,0 +1,43 @@
+//! The writes of file data that an attempt queues. They bypass the journal.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// A write of file data, performed after the attempt completes and before its transaction commits.
+#[derive(Debug)]
+pub(crate) struct DataWrite {
+    /// Byte offset on the device.
+    pub offset: u64,
+    pub source: WriteSource,
+}
+
+/// The data for a `DataWrite`.
+#[derive(Debug)]
+pub(crate) enum WriteSource {
+    Bytes(Vec<u8>),
+    /// This many zero bytes.
+    Zeroes(u64),
+    /// A range of the caller's payload, which avoids copying it.
+    Payload(Range<usize>),
+}
+
+impl DataWrite {
+    pub fn end(&self) -> u64 {
+        self.offset
+            + match &self.source {
+                WriteSource::Bytes(bytes) => bytes.len() as u64,
+                WriteSource::Zeroes(len) => *len,
+                WriteSource::Payload(range) => range.len() as u64,
+            }
+    }
+}
+
+impl WriteSource {
+    pub fn bytes<'a>(&'a self, payload: &'a [u8]) -> Cow<'a, [u8]> {
+        match self {
+            Self::Bytes(bytes) => Cow::Borrowed(bytes),
+            Self::Zeroes(len) => Cow::Owned(vec![0; *len as usize]),
+            Self::Payload(range) => Cow::Borrowed(&payload[range.clone()]),
+        }
+    }
+}

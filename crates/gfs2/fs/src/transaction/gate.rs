@@ -1,0 +1,76 @@
+//! Decides whether the file system accepts changes.
+
+use rustix::io::Errno;
+
+use crate::error::{Abort, Attempt};
+
+/// The reason for which the gate is closed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Closure {
+    /// Changes block until the thaw.
+    Freeze,
+    /// Changes fail with EROFS.
+    ReadOnly,
+}
+
+/// Admits changes unless the file system is frozen or read-only.
+///
+/// Invariant: no attempt modifies a block while the gate is closed, so a journal that was marked clean after
+/// closing it stays clean.
+#[derive(Debug, Default)]
+pub(crate) struct WriteGate {
+    is_frozen: bool,
+    is_read_only: bool,
+}
+
+impl WriteGate {
+    pub fn is_frozen(&self) -> bool {
+        self.is_frozen
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// Aborts an attempt that wants to modify a block while the gate is closed.
+    pub fn admit(&self) -> Attempt<()> {
+        if self.is_frozen {
+            Err(Abort::Frozen)
+        } else if self.is_read_only {
+            Err(Abort::Refused(Errno::ROFS))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that the gate is open, as a precondition for closing it.
+    ///
+    /// # Errors
+    /// EROFS if the file system is read-only; EBUSY if it is frozen.
+    pub fn check_open(&self) -> Result<(), Errno> {
+        if self.is_read_only {
+            Err(Errno::ROFS)
+        } else if self.is_frozen {
+            Err(Errno::BUSY)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Stops admitting changes until `lift` is called with the same reason.
+    pub fn close(&mut self, closure: Closure) {
+        *self.flag(closure) = true;
+    }
+
+    /// Removes one reason for refusing changes, and returns whether it applied.
+    pub fn lift(&mut self, closure: Closure) -> bool {
+        std::mem::take(self.flag(closure))
+    }
+
+    fn flag(&mut self, closure: Closure) -> &mut bool {
+        match closure {
+            Closure::Freeze => &mut self.is_frozen,
+            Closure::ReadOnly => &mut self.is_read_only,
+        }
+    }
+}

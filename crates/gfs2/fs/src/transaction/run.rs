@@ -1,0 +1,211 @@
+//! The retry loop that runs an operation, and the disk I/O between and after its attempts.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, MutexGuard};
+
+use rustix::io::Errno;
+
+use super::data_write::{DataWrite, WriteSource};
+use super::state::Core;
+use super::{Completed, Transaction};
+use crate::clock::now;
+use crate::error::{Abort, Attempt, Error};
+use crate::file_system::FileSystem;
+use crate::glock::name::{LockMode, RequiredGlocks};
+use crate::journal::log::Log;
+
+/// How often an operation may overflow an empty transaction before it is rejected as too large for the
+/// journal.
+const LOG_FULL_RETRIES: u32 = 3;
+
+/// Blocks at most this far apart are fetched in one read, which is faster than two requests.
+const READ_GAP_BLOCKS_MAX: u64 = 8;
+
+static ZEROES: [u8; 1 << 16] = [0; 1 << 16];
+
+impl FileSystem {
+    /// Runs an operation, retrying it after fetching any blocks, glocks or journal space that it lacked.
+    pub(crate) fn run<T>(
+        &self,
+        operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
+    ) -> Result<T, Error> {
+        self.run_with(&[], operation)
+    }
+
+    /// Runs an operation like `run`, then writes the parts of `payload` that it mapped to disk locations.
+    pub(crate) fn run_with<T>(
+        &self,
+        payload: &[u8],
+        mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
+    ) -> Result<T, Error> {
+        let (mut times_full, mut has_freed) = (0, false);
+        let (mut required, mut holders) = (RequiredGlocks::new(), None);
+        loop {
+            let mut core = self.core()?;
+            let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
+            match Transaction::attempt(&mut core, now(), &mut operation) {
+                Ok(Completed { value, writes, record }) => {
+                    self.hold_reply_glocks(&mut core);
+                    let generation = core.log.as_ref().map_or(0, Log::generation);
+                    let is_due = core.is_due();
+                    let quotas_to_sync = core.quotas.take_needs_sync();
+                    if !writes.is_empty() {
+                        // Register the writes under the mutex, before another thread can commit the
+                        // transaction.
+                        self.journal_writer.begin_data_writes(generation);
+                        drop(core);
+                        let written = self.write_data(payload, &writes).and_then(|()| match record {
+                            Some((record, written)) => Ok(written.mark_written(record)?),
+                            None => Ok(()),
+                        });
+                        self.journal_writer.end_data_writes(generation);
+                        written?;
+                    } else {
+                        drop(core);
+                    }
+                    if is_due && !self.journal_writer.wake_thread() {
+                        self.flush_if_due(false)?;
+                    }
+                    if !quotas_to_sync.is_empty() {
+                        drop(holders);
+                        self.sync_quotas_of(&quotas_to_sync)?;
+                    }
+                    return Ok(value);
+                }
+                Err(Abort::MissingBlocks(blocks)) => self.read_blocks(core, blocks)?,
+                Err(Abort::NeedsRindex) => {
+                    let index = core.system_inodes.rindex;
+                    drop(core);
+                    drop(holders.take());
+                    // Every operation needs the rindex glock, so it is never held while waiting for other
+                    // glocks.
+                    drop(self.acquire_inode_glock(index, LockMode::Shared)?);
+                }
+                Err(Abort::NeedsQuota(id)) => {
+                    drop(core);
+                    drop(holders.take());
+                    self.load_quota(id)?;
+                }
+                Err(Abort::NeedsGlocks(missing)) => {
+                    drop(core);
+                    // Release all holders and reacquire in lock order, to avoid deadlocks.
+                    drop(holders.take());
+                    for (name, mode) in missing {
+                        let wanted = required.entry(name).or_insert(mode);
+                        *wanted = mode.max(*wanted);
+                    }
+                    holders = Some(self.acquire_glocks(&required)?);
+                }
+                Err(Abort::LogFull) => {
+                    drop(core);
+                    // Count only attempts on an empty transaction: otherwise other operations may have used
+                    // up the space.
+                    times_full += u32::from(is_first);
+                    if times_full > LOG_FULL_RETRIES {
+                        return Err(Error::Refused(Errno::NOBUFS));
+                    }
+                    self.flush_and_checkpoint()?;
+                }
+                Err(Abort::Frozen) => {
+                    // Release the glocks, so that other nodes can read during the freeze.
+                    if holders.is_some() {
+                        drop(core);
+                        drop(holders.take());
+                        core = self.core()?;
+                    }
+                    self.wait_until_thawed(core);
+                }
+                Err(Abort::Refused(Errno::NOSPC))
+                    if !has_freed && core.log.as_ref().is_some_and(Log::is_dirty) =>
+                {
+                    // A commit makes the blocks freed by the running transaction available.
+                    has_freed = true;
+                    drop(core);
+                    self.commit()?;
+                }
+                Err(Abort::Refused(errno)) => {
+                    // The kernel may cache a negative result too.
+                    self.hold_reply_glocks(&mut core);
+                    return Err(Error::Refused(errno));
+                }
+                Err(Abort::Corrupt(corruption)) => return Err(self.withdraw(corruption.to_string())),
+            }
+        }
+    }
+
+    /// Reads blocks into the cache, releasing the mutex during the I/O.
+    fn read_blocks(&self, mut core: MutexGuard<'_, Core>, mut blocks: Vec<u64>) -> Result<(), Error> {
+        blocks.sort_unstable();
+        blocks.dedup();
+        let numbers: Vec<u64> = blocks.iter().map(|addr| core.cache.begin_read(*addr)).collect();
+        drop(core);
+        let size = self.geometry.block;
+        let is_beyond = |addr: &&u64| **addr >= self.device.size_bytes() >> size.shift();
+        if blocks.last().is_some_and(|addr| is_beyond(&addr)) {
+            self.device.measure()?;
+        }
+        if let Some(addr) = blocks.last().filter(is_beyond) {
+            return Err(
+                self.withdraw(format!("a pointer leads to block {addr}, beyond the end of the device"))
+            );
+        }
+        let runs: Vec<_> = blocks.chunk_by(|one, next| next - one <= READ_GAP_BLOCKS_MAX).collect();
+        let byte_range = |run: &[u64]| {
+            let (first, blocks) = (run[0], run[run.len() - 1] - run[0] + 1);
+            (first << size.shift(), blocks << size.shift())
+        };
+        if runs.len() > 1 {
+            runs.iter()
+                .map(|run| byte_range(run))
+                .for_each(|(offset, len)| self.device.will_read(offset, len));
+        }
+        let mut read = Vec::with_capacity(blocks.len());
+        for run in runs {
+            let (offset, len) = byte_range(run);
+            let mut bytes = vec![0; len as usize];
+            self.device.read_at(&mut bytes, offset)?;
+            let block = |addr: &u64| &bytes[((addr - run[0]) << size.shift()) as usize..][..size.bytes()];
+            read.extend(run.iter().map(|addr| Arc::from(block(addr))));
+        }
+        let mut core = self.core()?;
+        for ((addr, number), data) in blocks.iter().zip(numbers).zip(read) {
+            core.cache.end_read(*addr, number, data);
+        }
+        core.shrink();
+        Ok(())
+    }
+
+    fn write_data(&self, payload: &[u8], writes: &[DataWrite]) -> Result<(), Error> {
+        let is_within_a_block = |offset: u64| !offset.is_multiple_of(self.geometry.block.bytes() as u64);
+        // Merge the parts of a new block into one write, so that the device gets whole blocks.
+        let parts =
+            |one: &DataWrite, next: &DataWrite| one.end() == next.offset && is_within_a_block(next.offset);
+        for run in writes.chunk_by(parts) {
+            let written = match run {
+                [DataWrite { offset, source: WriteSource::Zeroes(len) }] => {
+                    self.write_zeroes(*offset..offset + len)
+                }
+                [one] => self.device.write_at(&one.source.bytes(payload), one.offset),
+                parts => {
+                    let bytes: Vec<_> = parts.iter().map(|part| part.source.bytes(payload)).collect();
+                    self.device.write_at(&bytes.concat(), parts[0].offset)
+                }
+            };
+            // The blocks already belong to the file. Withdraw, so that their stale contents are never
+            // exposed.
+            written.map_err(|why| self.withdraw(format!("cannot write file data: {why}")))?;
+        }
+        Ok(())
+    }
+
+    fn write_zeroes(&self, range: Range<u64>) -> io::Result<()> {
+        let mut at = range.start;
+        while at < range.end {
+            let len = (range.end - at).min(ZEROES.len() as u64);
+            self.device.write_at(&ZEROES[..len as usize], at)?;
+            at += len;
+        }
+        Ok(())
+    }
+}

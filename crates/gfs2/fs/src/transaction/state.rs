@@ -1,0 +1,258 @@
+//! The in-core state of a mount, and the steps of a commit that change it.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use gfs2_format::Geometry;
+use gfs2_format::dinode::{DINODE_BYTES, Dinode};
+use gfs2_format::quota::StatfsChange;
+use zerocopy::IntoBytes;
+
+use super::cache::{BufferCache, BufferState};
+use super::gate::{Closure, WriteGate};
+use crate::glock::name::{LockKind, LockName};
+use crate::glock::table::GlockTable;
+use crate::journal::log::{Batch, Log};
+use crate::quota::state::Quotas;
+use crate::redo::RedoLog;
+use crate::rgrp::discard::push_freed;
+use crate::rgrp::index::ResourceGroups;
+use crate::statfs::counters::Statfs;
+
+/// The dinode addresses of the system files that this node uses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SystemInodes {
+    /// The master directory, which contains all system files.
+    pub master: u64,
+    /// The resource group index. It is 0 until the last step of mounting, which loads the index.
+    pub rindex: u64,
+    pub statfs: u64,
+    pub quota: u64,
+    /// This node's file of unsynced statfs changes.
+    pub statfs_change: u64,
+    /// This node's file of unsynced quota changes.
+    pub quota_change: u64,
+}
+
+/// The in-core state of a mounted file system, protected by one mutex.
+///
+/// The public fields are parts that guard their own invariants. The cache, the log and the redo log change
+/// together, and only the `transaction` module can change them.
+///
+/// Invariant: a buffer is dirty exactly if the log's running transaction lists it, and a block stays
+/// available in memory from its first change until its checkpoint.
+#[derive(Debug)]
+pub(crate) struct Core {
+    pub geometry: Geometry,
+    pub gate: WriteGate,
+    pub rgrps: ResourceGroups,
+    pub quotas: Quotas,
+    pub statfs: Statfs,
+    pub system_inodes: SystemInodes,
+    /// This node's glocks. `None` on a single-node mount and after unmount.
+    pub glocks: Option<GlockTable>,
+    /// The inode number of the root directory.
+    pub root: u64,
+    pub(super) cache: BufferCache,
+    /// This node's journal state. `None` on a spectator mount and after unmount.
+    pub(super) log: Option<Log>,
+    /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
+    pub(super) redo: Option<RedoLog>,
+    /// Number of attempts so far. Serves as an ID, so that an attempt saves each block for undo only once.
+    attempts: u64,
+}
+
+impl Core {
+    pub fn new(geometry: Geometry, blocks_max: usize) -> Self {
+        Self {
+            geometry,
+            cache: BufferCache::new(blocks_max),
+            log: None,
+            redo: None,
+            gate: WriteGate::default(),
+            rgrps: ResourceGroups::default(),
+            quotas: Quotas::default(),
+            statfs: Statfs::default(),
+            system_inodes: SystemInodes::default(),
+            glocks: None,
+            root: 0,
+            attempts: 0,
+        }
+    }
+
+    /// Discards all state, after a journal replay has made it stale.
+    pub fn reset(&mut self) {
+        *self = Self::new(self.geometry.clone(), self.cache.limit());
+    }
+
+    /// Starts logging changes, which makes the file system writable.
+    pub fn start_log(&mut self, log: Log) {
+        self.log = Some(log);
+    }
+
+    /// Drops the log on unmount. Any later change fails with EROFS.
+    pub fn stop_log(&mut self) {
+        self.log = None;
+    }
+
+    /// This node's journal state, or `None` on a spectator mount and after unmount.
+    pub fn log(&self) -> Option<&Log> {
+        self.log.as_ref()
+    }
+
+    /// Starts recording attempts in `redo`, and resumes a freeze that the previous daemon recorded there.
+    pub fn start_redo(&mut self, redo: RedoLog) -> io::Result<()> {
+        if redo.is_frozen()? {
+            self.gate.close(Closure::Freeze);
+        }
+        self.redo = Some(redo);
+        Ok(())
+    }
+
+    /// Records for the next daemon whether the file system is frozen. Does nothing without a redo log.
+    pub fn record_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        self.redo.as_ref().map_or(Ok(()), |redo| redo.set_frozen(is_frozen))
+    }
+
+    /// Adopts this node's system files and counters. Pins the `statfs_change` block, which a commit updates.
+    pub fn load_system_files(&mut self, inodes: SystemInodes, statfs: Statfs) {
+        (self.system_inodes, self.statfs) = (inodes, statfs);
+        self.cache.pin(inodes.statfs_change);
+    }
+
+    /// Empties the cache. From here on, a block is cached only under its glock.
+    pub fn enable_glocks(&mut self, glocks: GlockTable) {
+        self.cache.enable_glock_tracking();
+        self.glocks = Some(glocks);
+    }
+
+    /// Resets all per-attempt state, and returns the ID of the new attempt.
+    pub(super) fn begin_attempt(&mut self) -> u64 {
+        self.attempts += 1;
+        self.quotas.begin();
+        if let Some(glocks) = &mut self.glocks {
+            glocks.begin_attempt();
+        }
+        self.attempts
+    }
+
+    /// Returns whether the file system accepts changes now: it has a journal and is neither frozen nor
+    /// read-only.
+    pub fn is_writable(&self) -> bool {
+        self.log.is_some() && self.gate.check_open().is_ok()
+    }
+
+    /// Returns whether the running transaction has grown large enough, in the journal or the redo log, to be
+    /// committed.
+    pub fn wants_commit(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.wants_commit(&self.geometry))
+            || self.redo.as_ref().is_some_and(RedoLog::is_half_full)
+    }
+
+    /// Returns whether a commit or a checkpoint is due.
+    pub fn is_due(&self) -> bool {
+        self.wants_commit() || self.log.as_ref().is_some_and(Log::wants_checkpoint)
+    }
+
+    /// Modifies a per-node block outside any attempt, while the running transaction is being closed. Uses the
+    /// journal's spare blocks. Returns false if the block is not cached.
+    fn update_during_commit(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
+        let Some(log) = self.log.as_mut() else { return false };
+        let Some(buffer) = self.cache.get(addr) else { return false };
+        if buffer.state == BufferState::Clean {
+            buffer.state = BufferState::Metadata;
+            log.set_state(addr, BufferState::Metadata);
+        }
+        change(Arc::make_mut(&mut buffer.data));
+        true
+    }
+
+    /// Closes the running transaction, after adding this node's statfs changes to it. Returns `None` if the
+    /// mount has no log.
+    pub fn begin_commit(&mut self) -> Option<Batch> {
+        self.log.as_ref()?;
+        if let Some(local) = self.statfs.take_unrecorded() {
+            let change = |block: &mut [u8]| {
+                block[DINODE_BYTES..][..size_of::<StatfsChange>()].copy_from_slice(local.as_bytes());
+            };
+            assert!(
+                self.update_during_commit(self.system_inodes.statfs_change, change),
+                "the statfs_change block is pinned in the cache"
+            );
+        }
+        let (cache, log) = (&mut self.cache, self.log.as_mut()?);
+        Some(log.begin_commit(&self.geometry, |addr| {
+            let buffer = cache.get(addr).expect("dirty blocks are not evicted");
+            buffer.state = BufferState::Clean;
+            buffer.data.clone()
+        }))
+    }
+
+    /// Records that `batch` is durable, which makes the blocks that it freed available for allocation.
+    /// `is_clean` is set if its header marks the journal as clean.
+    pub fn end_commit(&mut self, batch: &Batch, is_clean: bool) {
+        if let Some(log) = self.log.as_mut() {
+            log.end_commit(batch, is_clean);
+        }
+        for (addr, committed) in batch.metadata() {
+            let Some(buffer) = self.cache.peek(*addr) else { continue };
+            if buffer.committed.take().is_some() {
+                let has_changed = !Arc::ptr_eq(&buffer.data, committed);
+                buffer.committed = has_changed.then(|| committed.clone());
+                self.rgrps.reset_free_run_hint(*addr);
+            }
+        }
+    }
+
+    /// Records that the blocks from `Log::begin_checkpoint` were written in place.
+    pub fn end_checkpoint(&mut self, end: u64) {
+        if let Some(log) = self.log.as_mut() {
+            log.end_checkpoint(end);
+        }
+    }
+
+    /// The block ranges that the committed `batch` freed. They cannot be reallocated before `end_commit`.
+    pub fn freed_by(&mut self, batch: &Batch) -> Vec<Range<u64>> {
+        let mut freed = Vec::new();
+        for (addr, after) in batch.metadata() {
+            let Some(before) = self.cache.peek(*addr).and_then(|buffer| buffer.committed.as_ref()) else {
+                continue;
+            };
+            let Some((first, bytes)) = self.rgrps.bitmap(*addr, &self.geometry) else { continue };
+            push_freed(&before[bytes.clone()], &after[bytes], first, &mut freed);
+        }
+        freed
+    }
+
+    /// Drops a clean block from the cache, so that its next use reads it from disk.
+    pub fn evict(&mut self, addr: u64) {
+        self.cache.remove(addr);
+    }
+
+    /// Evicts cached blocks down to the limit, keeping those that await a checkpoint.
+    pub(super) fn shrink(&mut self) {
+        let log = self.log.as_ref();
+        self.cache.shrink(|addr| log.is_some_and(|log| log.is_pending(addr)));
+    }
+
+    /// Returns a copy of the dinode at `addr` if that block is cached, without validating it.
+    pub fn cached_dinode(&mut self, addr: u64) -> Option<Dinode> {
+        self.cache.peek(addr).and_then(|buffer| Dinode::from_block(&buffer.data).ok().copied())
+    }
+
+    /// Drops the blocks, hints and quota records that are valid only under the glock `name`.
+    pub fn invalidate_glock(&mut self, name: LockName) {
+        match name.kind {
+            LockKind::ResourceGroup => self.rgrps.reset_free_run_hint(name.number),
+            LockKind::Inode if name.number == self.system_inodes.rindex => self.rgrps.invalidate(),
+            LockKind::Inode => self.rgrps.reservations.remove(name.number),
+            LockKind::Quota => {
+                self.quotas.invalidate(name.number);
+                return;
+            }
+            _ => return,
+        }
+        self.cache.invalidate_glock(name);
+    }
+}
