@@ -1,26 +1,32 @@
 //! The timestamp format of `events2 --timestamps`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use jiff::Zoned;
 
 /// The local time with microseconds, UTC offset and a trailing space: `2026-11-22T08:00:43.031885+00:00 `.
 pub fn stamp() -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let seconds = libc::time_t::try_from(now.as_secs()).unwrap_or(0);
-    // SAFETY: a tm is numbers and a pointer that may be null.
-    let mut local: libc::tm = unsafe { std::mem::zeroed() };
-    // SAFETY: both point to what is ours, and live longer than the call.
-    unsafe { libc::localtime_r(&raw const seconds, &raw mut local) };
-    let zone_minutes = local.tm_gmtoff / 60;
-    format!(
-        "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{:06}{:+03}:{:02} ",
-        local.tm_year + 1900,
-        local.tm_mon + 1,
-        local.tm_mday,
-        local.tm_hour,
-        local.tm_min,
-        local.tm_sec,
-        now.subsec_micros(),
-        zone_minutes / 60,
-        zone_minutes.abs() % 60,
-    )
+    format_stamp(&Zoned::now())
+}
+
+fn format_stamp(time: &Zoned) -> String {
+    time.strftime("%Y-%m-%dT%H:%M:%S%.6f%:z ").to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use jiff::tz::{Offset, TimeZone};
+
+    use super::format_stamp;
+
+    #[test]
+    fn stamps_have_microseconds_and_the_utc_offset() {
+        for (nanoseconds, offset_s, expected) in [
+            (31_885_999, 0, "2026-11-22T08:16:25.031885+00:00 "),
+            (0, -12_600, "2026-11-22T04:46:25.000000-03:30 "),
+        ] {
+            let zone: TimeZone = TimeZone::fixed(Offset::from_seconds(offset_s).unwrap());
+            let time: Timestamp = Timestamp::new(1_795_335_385, nanoseconds).unwrap();
+            assert_eq!(format_stamp(&time.to_zoned(zone)), expected);
+        }
+    }
 }

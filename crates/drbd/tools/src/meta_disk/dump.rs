@@ -1,9 +1,9 @@
 //! The `dump-md` and `dstate` commands.
 
 use std::io::{self, Write};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use drbd_format::meta::{Layout, MetaFlags, SuperBlock};
+use jiff::Timestamp;
 
 use super::check_resize::at_last_known;
 use super::{Failed, LastKnown, MetaDisk, bitmap_bytes};
@@ -35,7 +35,7 @@ pub fn dump_md(
             return Err(Failed { status: 1 });
         }
     }
-    write!(out, "# DRBD meta data dump\n# {}\n# {node}> {command}\n#\n\n", now_text())
+    write!(out, "# DRBD meta data dump\n# {}\n# {node}> {command}\n#\n\n", time_text(Timestamp::now()))
         .and_then(|()| write_head(out, &block))
         .and_then(|()| if is_moved { write_former_place(out, disk) } else { Ok(()) })
         .and_then(|()| write_super_block(out, &block, &layout))
@@ -196,36 +196,22 @@ fn line_break(out: &mut impl Write, number: u64) -> io::Result<()> {
     write!(out, "\n   ")
 }
 
-/// The current UTC time in drbdmeta's format: `2026-11-22 08:16:25 +0000 [1795335385]`.
-fn now_text() -> String {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
-    let (days, of_day) = (seconds / 86_400, seconds % 86_400);
-    let (year, month, day) = civil_from_days(days as i64);
-    let (hour, minute, second) = (of_day / 3600, of_day % 3600 / 60, of_day % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} +0000 [{seconds}]")
-}
-
-/// Year, month and day of a day counted from 1970-01-01, by the rules of eras of 400 years.
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+/// Formats a time in UTC as drbdmeta does: `2026-11-22 08:16:25 +0000 [1795335385]`.
+fn time_text(time: Timestamp) -> String {
+    format!("{} +0000 [{}]", time.strftime("%Y-%m-%d %H:%M:%S"), time.as_second())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::civil_from_days;
+    use jiff::Timestamp;
+
+    use super::time_text;
 
     #[test]
-    fn days_have_dates() {
-        assert_eq!(civil_from_days(0), (1970, 1, 1));
-        assert_eq!(civil_from_days(11_016), (2000, 2, 29));
-        assert_eq!(civil_from_days(20_779), (2026, 11, 22));
+    fn times_have_the_format_of_drbdmeta() {
+        let text = |seconds: i64| time_text(Timestamp::from_second(seconds).unwrap());
+        assert_eq!(text(0), "1970-01-01 00:00:00 +0000 [0]");
+        assert_eq!(text(951_782_400), "2000-02-29 00:00:00 +0000 [951782400]");
+        assert_eq!(text(1_795_335_385), "2026-11-22 08:16:25 +0000 [1795335385]");
     }
 }
