@@ -75,17 +75,30 @@ pub fn resolve_resync_after(config: &mut Config, node: &str) -> Vec<Diagnostic> 
     missing
 }
 
+/// Why a `RESOURCE/VOLUME` name does not resolve to a minor.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+enum LookupError {
+    #[error("no such resource")]
+    NoResource,
+    #[error("this resource is not on this host")]
+    NotOnHost,
+    #[error("the resource has several volumes; specify one")]
+    SeveralVolumes,
+    #[error("no such volume")]
+    NoVolume,
+}
+
 /// Resolves `RESOURCE/VOLUME`, or a resource with a single volume, to its minor on `node`.
-fn minor_of(config: &Config, node: &str, name: &str) -> Result<u32, &'static str> {
+fn minor_of(config: &Config, node: &str, name: &str) -> Result<u32, LookupError> {
     let (name, number) = name.split_once('/').map_or((name, None), |(name, number)| (name, Some(number)));
-    let resource = config.resource(name).ok_or("no such resource")?;
-    let volumes = &resource.host(node).ok_or("this resource is not on this host")?.volumes;
+    let resource = config.resource(name).ok_or(LookupError::NoResource)?;
+    let volumes = &resource.host(node).ok_or(LookupError::NotOnHost)?.volumes;
     let volume = match (number, &volumes[..]) {
         (Some(number), _) => volumes.iter().find(|volume| volume.number.to_string() == number),
         (None, [only]) => Some(only),
-        (None, _) => return Err("the resource has several volumes; specify one"),
+        (None, _) => return Err(LookupError::SeveralVolumes),
     };
-    volume.and_then(|volume| volume.minor).map(|(minor, _)| minor).ok_or("no such volume")
+    volume.and_then(|volume| volume.minor).map(|(minor, _)| minor).ok_or(LookupError::NoVolume)
 }
 
 /// Appends command-line options to every resource, so that they override the configuration.

@@ -188,16 +188,16 @@ fn serve() -> io::Result<()> {
     std::fs::create_dir_all(run.join("proc"))?;
     let supervisor = Supervisor::from_env()?;
     protect_from_reclaim();
-    let keeper = HandoverStore::new(supervisor);
-    let mut inheritance = keeper.inherit();
-    let server = match inheritance.control.take() {
+    let handover = HandoverStore::new(supervisor);
+    let mut inherited = handover.inherit();
+    let server = match inherited.control.take() {
         Some(socket) => Server::inherit(socket),
         None => Server::bind(&socket_path()),
     }
     .map_err(io::Error::other)?;
-    keeper.store("control", &[], &[server.as_fd()]);
-    let registry = Arc::new(Registry::new(own, keeper));
-    registry.take_over(inheritance)?;
+    handover.store("control", &[], &[server.as_fd()]);
+    let registry = Arc::new(Registry::new(own, handover));
+    registry.take_over(inherited)?;
     let observed = Arc::clone(&registry);
     let _registration = observe::serve(observe::Program::Drbd, "", move || observed.report());
     let stopper = server.stopper();
@@ -243,11 +243,12 @@ fn stop_on_signal(mut signals: Signals, registry: &Registry, stopper: &control::
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let mut reported = String::new();
         loop {
-            let Err(stay) = registry.down_all() else { return stopper.stop() };
-            if stay != reported {
-                tracing::error!(resources = stay, "cannot stop while devices are in use; unmount them");
-                readiness::notify(&format!("STATUS=in use: {stay}"));
-                reported = stay;
+            let Err(error) = registry.down_all() else { return stopper.stop() };
+            let still_up: String = error.to_string();
+            if still_up != reported {
+                tracing::error!(resources = still_up, "cannot stop while devices are in use; unmount them");
+                readiness::notify(&format!("STATUS=in use: {still_up}"));
+                reported = still_up;
             }
             if Instant::now() >= deadline {
                 break;

@@ -161,9 +161,9 @@ impl DeviceNames {
 fn move_aside(path: &Path) -> Option<String> {
     path.symlink_metadata().ok().filter(|found| found.is_file())?;
     let mut names = (1_u32..).map(|number| PathBuf::from(format!("{}.stray-{number}", path.display())));
-    let kept: PathBuf = names.find(|name| name.symlink_metadata().is_err())?;
-    let outcome: String = match std::fs::rename(path, &kept) {
-        Ok(()) => format!("it is kept as {} until the next reboot", kept.display()),
+    let new_name: PathBuf = names.find(|name| name.symlink_metadata().is_err())?;
+    let outcome: String = match std::fs::rename(path, &new_name) {
+        Ok(()) => format!("it is kept as {} until the next reboot", new_name.display()),
         Err(error) => format!("move it away ({error})"),
     };
     let warning =
@@ -229,8 +229,8 @@ mod tests {
         }
         let warnings = DeviceNames::new(dev.path(), 0).by_alias(Some("drbd_a")).link();
         assert!(warnings.len() == 2 && warnings[0].contains("drbd0.stray-2"), "{warnings:?}");
-        for (name, kept) in files {
-            assert_eq!(std::fs::read_to_string(dev.path().join(kept)).unwrap(), name);
+        for (name, new_name) in files {
+            assert_eq!(std::fs::read_to_string(dev.path().join(new_name)).unwrap(), name);
         }
     }
 }

@@ -126,7 +126,7 @@ pub trait Ports {
     /// Returns the result of an administrative command: warnings, or a refusal.
     fn complete_command(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>);
     /// Reports a minor's new resync state, which may pause or resume other minors through `resync-after`.
-    fn resync_state_changed(&mut self, minor: u32, standing: ResyncActivity);
+    fn resync_state_changed(&mut self, minor: u32, activity: ResyncActivity);
     /// Starts a handler. Its exit status must be passed to the engine as an event.
     fn run_handler(&mut self, call: HandlerCall);
     /// Writes one of the engine's messages to the log.

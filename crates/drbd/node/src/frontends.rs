@@ -160,7 +160,7 @@ impl Frontends {
         if hidden_holes.is_some() {
             device.disable_discard();
         }
-        thread.send(ThreadCommand::SetLoopResizer { volume, sizer: device.resizer(path) });
+        thread.send(ThreadCommand::SetLoopResizer { volume, resizer: device.resizer(path) });
         context.serve_nbd(listen(&nbd_path(run, minor)), geometry, ServiceMode::Normal);
         Ok(Self { device })
     }
@@ -173,10 +173,10 @@ impl Frontends {
         context: &FrontendContext<'_>,
         block_bytes: u32,
         discards: bool,
-        kept: InheritedFrontends,
+        inherited: InheritedFrontends,
         service: ServiceMode,
     ) -> io::Result<Self> {
-        let InheritedFrontends { fuse, device, nbd } = kept;
+        let InheritedFrontends { fuse, device, nbd } = inherited;
         let served = FuseFile::resume(fuse.1, &fuse.0).and_then(|file| {
             let (path, size_bytes) = (file.path(), file.size_bytes());
             // Serve the file first: even querying the loop device may send it a request.
@@ -192,11 +192,11 @@ impl Frontends {
             device.ignore_flush_errors();
         }
         // The size may have changed while the file was not served.
-        let sizer = device.resizer(path);
-        if let Err(error) = sizer.update_size() {
+        let resizer = device.resizer(path);
+        if let Err(error) = resizer.update_size() {
             tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
         }
-        context.thread.send(ThreadCommand::SetLoopResizer { volume: context.volume, sizer });
+        context.thread.send(ThreadCommand::SetLoopResizer { volume: context.volume, resizer });
         let listener =
             nbd.map_or_else(|| listen(&nbd_path(context.run, context.minor)), |(_, listener)| Ok(listener));
         context.serve_nbd(listener, Geometry { size_bytes, block_bytes, discards }, service);
@@ -215,8 +215,8 @@ impl Frontends {
     /// [`CloseError`], which returns the frontends unchanged.
     pub fn close(self, context: &FrontendContext<'_>) -> Result<(), CloseError> {
         let FrontendContext { run, minor, handover, .. } = *context;
-        if let Err(kept) = self.device.release_and_reserve() {
-            let front::ReleaseError { device, why } = *kept;
+        if let Err(error) = self.device.release_and_reserve() {
+            let front::ReleaseError { device, why } = *error;
             let frontends = Box::new(Self { device });
             return Err(if matches!(why, LoopError::Busy { .. }) {
                 CloseError::InUse(frontends)

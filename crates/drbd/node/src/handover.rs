@@ -50,6 +50,15 @@ pub struct ResourceRecord {
     pub primaries: BTreeSet<u32>,
 }
 
+/// Why a [`ResourceRecord`] cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("unsupported hand-over record `{magic}` version {version}")]
+    Unsupported { magic: String, version: u32 },
+}
+
 const MAGIC: &str = "lockstep drbd resource";
 
 impl ResourceRecord {
@@ -115,13 +124,10 @@ impl ResourceRecord {
         self.last_disks.remove(&minor);
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let record: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let record: Self = serde_json::from_slice(bytes)?;
         if record.magic != MAGIC || record.version != VERSION {
-            return Err(format!(
-                "unsupported hand-over record `{}` version {}",
-                record.magic, record.version
-            ));
+            return Err(RecordError::Unsupported { magic: record.magic, version: record.version });
         }
         Ok(record)
     }
@@ -219,7 +225,7 @@ impl HandoverStore {
                     Ok(resource) => inherited.resources.push(resource),
                     Err(why) => tracing::error!(
                         name,
-                        why,
+                        why = why.to_string(),
                         "cannot decode a resource's configuration from the previous worker; bring the resource up again"
                     ),
                 },

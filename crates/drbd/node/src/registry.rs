@@ -51,6 +51,19 @@ fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
     Refusal { code, detail: detail.to_string() }
 }
 
+/// The resources that could not be taken down, each with its refusal.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.list())]
+pub struct StillUp(Vec<(String, Refusal)>);
+
+impl StillUp {
+    fn list(&self) -> String {
+        let entries: Vec<String> =
+            self.0.iter().map(|(name, refusal)| format!("{name} ({})", refusal.detail)).collect();
+        entries.join(", ")
+    }
+}
+
 /// The part of a resource's state that commands change. Its lock serializes the commands on that resource.
 struct ResourceConfig {
     record: ResourceRecord,
@@ -278,14 +291,14 @@ impl Registry {
         let (entry, volume) = self.find_minor(minor)?;
         let mut config = lock(&entry.config);
         let change = AdminCommand::DiskOptions { volume, options: options.clone() };
-        let Some((_, Some(Command::Attach { options: kept, .. }))) = config.record.minors.get_mut(&minor)
+        let Some((_, Some(Command::Attach { options: recorded, .. }))) = config.record.minors.get_mut(&minor)
         else {
             return execute(&entry.thread, change, None);
         };
         self.resync_groups.set_dependency(minor, options.resync_after)?;
         let outcome = execute(&entry.thread, change, None)
-            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, kept.resync_after)))?;
-        *kept = options;
+            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, recorded.resync_after)))?;
+        *recorded = options;
         self.handover.store_resource(&config.record);
         Ok(outcome)
     }
@@ -305,8 +318,8 @@ impl Registry {
         let entry = self.find_resource(resource)?;
         let mut config = lock(&entry.config);
         let outcome = execute(&entry.thread, AdminCommand::NetOptions(options.clone()), None)?;
-        if let Some(Command::Connect { options: kept, .. }) = &mut config.record.connect {
-            *kept = options;
+        if let Some(Command::Connect { options: recorded, .. }) = &mut config.record.connect {
+            *recorded = options;
         }
         self.handover.store_resource(&config.record);
         Ok(outcome)
@@ -445,16 +458,16 @@ impl Registry {
     /// Takes down every resource before the daemon exits.
     ///
     /// # Errors
-    /// The names of the resources that stay up, each with its reason.
-    pub fn down_all(&self) -> Result<(), String> {
+    /// If any resource stays up.
+    pub fn down_all(&self) -> Result<(), StillUp> {
         let names: Vec<String> = lock(&self.resources).keys().cloned().collect();
-        let still_up: Vec<String> = names
+        let still_up: Vec<(String, Refusal)> = names
             .into_iter()
-            .filter_map(|name| self.down(&name).err().map(|r| format!("{name} ({})", r.detail)))
+            .filter_map(|name| self.down(&name).err().map(|refusal| (name, refusal)))
             .collect();
         if !still_up.is_empty() {
             self.handover.cancel_stop();
-            return Err(still_up.join(", "));
+            return Err(StillUp(still_up));
         }
         self.event_log.close();
         Ok(())
@@ -471,23 +484,23 @@ impl Registry {
     }
 }
 
-fn device_status(worker: &ThreadHandle, minor: u32) -> Option<DeviceStatus> {
-    worker
+fn device_status(thread: &ThreadHandle, minor: u32) -> Option<DeviceStatus> {
+    thread
         .request(resource_thread::ThreadCommand::Status)?
         .devices
         .into_iter()
         .find(|device| device.minor == minor)
 }
 
-fn has_disk(worker: &ThreadHandle, volume: u16) -> bool {
-    worker.request(resource_thread::ThreadCommand::Status).is_some_and(|status| {
+fn has_disk(thread: &ThreadHandle, volume: u16) -> bool {
+    thread.request(resource_thread::ThreadCommand::Status).is_some_and(|status| {
         status.role != Role::Unknown
             && status.devices.iter().any(|d| d.volume == volume && d.disk != DiskState::Diskless)
     })
 }
 
-fn execute(worker: &ThreadHandle, command: AdminCommand, disk: Option<(u16, OpenDisk)>) -> Outcome {
-    worker
+fn execute(thread: &ThreadHandle, command: AdminCommand, disk: Option<(u16, OpenDisk)>) -> Outcome {
+    thread
         .request(|reply| resource_thread::ThreadCommand::Admin { command, disk, reply })
         .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has exited")))
 }

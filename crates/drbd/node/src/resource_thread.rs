@@ -84,7 +84,7 @@ pub enum ThreadCommand {
         reply: Sender<()>,
     },
     /// Registers the object that updates a volume's loop device whenever the volume is resized.
-    SetLoopResizer { volume: u16, sizer: LoopResizer },
+    SetLoopResizer { volume: u16, resizer: LoopResizer },
     /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
     RemoveFrontend { number: u32, reply: Sender<Option<Box<dyn Frontend + Send>>> },
     /// A handler has exited with the code `status`.
@@ -288,11 +288,11 @@ impl Ports for SystemPorts {
         for served in self.frontends.values_mut().filter(|served| served.volume == volume) {
             served.front.resize(sectors * units::SECTOR_BYTES);
         }
-        let Some(sizer) = self.resizers.get(&volume).cloned() else { return };
+        let Some(resizer) = self.resizers.get(&volume).cloned() else { return };
         // Resizing the loop device queries the FUSE file, which this thread serves, so it needs another
         // thread.
         let spawned = std::thread::Builder::new().name("size".to_owned()).spawn(move || {
-            if let Err(error) = sizer.update_size() {
+            if let Err(error) = resizer.update_size() {
                 tracing::warn!(%error, "cannot resize the loop device; it keeps its old size until the next promotion");
             }
         });
@@ -308,8 +308,8 @@ impl Ports for SystemPorts {
         }
     }
 
-    fn resync_state_changed(&mut self, minor: u32, standing: ResyncActivity) {
-        self.resync_groups.update_state(minor, standing);
+    fn resync_state_changed(&mut self, minor: u32, activity: ResyncActivity) {
+        self.resync_groups.update_state(minor, activity);
     }
 
     fn run_handler(&mut self, call: HandlerCall) {
@@ -559,16 +559,16 @@ impl ResourceThread {
         let ports = &self.driver.ports;
         let now = ports.now();
         let engine = self.driver.engine.deadline().map(|at| at.since(now));
-        let dial = ports.connecting.as_ref().map(ConnectAttempt::time_left);
+        let connect = ports.connecting.as_ref().map(ConnectAttempt::time_left);
         let listen =
             (ports.listening.is_some() && ports.listener.is_none()).then_some(Duration::from_secs(1));
-        [engine, dial, listen].into_iter().flatten().min()
+        [engine, connect, listen].into_iter().flatten().min()
     }
 
     /// Fires the timeouts of the connection attempt and of the engine.
     fn tick(&mut self) {
         let ports = &mut self.driver.ports;
-        if ports.connecting.as_ref().is_some_and(|dialling| dialling.time_left().is_zero()) {
+        if ports.connecting.as_ref().is_some_and(|attempt| attempt.time_left().is_zero()) {
             ports.connecting = None;
             self.driver.handle(Event::DialFailed);
         }
@@ -738,7 +738,7 @@ impl ResourceThread {
             ThreadCommand::RemoveVolume { volume, reply } => {
                 let _ = reply.send(self.driver.engine.remove_volume(volume));
             }
-            ThreadCommand::Admin { command: order, disk, reply } => {
+            ThreadCommand::Admin { command, disk, reply } => {
                 if let Some((volume, disk)) = disk {
                     if self.driver.ports.disks.contains_key(&volume) {
                         let code = drbd_api::code::DISK_CONFIGURED;
@@ -750,13 +750,13 @@ impl ResourceThread {
                     let files = VolumeDisks { data: open(disk.data), meta: disk.meta.map(open) };
                     self.driver.ports.disks.insert(volume, files);
                 }
-                if let AdminCommand::ResourceOptions(options) = &order
+                if let AdminCommand::ResourceOptions(options) = &command
                     && let Err(refusal) = cpu_mask::pin(&options.cpu_mask)
                 {
                     let _ = reply.send(Err(refusal));
                     return;
                 }
-                if let AdminCommand::Resize { volume, .. } = &order {
+                if let AdminCommand::Resize { volume, .. } = &command {
                     self.driver.refresh_disk_sizes(*volume);
                 }
                 let ports = &mut self.driver.ports;
@@ -764,14 +764,14 @@ impl ResourceThread {
                 let ticket = CommandId(ports.command_counter);
                 ports.pending_commands.insert(ticket, reply);
                 let attached =
-                    if let AdminCommand::Attach { volume, .. } = &order { Some(*volume) } else { None };
-                self.driver.handle(Event::Admin { ticket, command: order });
+                    if let AdminCommand::Attach { volume, .. } = &command { Some(*volume) } else { None };
+                self.driver.handle(Event::Admin { ticket, command });
                 if let Some(volume) = attached.filter(|&v| !self.driver.engine.has_disk(v)) {
                     self.driver.ports.disks.remove(&volume);
                 }
             }
-            ThreadCommand::SetLoopResizer { volume, sizer } => {
-                self.driver.ports.resizers.insert(volume, sizer);
+            ThreadCommand::SetLoopResizer { volume, resizer } => {
+                self.driver.ports.resizers.insert(volume, resizer);
             }
             ThreadCommand::AddFrontend { volume, number, mut front, reply } => {
                 // The size may have changed since the frontend was created, possibly by a previous worker.

@@ -61,9 +61,9 @@ impl ResyncGroups {
     }
 
     /// Records a minor's new resync state and pauses or resumes the minors that depend on it.
-    pub fn update_state(&self, minor: u32, standing: ResyncActivity) {
+    pub fn update_state(&self, minor: u32, activity: ResyncActivity) {
         let mut inner = self.lock();
-        let notices = inner.order.set_activity(minor, standing);
+        let notices = inner.order.set_activity(minor, activity);
         inner.notify(notices);
     }
 }

@@ -15,7 +15,8 @@ use std::io::{self, BufRead, IsTerminal, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
+use drbd_format::Malformed;
+use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall};
 
 pub use last_known::LastKnown;
 
@@ -23,7 +24,7 @@ pub use apply_al::apply_al;
 pub use check_resize::check_resize;
 pub use create::{NewMetaData, create_md};
 pub use dump::{dstate, dump_md};
-pub use restore::{Dump, restore_md, verify_dump};
+pub use restore::{Dump, DumpError, restore_md, verify_dump};
 
 /// drbdmeta's exit status if the device cannot be opened or is in use.
 pub const EXIT_DEVICE: u8 = 20;
@@ -33,6 +34,17 @@ pub const EXIT_DEVICE: u8 = 20;
 pub struct Failed {
     /// The exit status that drbdmeta uses for this failure.
     pub status: u8,
+}
+
+/// Why no valid meta-data can be read from a disk.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    TooSmall(#[from] TooSmall),
+    #[error("{}", system_text(.0))]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
 }
 
 /// An open device that holds, or is to hold, DRBD meta-data. It is opened exclusively unless it has indexed
@@ -89,14 +101,14 @@ impl MetaDisk {
     }
 
     /// Reads the superblock and layout from the position that they would have on disks of the given sizes.
-    fn read_at_sizes(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), String> {
+    fn read_at_sizes(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), ReadError> {
         let offset =
-            self.placement.super_block_offset_bytes(sizes.meta_bytes).map_err(|small| small.to_string())?;
+            self.placement.super_block_offset_bytes(sizes.meta_bytes)?;
         let mut bytes = [0; SUPER_BLOCK_BYTES];
-        self.file.read_exact_at(&mut bytes, offset).map_err(|error| system_text(&error))?;
-        let block = SuperBlock::decode(&bytes).map_err(|malformed| malformed.to_string())?;
+        self.file.read_exact_at(&mut bytes, offset)?;
+        let block = SuperBlock::decode(&bytes)?;
         let layout = Layout::recorded(&block, self.placement, sizes.meta_bytes, sizes.data_bytes)
-            .map_err(|malformed| malformed.to_string())?;
+            ?;
         Ok((block, layout))
     }
 

@@ -2,7 +2,7 @@
 //! that session.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 /// The daemon's systemd unit.
 pub const UNIT: &str = "lockstep-drbd.service";
@@ -10,12 +10,20 @@ pub const UNIT: &str = "lockstep-drbd.service";
 /// Exit status of `systemctl start` for a unit that does not exist (systemctl(1)).
 const UNIT_NOT_FOUND: i32 = 5;
 
+/// systemd knows the unit but could not start it.
+#[derive(Debug, thiserror::Error)]
+#[error("`systemctl start {UNIT}` failed with {status}: {stderr}")]
+pub struct UnitFailed {
+    status: ExitStatus,
+    stderr: String,
+}
+
 /// Starts the daemon's unit and waits until it is ready. Returns false if systemd is not running, lacks the
 /// unit, or `LOCKSTEP_RUN` selects another runtime directory.
 ///
 /// # Errors
 /// If the unit fails to start.
-pub fn start() -> Result<bool, String> {
+pub fn start() -> Result<bool, UnitFailed> {
     // The test of sd_booted(3).
     if !Path::new("/run/systemd/system").is_dir() || std::env::var_os("LOCKSTEP_RUN").is_some() {
         return Ok(false);
@@ -25,10 +33,6 @@ pub fn start() -> Result<bool, String> {
     match output.status.code() {
         Some(0) => Ok(true),
         Some(UNIT_NOT_FOUND) => Ok(false),
-        _ => Err(format!(
-            "`systemctl start {UNIT}` failed with {}: {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr).trim_end()
-        )),
+        _ => Err(UnitFailed { status: output.status, stderr: String::from_utf8_lossy(&output.stderr).trim_end().to_owned() }),
     }
 }

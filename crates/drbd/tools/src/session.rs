@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use control::{Client, ControlError, run_directory};
 use drbd_api::admin::{Command, Configuration, Refusal, Response, SOCKET, StateChange};
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 
-use crate::service_manager;
+use crate::service_manager::{self, UNIT, UnitFailed};
 
 /// How long to wait for the daemon to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,10 +34,25 @@ pub enum SessionError {
     Control(#[from] ControlError),
     /// The daemon could not be started.
     #[error("cannot start the daemon: {0}")]
-    Start(String),
+    Start(StartError),
     /// The daemon's reply is of the wrong kind for the command.
     #[error("unexpected reply from the daemon: {0}")]
     UnexpectedReply(&'static str),
+}
+
+/// Why the daemon could not be started.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Unit(#[from] UnitFailed),
+    #[error("{UNIT} has started but does not answer")]
+    UnitSilent,
+    #[error("the process ended with {status}\n{}", .stderr.trim_end())]
+    Exited { status: ExitStatus, stderr: String },
+    #[error("no answer on {}", .0.display())]
+    TimedOut(PathBuf),
 }
 
 /// The path of the daemon's control socket.
@@ -61,7 +76,7 @@ impl Session {
             Ok(mut client) => {
                 client
                     .set_answer_timeout(Some(REPLY_TIMEOUT))
-                    .map_err(|error| SessionError::Start(error.to_string()))?;
+                    .map_err(|error| SessionError::Start(error.into()))?;
                 Ok(Some(Self { client }))
             }
             Err(ControlError::NotRunning { .. }) => Ok(None),
@@ -77,32 +92,26 @@ impl Session {
         if let Some(session) = Self::open()? {
             return Ok(session);
         }
-        if service_manager::start().map_err(SessionError::Start)? {
-            return Self::open()?.ok_or_else(|| {
-                SessionError::Start(format!("{} has started but does not answer", service_manager::UNIT))
-            });
+        if service_manager::start().map_err(|error| SessionError::Start(error.into()))? {
+            return Self::open()?.ok_or(SessionError::Start(StartError::UnitSilent));
         }
         let error_path = run_directory().join("drbd/daemon.stderr");
-        let mut daemon = spawn(&error_path).map_err(|error| SessionError::Start(error.to_string()))?;
+        let mut daemon = spawn(&error_path).map_err(|error| SessionError::Start(error.into()))?;
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(session) = Self::open()? {
                 return Ok(session);
             }
             // Our daemon may have exited because another one was started at the same time.
-            let ended = daemon.try_wait().map_err(|error| SessionError::Start(error.to_string()))?;
+            let ended = daemon.try_wait().map_err(|error| SessionError::Start(error.into()))?;
             if let Some(status) = ended
                 && let None = Self::open()?
             {
-                let words = std::fs::read_to_string(&error_path).unwrap_or_default();
-                return Err(SessionError::Start(format!(
-                    "the process ended with {status}\n{}",
-                    words.trim_end()
-                )));
+                let stderr: String = std::fs::read_to_string(&error_path).unwrap_or_default();
+ return Err(SessionError::Start(StartError::Exited { status, stderr }));
             }
             if Instant::now() > deadline {
-                let socket = socket_path();
-                return Err(SessionError::Start(format!("no answer on {}", socket.display())));
+                return Err(SessionError::Start(StartError::TimedOut(socket_path())));
             }
             thread::sleep(START_POLL);
         }

@@ -20,7 +20,7 @@ pub const HEADROOM_BYTES: usize = 4096;
 const CLASS_BYTES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
 
 /// Maximum number of free buffers that a thread keeps in each size class.
-const CLASS_KEPT_MAX: [usize; 4] = [1024, 256, 64, 96];
+const CLASS_POOLED_MAX: [usize; 4] = [1024, 256, 64, 96];
 
 thread_local! {
     static FREE: RefCell<[Vec<NonNull<u8>>; 4]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new(), Vec::new()]) };
@@ -142,10 +142,10 @@ impl std::fmt::Debug for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let kept = class_of(self.capacity).filter(|&c| CLASS_BYTES[c] == self.capacity).is_some_and(|c| {
+        let is_pooled = class_of(self.capacity).filter(|&c| CLASS_BYTES[c] == self.capacity).is_some_and(|c| {
             FREE.try_with(|free| {
                 let list = &mut free.borrow_mut()[c];
-                let keep = list.len() < CLASS_KEPT_MAX[c];
+                let keep = list.len() < CLASS_POOLED_MAX[c];
                 if keep {
                     list.push(self.base);
                 }
@@ -153,7 +153,7 @@ impl Drop for Buffer {
             })
             .unwrap_or(false)
         });
-        if !kept {
+        if !is_pooled {
             // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
             unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }
         }

@@ -146,10 +146,10 @@ mod tests {
         let slots: Vec<_> = (1..=10_000).map(|key| table.insert([key, 0])).collect();
         table.remove(slots[0]);
         table.set(slots[1], 1, 7);
-        let kept = table.as_fd().try_clone_to_owned().unwrap();
+        let duplicate = table.as_fd().try_clone_to_owned().unwrap();
         drop(table);
 
-        let mut table = Table::<2>::inherit(kept).unwrap();
+        let mut table = Table::<2>::inherit(duplicate).unwrap();
         assert_eq!(table.iter().count(), 9_999);
         assert_eq!(table.iter().next(), Some((slots[1], [2, 7])));
         assert_eq!(table.insert([1, 1]), slots[0]);

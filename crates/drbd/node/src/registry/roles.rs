@@ -1,5 +1,7 @@
 //! Promotion and demotion of minors, with the opening and closing of their frontends.
 
+use std::io;
+
 use drbd_api::admin::Refusal;
 use drbd_engine::event::AdminCommand;
 
@@ -7,6 +9,15 @@ use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execut
 use crate::device_names::DeviceNames;
 use crate::frontends::{CloseError, FrontendContext, Frontends, Geometry};
 use crate::resource_thread::{Outcome, ThreadHandle};
+
+/// Why the frontends of a Primary minor cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OpenError {
+    #[error("the resource's thread has exited")]
+    ThreadExited,
+    #[error("/dev/drbd{minor}: {error}")]
+    Frontends { minor: u32, error: io::Error },
+}
 
 impl Registry {
     pub(super) fn primary(&self, minor: u32, force: bool) -> Outcome {
@@ -56,7 +67,7 @@ impl Registry {
             config.record.primaries.remove(&minor);
             self.handover.store_resource(&config.record);
         } else if let Err(error) = self.open_frontends(&entry.thread, config, minor) {
-            tracing::error!(error, "cannot reopen the device after a refused demotion");
+            tracing::error!(error = error.to_string(), "cannot reopen the device after a refused demotion");
         }
         outcome
     }
@@ -67,8 +78,8 @@ impl Registry {
         thread: &ThreadHandle,
         config: &mut ResourceConfig,
         minor: u32,
-    ) -> Result<(), String> {
-        let device = device_status(thread, minor).ok_or("the resource's thread has exited")?;
+    ) -> Result<(), OpenError> {
+        let device = device_status(thread, minor).ok_or(OpenError::ThreadExited)?;
         if device.size_sectors == 0 || config.frontends.contains_key(&minor) {
             return Ok(());
         }
@@ -86,7 +97,7 @@ impl Registry {
             handover: &self.handover,
         };
         let frontends = Frontends::open(&context, geometry, &names)
-            .map_err(|error| format!("/dev/drbd{minor}: {error}"))?;
+            .map_err(|error| OpenError::Frontends { minor, error })?;
         config.frontends.insert(minor, frontends);
         Ok(())
     }

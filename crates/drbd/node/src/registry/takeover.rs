@@ -93,17 +93,17 @@ impl Registry {
     /// Recreates a resource with its minors and their names under /dev, but without disks or a connection.
     fn restore(
         &self,
-        kept: &ResourceRecord,
+        record: &ResourceRecord,
         fronts: &BTreeMap<u32, InheritedFrontends>,
     ) -> Result<ResourceEntry, Refusal> {
-        let entry: ResourceEntry = self.start(kept.clone())?;
-        lock(&self.resources).insert(kept.name.clone(), entry.clone());
-        for (&minor, &(volume, _)) in &kept.minors {
-            self.add_volume(&entry, &kept.name, minor, volume)?;
+        let entry: ResourceEntry = self.start(record.clone())?;
+        lock(&self.resources).insert(record.name.clone(), entry.clone());
+        for (&minor, &(volume, _)) in &record.minors {
+            self.add_volume(&entry, &record.name, minor, volume)?;
             if fronts.contains_key(&minor) {
-                kept.names(minor).link();
+                record.names(minor).link();
             } else {
-                kept.names(minor).reserve();
+                record.names(minor).reserve();
             }
         }
         Ok(entry)
@@ -214,7 +214,7 @@ impl Takeover {
         let mut config = lock(&entry.config);
         self.resume(&mut config, minor, volume, ServiceMode::Normal);
         if let Err(error) = self.registry.open_frontends(&entry.thread, &mut config, minor) {
-            tracing::error!(minor, error, "cannot restore the device after the worker restart");
+            tracing::error!(minor, error = error.to_string(), "cannot restore the device after the worker restart");
         }
         entry.recovery.recovered(minor);
     }
@@ -232,11 +232,11 @@ impl Takeover {
     }
 
     fn resume(&mut self, config: &mut ResourceConfig, minor: u32, volume: u16, service: ServiceMode) {
-        let Some(kept) = self.frontends.remove(&minor) else { return };
+        let Some(inherited) = self.frontends.remove(&minor) else { return };
         let Registry { run, handover, .. } = &*self.registry;
         let context = frontends::FrontendContext { run, minor, volume, thread: &self.entry.thread, handover };
         let block_bytes: u32 = device_status(context.thread, minor).map_or(512, |device| device.block_bytes);
-        match Frontends::resume(&context, block_bytes, config.offers_discard(minor), kept, service) {
+        match Frontends::resume(&context, block_bytes, config.offers_discard(minor), inherited, service) {
             Ok(resumed) => drop(config.frontends.insert(minor, resumed)),
             Err(error) => {
                 tracing::error!(minor, %error, "cannot restore the device after the worker restart")

@@ -100,8 +100,8 @@ pub fn show_gi(disk: &MetaDisk) -> Result<(), Failed> {
 /// If a field is invalid, there is no valid meta-data, or on an I/O error.
 pub fn set_gi(disk: &MetaDisk, text: &str, force: bool) -> Result<(), Failed> {
     let (block, layout) = found(disk)?;
-    let (uuids, flags) = parse(text, block.uuids, block.flags).map_err(|wrong| {
-        eprintln!("{wrong}");
+    let (uuids, flags) = parse(text, block.uuids, block.flags).map_err(|error| {
+        eprintln!("{error}");
         Failed { status: 10 }
     })?;
     print!("previously {}", line(block.uuids, block.flags));
@@ -113,20 +113,29 @@ pub fn set_gi(disk: &MetaDisk, text: &str, force: bool) -> Result<(), Failed> {
     write(disk, &SuperBlock { uuids, flags, ..block }, &layout)
 }
 
+/// An invalid field in the argument of `set-gi`.
+#[derive(Debug, thiserror::Error)]
+pub enum FieldError {
+    #[error("'{0}' is not a number.")]
+    Identifier(String),
+    #[error("'{0}' is not 0 or 1.")]
+    Flag(String),
+}
+
 /// Applies the colon-separated argument of `set-gi` to the given identifiers and flags.
 ///
 /// # Errors
 /// If an identifier is not hexadecimal or a flag is not 0 or 1.
-pub fn parse(text: &str, mut uuids: [u64; 4], mut flags: MetaFlags) -> Result<([u64; 4], MetaFlags), String> {
+pub fn parse(text: &str, mut uuids: [u64; 4], mut flags: MetaFlags) -> Result<([u64; 4], MetaFlags), FieldError> {
     let parts: Vec<&str> = text.split(':').collect();
     for (uuid, part) in uuids.iter_mut().zip(&parts).filter(|(_, part)| !part.is_empty()) {
-        *uuid = u64::from_str_radix(part, 16).map_err(|_| format!("'{part}' is not a number."))?;
+        *uuid = u64::from_str_radix(part, 16).map_err(|_| FieldError::Identifier((*part).to_owned()))?;
     }
     for (&flag, part) in SHOWN_FLAGS.iter().zip(parts.iter().skip(4)).filter(|(_, part)| !part.is_empty()) {
         flags = match *part {
             "0" => flags.without(flag),
             "1" => flags.with(flag),
-            _ => return Err(format!("'{part}' is not 0 or 1.")),
+            _ => return Err(FieldError::Flag((*part).to_owned())),
         };
     }
     Ok((uuids, flags))
@@ -241,7 +250,7 @@ mod tests {
             line(uuids, flags),
             "00000000000000A0:0000000000000002:0000000000000007:0000000000000004:1:0:1:0:0:0:0\n"
         );
-        assert_eq!(parse("x", [0; 4], MetaFlags(0)), Err("'x' is not a number.".into()));
-        assert_eq!(parse("::::2", [0; 4], MetaFlags(0)), Err("'2' is not 0 or 1.".into()));
+        assert_eq!(parse("x", [0; 4], MetaFlags(0)).unwrap_err().to_string(), "'x' is not a number.");
+        assert_eq!(parse("::::2", [0; 4], MetaFlags(0)).unwrap_err().to_string(), "'2' is not 0 or 1.");
     }
 }

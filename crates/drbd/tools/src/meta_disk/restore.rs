@@ -4,11 +4,12 @@
 mod tokens;
 
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 
-use drbd_format::meta::{AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFlags, SuperBlock};
+use drbd_format::meta::{AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFlags, SuperBlock, TooSmall};
 
 use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed};
-use tokens::{Lexer, Token};
+use tokens::{Lexer, SyntaxError, Token};
 
 /// The bitmap is written in chunks of this many 64-bit words.
 const PIECE_WORDS: usize = 1 << 17;
@@ -24,6 +25,29 @@ pub struct Dump {
     /// The bitmap as runs of (repeat count, word).
     bitmap: Vec<(u64, u64)>,
     is_too_long: bool,
+}
+
+/// Why a dump cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    #[error("dump is '{0}' you requested 'v08'.")]
+    Version(String),
+    #[error("Invalid value for bm-byte-per-bit: {0}; version 08 has {BYTES_PER_BIT}")]
+    BytesPerBit(u64),
+    #[error(
+        "al-stripes x al-stripe-size-4k: {} blocks; must be {} to {}",
+        .0.blocks(),
+        AlSize::BLOCKS_MIN,
+        AlSize::BLOCKS_MAX
+    )]
+    ActivityLogSize(AlSize),
+    #[error("{}: {error}", .path.display())]
+    TooSmall { path: PathBuf, error: TooSmall },
+    /// A warning could not be written.
+    #[error("{}", super::system_text(.0))]
+    Notes(io::Error),
 }
 
 /// Checks that a dump could be restored to `disk`.
@@ -79,13 +103,13 @@ fn read_text(source: &mut dyn Read) -> Result<String, Failed> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn refuse(text: &str) -> Failed {
-    eprintln!("{text}");
+fn refuse(error: &DumpError) -> Failed {
+    eprintln!("{error}");
     Failed { status: 10 }
 }
 
 fn parse_dump(disk: &MetaDisk, text: &str) -> Result<Dump, Failed> {
-    Dump::parse(disk, text, &mut io::stdout()).map_err(|wrong| refuse(&wrong))
+    Dump::parse(disk, text, &mut io::stdout()).map_err(|error| refuse(&error))
 }
 
 impl Dump {
@@ -93,12 +117,12 @@ impl Dump {
     ///
     /// # Errors
     /// If the dump is malformed or does not fit the disk.
-    pub fn parse(disk: &MetaDisk, text: &str, notes: &mut dyn Write) -> Result<Self, String> {
+    pub fn parse(disk: &MetaDisk, text: &str, notes: &mut dyn Write) -> Result<Self, DumpError> {
         let tokens = &mut Lexer::new(text);
         tokens.word("version")?;
         let version = tokens.string()?;
         if version != "v08" {
-            return Err(format!("dump is '{version}' you requested 'v08'."));
+            return Err(DumpError::Version(version));
         }
         tokens.punctuation(';')?;
         tokens.word("uuid")?;
@@ -115,9 +139,7 @@ impl Dump {
         let mut la_size_sectors = tokens.setting("la-size-sect")?;
         let bytes_per_bit = tokens.setting("bm-byte-per-bit")?;
         if bytes_per_bit != u64::from(BYTES_PER_BIT) {
-            return Err(format!(
-                "Invalid value for bm-byte-per-bit: {bytes_per_bit}; version 08 has {BYTES_PER_BIT}"
-            ));
+            return Err(DumpError::BytesPerBit(bytes_per_bit));
         }
         tokens.word("device-uuid")?;
         let device_uuid = tokens.hex64()?;
@@ -133,7 +155,7 @@ impl Dump {
         let usable = layout.usable_sectors;
         if la_size_sectors > usable {
             let note = format!("# la-size-sect was too big ({la_size_sectors}), truncated ({usable})!");
-            writeln!(notes, "{note}").map_err(|error| super::system_text(&error))?;
+            writeln!(notes, "{note}").map_err(DumpError::Notes)?;
             la_size_sectors = usable;
         }
         let bytes = if la_size_sectors == 0 { 0 } else { bitmap_bytes(la_size_sectors).min(layout.bm_bytes) };
@@ -149,17 +171,16 @@ impl Dump {
     }
 }
 
-fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, String> {
+fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, DumpError> {
     if al.is_too_small() || al.is_too_large() {
-        let (found, min, max) = (al.blocks(), AlSize::BLOCKS_MIN, AlSize::BLOCKS_MAX);
-        return Err(format!("al-stripes x al-stripe-size-4k: {found} blocks; must be {min} to {max}"));
+        return Err(DumpError::ActivityLogSize(al));
     }
     let sizes = DiskSizes { data_bytes: disk.data_bytes, meta_bytes: disk.bytes };
-    Layout::of(disk.placement, sizes, al).map_err(|small| format!("{}: {small}", disk.path.display()))
+    Layout::of(disk.placement, sizes, al).map_err(|error| DumpError::TooSmall { path: disk.path.clone(), error })
 }
 
 /// Parses the bitmap into runs, truncated to `words_max` words. Also returns whether it was truncated.
-fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), String> {
+fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), DumpError> {
     const WHAT: &str = "repeat count, 16-digit hex number, or closing brace (})";
     tokens.word("bm")?;
     tokens.punctuation('{')?;
@@ -172,7 +193,7 @@ fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)
                 tokens.word("times")?;
                 (times, tokens.hex64()?)
             }
-            other => return Err(tokens.unexpected(WHAT, &other)),
+            other => return Err(tokens.unexpected(WHAT, other).into()),
         };
         tokens.punctuation(';')?;
         let fits = times.min(words_max - words);
@@ -186,7 +207,7 @@ fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)
 
 impl Dump {
     fn set_al(&mut self, disk: &MetaDisk, al: AlSize) -> Result<(), Failed> {
-        self.layout = layout(disk, al).map_err(|wrong| refuse(&wrong))?;
+        self.layout = layout(disk, al).map_err(|error| refuse(&error))?;
         self.block.md_size_sectors = self.layout.md_size_sectors;
         self.block.al_offset_sectors = self.layout.al_offset_sectors();
         self.block.bm_offset_sectors = self.layout.bm_offset_sectors();

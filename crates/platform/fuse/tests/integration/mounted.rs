@@ -181,10 +181,10 @@ fn resend_to_a_successor() {
     let unique = taken.request().unwrap().unique;
     assert!(!unique.is_resent());
 
-    let kept = first.as_fd().try_clone_to_owned().unwrap();
+    let duplicate = first.as_fd().try_clone_to_owned().unwrap();
     let agreed = first.negotiated();
     drop(first);
-    let mut second = Session::resume(Device::from_inherited(kept), agreed);
+    let mut second = Session::resume(Device::from_inherited(duplicate), agreed);
     second.notifier().resend().unwrap();
     let Received::Message(again) = second.receive().unwrap() else { panic!("no request") };
     let resent = again.request().unwrap().unique;

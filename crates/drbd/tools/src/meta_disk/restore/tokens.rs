@@ -21,6 +21,26 @@ pub enum Token {
     End,
 }
 
+/// A token other than the one that the grammar requires.
+#[derive(Debug, thiserror::Error)]
+#[error("Parse error in line {line}: {expected} expected{}", describe(.found))]
+pub struct SyntaxError {
+    line: usize,
+    expected: String,
+    found: Token,
+}
+
+/// The end of a [`SyntaxError`]'s message, which says what was found.
+fn describe(found: &Token) -> String {
+    match found {
+        Token::End => ", but end of file encountered".to_owned(),
+        Token::Bad(why) => format!("; {why}"),
+        Token::Punctuation(sign) => format!(", not '{sign}'"),
+        Token::Number(_) | Token::Hex32(_) | Token::Hex64(_) => ", not some number".to_owned(),
+        Token::Word(word) | Token::String(word) => format!(", not '{word}'"),
+    }
+}
+
 /// A lexer over the text of a dump, with helpers that expect a specific token.
 pub struct Lexer<'t> {
     rest: &'t str,
@@ -104,28 +124,21 @@ impl<'t> Lexer<'t> {
         Token::Word(word.to_owned())
     }
 
-    /// Formats the parse error for an unexpected token.
-    pub fn unexpected(&self, expected: &str, found: &Token) -> String {
-        let found = match found {
-            Token::End => ", but end of file encountered".to_owned(),
-            Token::Bad(why) => format!("; {why}"),
-            Token::Punctuation(sign) => format!(", not '{sign}'"),
-            Token::Number(_) | Token::Hex32(_) | Token::Hex64(_) => ", not some number".to_owned(),
-            Token::Word(word) | Token::String(word) => format!(", not '{word}'"),
-        };
-        format!("Parse error in line {}: {expected} expected{found}", self.line)
+    /// The error for an unexpected token on the current line.
+    pub fn unexpected(&self, expected: &str, found: Token) -> SyntaxError {
+        SyntaxError { line: self.line, expected: expected.to_owned(), found }
     }
 
     /// Consumes the given keyword.
-    pub fn word(&mut self, keyword: &str) -> Result<(), String> {
+    pub fn word(&mut self, keyword: &str) -> Result<(), SyntaxError> {
         match self.next() {
             Token::Word(word) if word == keyword => Ok(()),
-            other => Err(self.unexpected(&format!("keyword '{keyword}'"), &other)),
+            other => Err(self.unexpected(&format!("keyword '{keyword}'"), other)),
         }
     }
 
     /// Consumes the given punctuation character: `;`, `{` or `}`.
-    pub fn punctuation(&mut self, sign: char) -> Result<(), String> {
+    pub fn punctuation(&mut self, sign: char) -> Result<(), SyntaxError> {
         let name = match sign {
             ';' => "semicolon (;)",
             '{' => "opening brace ({)",
@@ -133,52 +146,52 @@ impl<'t> Lexer<'t> {
         };
         match self.next() {
             Token::Punctuation(found) if found == sign => Ok(()),
-            other => Err(self.unexpected(name, &other)),
+            other => Err(self.unexpected(name, other)),
         }
     }
 
     /// Consumes a quoted string.
-    pub fn string(&mut self) -> Result<String, String> {
+    pub fn string(&mut self) -> Result<String, SyntaxError> {
         match self.next() {
             Token::String(text) => Ok(text),
             other => {
-                Err(self.unexpected("short quoted string (\"..up to 20 characters, no newline..\")", &other))
+                Err(self.unexpected("short quoted string (\"..up to 20 characters, no newline..\")", other))
             }
         }
     }
 
     /// Consumes a 16-digit hexadecimal number.
-    pub fn hex64(&mut self) -> Result<u64, String> {
+    pub fn hex64(&mut self) -> Result<u64, SyntaxError> {
         match self.next() {
             Token::Hex64(number) => Ok(number),
-            other => Err(self.unexpected("a 16-digit hex number", &other)),
+            other => Err(self.unexpected("a 16-digit hex number", other)),
         }
     }
 
     /// Consumes an 8-digit hexadecimal number.
-    pub fn hex32(&mut self) -> Result<u32, String> {
+    pub fn hex32(&mut self) -> Result<u32, SyntaxError> {
         match self.next() {
             Token::Hex32(number) => Ok(number),
-            other => Err(self.unexpected("an 8-digit hex number", &other)),
+            other => Err(self.unexpected("an 8-digit hex number", other)),
         }
     }
 
     /// Consumes `KEYWORD NUMBER;` and returns the number.
-    pub fn setting(&mut self, keyword: &str) -> Result<u64, String> {
+    pub fn setting(&mut self, keyword: &str) -> Result<u64, SyntaxError> {
         self.word(keyword)?;
         let number = match self.next() {
             Token::Number(number) => number,
-            other => return Err(self.unexpected("number ([0-9], up to 20 digits)", &other)),
+            other => return Err(self.unexpected("number ([0-9], up to 20 digits)", other)),
         };
         self.punctuation(';')?;
         Ok(number)
     }
 
     /// Checks that the input is exhausted.
-    pub fn end(&mut self) -> Result<(), String> {
+    pub fn end(&mut self) -> Result<(), SyntaxError> {
         match self.next() {
             Token::End => Ok(()),
-            other => Err(self.unexpected("end of file", &other)),
+            other => Err(self.unexpected("end of file", other)),
         }
     }
 }
