@@ -1,127 +1,20 @@
-//! The parser's core: loading files, includes, the top-level sections and resources.
+//! The parser's core: its state, the top-level sections and resources.
+
+mod includes;
+mod loading;
+mod tokens;
 
 use std::collections::HashSet;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use conf::{
-    Diagnostic, FILE_BYTES_MAX, FileId, FileSystem, Files, Lexer, Sources, Span, Token, TokenKind, nearest,
-};
+use conf::{Diagnostic, FileId, Files, Lexer, Sources, Span, TokenKind};
 
-use super::model::{Config, Global, Resource, Sections, Word};
+use super::model::{Global, Resource, Sections, Word};
 use super::options::Section;
-use super::statements;
 use super::survey::Tolerance;
 use super::unique::Unique;
-
-/// Maximum nesting depth of includes, as in drbdadm.
-const INCLUDE_DEPTH_MAX: usize = 10;
-
-/// The errors of a configuration that could not be loaded.
-#[derive(Debug)]
-pub struct Invalid {
-    /// The files that were read, for rendering the findings.
-    pub sources: Sources,
-    /// The errors and warnings.
-    pub findings: Vec<Diagnostic>,
-}
-
-impl Invalid {
-    /// Renders all findings with their source lines.
-    pub fn render(&self, colour: bool) -> String {
-        self.findings.iter().map(|finding| finding.render(&self.sources, colour)).collect()
-    }
-}
-
-/// Loads the configuration at `path` and its includes.
-///
-/// # Errors
-/// All errors found. Parsing of a file stops at its first syntax error.
-pub fn load(path: &Path) -> Result<Config, Invalid> {
-    load_also(path, None)
-}
-
-/// Loads the configuration at `path` (stdin for `-`), and then `also` as if it were included.
-///
-/// # Errors
-/// As for [`load`].
-pub fn load_also(path: &Path, also: Option<&Path>) -> Result<Config, Invalid> {
-    if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        return match std::io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes) {
-            Ok(length) => load_with(&FileSystem, also, |sources| {
-                let path = Path::new("STDIN");
-                if length as u64 > FILE_BYTES_MAX {
-                    return Err(conf::ReadError::TooLong { path: path.into() });
-                }
-                sources.add(path, conf::decode(&bytes))
-            }),
-            Err(error) => Err(Invalid {
-                sources: Sources::new(),
-                findings: vec![Diagnostic::error_without_place(format!("stdin: {error}"))],
-            }),
-        };
-    }
-    load_with(&FileSystem, also, |sources| sources.read(&FileSystem, path))
-}
-
-/// Loads the configuration at `path` from `files` instead of the local file system.
-///
-/// # Errors
-/// As for [`load`].
-pub fn load_from(files: &dyn Files, path: &Path) -> Result<Config, Invalid> {
-    load_with(files, None, |sources| sources.read(files, path))
-}
-
-/// Loads `/etc/drbd.conf`. If it is missing, loads `/etc/drbd.d` as Debian's drbd.conf would.
-///
-/// # Errors
-/// As for [`load`].
-pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
-    let file = Path::new("/etc/drbd.conf");
-    if file.exists() || !Path::new("/etc/drbd.d").is_dir() {
-        return load_also(file, also);
-    }
-    load_with(&FileSystem, also, |sources| sources.add(file, default_includes(&FileSystem).into()))
-}
-
-/// The text used in place of a missing /etc/drbd.conf.
-pub(super) fn default_includes(files: &dyn Files) -> &'static str {
-    if files.exists(Path::new("/etc/drbd.d/global_common.conf")) {
-        "include \"drbd.d/global_common.conf\";\ninclude \"drbd.d/*.res\";\n"
-    } else {
-        "include \"drbd.d/*.res\";\n"
-    }
-}
-
-fn load_with(
-    files: &dyn Files,
-    also: Option<&Path>,
-    read: impl FnOnce(&mut Sources) -> Result<FileId, conf::ReadError>,
-) -> Result<Config, Invalid> {
-    let mut sources = Sources::new();
-    sources.hide_values_of("shared-secret");
-    let file = match read(&mut sources) {
-        Ok(file) => file,
-        Err(fault) => {
-            let finding = Diagnostic::error_without_place(fault.to_string())
-                .help("name a configuration with `-c FILE`, or write /etc/drbd.conf");
-            return Err(Invalid { sources, findings: vec![finding] });
-        }
-    };
-    let mut parser = Parser::new(files, &mut sources, file);
-    parser.file();
-    if let Some(also) = also {
-        parser.second_file(also);
-    }
-    parser.finish();
-    let Parser { global, common, resources, findings, .. } = parser;
-    if findings.iter().all(Diagnostic::is_warning) {
-        Ok(Config { sources, global, common, resources, warnings: findings })
-    } else {
-        Err(Invalid { sources, findings })
-    }
-}
+pub(crate) use loading::default_includes;
+pub use loading::{Invalid, load, load_also, load_default, load_from};
 
 /// A recursive-descent parser for a configuration and its includes.
 ///
@@ -163,128 +56,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn next(&mut self) -> Token {
-        let token = self.lexer.next(self.sources);
-        self.previous = token.span;
-        token
-    }
-
-    pub(super) fn peek(&self) -> Token {
-        self.lexer.peek(self.sources)
-    }
-
-    /// Consumes raw text up to `delimiter` or the end of the line, without tokenizing it.
-    pub(super) fn raw_until(&mut self, delimiter: char) -> Span {
-        let span = self.lexer.take_raw(self.sources, delimiter);
-        self.previous = span;
-        span
-    }
-
-    pub(super) fn previous(&self) -> Span {
-        self.previous
-    }
-
     pub(super) fn report(&mut self, outcome: Result<(), Diagnostic>) {
         self.findings.extend(outcome.err());
-    }
-
-    /// Consumes `punctuation` or reports it as missing. A missing `;` is reported after the previous token,
-    /// not at the next one.
-    pub(super) fn expect(&mut self, punctuation: char) -> Result<Span, Diagnostic> {
-        let before = self.previous;
-        let token = self.peek();
-        if token.is(punctuation) {
-            return Ok(self.next().span);
-        }
-        if punctuation == ';' {
-            let end = Span { start: before.end, ..before };
-            return Err(Diagnostic::error("missing `;`", end, "expected `;` here")
-                .help("every statement ends with `;`"));
-        }
-        Err(self.unexpected(token, &format!("`{punctuation}`")))
-    }
-
-    /// The diagnostic for a token that is invalid or not the `expected` one.
-    pub(super) fn unexpected(&self, token: Token, expected: &str) -> Diagnostic {
-        let text = self.sources.slice(token.span);
-        match token.kind {
-            TokenKind::UnterminatedString => {
-                Diagnostic::error("unterminated string", token.span, "no closing `\"` on this line")
-                    .help("close the string with `\"`; a string cannot span lines")
-            }
-            TokenKind::StringTooLong => Diagnostic::error("string is too long", token.span, "")
-                .help(format!("a string has at most {} bytes", conf::STRING_BYTES_MAX)),
-            TokenKind::WordTooLong => Diagnostic::error("word is too long", token.span, "")
-                .help(format!("a word has at most {} bytes", conf::WORD_BYTES_MAX)),
-            TokenKind::Stray(conf::NOT_UTF8) => {
-                Diagnostic::error("bytes that are not UTF-8 outside a comment", token.span, "")
-                    .help("save the file as UTF-8")
-            }
-            TokenKind::Stray(c) => Diagnostic::error(
-                format!("unexpected character `{c}`"),
-                token.span,
-                format!("expected {expected}"),
-            )
-            .help("put a value with characters other than letters, digits and ./_- into quotes"),
-            TokenKind::End => {
-                // Point at the last character, because the end of the file cannot be highlighted.
-                let end = self.sources.text(token.span.file).trim_end().len();
-                let last = Span { start: end.saturating_sub(1), end, ..token.span };
-                Diagnostic::error(
-                    "unexpected end of the file",
-                    last,
-                    format!("expected {expected} after this"),
-                )
-                .help("is a `}` missing?")
-            }
-            TokenKind::Word | TokenKind::String | TokenKind::Punctuation(_) => {
-                Diagnostic::error(format!("unexpected `{text}`"), token.span, format!("expected {expected}"))
-            }
-        }
-    }
-
-    /// The diagnostic for a word that is not one of `known`, with a suggestion.
-    pub(super) fn unknown(&self, token: Token, what: &str, known: &[&str]) -> Diagnostic {
-        if token.kind != TokenKind::Word {
-            return self.unexpected(token, &known_text(known));
-        }
-        let text = self.sources.slice(token.span);
-        if let Some(found) = statements::class(text).and_then(|class| class.check(format_args!("`{text}`"))) {
-            return Diagnostic::error(found.to_string(), token.span, "").help("remove it");
-        }
-        let help = match nearest(text, known.iter().copied()) {
-            Some(near) => format!("did you mean `{near}`?"),
-            None => format!("one of {}", known_text(known)),
-        };
-        Diagnostic::error(format!("unknown {what} `{text}`"), token.span, "").help(help)
-    }
-
-    /// Consumes a word or a quoted string.
-    pub(super) fn value(&mut self, expected: &str) -> Result<Word, Diagnostic> {
-        let token = self.peek();
-        match token.value(self.sources) {
-            Some(text) => {
-                let text = text.into_owned();
-                self.next();
-                Ok(Word { text, span: token.span })
-            }
-            None => Err(self.unexpected(token, expected)),
-        }
-    }
-
-    /// Consumes an integer between `min` and `max`, inclusive.
-    pub(super) fn integer(&mut self, what: &str, min: u32, max: u32) -> Result<(u32, Span), Diagnostic> {
-        let word = self.value("a number")?;
-        let out_of_range = |message: String| {
-            Diagnostic::error(message, word.span, "").help(format!("{what} is {min} to {max}"))
-        };
-        match word.text.parse::<u64>() {
-            Err(_) => Err(out_of_range(format!("`{}` is not a number", word.text))),
-            Ok(number) => match u32::try_from(number) {
-                Ok(small) if (min..=max).contains(&small) => Ok((small, word.span)),
-                _ => Err(out_of_range(format!("{what} `{number}` is out of range"))),
-            },
-        }
     }
 
     /// Parses the current file to its end or its first syntax error.
@@ -293,18 +66,6 @@ impl<'a> Parser<'a> {
         match &mut self.tolerance {
             Some(tolerance) => tolerance.syntax_errors.extend(outcome.err()),
             None => self.report(outcome),
-        }
-    }
-
-    /// Parses an additional top-level file (`--config-to-test`).
-    fn second_file(&mut self, path: &Path) {
-        match self.sources.read(self.files, path) {
-            Err(fault) => self.findings.push(Diagnostic::error_without_place(fault.to_string())),
-            Ok(file) => {
-                self.lexer = Lexer::new(file);
-                self.previous = Span { file, start: 0, end: 0 };
-                self.file();
-            }
         }
     }
 
@@ -508,73 +269,6 @@ impl<'a> Parser<'a> {
             }
         }
         Ok(())
-    }
-
-    fn include(&mut self) -> Result<(), Diagnostic> {
-        let pattern = self.value("a file name")?;
-        self.expect(';')?;
-        let including = self.sources.path(pattern.span.file).to_path_buf();
-        let wild = conf::include::has_wildcard(&pattern.text);
-        let found = conf::include::matches(self.files, &including, &pattern.text).unwrap_or_else(|error| {
-            let message = format!("cannot search for `{}`: {error}", pattern.text);
-            self.findings.push(Diagnostic::error(message, pattern.span, ""));
-            Vec::new()
-        });
-        if found.is_empty() && !wild {
-            self.findings.push(
-                Diagnostic::error(
-                    format!("include file `{}` does not exist", pattern.text),
-                    pattern.span,
-                    "",
-                )
-                .help(format!("the name is relative to the directory of {}", including.display())),
-            );
-        }
-        for path in found {
-            self.include_file(&path, &pattern, wild);
-        }
-        Ok(())
-    }
-
-    fn include_file(&mut self, path: &Path, pattern: &Word, wild: bool) {
-        let identity = self.files.identity(path);
-        if self.include_stack.contains(&identity) {
-            // A wildcard that also matches the including file is meant for the other files.
-            if !wild {
-                self.findings.push(
-                    Diagnostic::error(
-                        format!("{} includes itself", path.display()),
-                        pattern.span,
-                        "this include closes the cycle",
-                    )
-                    .help("remove one of the include statements in the cycle"),
-                );
-            }
-            return;
-        }
-        // As in drbd-utils, a file that two patterns match is read once.
-        if !self.read_files.insert(identity.clone()) {
-            return;
-        }
-        if self.include_stack.len() >= INCLUDE_DEPTH_MAX {
-            let message = format!("includes are nested more than {INCLUDE_DEPTH_MAX} deep");
-            self.findings.push(Diagnostic::error(message, pattern.span, ""));
-            return;
-        }
-        match self.sources.read(self.files, path) {
-            Err(fault) => {
-                self.findings.push(Diagnostic::error(fault.to_string(), pattern.span, ""));
-            }
-            Ok(file) => {
-                let (lexer, previous) = (self.lexer, self.previous);
-                self.lexer = Lexer::new(file);
-                self.previous = Span { file, start: 0, end: 0 };
-                self.include_stack.push(identity);
-                self.file();
-                self.include_stack.pop();
-                (self.lexer, self.previous) = (lexer, previous);
-            }
-        }
     }
 }
 

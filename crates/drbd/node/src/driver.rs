@@ -1,146 +1,24 @@
 //! Executes the engine's actions through the [`Ports`] trait, so that the daemon and the simulator run the
 //! same code.
 
+mod meta_jobs;
+mod ports;
+
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use block::Buffer;
-use drbd_api::admin::Refusal;
+use drbd_engine::Resource;
 use drbd_engine::event::{
-    Action, CommandId, Event, Inspection, InspectionResult, Integrity, IoFault, IoRequestId, Level,
-    MetaBlock, MetaStep, Payload, RequestError, Slice, SocketId, SocketOptions, Tag,
+    Action, Event, Inspection, InspectionResult, Integrity, IoFault, Payload, Slice, SocketId, Tag,
 };
-use drbd_engine::handlers::HandlerCall;
-use drbd_engine::resync_after::ResyncActivity;
-use drbd_engine::{Instant, Resource};
-use drbd_format::activity_log::ring_block;
-use drbd_format::meta::{DiskSizes, Layout};
+use drbd_format::meta::Layout;
 use drbd_format::wire::{Agreed, Packet};
 
 use crate::packet_decoder::{PacketDecoder, ReceivedPacket};
-
-/// Identifies a submitted disk operation: the engine's tag, and whether it concerns data or meta-data.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct DiskToken(pub u64);
-
-impl DiskToken {
-    const META: u64 = 1;
-
-    fn data(tag: Tag) -> Self {
-        Self(tag.0 << 1)
-    }
-
-    fn meta(tag: Tag) -> Self {
-        Self(tag.0 << 1 | Self::META)
-    }
-}
-
-/// Selects a volume's data device or meta-data device.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Area {
-    Data,
-    /// With internal meta-data, this is the same device as `Data`.
-    Meta,
-}
-
-/// A byte range of a reference-counted buffer.
-#[derive(Clone, Debug)]
-pub struct Chunk {
-    pub buffer: Rc<Buffer>,
-    pub offset: usize,
-    pub len: usize,
-}
-
-impl Chunk {
-    pub fn bytes(&self) -> &[u8] {
-        &self.buffer[self.offset..self.offset + self.len]
-    }
-
-    /// Returns the chunk's bytes as an owned buffer. Copies them unless the chunk is the only reference to a
-    /// whole buffer.
-    pub fn into_buffer(self) -> Buffer {
-        match Rc::try_unwrap(self.buffer) {
-            Ok(buffer) if self.offset == 0 && self.len == buffer.len() => buffer,
-            Ok(buffer) => Buffer::copy_of(&buffer[self.offset..self.offset + self.len]),
-            Err(shared) => Buffer::copy_of(&shared[self.offset..self.offset + self.len]),
-        }
-    }
-
-    /// A chunk that covers all of `buffer`.
-    pub fn whole(buffer: Buffer) -> Self {
-        let len = buffer.len();
-        Self { buffer: Rc::new(buffer), offset: 0, len }
-    }
-}
-
-/// An operation on a backing device. Offsets and lengths are in bytes.
-#[derive(Debug)]
-pub enum DiskOp {
-    /// Fills `buffer` from the device.
-    Read { offset: u64, buffer: Buffer },
-    Write {
-        offset: u64,
-        data: Chunk,
-        /// Force unit access: complete only when the data is durable.
-        fua: bool,
-    },
-    /// Makes all completed writes durable.
-    Flush,
-    /// Makes a range read as zeroes.
-    Zero {
-        offset: u64,
-        len: u64,
-        /// The device may deallocate the range.
-        may_unmap: bool,
-    },
-}
-
-/// The clock, disks, network and frontends, as the [`Driver`] uses them. No method blocks; the implementation
-/// reports completions to the driver later.
-pub trait Ports {
-    /// The current monotonic time.
-    fn now(&self) -> Instant;
-    /// Starts a disk operation. Its completion is reported to [`Driver::disk_done`].
-    fn submit_disk_op(&mut self, volume: u16, area: Area, token: DiskToken, op: DiskOp);
-    /// The current sizes of a volume's devices, or `None` if it is diskless or they cannot be determined.
-    fn disk_sizes(&mut self, volume: u16) -> Option<DiskSizes>;
-    /// Closes the volume's devices once their operations in flight have completed.
-    fn drop_disk(&mut self, volume: u16);
-    /// Starts accepting connections from `peer` on `local`.
-    fn listen(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
-    /// Closes the listening socket.
-    fn stop_listening(&mut self);
-    /// Starts one connection attempt. Success is reported to [`Driver::opened`], failure as an event for the
-    /// engine.
-    fn connect(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
-    /// Queues an encoded packet and its payload on a socket.
-    fn send(&mut self, socket: SocketId, head: Vec<u8>, data: Option<Chunk>);
-    /// Closes a socket. With `drain`, its queued data is sent first.
-    fn close(&mut self, socket: SocketId, drain: bool);
-    /// Completes an application request.
-    fn complete(&mut self, volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>);
-    /// Reports the new size of a volume's DRBD device.
-    fn resized(&mut self, volume: u16, sectors: u64);
-    /// Returns the result of an administrative command: warnings, or a refusal.
-    fn complete_command(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>);
-    /// Reports a minor's new resync state, which may pause or resume other minors through `resync-after`.
-    fn resync_state_changed(&mut self, minor: u32, activity: ResyncActivity);
-    /// Starts a handler. Its exit status must be passed to the engine as an event.
-    fn run_handler(&mut self, call: HandlerCall);
-    /// Writes one of the engine's messages to the log.
-    fn log(&mut self, level: Level, text: String);
-}
-
-/// A sequence of meta-data steps. Each step starts when all operations of the previous one have completed.
-#[derive(Debug)]
-struct MetaJob {
-    volume: u16,
-    steps: VecDeque<MetaStep>,
-    outstanding: u32,
-    failed: bool,
-}
+use meta_jobs::MetaJob;
+pub use ports::{Area, Chunk, DiskOp, DiskToken, Ports};
 
 /// Drives one resource's engine: passes events in and executes the resulting actions through `P`.
 ///
@@ -325,80 +203,6 @@ impl<P: Ports> Driver<P> {
         self.handle(Event::IoDone { tag, outcome });
     }
 
-    fn step_done(&mut self, tag: Tag, succeeded: bool) {
-        let Some(job) = self.jobs.get_mut(&tag) else { return };
-        job.outstanding -= 1;
-        job.failed |= !succeeded;
-        if job.outstanding == 0 {
-            self.next_step(tag);
-        }
-    }
-
-    /// Starts the next step of a meta-data job. The job completes after its last step or its first failure.
-    fn next_step(&mut self, tag: Tag) {
-        let Some(job) = self.jobs.get_mut(&tag) else { return };
-        let volume = job.volume;
-        let step = if job.failed { None } else { job.steps.pop_front() };
-        let Some(step) = step else {
-            let outcome = if job.failed { Err(IoFault) } else { Ok(()) };
-            self.jobs.remove(&tag);
-            self.events.push_back(Event::IoDone { tag, outcome });
-            let order = self.job_order.entry(volume).or_default();
-            order.pop_front();
-            if outcome.is_err() {
-                // Later jobs depend on this one: the activity log must not be reset if bitmap bits were not
-                // written.
-                for later in order.iter() {
-                    if let Some(job) = self.jobs.get_mut(later) {
-                        job.failed = true;
-                    }
-                }
-            }
-            if let Some(&next) = order.front() {
-                self.next_step(next);
-            }
-            return self.run();
-        };
-        let Some(layout) = self.layouts.get(&volume).copied() else {
-            job.failed = true;
-            return self.next_step(tag);
-        };
-        let token = DiskToken::meta(tag);
-        match step {
-            // With external meta-data, the two devices are flushed in parallel.
-            MetaStep::Flush => {
-                job.outstanding = 2;
-                self.ports.submit_disk_op(volume, Area::Data, token, DiskOp::Flush);
-                self.ports.submit_disk_op(volume, Area::Meta, token, DiskOp::Flush);
-            }
-            MetaStep::Move(layout) => {
-                self.layouts.insert(volume, layout);
-                self.next_step(tag);
-            }
-            MetaStep::Write(blocks) => {
-                job.outstanding = blocks.len() as u32;
-                for block in blocks {
-                    let (offset, bytes) = encode_meta_block(&layout, block);
-                    let data = Chunk::whole(bytes);
-                    self.ports.submit_disk_op(
-                        volume,
-                        Area::Meta,
-                        token,
-                        DiskOp::Write { offset, data, fua: false },
-                    );
-                }
-            }
-        }
-    }
-
-    /// Fails the meta-data jobs of a detached disk, so that those of the next disk do not wait behind them.
-    fn fail_jobs(&mut self, volume: u16) {
-        for tag in self.job_order.remove(&volume).unwrap_or_default() {
-            self.jobs.remove(&tag);
-            self.events.push_back(Event::IoDone { tag, outcome: Err(IoFault) });
-        }
-    }
-
     /// Passes an event to the engine and executes all actions and events that follow immediately.
     pub fn handle(&mut self, event: Event) {
         self.events.push_back(event);
@@ -471,15 +275,7 @@ impl<P: Ports> Driver<P> {
                 let result = self.inspect(data, inspection);
                 self.events.push_back(Event::Inspected { tag, result });
             }
-            Action::Meta { tag, volume, steps } => {
-                let job = MetaJob { volume, steps: steps.into(), outstanding: 0, failed: false };
-                self.jobs.insert(tag, job);
-                let order = self.job_order.entry(volume).or_default();
-                order.push_back(tag);
-                if order.len() == 1 {
-                    self.next_step(tag);
-                }
-            }
+            Action::Meta { tag, volume, steps } => self.queue_job(tag, volume, steps),
             Action::Listen { local, peer, sockets } => self.ports.listen(local, peer, sockets),
             Action::StopListening => self.ports.stop_listening(),
             Action::Dial { local, peer, sockets } => self.ports.connect(local, peer, sockets),
@@ -549,20 +345,4 @@ impl<P: Ports> Driver<P> {
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     let (words, rest) = bytes.as_chunks::<16>();
     words.iter().all(|word| u128::from_ne_bytes(*word) == 0) && rest.iter().all(|&byte| byte == 0)
-}
-
-/// Encodes a meta-data block and returns it with its byte offset on the meta-data device.
-fn encode_meta_block(layout: &Layout, block: MetaBlock) -> (u64, Buffer) {
-    match block {
-        MetaBlock::SuperBlock(superblock) => (layout.md_offset_bytes, Buffer::copy_of(&superblock.encode())),
-        MetaBlock::ActivityLog(transaction) => {
-            let block = ring_block(transaction.number, layout.al_stripes, layout.al_stripe_size_4k);
-            (layout.al_offset_bytes + block * 4096, Buffer::copy_of(&transaction.encode()))
-        }
-        MetaBlock::BitmapPage { page, bytes } => {
-            let offset = u64::from(page) * 4096;
-            assert!(offset + 4096 <= layout.bm_bytes, "page {page} is outside the bitmap area");
-            (layout.bm_offset_bytes + offset, Buffer::copy_of(&bytes[..]))
-        }
-    }
 }

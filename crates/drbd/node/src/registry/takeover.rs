@@ -214,7 +214,11 @@ impl Takeover {
         let mut config = lock(&entry.config);
         self.resume(&mut config, minor, volume, ServiceMode::Normal);
         if let Err(error) = self.registry.open_frontends(&entry.thread, &mut config, minor) {
-            tracing::error!(minor, error = error.to_string(), "cannot restore the device after the worker restart");
+            tracing::error!(
+                minor,
+                error = error.to_string(),
+                "cannot restore the device after the worker restart"
+            );
         }
         entry.recovery.recovered(minor);
     }

@@ -1,31 +1,24 @@
 //! Executes drbdadm's steps, through the daemon's control socket or directly on the meta-data.
 
 mod change;
+mod meta_data;
+mod queries;
 mod resize;
 mod staged;
 mod startup;
-
-use std::path::Path;
 
 use drbd_api::admin::{Command, Refusal};
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_conf::effective;
 use drbd_conf::model::Setting;
-use drbd_format::meta::MetaFlags;
-use drbd_format::names::DiskState;
 
 use super::cli::Cli;
-use super::hint;
 use super::plan::Plan;
-use super::setup_option::SetupOption;
 use super::step::{Endpoints, Step, VerifyRange, VolumeRef};
 use super::verb::Verb;
-use super::{EXIT_CONFIGURATION, Selected};
-use crate::meta_disk::{self, EXIT_DEVICE, MetaDisk, NewMetaData, generations};
+use super::{Selected, hint};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
 use crate::session::{Session, SessionError, minor_command};
-use crate::status_text::{self, Style};
-use crate::{status_json, status_shell};
 
 /// Exit status if the daemon cannot be reached (`E_EXEC_ERROR`).
 pub const EXIT_EXECUTION: u8 = 20;
@@ -224,121 +217,6 @@ impl<'a> Executor<'a> {
             let device = resource.devices.iter().find(|device| device.volume == of.volume.number)?.clone();
             Some((resource, device))
         }))
-    }
-
-    fn print_status(&mut self, name: &str) -> Result<u8, SessionError> {
-        let found = match self.session(false)? {
-            Some(session) => session.status(Some(name))?,
-            None => Vec::new(),
-        };
-        let Some(resource) = found.iter().find(|status| status.name == name) else {
-            eprintln!("{name}: No such resource");
-            return Ok(10);
-        };
-        print!("{}", status_text::status(resource, Style::plain()));
-        Ok(0)
-    }
-
-    fn print_json(&mut self, selected: &[Selected<'_>]) -> Result<u8, u8> {
-        let found = self
-            .session(false)
-            .and_then(|session| session.map_or(Ok(Vec::new()), |session| session.status(None)))
-            .map_err(|error| report(&error))?;
-        let is_selected =
-            |status: &ResourceStatus| selected.iter().any(|s| s.resource.name.text == status.name);
-        let shown: Vec<_> = found.into_iter().filter(is_selected).collect();
-        println!("{:#}", status_json::json(&shown));
-        Ok(0)
-    }
-
-    fn print_state(&mut self, of: VolumeRef<'_>, verb: &str) -> Result<u8, SessionError> {
-        let Some((resource, device)) = self.status_of(of)? else {
-            return self.print_detached_state(of, verb);
-        };
-        if matches!(verb, "show-gi" | "get-gi") && device.disk == DiskState::Diskless {
-            return self.print_detached_state(of, verb);
-        }
-        match verb {
-            "role" => println!("{}", status_text::role(&device)),
-            "cstate" => println!("{}", status_text::cstate(&device)),
-            "get-gi" => print!("{}", generations::line(device.uuids, MetaFlags(device.md_flags))),
-            "show-gi" => print!("{}", generations::explained(device.uuids, MetaFlags(device.md_flags))),
-            "sh-status" => print!("{}", status_shell::shell(&resource, &device)),
-            _ => println!("{}", status_text::dstate(&device)),
-        }
-        Ok(0)
-    }
-
-    /// Prints a state of a detached device, reading it from the meta-data where possible.
-    fn print_detached_state(&mut self, of: VolumeRef<'_>, verb: &str) -> Result<u8, SessionError> {
-        match verb {
-            "dstate" | "show-gi" | "get-gi" if !of.volume.is_diskless() => self.meta(of, verb, false),
-            "sh-status" => {
-                print!("{}", status_shell::shell_unconfigured(of.minor()));
-                Ok(0)
-            }
-            _ => Ok(not_configured(&Step::Secondary(of))),
-        }
-    }
-
-    fn create_md(
-        &mut self,
-        of: VolumeRef<'_>,
-        setup: &[SetupOption],
-        force: bool,
-    ) -> Result<u8, SessionError> {
-        let settings: Vec<Setting> = setup.iter().map(|option| option.setting.clone()).collect();
-        let (al, peer_max_bio_bytes) = effective::new_meta_data(&settings);
-        let new = NewMetaData { force, era2013: crate::is_era_2013(), al, peer_max_bio_bytes };
-        self.on_disk(of, |disk| new.create(disk))
-    }
-
-    fn set_gi(&mut self, of: VolumeRef<'_>, text: &str, force: bool) -> Result<u8, SessionError> {
-        if text.is_empty() {
-            eprintln!("Required Argument missing");
-            return Ok(EXIT_CONFIGURATION);
-        }
-        self.on_disk(of, |disk| generations::set_gi(disk, text, force))
-    }
-
-    /// Runs a drbdmeta command directly on the volume's meta-data device.
-    fn meta(&mut self, of: VolumeRef<'_>, verb: &str, force: bool) -> Result<u8, SessionError> {
-        let node = self.node;
-        self.on_disk(of, |disk| match verb {
-            "apply-al" => meta_disk::apply_al(disk),
-            "dstate" => meta_disk::dstate(disk),
-            "show-gi" => generations::show_gi(disk),
-            "get-gi" => generations::get_gi(disk),
-            "wipe-md" => generations::wipe_md(disk, force),
-            "invalidate" => generations::invalidate(disk),
-            "outdate" => generations::outdate(disk),
-            "check-resize" => meta_disk::check_resize(disk, force),
-            _ => {
-                let line = Step::Meta(of, "dump-md", force).line(node);
-                let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-                meta_disk::dump_md(&mut out, disk, node, &line, force)
-            }
-        })
-    }
-
-    fn is_attached(&mut self, of: VolumeRef<'_>) -> Result<bool, SessionError> {
-        Ok(self.status_of(of)?.is_some_and(|(_, device)| device.disk != DiskState::Diskless))
-    }
-
-    /// Opens a volume's meta-data device and runs `act` on it. Refuses if the volume is attached.
-    fn on_disk(
-        &mut self,
-        of: VolumeRef<'_>,
-        act: impl FnOnce(&MetaDisk) -> Result<(), meta_disk::Failed>,
-    ) -> Result<u8, SessionError> {
-        if self.is_attached(of)? {
-            eprintln!("Device '{}' is configured!", of.minor());
-            return Ok(EXIT_DEVICE);
-        }
-        let data = of.separate_data();
-        let opened = MetaDisk::open(Path::new(of.meta_disk()), of.placement(), data.as_deref());
-        let opened = opened.map(|disk| disk.with_minor(Some(of.minor())));
-        Ok(opened.and_then(|disk| act(&disk)).map_or_else(|failed| failed.status, |()| 0))
     }
 }
 

@@ -1,0 +1,97 @@
+//! The commands that attach, detach, resize and configure backing devices.
+
+use drbd_api::admin::{Command, DiskOptions, ResizeParams};
+use drbd_engine::event::AdminCommand;
+use drbd_format::meta::MetaFlags;
+use drbd_format::names::{DiskState, Role};
+
+use super::{Registry, code, execute, lock, refused};
+use crate::backing;
+use crate::resource_thread::{self, Outcome, ThreadHandle};
+
+impl Registry {
+    pub(super) fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
+        let change = AdminCommand::DiskOptions { volume, options: options.clone() };
+        let Some((_, Some(Command::Attach { options: recorded, .. }))) = config.record.minors.get_mut(&minor)
+        else {
+            return execute(&entry.thread, change, None);
+        };
+        self.resync_groups.set_dependency(minor, options.resync_after)?;
+        let outcome = execute(&entry.thread, change, None)
+            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, recorded.resync_after)))?;
+        *recorded = options;
+        self.handover.store_resource(&config.record);
+        Ok(outcome)
+    }
+
+    pub(super) fn resize(&self, minor: u32, params: ResizeParams) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::Resize { volume, resize_params: params }, None)?;
+        if let Some((_, Some(Command::Attach { options, .. }))) = config.record.minors.get_mut(&minor) {
+            options.size_sectors = params.size_sectors;
+        }
+        self.handover.store_resource(&config.record);
+        Ok(outcome)
+    }
+
+    pub(super) fn attach(&self, minor: u32, command: Command) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        let mut config = lock(&entry.config);
+        let Command::Attach { disk, meta_disk, meta_index, options, .. } = &command else {
+            return Ok(Vec::new());
+        };
+        if config.record.minors.get(&minor).is_some_and(|(_, attached)| attached.is_some())
+            && has_disk(&entry.thread, volume)
+        {
+            return Err(refused(code::DISK_CONFIGURED, ""));
+        }
+        let (open, found) = backing::open_disk(disk, meta_disk, *meta_index)?;
+        let (flags, discards) = (found.superblock.flags, found.discard_granularity_bytes != 0);
+        let attach = AdminCommand::Attach { volume, disk: Box::new(found), options: options.clone() };
+        self.resync_groups.set_dependency(minor, options.resync_after)?;
+        let mut warnings = execute(&entry.thread, attach, Some((volume, open)))
+            .inspect_err(|_| drop(self.resync_groups.set_dependency(minor, None)))?;
+        if flags.has(MetaFlags::PRIMARY_IND) && !flags.has(MetaFlags::CONNECTED_IND) {
+            config.degraded.insert(minor);
+        } else {
+            config.degraded.remove(&minor);
+        }
+        if discards {
+            config.without_discard.remove(&minor);
+        } else {
+            config.without_discard.insert(minor);
+        }
+        let former_names = config.record.names(minor);
+        config.record.last_disks.insert(minor, disk.clone());
+        config.record.minors.insert(minor, (volume, Some(command)));
+        self.handover.store_resource(&config.record);
+        let names = config.record.names(minor);
+        former_names.unlink(&names);
+        warnings.extend(names.link());
+        Ok(warnings)
+    }
+
+    pub(super) fn detach(&self, minor: u32, force: bool) -> Outcome {
+        let (entry, volume) = self.find_minor(minor)?;
+        if force {
+            // Force the detach before taking the lock: the command that holds it may be waiting for this
+            // disk.
+            execute(&entry.thread, AdminCommand::ForceDetach { volume }, None)?;
+        }
+        let mut config = lock(&entry.config);
+        let outcome = execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
+        config.record.minors.insert(minor, (volume, None));
+        self.handover.store_resource(&config.record);
+        Ok(outcome)
+    }
+}
+
+fn has_disk(thread: &ThreadHandle, volume: u16) -> bool {
+    thread.request(resource_thread::ThreadCommand::Status).is_some_and(|status| {
+        status.role != Role::Unknown
+            && status.devices.iter().any(|d| d.volume == volume && d.disk != DiskState::Diskless)
+    })
+}

@@ -1,0 +1,233 @@
+//! The commands that other threads send to a resource's thread, and their execution.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+
+use drbd_api::admin::Refusal;
+use drbd_api::status::ResourceStatus;
+use drbd_engine::Instant;
+use drbd_engine::event::{AdminCommand, CommandId, Event};
+use drbd_engine::handlers::HandlerRun;
+use drbd_format::meta::Layout;
+use front::{Frontend, LoopResizer};
+
+use super::{ResourceThread, ServedFrontend, VolumeDisks, key};
+use crate::cpu_mask;
+use crate::event_log::EventLog;
+use crate::reactor::{Disk, Interest};
+
+/// The open backing devices of a volume.
+#[derive(Debug)]
+pub struct OpenDisk {
+    pub data: OwnedFd,
+    /// The meta-data device, if the meta-data is external.
+    pub meta: Option<OwnedFd>,
+    /// The position of the meta-data on its device.
+    pub layout: Layout,
+}
+
+/// The result of an administrative command: warnings on success, or a refusal.
+pub type Outcome = Result<Vec<String>, Refusal>;
+
+/// A message from another thread to a resource's thread.
+#[allow(clippy::large_enum_variant, reason = "administrative commands are rare and moved only once")]
+pub enum ThreadCommand {
+    /// Adds a volume. Replies false if the volume or the minor already exists.
+    AddVolume { volume: u16, minor: u32, reply: Sender<bool> },
+    /// Removes a volume. Replies false if it is still in use.
+    RemoveVolume { volume: u16, reply: Sender<bool> },
+    /// Passes an administrative command to the engine.
+    Admin {
+        command: AdminCommand,
+        /// For an attach, the volume number and its open devices.
+        disk: Option<(u16, OpenDisk)>,
+        reply: Sender<Outcome>,
+    },
+    /// Starts serving a frontend.
+    AddFrontend {
+        volume: u16,
+        /// Identifies the frontend in a later `RemoveFrontend`.
+        number: u32,
+        front: Box<dyn Frontend + Send>,
+        /// Receives a message once the frontend is being served.
+        reply: Sender<()>,
+    },
+    /// Registers the object that updates a volume's loop device whenever the volume is resized.
+    SetLoopResizer { volume: u16, resizer: LoopResizer },
+    /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
+    RemoveFrontend { number: u32, reply: Sender<Option<Box<dyn Frontend + Send>>> },
+    /// A handler has exited with the code `status`.
+    HandlerExited { run: HandlerRun, status: u8 },
+    /// Pauses or resumes a volume's resync because of `resync-after`.
+    ResyncWaits { volume: u16, waits: bool },
+    /// Sets the expiry of the cluster's write lease, in nanoseconds of `CLOCK_BOOTTIME`. `None` means that no
+    /// lease is required.
+    WriteLease(Option<u64>),
+    /// Requests the resource's status.
+    Status(Sender<ResourceStatus>),
+    /// Requests the status subjects for `lockstep status`.
+    Report(Sender<Vec<observe::Subject>>),
+    /// Makes the thread append its state changes to this log.
+    SetEventLog(Arc<EventLog>),
+    /// Stops accepting application I/O. Replies when no request is in flight.
+    Drain(Sender<()>),
+    /// Stops the thread. The sender is dropped once the disks are closed.
+    Stop(Sender<()>),
+}
+
+/// Sends commands to a resource's thread and wakes it.
+#[derive(Clone, Debug)]
+pub struct ThreadHandle {
+    pub(super) commands: Sender<ThreadCommand>,
+    pub(super) wake: Arc<OwnedFd>,
+}
+
+impl ThreadHandle {
+    /// Sends a command without waiting. Returns false if the thread has exited.
+    pub fn send(&self, command: ThreadCommand) -> bool {
+        let sent = self.commands.send(command).is_ok();
+        let _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes());
+        sent
+    }
+
+    /// Stops the thread and waits until it has closed its disks.
+    pub fn stop(&self) {
+        let (stopped, wait) = channel();
+        if self.send(ThreadCommand::Stop(stopped)) {
+            let _ = wait.recv();
+        }
+    }
+
+    /// Stops accepting application I/O and waits for the requests in flight.
+    pub fn drain(&self) {
+        let _ = self.request(ThreadCommand::Drain);
+    }
+
+    /// Sends a command and waits for its reply. Returns `None` if the thread drops the reply channel.
+    pub fn request<R>(&self, command: impl FnOnce(Sender<R>) -> ThreadCommand) -> Option<R> {
+        let (reply, response) = channel();
+        if !self.send(command(reply)) {
+            return None;
+        }
+        response.recv().ok()
+    }
+}
+
+impl ResourceThread {
+    pub(super) fn take_commands(&mut self) {
+        let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
+        while let Ok(command) = self.commands.try_recv() {
+            self.handle_command(command);
+        }
+    }
+
+    fn handle_command(&mut self, command: ThreadCommand) {
+        match command {
+            ThreadCommand::AddVolume { volume, minor, reply } => {
+                let _ = reply.send(self.driver.engine.add_volume(volume, minor));
+            }
+            ThreadCommand::RemoveVolume { volume, reply } => {
+                let _ = reply.send(self.driver.engine.remove_volume(volume));
+            }
+            ThreadCommand::Admin { command, disk, reply } => {
+                if let Some((volume, disk)) = disk {
+                    if self.driver.ports.disks.contains_key(&volume) {
+                        let code = drbd_api::code::DISK_CONFIGURED;
+                        let _ = reply.send(Err(Refusal { code, detail: String::new() }));
+                        return;
+                    }
+                    self.driver.set_layout(volume, disk.layout);
+                    let open = |fd: OwnedFd| Rc::new(Disk::new(fd));
+                    let files = VolumeDisks { data: open(disk.data), meta: disk.meta.map(open) };
+                    self.driver.ports.disks.insert(volume, files);
+                }
+                if let AdminCommand::ResourceOptions(options) = &command
+                    && let Err(refusal) = cpu_mask::pin(&options.cpu_mask)
+                {
+                    let _ = reply.send(Err(refusal));
+                    return;
+                }
+                if let AdminCommand::Resize { volume, .. } = &command {
+                    self.driver.refresh_disk_sizes(*volume);
+                }
+                let ports = &mut self.driver.ports;
+                ports.command_counter += 1;
+                let ticket = CommandId(ports.command_counter);
+                ports.pending_commands.insert(ticket, reply);
+                let attached =
+                    if let AdminCommand::Attach { volume, .. } = &command { Some(*volume) } else { None };
+                self.driver.handle(Event::Admin { ticket, command });
+                if let Some(volume) = attached.filter(|&v| !self.driver.engine.has_disk(v)) {
+                    self.driver.ports.disks.remove(&volume);
+                }
+            }
+            ThreadCommand::SetLoopResizer { volume, resizer } => {
+                self.driver.ports.resizers.insert(volume, resizer);
+            }
+            ThreadCommand::AddFrontend { volume, number, mut front, reply } => {
+                // The size may have changed since the frontend was created, possibly by a previous worker.
+                let status = self.driver.engine.status();
+                let sectors =
+                    status.devices.iter().find(|d| d.volume == volume).map_or(0, |d| d.size_sectors);
+                if sectors != 0 {
+                    front.resize(sectors * units::SECTOR_BYTES);
+                }
+                if let Err(error) = self.driver.ports.reactor.watch(
+                    key::FRONTEND | u64::from(number),
+                    front.as_fd(),
+                    Interest::READ,
+                ) {
+                    // Dropping `reply` shows the caller that the frontend is not served.
+                    tracing::error!(%error, "cannot watch a device's frontend; it is not served");
+                    return;
+                }
+                let served = ServedFrontend { volume, front, in_flight: 0, removal_reply: None };
+                self.driver.ports.frontends.insert(number, served);
+                let _ = reply.send(());
+            }
+            ThreadCommand::RemoveFrontend { number, reply } => {
+                match self.driver.ports.frontends.get_mut(&number) {
+                    Some(served) => {
+                        let _ = self.driver.ports.reactor.unwatch(served.front.as_fd());
+                        served.removal_reply = Some(reply);
+                    }
+                    None => {
+                        let _ = reply.send(None);
+                    }
+                }
+            }
+            ThreadCommand::HandlerExited { run, status } => {
+                self.driver.handle(Event::HandlerExited { run, status });
+            }
+            ThreadCommand::ResyncWaits { volume, waits } => {
+                self.driver.handle(Event::ResyncWaits { volume, waits });
+            }
+            ThreadCommand::WriteLease(until_ns) => {
+                let until_ns = until_ns.filter(|_| self.driver.engine.waits_for_fencing());
+                let until = until_ns.map(|until| Instant(until.saturating_sub(self.driver.ports.started_ns)));
+                self.driver.handle(Event::WriteLease { until });
+            }
+            ThreadCommand::Status(reply) => {
+                let status = self.driver.engine.status();
+                // Status is polled twice a second for /proc/drbd, which also publishes changes caused by time
+                // alone: an expired write lease or a stalled resync.
+                self.driver.ports.reporter.publish(&status);
+                let _ = reply.send(status);
+            }
+            ThreadCommand::Report(reply) => {
+                let _ = reply.send(self.driver.ports.reporter.subjects(&self.driver.engine.status()));
+            }
+            ThreadCommand::SetEventLog(event_log) => self.event_log = Some(event_log),
+            ThreadCommand::Drain(reply) => {
+                let ports = &mut self.driver.ports;
+                for served in ports.frontends.values() {
+                    let _ = ports.reactor.unwatch(served.front.as_fd());
+                }
+                self.draining.push(reply);
+            }
+            ThreadCommand::Stop(stopped) => self.stopping = Some(stopped),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The listener, the connection attempt and the sockets to the peer.
+
+use std::io;
+
+use drbd_engine::event::{Event, SocketId};
+use socket2::Socket;
+
+use super::{ConnectAttempt, ResourceThread, SystemPorts, key};
+use crate::peer_socket::{self, PeerSocket};
+use crate::reactor::Interest;
+
+/// Maximum bytes read from one socket per loop iteration, so that other event sources are not starved.
+const READ_BYTES_PER_TURN: usize = 4 << 20;
+
+impl ResourceThread {
+    /// Sends queued data. Returns true if the engine was notified of anything, since it may have queued more.
+    pub(super) fn flush_sockets(&mut self) -> bool {
+        let (mut broken, mut blocked_changes) = (Vec::new(), Vec::new());
+        let corks = self.driver.engine.corks();
+        let ports = &mut self.driver.ports;
+        for (&id, socket) in &mut ports.sockets {
+            if socket.is_empty() || socket.full {
+                continue;
+            }
+            match socket.flush(corks) {
+                Ok(_) => {
+                    blocked_changes.extend(socket.take_blocked_change().map(|waits| (SocketId(id), waits)))
+                }
+                Err(_) => broken.push(id),
+            }
+        }
+        ports.sockets.retain(|_, socket| !(socket.draining && socket.is_empty()));
+        let any = !broken.is_empty() || !blocked_changes.is_empty();
+        for (socket, waits) in blocked_changes {
+            self.driver.handle(Event::SendBlocked { socket, waits });
+        }
+        for id in broken {
+            self.socket_closed(id);
+        }
+        any
+    }
+
+    fn socket_closed(&mut self, id: u64) {
+        self.driver.ports.sockets.remove(&id);
+        self.driver.socket_closed(SocketId(id));
+    }
+
+    /// Opens the listener if it is wanted, and updates each socket's epoll interest to match the engine's
+    /// state.
+    pub(super) fn update_watches(&mut self) {
+        let ports = &mut self.driver.ports;
+        if let Some((local, _, sockets)) = ports.listening
+            && ports.listener.is_none()
+        {
+            let listener = peer_socket::listen(local, sockets).and_then(|listener| {
+                ports.reactor.watch(key::LISTENER, &listener, Interest::READ)?;
+                Ok(listener)
+            });
+            match listener {
+                Ok(listener) => ports.listener = Some(listener),
+                Err(error) => tracing::warn!(%local, %error, "cannot listen for the peer; retrying"),
+            }
+        }
+        let wants_data = self.driver.engine.wants_data();
+        let mut broken = Vec::new();
+        for (&id, socket) in &mut ports.sockets {
+            let wanted = wants_data || self.driver.engine.is_meta_socket(SocketId(id));
+            let interest = Interest { readable: wanted && !socket.draining, writable: socket.full };
+            if interest == socket.watched {
+                continue;
+            }
+            socket.watched = interest;
+            if ports.reactor.rewatch(key::SOCKET | id, socket.descriptor(), interest).is_err() {
+                broken.push(id);
+            }
+        }
+        for id in broken {
+            self.socket_closed(id);
+        }
+    }
+
+    pub(super) fn accept(&mut self) {
+        loop {
+            let ports = &mut self.driver.ports;
+            let (Some(listener), Some((_, peer, _))) = (&ports.listener, ports.listening) else { return };
+            let Ok((socket, from)) = listener.accept() else { return };
+            let from = from.as_socket();
+            if from.map(|a| a.ip()) != Some(peer.ip()) {
+                tracing::warn!(?from, "refused a connection from an address that is not the peer's");
+                continue;
+            }
+            self.connected(socket, false);
+        }
+    }
+
+    pub(super) fn finish_connect(&mut self) {
+        let Some(ConnectAttempt { socket, .. }) = self.driver.ports.connecting.take() else { return };
+        match socket.take_error() {
+            Ok(None) if socket.peer_addr().is_ok() => self.connected(socket, true),
+            _ => self.driver.handle(Event::DialFailed),
+        }
+    }
+
+    fn connected(&mut self, socket: Socket, outgoing: bool) {
+        if peer_socket::prepare(&socket).is_err() {
+            if outgoing {
+                self.driver.handle(Event::DialFailed);
+            }
+            return;
+        }
+        let ports = &mut self.driver.ports;
+        ports.socket_counter += 1;
+        let id = ports.socket_counter;
+        // An outgoing socket is still registered from its connection attempt.
+        let _ = ports.reactor.unwatch(&socket);
+        if let Err(error) = ports.reactor.watch(key::SOCKET | id, &socket, Interest::READ) {
+            tracing::error!(%error, "cannot watch the peer's socket; dropping the connection");
+            if outgoing {
+                self.driver.handle(Event::DialFailed);
+            }
+            return;
+        }
+        ports.sockets.insert(id, PeerSocket::new(socket.into()));
+        self.driver.opened(SocketId(id), outgoing);
+    }
+
+    pub(super) fn read_socket(&mut self, id: u64) {
+        let mut left = READ_BYTES_PER_TURN;
+        while left > 0 {
+            let read = |ports: &mut SystemPorts, space: &mut [u8]| match ports.sockets.get(&id) {
+                Some(socket) => socket.read(space),
+                None => Err(io::ErrorKind::NotConnected.into()),
+            };
+            match self.driver.receive(SocketId(id), read) {
+                Ok(None) => return,
+                Ok(Some((0, _))) => return self.socket_closed(id),
+                Ok(Some((_, false))) => return,
+                Ok(Some((bytes, true))) => left = left.saturating_sub(bytes),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) => return self.socket_closed(id),
+            }
+        }
+    }
+}
