@@ -2,25 +2,26 @@
 
 use cluster_resources::admin::{Adjustment, Move};
 
+use crate::error::EditError;
 use crate::{Element, crm};
 
 /// The resource, group or clone of this name.
 ///
 /// # Errors
 /// There is none.
-pub fn find_resource<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Element, String> {
-    crm::find_mut(section(cib, "resources"), id).ok_or_else(|| format!("there is no resource `{id}`"))
+pub fn find_resource<'a>(cib: &'a mut Element, id: &str) -> Result<&'a mut Element, EditError> {
+    crm::find_mut(section(cib, "resources"), id).ok_or_else(|| EditError::NoResource(id.to_owned()))
 }
 
 /// Applies `adjustment` to the CIB of a cluster of `nodes`.
 ///
 /// # Errors
 /// It names a resource, node or role that does not exist. `cib` is unchanged then.
-pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> Result<(), String> {
-    let no_node = |node: &str| format!("there is no node `{node}`");
+pub fn adjust(cib: &mut Element, adjustment: &Adjustment, nodes: &[String]) -> Result<(), EditError> {
+    let no_node = |node: &str| EditError::NoNode(node.to_owned());
     match adjustment {
         Adjustment::TargetRole(_, Some(role)) if crate::value::role(role).is_none() => {
-            return Err(format!("`{role}` is not a valid role"));
+            return Err(EditError::InvalidRole(role.clone()));
         }
         Adjustment::TargetRole(id, role) => {
             set_meta(find_resource(cib, id)?, "target-role", role.as_deref());

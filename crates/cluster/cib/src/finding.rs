@@ -5,6 +5,7 @@ use std::fmt;
 
 use support::{Risk, Unsupported};
 
+use crate::error::NewFindings;
 use crate::{Element, unpack};
 
 /// What is wrong with a setting.
@@ -72,11 +73,11 @@ impl fmt::Display for Finding {
 ///
 /// # Errors
 /// The findings that `new` adds, one on each line.
-pub fn validate_change(old: &Element, new: &Element) -> Result<(), String> {
+pub fn validate_change(old: &Element, new: &Element) -> Result<(), NewFindings> {
     let before: Vec<Finding> = unpack(old).findings;
     let is_old =
         |finding: &Finding| before.iter().any(|old| old.what == finding.what && old.uses >= finding.uses);
     let added: Vec<String> =
         unpack(new).findings.iter().filter(|finding| !is_old(finding)).map(Finding::to_string).collect();
-    if added.is_empty() { Ok(()) } else { Err(added.join("\n")) }
+    if added.is_empty() { Ok(()) } else { Err(NewFindings(added)) }
 }

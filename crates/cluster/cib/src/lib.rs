@@ -8,6 +8,7 @@
 mod adjust;
 pub mod crm;
 mod element;
+mod error;
 mod finding;
 mod redact;
 mod repair;
@@ -17,6 +18,7 @@ mod value;
 
 pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
+pub use error::{EditError, NewFindings};
 pub use finding::{Fault, Finding, validate_change};
 pub use redact::{HIDDEN, redact};
 pub use repair::{duplicate_id, repair};

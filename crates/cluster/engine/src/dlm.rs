@@ -11,9 +11,7 @@ mod lockspace_membership;
 mod manager;
 mod midcomms;
 mod plock;
-mod recovery;
 mod resource;
-mod slots;
 
 // The types of the client protocol, in which this module's functions are declared.
 pub use cluster_api::dlm::admin::LockspaceReport;

@@ -4,23 +4,22 @@
 //! Each reader thread feeds its input to the engine and queues the output under one mutex. That keeps
 //! messages in order without handing them to another thread.
 
+mod admin;
+mod clients;
 mod lowcomms;
 mod report;
 mod send_queue;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{self, BufReader};
 use std::net::{IpAddr, TcpListener};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster_api::dlm::admin::{LockspaceReport, Reply, Request};
-use cluster_api::dlm::{ClientEvent, ClientRequest};
+use cluster_api::dlm::ClientEvent;
+use cluster_api::dlm::admin::LockspaceReport;
 use cluster_engine::dlm::{ClientId, LockspaceCommand, LockspaceUpdate, Manager, Output};
 use cluster_format::NodeId;
-use control::{Server, Stopper, frame};
+use control::{Stopper, frame};
 
 use crate::clock::now;
 use crate::node::new_incarnation;
@@ -34,12 +33,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval for dropping resources without locks.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How long a stop waits for locks to be released and for the peers to acknowledge the FIN.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a stop waits for an exiting client: umount(2) returns before the mount's daemon has disconnected.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of recent events kept for `dlm_tool dump`.
 const EVENTS_MAX: usize = 1000;
@@ -143,11 +136,11 @@ impl DlmService {
 
     /// Sends the current write lease to the clients that write to shared storage.
     fn send_write_lease(&self, state: &State) {
-        let permit = frame::encode("event", &ClientEvent::WriteLease(self.lease_deadline(state)))
+        let lease: Vec<u8> = frame::encode("event", &ClientEvent::WriteLease(self.lease_deadline(state)))
             .expect("a write lease is serializable");
         let clients =
             state.manager.clients_needing_recovery().filter_map(|client| state.clients.get(&client));
-        clients.for_each(|client| client.send(&permit));
+        clients.for_each(|client| client.send(&lease));
     }
 
     /// Calls the engine, first pausing it if there is no write lease, and performs its outputs.
@@ -263,175 +256,6 @@ impl DlmService {
         self.state().pids.values().copied().collect()
     }
 
-    /// Handles a request from `dlm_tool` or the `controld` agent.
-    pub fn handle_request(self: &Arc<Self>, request: Request) -> Reply {
-        let done = |done: Result<(), String>| done.map_or_else(Reply::Refused, |()| Reply::Done);
-        match request {
-            Request::Start => done(self.start().map_err(|why| why.to_string())),
-            Request::Stop => done(self.stop()),
-            Request::Join(name) => done(self.pin_lockspace(name)),
-            Request::Leave(name) => done(self.unpin_lockspace(&name)),
-            Request::Status => {
-                let state = self.state();
-                Reply::Status(state.run.as_ref().map(|_| state.manager.status()))
-            }
-            Request::Events => Reply::Events(self.state().events.iter().cloned().collect()),
-            Request::Resources(name) => match self.state().manager.resources(&name) {
-                Some(resources) => Reply::Resources(resources),
-                None => Reply::Refused(no_lockspace(&name)),
-            },
-            Request::Plocks(name) => match self.state().manager.plocks(&name) {
-                Some(ranges) => Reply::Plocks(ranges),
-                None => Reply::Refused(no_lockspace(&name)),
-            },
-        }
-    }
-
-    fn start(self: &Arc<Self>) -> io::Result<()> {
-        let mut state = self.state();
-        if state.run.is_some() {
-            return Ok(());
-        }
-        let with_place =
-            |place: String| move |why: io::Error| io::Error::new(why.kind(), format!("{place}: {why}"));
-        let own = self.addresses.get(&self.me).into_iter().flatten();
-        let listeners = own.map(|address| {
-            TcpListener::bind((*address, PORT))
-                .map(Arc::new)
-                .map_err(with_place(format!("cannot listen on port {PORT} of {address}")))
-        });
-        let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-        let clients = Server::bind(&cluster_conf::dlm_client_socket()).map_err(io::Error::other)?;
-        state.runs += 1;
-        let number = state.runs;
-        state.run = Some(Running { number, listeners: listeners.clone(), clients: clients.stopper() });
-        state.log_event("the lock manager has started".to_owned());
-        drop(state);
-        for listener in listeners {
-            let dlm = Arc::clone(self);
-            std::thread::spawn(move || dlm.listen(&listener));
-        }
-        let dlm = Arc::clone(self);
-        std::thread::spawn(move || clients.serve_streams(|peer, stream| dlm.serve_client(peer.pid, stream)));
-        let dlm = Arc::clone(self);
-        std::thread::spawn(move || dlm.run_timers(number));
-
-        Ok(())
-    }
-
-    fn stop(self: &Arc<Self>) -> Result<(), String> {
-        if !self.may_lock(&self.state()) {
-            // Without a write lease the node may be evicted at any time, so its locks are already unreliable.
-            self.abandon();
-        }
-        let began = Instant::now();
-        let mut state = self.state();
-        loop {
-            let used: Vec<&str> = state
-                .reports
-                .iter()
-                .filter(|(_, report)| report.is_wanted)
-                .map(|(name, _)| &**name)
-                .collect();
-            // The locks of a disconnected client are still being released at their masters.
-            let timeout = if state.clients.is_empty() && state.pinned.is_empty() {
-                LEAVE_TIMEOUT
-            } else {
-                DISCONNECT_TIMEOUT
-            };
-            let waited = began.elapsed();
-            if !used.is_empty() && waited >= timeout {
-                return Err(format!(
-                    "cannot stop the lock manager; lockspaces still in use: {}",
-                    used.join(", ")
-                ));
-            }
-            if used.is_empty() && (state.manager.is_idle() || waited >= LEAVE_TIMEOUT) {
-                break;
-            }
-            let waited = self.changed.wait_timeout(state, RETRY_INTERVAL);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
-        let Some(run) = state.run.take() else { return Ok(()) };
-        run.clients.stop();
-        // Shutting down a listener wakes the thread that is blocked in accept.
-        run.listeners.iter().for_each(|listener| {
-            let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
-        });
-        state.connections.values().for_each(|(_, queue)| queue.shutdown());
-        state.clients.values().for_each(SendQueue::shutdown);
-        let _ = std::fs::remove_file(cluster_conf::dlm_client_socket());
-        state.log_event("the lock manager has stopped".to_owned());
-        Ok(())
-    }
-
-    /// Joins a lockspace with a placeholder client (`dlm_tool join`).
-    fn pin_lockspace(self: &Arc<Self>, name: String) -> Result<(), String> {
-        let mut state = self.state();
-        if state.run.is_none() {
-            return Err(
-                "the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".to_owned()
-            );
-        }
-        if state.pinned.contains_key(&name) {
-            return Err(format!("lockspace `{name}` was already joined with `dlm_tool join`"));
-        }
-        let number = state.allocate_id();
-        state.pinned.insert(name.clone(), number);
-        self.drive(&mut state, |manager, out| manager.handle_request(number, ClientRequest::Join(name), out));
-        self.publish_reports(&mut state);
-        Ok(())
-    }
-
-    fn unpin_lockspace(self: &Arc<Self>, name: &str) -> Result<(), String> {
-        let mut state = self.state();
-        let number = state.pinned.remove(name).ok_or_else(|| no_lockspace(name))?;
-        self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
-        self.publish_reports(&mut state);
-        Ok(())
-    }
-
-    /// Handles a client's requests until it disconnects, then releases its locks.
-    fn serve_client(self: &Arc<Self>, pid: u32, stream: UnixStream) {
-        let Ok(own) = stream.try_clone() else { return };
-        let queue = SendQueue::new(Arc::new(OwnedFd::from(own)));
-        let mut state = self.state();
-        let number = state.allocate_id();
-        state.clients.insert(number, queue.clone());
-        state.pids.insert(number, pid);
-        drop(state);
-        let mut incoming = BufReader::new(stream);
-        while let Ok(bytes) = frame::receive(&mut incoming, "request", None) {
-            queue.wait_for_space();
-            let mut state = self.state();
-            match frame::decode("request", &bytes) {
-                Ok(request) => {
-                    let (joins, needs_recovery) = (
-                        matches!(request, ClientRequest::Join(_)),
-                        request == ClientRequest::RequireRecovery,
-                    );
-                    self.drive(&mut state, |manager, out| manager.handle_request(number, request, out));
-                    if joins {
-                        self.publish_reports(&mut state);
-                    }
-                    if needs_recovery {
-                        self.send_write_lease(&state);
-                    }
-                }
-                Err(why) => {
-                    let refused = frame::encode("event", &ClientEvent::Refused(why.to_string()));
-                    queue.send(&refused.expect("a refusal is small"));
-                    break;
-                }
-            }
-        }
-        let mut state = self.state();
-        state.clients.remove(&number);
-        state.pids.remove(&number);
-        self.drive(&mut state, |manager, out| manager.disconnect_client(number, out));
-        self.publish_reports(&mut state);
-    }
-
     /// Runs the periodic work until the lock manager is stopped: write leases, retries, reconnects and the
     /// scan for unused resources.
     fn run_timers(self: &Arc<Self>, run: u64) {
@@ -485,8 +309,4 @@ impl State {
         self.last_id += 1;
         self.last_id
     }
-}
-
-fn no_lockspace(name: &str) -> String {
-    format!("there is no lockspace `{name}` on this node")
 }

@@ -1,7 +1,8 @@
 //! Runs fence agents through their standard interface (FenceAgentAPI): `key=value` lines on standard input,
 //! and exit status 0 for success.
 
-use std::process::Command;
+use std::io;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use cluster_conf::FenceDevice;
@@ -11,11 +12,26 @@ use crate::subprocess::run_to_completion;
 /// A fence agent that runs longer than this counts as failed.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Why a node could not be fenced.
+#[derive(Debug, thiserror::Error)]
+pub enum FenceError {
+    #[error(
+        "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf"
+    )]
+    NoDevice,
+    #[error("{agent}: {source}")]
+    Spawn { agent: String, source: io::Error },
+    #[error("{agent}: {status}: {output}")]
+    Failed { agent: String, status: ExitStatus, output: String },
+    #[error("{agent}: timed out after {} s", timeout.as_secs())]
+    TimedOut { agent: String, timeout: Duration },
+}
+
 /// Runs the device's agent to fence `node`, with the default timeout.
 ///
 /// # Errors
 /// If the agent cannot be started, fails or times out. The error includes its output, with secrets hidden.
-pub fn run(device: &FenceDevice, node: &str) -> Result<(), String> {
+pub fn run(device: &FenceDevice, node: &str) -> Result<(), FenceError> {
     run_with_timeout(device, node, DEFAULT_TIMEOUT)
 }
 
@@ -23,16 +39,20 @@ pub fn run(device: &FenceDevice, node: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// If the agent cannot be started, fails or times out. The error includes its output, with secrets hidden.
-pub fn run_with_timeout(device: &FenceDevice, node: &str, timeout: Duration) -> Result<(), String> {
+pub fn run_with_timeout(device: &FenceDevice, node: &str, timeout: Duration) -> Result<(), FenceError> {
     let agent = &device.agent;
     let mut input = format!("nodename={node}\n");
     input.extend(device.options.iter().map(|(key, value)| format!("{key}={value}\n")));
     let outcome = run_to_completion(&mut Command::new(agent), &input, timeout)
-        .map_err(|why| format!("{agent}: {why}"))?;
+        .map_err(|source| FenceError::Spawn { agent: agent.clone(), source })?;
     match outcome.status {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("{agent}: {status}: {}", outcome.redacted_output(&device.options))),
-        None => Err(format!("{agent}: timed out after {} s", timeout.as_secs())),
+        Some(status) => Err(FenceError::Failed {
+            agent: agent.clone(),
+            status,
+            output: outcome.redacted_output(&device.options),
+        }),
+        None => Err(FenceError::TimedOut { agent: agent.clone(), timeout }),
     }
 }
 
@@ -48,7 +68,7 @@ mod tests {
     fn an_agent_gets_its_options_on_stdin_and_its_exit_status_counts() {
         let directory = tempfile::tempdir().unwrap();
         let agent = directory.path().join("fence_test");
-        let script = "#!/bin/sh\nsort > $(dirname $0)/told\ngrep -q port=1 $(dirname $0)/told && exit 0\ngrep passwd $(dirname $0)/told\necho no such port >&2\nexit 1\n";
+        let script = "#!/bin/sh\nsort > $(dirname $0)/input\ngrep -q port=1 $(dirname $0)/input && exit 0\ngrep passwd $(dirname $0)/input\necho no such port >&2\nexit 1\n";
         std::fs::write(&agent, script).unwrap();
         std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
         let device = |port: &str| FenceDevice {
@@ -57,16 +77,16 @@ mod tests {
                 .map(|(key, value)| (key.into(), value.into()))
                 .into(),
         };
-        assert_eq!(run(&device("1"), "b"), Ok(()));
+        run(&device("1"), "b").unwrap();
         assert_eq!(
-            std::fs::read_to_string(directory.path().join("told")).unwrap(),
+            std::fs::read_to_string(directory.path().join("input")).unwrap(),
             "action=off\nnodename=b\nport=1\n"
         );
-        assert!(run(&device("2"), "b").unwrap_err().ends_with("no such port"));
+        assert!(run(&device("2"), "b").unwrap_err().to_string().ends_with("no such port"));
         let mut talkative = device("2");
         talkative.options.insert("passwd".into(), "hunter2".into());
-        assert!(run(&talkative, "b").unwrap_err().contains("passwd=_hidden_\n"));
+        assert!(run(&talkative, "b").unwrap_err().to_string().contains("passwd=_hidden_\n"));
         let absent = FenceDevice { agent: "fence_absent".into(), options: Default::default() };
-        assert!(run(&absent, "b").unwrap_err().starts_with("fence_absent: "));
+        assert!(run(&absent, "b").unwrap_err().to_string().starts_with("fence_absent: "));
     }
 }

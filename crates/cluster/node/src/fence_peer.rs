@@ -11,7 +11,7 @@ use cluster_resources::{Primitive, Role, admin as manager};
 use control::Client;
 use drbd_api::status::ResourceStatus;
 
-use crate::command::{CONNECT_TIMEOUT, call_daemon};
+use crate::client::{CONNECT_TIMEOUT, CallError, call_daemon};
 use crate::drbd_lease;
 
 /// The exit status for "peer was fenced". With `fencing resource-and-stonith`, DRBD then resumes I/O.
@@ -40,19 +40,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An absolute path, because Lockstep's own `cibadmin` may come first in `PATH`.
 const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 
+/// Why the handler cannot tell whether the peer may still write.
+#[derive(Debug, thiserror::Error)]
+pub enum FencePeerError {
+    #[error("DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler")]
+    NoPeer,
+    #[error("the DRBD peer {0} is not a node in corosync.conf")]
+    UnknownPeer(String),
+    #[error("unexpected reply from the cluster daemon")]
+    UnexpectedReply,
+    #[error("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`")]
+    TimedOut,
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
 /// Waits until the peer that DRBD names in the environment is outside the view while this node holds a write
 /// lease, which proves that the peer cannot write. Exits without a verdict if DRBD reconnects first.
 ///
 /// # Errors
 /// If the peer is unknown, no cluster manager answers, or there is no verdict within the timeout.
-pub fn run() -> Result<ExitCode, String> {
+pub fn run() -> Result<ExitCode, FencePeerError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let (name, address) = (variable("DRBD_PEER"), variable("DRBD_PEER_ADDRESS"));
     if name.is_none() && address.is_none() {
-        return Err(
-            "DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler"
-                .to_owned(),
-        );
+        return Err(FencePeerError::NoPeer);
     }
     let resource: Option<String> = variable("DRBD_RESOURCE");
     let (began, mut daemon) = (Instant::now(), None);
@@ -78,18 +90,18 @@ pub fn run() -> Result<ExitCode, String> {
                 }
                 is_fenced
             }
-            (Ok(_), _) => return Err("unexpected reply from the cluster daemon".to_owned()),
+            (Ok(_), _) => return Err(FencePeerError::UnexpectedReply),
             (Err(_), Some(peer)) if Path::new(PACEMAKERS_CIBADMIN).exists() => {
                 // Pacemaker does not answer during a DC election.
                 query_pacemaker().is_some_and(|cib| is_clean_down(&cib, peer))
             }
-            (Err(why), _) => return Err(why),
+            (Err(why), _) => return Err(why.into()),
         };
         if is_fenced {
             return Ok(ExitCode::from(FENCED));
         }
         if began.elapsed() >= VERDICT_TIMEOUT {
-            return Err("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`".to_owned());
+            return Err(FencePeerError::TimedOut);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -160,13 +172,12 @@ fn is_out<'a>(
     status: &'a Status,
     name: Option<&str>,
     address: Option<&str>,
-) -> Result<(&'a NodeStatus, bool), String> {
+) -> Result<(&'a NodeStatus, bool), FencePeerError> {
     let is = |what: &str| Some(what) == name || Some(what) == address;
     let peer =
         status.nodes.iter().find(|node| is(&node.name) || node.links.iter().any(|(address, _)| is(address)));
-    let peer = peer.ok_or_else(|| {
-        format!("the DRBD peer {} is not a node in corosync.conf", name.or(address).unwrap_or_default())
-    })?;
+    let peer =
+        peer.ok_or_else(|| FencePeerError::UnknownPeer(name.or(address).unwrap_or_default().to_owned()))?;
     Ok((peer, !peer.is_member && status.write_lease_ms.is_some()))
 }
 
@@ -217,12 +228,13 @@ mod tests {
             two_node: false,
             waits_for_all: false,
         };
-        let is_out = |status: &Status, name, address| is_out(status, name, address).map(|(_, is_out)| is_out);
-        assert_eq!(is_out(&status(false, Some(1)), Some("drbd1"), None), Ok(true));
-        assert_eq!(is_out(&status(false, Some(1)), None, Some("10.0.0.1")), Ok(true));
-        assert_eq!(is_out(&status(false, None), Some("drbd1"), None), Ok(false));
-        assert_eq!(is_out(&status(true, Some(1)), Some("drbd1"), None), Ok(false));
-        assert!(is_out(&status(false, Some(1)), Some("web"), None).is_err());
+        let is_out =
+            |status: &Status, name, address| is_out(status, name, address).ok().map(|(_, is_out)| is_out);
+        assert_eq!(is_out(&status(false, Some(1)), Some("drbd1"), None), Some(true));
+        assert_eq!(is_out(&status(false, Some(1)), None, Some("10.0.0.1")), Some(true));
+        assert_eq!(is_out(&status(false, None), Some("drbd1"), None), Some(false));
+        assert_eq!(is_out(&status(true, Some(1)), Some("drbd1"), None), Some(false));
+        assert!(is_out(&status(false, Some(1)), Some("web"), None).is_none());
 
         let is_overdue = |status: &Status, waited_s| {
             is_overdue(

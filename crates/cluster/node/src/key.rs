@@ -3,7 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
@@ -15,6 +15,17 @@ const KEY_BYTES_MIN: usize = 128;
 
 /// Hashed together with the file, so that other users of the same file derive a different key.
 const KDF_CONTEXT: &[u8] = b"lockstep heartbeat 1";
+
+/// Why the key file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("{}: {source}; create a key with `lockstep cluster keygen` and copy it to every node", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("{}: the key has only {bytes} bytes, but needs at least {KEY_BYTES_MIN}", path.display())]
+    TooShort { path: PathBuf, bytes: usize },
+    #[error("{}: users other than root have access to the key (mode {mode:04o}); replace it using `lockstep cluster keygen`", path.display())]
+    Exposed { path: PathBuf, mode: u32 },
+}
 
 /// Creates a key file with random contents and mode 0400.
 ///
@@ -36,24 +47,15 @@ pub fn generate(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// If the file is missing or too short, or if its group or other users have access to it.
-pub fn read(path: &Path) -> Result<[u8; 32], String> {
-    let shown = path.display();
-    let system = |why: io::Error| {
-        format!("{shown}: {why}; create a key with `lockstep cluster keygen` and copy it to every node")
-    };
+pub fn read(path: &Path) -> Result<[u8; 32], KeyError> {
+    let system = |source: io::Error| KeyError::Unreadable { path: path.to_owned(), source };
     let key = fs::read(path).map_err(system)?;
     let mode = fs::metadata(path).map_err(system)?.permissions().mode();
     if key.len() < KEY_BYTES_MIN {
-        return Err(format!(
-            "{shown}: the key has only {} bytes, but needs at least {KEY_BYTES_MIN}",
-            key.len()
-        ));
+        return Err(KeyError::TooShort { path: path.to_owned(), bytes: key.len() });
     }
     if mode & 0o077 != 0 {
-        return Err(format!(
-            "{shown}: users other than root have access to the key (mode {:04o}); replace it using `lockstep cluster keygen`",
-            mode & 0o7777
-        ));
+        return Err(KeyError::Exposed { path: path.to_owned(), mode: mode & 0o7777 });
     }
     Ok(Sha256::new_with_prefix(KDF_CONTEXT).chain_update(&key).finalize().into())
 }

@@ -10,8 +10,10 @@
 //! A write lease is passed on only after its view has been persisted.
 
 mod channel;
+mod client;
 mod clock;
 mod command;
+mod daemon;
 mod dlm;
 mod drbd_lease;
 mod fence_agent;

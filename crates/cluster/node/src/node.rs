@@ -2,6 +2,7 @@
 //! answers status requests.
 
 mod absences;
+mod admin;
 mod corosync;
 mod fencing;
 mod report;
@@ -16,23 +17,23 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use absences::{AbsenceState, AbsenceStates};
-pub use fencing::{NO_FENCE_DEVICE, STARTUP_TIMEOUT};
-
-use cluster_api::membership::{NodeStatus, NodeTimes, Reply, Request, Status};
+use cluster_api::membership::NodeTimes;
 use cluster_cib::Finding;
 use cluster_conf::Settings;
 use cluster_engine::{Action, DiskLease, Event, Membership, View, WriteLease, corosync as engine};
 use cluster_format::{Heartbeat, Member, ViewId};
 use units::Instant;
 
-use self::absences::Absences;
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
 use crate::resources::Devices;
 use crate::view_store::ViewStore;
 use crate::wire::Codec;
+use absences::Absences;
+
+pub use absences::{AbsenceState, AbsenceStates};
+pub use fencing::STARTUP_TIMEOUT;
 
 /// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
 const LEAVE_HEARTBEATS: u32 = 3;
@@ -82,7 +83,7 @@ pub struct MembershipStatus {
     /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
     /// What this node knows about each node outside the view.
-    pub fates: AbsenceStates,
+    pub absence_states: AbsenceStates,
 }
 
 struct State {
@@ -349,7 +350,7 @@ impl Node {
             evictions: state.eviction_count,
             may_fence: state.may_fence(),
             waits_for_fencing: state.backend.waits_for_fencing(),
-            fates: state.absences.states(),
+            absence_states: state.absences.states(),
         }
     }
 
@@ -464,50 +465,6 @@ impl Node {
     fn name(&self, member: Member) -> String {
         let node = self.settings.nodes.iter().find(|node| node.id == member.node);
         node.map_or_else(|| member.node.to_string(), |node| node.name.clone())
-    }
-
-    /// Handles a request from a tool on the membership socket.
-    pub fn handle_request(&self, request: Request) -> Reply {
-        match request {
-            Request::Status => Reply::Status(self.status(&self.state())),
-            Request::Fenced(node) => self.confirm_off(node).map_or_else(Reply::Refused, |()| Reply::Done),
-        }
-    }
-
-    fn status(&self, state: &State) -> Status {
-        let (settings, now) = (&self.settings, now());
-        let (backend, config) = (&state.backend, settings.config());
-        let view = backend.view();
-        // A lease from an earlier view proves nothing about the nodes outside this one.
-        let lease = Some(state.write_lease).filter(|lease| lease.view == view.id);
-        let left = lease.map_or(Duration::ZERO, |lease| lease.until.since(now));
-        let nodes = settings.nodes.iter().map(|node| NodeStatus {
-            id: node.id,
-            name: node.name.clone(),
-            links: node
-                .addresses
-                .iter()
-                .cloned()
-                .zip(self.links.link_states(node.id, settings.token))
-                .collect(),
-            votes: node.votes,
-            is_member: view.members.iter().any(|member| member.node == node.id),
-            is_reachable: node.id == self.id || backend.is_reachable(node.id),
-            times: state.times.get(&node.id).copied().unwrap_or_default(),
-        });
-        Status {
-            cluster: settings.cluster_name.clone(),
-            node: self.id,
-            view: (view.id.coordinator.node, backend.ring()),
-            nodes: nodes.collect(),
-            witness_votes: settings.witness.as_ref().map(|witness| witness.votes),
-            has_witness: backend.has_witness(now),
-            expected_votes: config.expected_votes(),
-            quorum: config.quorum(),
-            write_lease_ms: (!left.is_zero()).then_some(left.as_millis() as u64),
-            two_node: settings.two_node,
-            waits_for_all: settings.waits_for_all,
-        }
     }
 }
 

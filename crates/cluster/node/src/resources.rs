@@ -14,6 +14,6 @@ mod store;
 mod unclean;
 
 pub use coordinator::Coordinator;
-pub use executor::Executor;
+pub use executor::{Executor, ExecutorError};
 pub use fencing::Devices;
 pub use lock_manager::with_lock_manager_flag;

@@ -10,6 +10,15 @@ use os::atomic_file::{self, DEFAULT_MODE, Durability};
 /// The first line of the file, which names the format and its version.
 const MAGIC: &str = "lockstep-views 1";
 
+/// Why the stored views cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ViewStoreError {
+    #[error("{}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("{}: expected `{MAGIC}` with {count} views; the daemon cannot start safely without this state", path.display())]
+    Malformed { path: PathBuf, count: usize },
+}
+
 /// A text file with one line for each view: its number, and its coordinator's node id and incarnation.
 pub struct ViewStore(PathBuf);
 
@@ -23,13 +32,13 @@ impl ViewStore {
     ///
     /// # Errors
     /// If the file cannot be read or has another format.
-    pub fn read<const COUNT: usize>(&self) -> Result<[ViewId; COUNT], String> {
+    pub fn read<const COUNT: usize>(&self) -> Result<[ViewId; COUNT], ViewStoreError> {
         match fs::read_to_string(&self.0) {
-            Ok(text) => parse(&text).ok_or_else(|| {
-                format!("{}: expected `{MAGIC}` with {COUNT} views; the daemon cannot start safely without this state", self.0.display())
-            }),
+            Ok(text) => {
+                parse(&text).ok_or_else(|| ViewStoreError::Malformed { path: self.0.clone(), count: COUNT })
+            }
             Err(why) if why.kind() == io::ErrorKind::NotFound => Ok([ViewId::default(); COUNT]),
-            Err(why) => Err(format!("{}: {why}", self.0.display())),
+            Err(source) => Err(ViewStoreError::Unreadable { path: self.0.clone(), source }),
         }
     }
 
@@ -72,11 +81,11 @@ mod tests {
     fn views_round_trip_and_other_files_are_rejected() {
         let root = std::env::temp_dir().join(format!("lockstep-memory-{}", std::process::id()));
         let store = ViewStore::new(&root, "node");
-        assert_eq!(store.read::<2>(), Ok([ViewId::default(); 2]));
+        assert_eq!(store.read::<2>().unwrap(), [ViewId::default(); 2]);
         let views =
             [3, 4].map(|number| ViewId { number, coordinator: Member { node: 2, incarnation: u64::MAX } });
         store.write(&views).unwrap();
-        assert_eq!(store.read::<2>(), Ok(views));
+        assert_eq!(store.read::<2>().unwrap(), views);
         assert!(store.read::<1>().is_err());
         fs::write(&store.0, "lockstep-views 2\n").unwrap();
         assert!(store.read::<0>().is_err());

@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -20,12 +20,20 @@ const SET_TIMEOUT: u32 = opcode::read_write::<i32>(b'W', 6);
 /// Writing this before closing disarms the watchdog on most drivers.
 const MAGIC_CLOSE: &[u8] = b"V";
 
+/// The watchdog device cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("watchdog_device {}: {source}", device.display())]
+pub struct WatchdogError {
+    device: PathBuf,
+    source: std::io::Error,
+}
+
 /// Opens the watchdog device, which arms it, and sets its timeout.
 ///
 /// # Errors
 /// If the device does not exist or another process has it open.
-pub fn open(device: &Path) -> Result<File, String> {
-    let describe = |why: std::io::Error| format!("watchdog_device {}: {why}", device.display());
+pub fn open(device: &Path) -> Result<File, WatchdogError> {
+    let describe = |source: std::io::Error| WatchdogError { device: device.to_owned(), source };
     let file = File::options().write(true).open(device).map_err(describe)?;
     // SAFETY: `WDIOC_SETTIMEOUT` takes a pointer to an `int` of seconds.
     let set = unsafe { ioctl(&file, Setter::<SET_TIMEOUT, i32>::new(TIMEOUT_S)) };

@@ -43,8 +43,8 @@ pub fn run(
     let nodes = addresses.filter_map(|address| resolve(address, settings).ok());
     let mut receiver = HeartbeatReceiver::new(nodes);
     let mut datagram = [0; DATAGRAM_BYTES_MAX];
-    let heard = Arc::new(Mutex::new(HeartbeatStats::default()));
-    let (observed, cluster) = (Arc::clone(&heard), settings.clone());
+    let stats = Arc::new(Mutex::new(HeartbeatStats::default()));
+    let (observed, cluster) = (Arc::clone(&stats), settings.clone());
     let report = move || vec![observed.lock().unwrap_or_else(PoisonError::into_inner).describe(&cluster)];
     let _registration = observe::serve(Program::Witness, "", report).sampled(POLL_INTERVAL);
     while !shutdown.load(Relaxed) {
@@ -58,9 +58,9 @@ pub fn run(
             .as_ref()
             .filter(|heartbeat| settings.nodes.iter().any(|node| node.id == heartbeat.from.node))
         {
-            let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-            heard.count += 1;
-            heard.last_seen.insert(heartbeat.from.node, Instant::now());
+            let mut stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+            stats.count += 1;
+            stats.last_seen.insert(heartbeat.from.node, Instant::now());
         }
         let reply = heartbeat.and_then(|heartbeat| witness.handle_heartbeat(now(), heartbeat));
         if witness.write_history() != write_history {
@@ -86,9 +86,10 @@ struct HeartbeatStats {
 
 impl HeartbeatStats {
     fn describe(&self, settings: &Settings) -> Subject {
-        let is_heard = |id| self.last_seen.get(id).is_some_and(|at| at.elapsed() < settings.token);
-        let (heard, silent): (Vec<_>, Vec<_>) = settings.nodes.iter().partition(|node| is_heard(&node.id));
-        let state = format!("hears {} of {} nodes", heard.len(), settings.nodes.len());
+        let is_reachable = |id| self.last_seen.get(id).is_some_and(|at| at.elapsed() < settings.token);
+        let (reachable, silent): (Vec<_>, Vec<_>) =
+            settings.nodes.iter().partition(|node| is_reachable(&node.id));
+        let state = format!("hears {} of {} nodes", reachable.len(), settings.nodes.len());
         let mut subject = Subject::new(Kind::Witness, &settings.cluster_name, state);
         for node in silent {
             subject.raise_for(
@@ -98,7 +99,7 @@ impl HeartbeatStats {
             );
         }
         subject.measure(&metric::WITNESS_HEARTBEATS, self.count);
-        subject.measure(&metric::WITNESS_NODES, heard.len() as u64);
+        subject.measure(&metric::WITNESS_NODES, reachable.len() as u64);
         subject
     }
 }

@@ -9,7 +9,7 @@ use cluster_cib::Element;
 use cluster_cib::table::{self, Row, Scope};
 use support::Support;
 
-use crate::manager;
+use crate::{CommandResult, manager};
 
 /// Query or replace the cluster configuration as XML
 #[derive(Debug, Parser)]
@@ -43,7 +43,7 @@ pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
     )
 }
 
-fn query(scope: Option<&str>) -> Result<(), String> {
+fn query(scope: Option<&str>) -> CommandResult {
     let cib = manager::cib(&manager::status()?)?;
     let Some(scope) = scope else {
         print!("{cib}");
@@ -54,13 +54,15 @@ fn query(scope: Option<&str>) -> Result<(), String> {
     Ok(())
 }
 
-fn replace(line: &CommandLine) -> Result<(), String> {
+fn replace(line: &CommandLine) -> CommandResult {
     let file = line.xml_file.as_ref().expect("clap requires it");
     let in_file = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
     let bytes: Vec<u8> = std::fs::read(file).map_err(|why| in_file(&why))?;
     let new = Element::from_bytes(&bytes).map_err(|why| in_file(&why))?;
     if let Some(id) = cluster_cib::duplicate_id(&new) {
-        return Err(in_file(&format!("the duplicate id `{id}` is unsupported: every id must be unique")));
+        return Err(
+            in_file(&format!("the duplicate id `{id}` is unsupported: every id must be unique")).into()
+        );
     }
     let configuration = new.child("configuration");
     let configuration = configuration.ok_or_else(|| in_file(&"expected a <cib> with a <configuration>"))?;
@@ -81,5 +83,6 @@ fn replace(line: &CommandLine) -> Result<(), String> {
             .filter(|child| !std::ptr::eq(*child, configuration) && child.name != "status");
         cib.children.extend(others.cloned());
         Ok(())
-    })
+    })?;
+    Ok(())
 }

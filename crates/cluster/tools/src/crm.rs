@@ -13,7 +13,7 @@ use cluster_cib::{Element, find_resource, unpack};
 use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
-use crate::manager;
+use crate::{CommandResult, manager};
 use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
 
 /// How long `crm --wait` waits for the cluster to finish acting on a change.
@@ -47,7 +47,7 @@ pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
     crate::pacemaker_exit_status("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
 }
 
-fn print_status(is_full: bool) -> Result<(), String> {
+fn print_status(is_full: bool) -> CommandResult {
     let status = manager::status()?;
     print!(
         "{}",
@@ -56,21 +56,22 @@ fn print_status(is_full: bool) -> Result<(), String> {
     Ok(())
 }
 
-fn settle() -> Result<(), String> {
+fn settle() -> CommandResult {
     let began = Instant::now();
     while !manager::is_settled(&manager::status()?) {
         if began.elapsed() > SETTLE_TIMEOUT {
             return Err(format!(
                 "the cluster has not settled after {} s; see `crm status`",
                 SETTLE_TIMEOUT.as_secs()
-            ));
+            )
+            .into());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-fn adjust(adjustment: Adjustment) -> Result<(), String> {
+fn adjust(adjustment: Adjustment) -> CommandResult {
     manager::call(&Request::Adjust(adjustment))?;
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
@@ -80,7 +81,7 @@ fn adjust(adjustment: Adjustment) -> Result<(), String> {
 }
 
 /// Stops a resource, and restores the target roles that it and its members had.
-fn restart(id: &str) -> Result<(), String> {
+fn restart(id: &str) -> CommandResult {
     let mut before: Element = manager::cib(&manager::status()?)?;
     let resource: &Element = find_resource(&mut before, id)?;
     let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
@@ -98,7 +99,7 @@ fn restart(id: &str) -> Result<(), String> {
     targets.iter().try_for_each(|target| set(target, role(target)))
 }
 
-fn resource(command: &Resource) -> Result<(), String> {
+fn resource(command: &Resource) -> CommandResult {
     let target =
         |id: &str, role: Option<&str>| adjust(Adjustment::TargetRole(id.into(), role.map(Into::into)));
     let manage = |id: &str, is_managed| adjust(Adjustment::Managed(id.into(), is_managed));
@@ -125,7 +126,8 @@ fn resource(command: &Resource) -> Result<(), String> {
         }
         Resource::Clear(Target { id }) => relocate(id, None),
         Resource::Cleanup { resource, node } => {
-            manager::call(&Request::CleanUp { resource: resource.clone(), node: node.clone() }).map(drop)
+            manager::call(&Request::CleanUp { resource: resource.clone(), node: node.clone() })?;
+            Ok(())
         }
         Resource::Status(Target { id }) => {
             let nodes = nodes_of(&manager::status()?, id)?;
@@ -139,7 +141,7 @@ fn resource(command: &Resource) -> Result<(), String> {
 }
 
 /// The nodes on which a resource runs. For a group, those of its last member.
-fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
+fn nodes_of(status: &Status, id: &str) -> CommandResult<Vec<String>> {
     let mut cib = manager::cib(status)?;
     let found = find_resource(&mut cib, id)?;
     let inner = found.descendants().into_iter().rfind(|element| element.name == "primitive");
@@ -149,7 +151,7 @@ fn nodes_of(status: &Status, id: &str) -> Result<Vec<String>, String> {
     Ok(runs.map(|(node, _)| node.clone()).collect())
 }
 
-fn node(command: &Node) -> Result<(), String> {
+fn node(command: &Node) -> CommandResult {
     let set = |standby: bool, node: &Option<String>| {
         let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let node = node.clone().unwrap_or(own);
@@ -158,7 +160,10 @@ fn node(command: &Node) -> Result<(), String> {
     match command {
         Node::Standby { node } => set(true, node),
         Node::Online { node } => set(false, node),
-        Node::Fence { node } => manager::call(&Request::Fence { node: node.clone() }).map(drop),
+        Node::Fence { node } => {
+            manager::call(&Request::Fence { node: node.clone() })?;
+            Ok(())
+        }
         Node::Show => {
             let status = manager::status()?;
             for node in &status.nodes {

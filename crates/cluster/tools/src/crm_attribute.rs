@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cluster_resources::admin::Request;
 
-use crate::manager;
+use crate::{CommandResult, manager};
 
 /// Set a resource's promotion score on this node
 #[derive(Debug, Parser)]
@@ -40,7 +40,7 @@ pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
     crate::pacemaker_exit_status("crm_attribute", set_score(&cli::parse(args, 2)))
 }
 
-fn set_score(line: &CommandLine) -> Result<(), String> {
+fn set_score(line: &CommandLine) -> CommandResult {
     let named = line.promotion.clone().filter(|name| !name.is_empty());
     let resource = named.or_else(|| std::env::var("OCF_RESOURCE_INSTANCE").ok());
     let resource = resource
@@ -49,5 +49,6 @@ fn set_score(line: &CommandLine) -> Result<(), String> {
         Some(text) => Some(cluster_cib::score(text).ok_or_else(|| format!("`{text}` is not a valid score"))?),
         None => None,
     };
-    manager::call(&Request::Score { resource, score }).map(drop)
+    manager::call(&Request::Score { resource, score })?;
+    Ok(())
 }

@@ -11,6 +11,8 @@ use cluster_api::dlm::Mode;
 use cluster_api::dlm::admin::{LockStatus, LockspaceStatus, PlockStatus, Reply, Request, ResourceStatus};
 use cluster_api::membership::Status;
 
+use crate::CommandResult;
+use crate::daemon::RequestError;
 use crate::dlm::call;
 
 /// The number of lock value block bytes on each line, without `-w`.
@@ -87,14 +89,14 @@ pub fn dlm_tool(args: Vec<OsString>) -> ExitCode {
     crate::exit_status("dlm_tool", run(line.command))
 }
 
-fn run(command: Command) -> Result<(), String> {
+fn run(command: Command) -> CommandResult {
     match command {
         Command::Ls { name, json } => {
             let mut lockspace_list = lockspaces()?;
             if let Some(name) = name {
                 lockspace_list.retain(|space| space.name == name);
                 if lockspace_list.is_empty() {
-                    return Err(format!("there is no lockspace `{name}` on this node"));
+                    return Err(format!("there is no lockspace `{name}` on this node").into());
                 }
             }
             print!("{}", if json { as_json(&lockspace_list) } else { list(&lockspace_list) });
@@ -107,7 +109,7 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Lockdebug { name, summary, wide, json } => {
             let Reply::Resources(resources) = call(&Request::Resources(name))? else {
-                return Err("unexpected reply from the cluster daemon".to_owned());
+                return Err(RequestError::UnexpectedReply.into());
             };
             let own = crate::status().map_or(0, |status| status.node);
             if json {
@@ -122,7 +124,7 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Plocks { name, json } => {
             let Reply::Plocks(ranges) = call(&Request::Plocks(name))? else {
-                return Err("unexpected reply from the cluster daemon".to_owned());
+                return Err(RequestError::UnexpectedReply.into());
             };
             if json {
                 print!("{}", as_json(&ranges));
@@ -132,7 +134,7 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Dump => {
             let Reply::Events(events) = call(&Request::Events)? else {
-                return Err("unexpected reply from the cluster daemon".to_owned());
+                return Err(RequestError::UnexpectedReply.into());
             };
             events.iter().for_each(|event| println!("{event}"));
         }
@@ -152,7 +154,7 @@ fn run(command: Command) -> Result<(), String> {
 }
 
 /// Waits without a timeout until the lockspace is running, and explains a long wait once.
-fn await_running(name: &str) -> Result<(), String> {
+fn await_running(name: &str) -> CommandResult {
     let begun = Instant::now();
     let mut has_warned = false;
     while !lockspaces()?.iter().any(|space| space.name == name && space.is_running) {
@@ -166,10 +168,10 @@ fn await_running(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn lockspaces() -> Result<Vec<LockspaceStatus>, String> {
+fn lockspaces() -> CommandResult<Vec<LockspaceStatus>> {
     match call(&Request::Status)? {
         Reply::Status(Some(lockspace_list)) => Ok(lockspace_list),
-        _ => Err("the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".to_owned()),
+        _ => Err("the lock manager does not run on this node: `ocf:pacemaker:controld` starts it".into()),
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser, ValueEnum};
 
+use crate::CommandResult;
 use cloud::{Account, Cloud};
 use http::Http;
 
@@ -138,7 +139,7 @@ fn arguments(text: &str) -> Vec<OsString> {
     text.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(argument).collect()
 }
 
-fn run_action(options: &Options) -> Result<ExitCode, String> {
+fn run_action(options: &Options) -> CommandResult<ExitCode> {
     let password = match (&options.password, &options.password_script) {
         (Some(password), _) => password.clone(),
         (None, Some(script)) => {
@@ -146,7 +147,7 @@ fn run_action(options: &Options) -> Result<ExitCode, String> {
             let output = output.map_err(|why| format!("{script}: {why}"))?;
             String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned()
         }
-        (None, None) => return Err("the option `password` or `password_script` is required".to_owned()),
+        (None, None) => return Err("the option `password` or `password_script` is required".into()),
     };
     let http = Http {
         timeout: Duration::from_secs(options.apitimeout),
@@ -164,7 +165,7 @@ fn run_action(options: &Options) -> Result<ExitCode, String> {
     };
     let cloud = Cloud::log_in(http, &account)?;
     match options.action {
-        Action::Monitor => cloud.servers().map(|_| ExitCode::SUCCESS),
+        Action::Monitor => Ok(cloud.servers().map(|_| ExitCode::SUCCESS)?),
         Action::List => {
             let servers = cloud.servers()?;
             servers.iter().for_each(|server| println!("{},{}", server.id, server.name));
@@ -197,7 +198,7 @@ fn run_action(options: &Options) -> Result<ExitCode, String> {
 }
 
 /// Powers a server on or off, and waits until the cloud reports the new state.
-fn set_power_and_wait(cloud: &Cloud, plug: &str, is_on: bool, timeout: Duration) -> Result<(), String> {
+fn set_power_and_wait(cloud: &Cloud, plug: &str, is_on: bool, timeout: Duration) -> CommandResult {
     let wanted = if is_on { "ACTIVE" } else { "SHUTOFF" };
     let server = cloud.server(plug)?;
     if server.status == wanted {
@@ -211,7 +212,7 @@ fn set_power_and_wait(cloud: &Cloud, plug: &str, is_on: bool, timeout: Duration)
             return Ok(());
         }
         if began.elapsed() >= timeout {
-            return Err(format!("{plug} is {status} after {} s, not {wanted}", timeout.as_secs()));
+            return Err(format!("{plug} is {status} after {} s, not {wanted}", timeout.as_secs()).into());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -219,7 +220,7 @@ fn set_power_and_wait(cloud: &Cloud, plug: &str, is_on: bool, timeout: Duration)
 
 /// The agent's XML description of its options and actions (FenceAgentAPI).
 fn metadata() -> String {
-    let mut text = "<?xml version=\"1.0\" ?>\n<resource-agent name=\"fence_openstack\" shortdesc=\"Turn off a server of an OpenStack cloud\">\n\
+    let mut text = "<?xml version=\"1.0\" ?>\n<resource-agent name=\"fence_openstack\" shortdesc=\"Fence a server of an OpenStack cloud\">\n\
                     <parameters>\n"
         .to_owned();
     let command = Options::command();
@@ -291,7 +292,7 @@ mod tests {
         let text = format!(
             "auth_url={host}/v3\nlogin=me\npasswd=a\"b\\c\nnodename=drbd1\nregion_name=RegionTwo\n{input}"
         );
-        run_action(&Options::try_parse_from(arguments(&text)).unwrap())
+        run_action(&Options::try_parse_from(arguments(&text)).unwrap()).map_err(|why| why.to_string())
     }
 
     #[test]

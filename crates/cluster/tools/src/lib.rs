@@ -8,6 +8,7 @@ mod cibadmin;
 mod cman_tool;
 mod crm;
 mod crm_attribute;
+mod daemon;
 mod dlm;
 mod dlm_tool;
 mod fence_openstack;
@@ -15,12 +16,13 @@ mod manager;
 pub mod ocf;
 mod quorumtool;
 
-use std::path::Path;
+use std::error::Error;
+use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use cluster_api::membership::{Reply, Request, Status};
-use control::{Client, ControlError, PERMISSION_DENIED};
+use control::{Client, PERMISSION_DENIED};
 
 pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
@@ -31,17 +33,13 @@ pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
 pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};
 
+/// The result of a command. Its error is only printed.
+type CommandResult<T = ()> = Result<T, Box<dyn Error>>;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pacemaker's exit status `CRM_EX_INSUFFICIENT_PRIV`.
 const EXIT_INSUFFICIENT_PRIVILEGES: u8 = 4;
-
-fn connect(socket: &Path) -> Result<Client, String> {
-    Client::connect(socket, CONNECT_TIMEOUT).map_err(|why| match why {
-        ControlError::NotRunning { .. } => format!("the cluster daemon is not running on this node: {why}"),
-        why => why.to_string(),
-    })
-}
 
 /// The membership status, or `None` if the daemon does not answer. A permission error is printed here,
 /// because the upstream tools' messages do not explain it.
@@ -59,17 +57,17 @@ fn status() -> Option<Status> {
 }
 
 /// Like [`exit_status`], but with Pacemaker's special exit status for a permission error.
-fn pacemaker_exit_status(program: &str, result: Result<(), String>) -> ExitCode {
-    let is_denied = result.as_ref().is_err_and(|why| why.starts_with(PERMISSION_DENIED));
+fn pacemaker_exit_status(program: &str, result: Result<(), impl Display>) -> ExitCode {
+    let is_denied = result.as_ref().is_err_and(|why| why.to_string().starts_with(PERMISSION_DENIED));
     let status = exit_status(program, result);
     if is_denied { EXIT_INSUFFICIENT_PRIVILEGES.into() } else { status }
 }
 
-fn exit_status(program: &str, result: Result<(), String>) -> ExitCode {
+fn exit_status(program: &str, result: Result<(), impl Display>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            eprintln!("{program}: {}", why.trim_end());
+            eprintln!("{program}: {}", why.to_string().trim_end());
             ExitCode::FAILURE
         }
     }

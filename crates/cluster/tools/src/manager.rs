@@ -1,19 +1,20 @@
 //! The tools' client for the local resource manager's socket.
 
-use cluster_cib::{Element, UnpackedCib, repair, unpack, validate_change};
+use cluster_cib::{EditError, Element, UnpackedCib, repair, unpack, validate_change};
 use cluster_resources::admin::{Reply, Request, Status};
 use cluster_resources::{Command, Operation, decide};
+
+use crate::daemon::{RequestError, connect};
 
 /// Sends a request to the local resource manager and returns its reply.
 ///
 /// # Errors
 /// If the daemon is unreachable or refuses the request.
-pub fn call(request: &Request) -> Result<Reply, String> {
-    let mut daemon = crate::connect(&cluster_conf::resources_socket())?;
-    match daemon.call(request) {
-        Ok(Reply::Refused(why)) => Err(why),
-        Ok(reply) => Ok(reply),
-        Err(why) => Err(why.to_string()),
+pub fn call(request: &Request) -> Result<Reply, RequestError> {
+    let mut daemon = connect(&cluster_conf::resources_socket())?;
+    match daemon.call(request)? {
+        Reply::Refused(why) => Err(RequestError::Refused(why)),
+        reply => Ok(reply),
     }
 }
 
@@ -21,10 +22,10 @@ pub fn call(request: &Request) -> Result<Reply, String> {
 ///
 /// # Errors
 /// If the daemon or the coordinator does not answer.
-pub fn status() -> Result<Status, String> {
+pub fn status() -> Result<Status, RequestError> {
     match call(&Request::Status)? {
         Reply::Status(status) => Ok(status),
-        _ => Err("unexpected reply from the cluster daemon".to_owned()),
+        _ => Err(RequestError::UnexpectedReply),
     }
 }
 
@@ -32,15 +33,15 @@ pub fn status() -> Result<Status, String> {
 ///
 /// # Errors
 /// If the coordinator has no CIB yet, because the cluster is still forming.
-pub fn cib(status: &Status) -> Result<Element, String> {
-    Element::parse(&status.cib).map_err(|_| "the cluster is still forming: try again".to_owned())
+pub fn cib(status: &Status) -> Result<Element, RequestError> {
+    Element::parse(&status.cib).map_err(|_| RequestError::Forming)
 }
 
 /// Applies `change` to the current CIB, and returns when every member has stored the result.
 ///
 /// # Errors
 /// If the change fails or is rejected, or the CIB was changed concurrently.
-pub fn change(change: impl FnOnce(&mut Element) -> Result<(), String>) -> Result<(), String> {
+pub fn change(change: impl FnOnce(&mut Element) -> Result<(), EditError>) -> Result<(), RequestError> {
     let status = status()?;
     let current: Element = cib(&status)?;
     let epoch = current.get("epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();

@@ -9,13 +9,46 @@ mod controld;
 mod filesystem;
 mod program;
 
+use std::fmt::Display;
+use std::io;
+use std::net::IpAddr;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use cluster_resources::status::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
 
+use crate::daemon::RequestError;
+
 /// The interval for polling a process or mount that is being stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why an agent's action failed. Each is reported as `OCF_ERR_GENERIC`.
+#[derive(Debug, thiserror::Error)]
+enum AgentError {
+    #[error("{subject}: {source}")]
+    System { subject: String, source: io::Error },
+    #[error("{command}: {stderr}")]
+    ToolFailed { command: String, stderr: String },
+    #[error(transparent)]
+    MountTable(io::Error),
+    #[error("`{0}` is not an IP address")]
+    InvalidAddress(String),
+    #[error("no interface is on the network of {0}: set the parameter `nic`")]
+    NoInterface(IpAddr),
+    #[error("{0} exited immediately after starting")]
+    ExitedEarly(String),
+    #[error("gfs_controld needs the lock manager: order a resource with daemon=\"dlm_controld\" before it")]
+    NoLockManager,
+    #[error(transparent)]
+    Daemon(#[from] RequestError),
+}
+
+impl AgentError {
+    /// A system call failed for `subject`, which is a path or a program.
+    fn system(subject: impl Display, source: io::Error) -> Self {
+        Self::System { subject: subject.to_string(), source }
+    }
+}
 
 /// The metadata and action handlers of one resource agent.
 struct Agent {
@@ -23,10 +56,10 @@ struct Agent {
     description: &'static str,
     /// Each parameter's name, whether it is required, and its description.
     parameters: &'static [(&'static str, bool, &'static str)],
-    start: fn() -> Result<(), String>,
-    stop: fn() -> Result<(), String>,
+    start: fn() -> Result<(), AgentError>,
+    stop: fn() -> Result<(), AgentError>,
     /// Returns whether the resource is running.
-    monitor: fn() -> Result<bool, String>,
+    monitor: fn() -> Result<bool, AgentError>,
 }
 
 /// Runs an action of the agent `ocf:lockstep:Filesystem`, and returns its OCF exit code.
@@ -97,13 +130,16 @@ fn instance() -> String {
 }
 
 /// Runs a program and returns its standard output. On failure, the error includes its standard error.
-fn tool(program: &str, args: &[&str]) -> Result<String, String> {
+fn tool(program: &str, args: &[&str]) -> Result<String, AgentError> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
-    let output = output.map_err(|why| format!("{program}: {why}"))?;
+    let output = output.map_err(|why| AgentError::system(program, why))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(format!("{program} {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
+    Err(AgentError::ToolFailed {
+        command: format!("{program} {}", args.join(" ")),
+        stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+    })
 }
 
 fn metadata(agent: &Agent) -> String {

@@ -72,8 +72,8 @@ impl Machine {
 
     /// The view in which this machine holds an unexpired write lease, if any.
     pub fn writes_in(&self) -> Option<&View> {
-        let (permit, view) = &self.write_lease;
-        (self.node().is_some() && permit.until > self.now()).then_some(view)
+        let (write_lease, view) = &self.write_lease;
+        (self.node().is_some() && write_lease.until > self.now()).then_some(view)
     }
 
     /// The current time on this machine's own clock.

@@ -111,7 +111,7 @@ impl World {
     fn send_to_client(&mut self, at: usize, client: ClientId, event: Option<ClientEvent>) {
         self.schedule(
             self.workload.socket_ns,
-            WorldEvent::Workload(Event::ClientEvent { at, mount: client, event }),
+            WorldEvent::Workload(Event::ToClient { at, mount: client, event }),
         );
     }
 

@@ -217,7 +217,7 @@ impl Mount {
             ClientEvent::Joined { .. } => state.has_joined = true,
             ClientEvent::WriteLease(until_ns) => state.lease_until_ns = until_ns,
             ClientEvent::Completion { lock, result, state: is } => {
-                drop(state.completions.insert(lock, (result, is)))
+                state.completions.insert(lock, (result, is));
             }
             ClientEvent::Blocking { lock, mode } => {
                 if let Some(name) = state.names.get(&lock) {

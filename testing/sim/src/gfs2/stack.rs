@@ -51,7 +51,7 @@ pub enum Event {
     /// A mount's request reaches its lock manager. `None` stands for the mount's disconnect.
     ClientRequest { at: usize, incarnation: u64, mount: u64, request: Option<ClientRequest> },
     /// A lock manager's event reaches a mount. `None` means that the connection was closed.
-    ClientEvent { at: usize, mount: u64, event: Option<ClientEvent> },
+    ToClient { at: usize, mount: u64, event: Option<ClientEvent> },
     /// The disk performs a mount's request.
     Io { at: usize, mount: u64, number: u64, io: Io },
     /// The result of a disk request reaches the mount.
@@ -115,7 +115,7 @@ impl Workload for Stack {
             world.workload.mounts[at] = None;
         } else if let Some(mount) = &world.workload.mounts[at] {
             let number = mount.number;
-            world.schedule(0, WorldEvent::Workload(Event::ClientEvent { at, mount: number, event: None }));
+            world.schedule(0, WorldEvent::Workload(Event::ToClient { at, mount: number, event: None }));
         }
     }
 
@@ -135,7 +135,7 @@ impl Workload for Stack {
             | Event::Timer { at, .. }
             | Event::Abandons { at, .. }
             | Event::ClientRequest { at, .. }
-            | Event::ClientEvent { at, .. }
+            | Event::ToClient { at, .. }
             | Event::IoDone { at, .. }
             | Event::Wakes { at, .. }
             | Event::Mounts { at } => *at,
@@ -169,8 +169,8 @@ impl Workload for Stack {
             {
                 world.handle_client_request(at, mount, request);
             }
-            Event::ClientEvent { mount, event: news, .. } => match news {
-                Some(news) => world.mount(at, mount, |mount| mount.handle_event(news)),
+            Event::ToClient { mount, event: client_event, .. } => match client_event {
+                Some(client_event) => world.mount(at, mount, |mount| mount.handle_event(client_event)),
                 None => world.unmount(at, mount),
             },
             Event::IoDone { mount, number, found, .. } => {
@@ -269,8 +269,8 @@ impl World {
     pub fn unmount(&mut self, at: usize, number: u64) {
         let Some(mount) = self.workload.mounts[at].take_if(|mount| mount.number == number) else { return };
         self.trace(|| format!("{at} is unmounted"));
-        let order = Event::ClientRequest { at, incarnation: mount.daemon, mount: number, request: None };
-        self.schedule(self.workload.socket_ns, WorldEvent::Workload(order));
+        let request = Event::ClientRequest { at, incarnation: mount.daemon, mount: number, request: None };
+        self.schedule(self.workload.socket_ns, WorldEvent::Workload(request));
         let delay = self.workload.rng.pick(&[MS, 100 * MS, S]);
         self.schedule(delay, WorldEvent::Workload(Event::Mounts { at }));
     }
@@ -285,9 +285,13 @@ impl World {
         happens(mount);
         for out in mount.run(now, clock_ns) {
             match out {
-                Out::Request(order) => {
-                    let event =
-                        Event::ClientRequest { at, incarnation: daemon, mount: number, request: Some(order) };
+                Out::Request(request) => {
+                    let event = Event::ClientRequest {
+                        at,
+                        incarnation: daemon,
+                        mount: number,
+                        request: Some(request),
+                    };
                     self.schedule(self.workload.socket_ns, WorldEvent::Workload(event));
                 }
                 Out::Io(io, what) => {

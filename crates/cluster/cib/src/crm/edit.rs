@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::objects::{has_crm_syntax, name_of, objects, referenced, shape};
 use super::{MEMBER, section_of};
 use crate::element::Element;
+use crate::error::EditError;
 use crate::repair;
 
 /// Puts statements into a CIB: each replaces what has its name, but options are added to those there are.
 ///
 /// # Errors
 /// A group or clone of something that there is not, or that is in another one.
-pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), String> {
+pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), EditError> {
     // Pacemaker knows the new names of roles since 2.1, and its schema 4 no longer knows the old ones.
     if repair::schema(cib).is_none_or(|schema| schema < (3, 7)) {
         statements.iter_mut().for_each(use_legacy_role_names);
@@ -29,10 +30,10 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Str
             }
         }
         if let Some((statement, id)) = postponed.first().filter(|_| postponed.len() == count) {
-            return Err(format!(
-                "{}: the resource `{id}` does not exist, or already belongs to a group or clone",
-                statement.id()
-            ));
+            return Err(EditError::UnavailableMember {
+                container: statement.id().to_owned(),
+                member: id.clone(),
+            });
         }
         statements = postponed.into_iter().map(|(statement, _)| statement).collect();
     }
@@ -45,7 +46,7 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Str
 ///
 /// # Errors
 /// As [`update`]; nothing has changed then.
-pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), String> {
+pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), EditError> {
     let mut new: Element = cib.clone();
     let before: &Element = cib.child_mut("configuration");
     let (old, referenced) = (objects(before), referenced(before));
@@ -69,12 +70,12 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), St
     Ok(())
 }
 
-fn apply(configuration: &mut Element, mut statement: Element) -> Result<(), String> {
+fn apply(configuration: &mut Element, mut statement: Element) -> Result<(), EditError> {
     if statement.name == "fencing-topology" {
         statement.children = levels(configuration, &statement)?;
     }
     let name =
-        section_of(&statement.name).ok_or_else(|| format!("<{}> is unsupported here", statement.name))?;
+        section_of(&statement.name).ok_or_else(|| EditError::UnsupportedElement(statement.name.clone()))?;
     let section: &mut Element = configuration.child_mut(name);
     match name {
         "crm_config" => merge(section, "cib-bootstrap-options", statement),
@@ -115,7 +116,7 @@ fn use_legacy_role_names(element: &mut Element) {
 }
 
 /// The levels of a topology, each with a target.
-fn levels(configuration: &Element, topology: &Element) -> Result<Vec<Element>, String> {
+fn levels(configuration: &Element, topology: &Element) -> Result<Vec<Element>, EditError> {
     let nodes = || {
         configuration.all("nodes").flat_map(|nodes| nodes.all("node")).filter_map(|node| node.get("uname"))
     };
@@ -126,9 +127,7 @@ fn levels(configuration: &Element, topology: &Element) -> Result<Vec<Element>, S
         } else if nodes().next().is_some() {
             levels.extend(nodes().map(|node| level.clone().with("target", node)));
         } else {
-            return Err(
-                "fencing_topology: the configuration has no nodes yet, so name the targets".to_owned()
-            );
+            return Err(EditError::TopologyWithoutNodes);
         }
     }
     Ok(levels)
@@ -223,7 +222,7 @@ pub fn find_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Elemen
 ///
 /// # Errors
 /// There is none of such a name, and nothing has changed.
-pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), String> {
+pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), EditError> {
     let before: Element = cib.child_mut("configuration").clone();
     let mut configuration: Element = before.clone();
     for id in ids {
@@ -235,7 +234,7 @@ pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), String> {
             is_it(object) || object.descendants().into_iter().any(|inner| inner.is_resource() && is_it(inner))
         };
         if !before.children.iter().any(|section| is_topology(section) || section.children.iter().any(is_in)) {
-            return Err(format!("there is no object `{id}` in the configuration"));
+            return Err(EditError::NoObject((*id).to_owned()));
         }
         configuration.children.retain(|section| !is_topology(section));
         for section in &mut configuration.children {

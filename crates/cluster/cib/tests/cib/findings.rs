@@ -134,7 +134,7 @@ const XML: &[(&str, &str, &str, &str)] = &[
 ];
 
 fn check(stored: &Element, named: &str, held: &str) {
-    let refusal = validate_change(&cib(BASE), stored).expect_err(named);
+    let refusal = validate_change(&cib(BASE), stored).expect_err(named).to_string();
     assert!(refusal.contains(named), "{named}: {refusal}");
     let primitives = unpack(stored).configuration.primitives;
     let mut ids: Vec<&str> =

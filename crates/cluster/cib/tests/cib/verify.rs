@@ -52,7 +52,7 @@ fn verify(cib: &Element, context: &str) {
     assert!(output.status.success(), "{context}: {}\n{cib}", String::from_utf8_lossy(&output.stderr));
 }
 
-fn change(cib: &mut Element, random: &mut fastrand::Rng) -> Result<(), String> {
+fn change(cib: &mut Element, random: &mut fastrand::Rng) -> Result<(), cluster_cib::EditError> {
     let mut pick = |from: &[&'static str]| from[random.usize(..from.len())];
     let (id, node, nodes) = (pick(IDS).to_owned(), pick(&NODES).to_owned(), NODES.map(str::to_owned));
     match pick(&[

@@ -1,15 +1,18 @@
 //! A node's lock manager: its lockspaces, their local clients, and the sessions with other nodes.
 
+mod requests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_api::dlm::admin::{LockspaceReport, LockspaceStatus, MembersChange, PlockStatus, ResourceStatus};
-use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, Mode};
+use cluster_api::dlm::{ClientEvent, ClientRequest};
 use cluster_format::NodeId;
 use cluster_format::dlm::{Body, Packet, RcomBody, lockspace_id};
 
-use super::lockspace::{Effect, LockError, Lockspace};
+use super::lockspace::{Effect, Lockspace};
 use super::lockspace_membership::LockspaceCommand;
 use super::midcomms::MidcommsNode;
+use requests::RequestError;
 
 /// Identifies the connection of one local client.
 pub type ClientId = u64;
@@ -170,7 +173,7 @@ impl Manager {
     pub fn handle_request(&mut self, client: ClientId, request: ClientRequest, out: &mut Vec<Output>) {
         if let ClientRequest::Join(name) = request {
             if self.clients.contains_key(&client) {
-                return out.push(refusal(client, "this connection has already joined a lockspace"));
+                return out.push(refusal(client, &RequestError::AlreadyJoined));
             }
             self.clients.insert(client, name.clone());
             let entry =
@@ -179,7 +182,7 @@ impl Manager {
             return self.run_deferred(&name, out);
         }
         let Some(name) = self.clients.get(&client).cloned() else {
-            return out.push(refusal(client, "this connection has not joined a lockspace"));
+            return out.push(refusal(client, &RequestError::NotJoined));
         };
         let entry = self.entry_mut(&name);
         if let ClientRequest::RequireRecovery | ClientRequest::MarkClean = request {
@@ -491,153 +494,8 @@ impl LockspaceEntry {
         self.is_started = false;
         self.lockspace.stop();
     }
-
-    fn execute(
-        &mut self,
-        client: ClientId,
-        request: ClientRequest,
-        out: &mut Vec<Effect>,
-    ) -> Result<(), String> {
-        let client_state =
-            self.clients.get_mut(&client).expect("a disconnect is queued after the client's requests");
-        let number = |lock: u64| {
-            client_state.locks.get(&lock).copied().ok_or_else(|| format!("this client has no lock {lock}"))
-        };
-        let refused = |why: LockError| why.to_string();
-        // The client id stands in for the pid, which means nothing on other nodes.
-        let pid = client as u32;
-        match request {
-            ClientRequest::Join(_) | ClientRequest::RequireRecovery | ClientRequest::MarkClean => {
-                unreachable!("these requests are never deferred")
-            }
-            ClientRequest::Lock { lock, name, mode, flags, wants_bast } => {
-                if number(lock).is_ok() {
-                    return Err(format!("this client already has a lock {lock}"));
-                }
-                if flags.has(Flags::ORPHAN) {
-                    let number = self.find_orphan(&name, mode)?;
-                    self.orphans.remove(&number);
-                    self.owners.insert(number, (client, lock));
-                    let client_state = self.clients.get_mut(&client).expect("the requesting client exists");
-                    client_state.locks.insert(lock, number);
-                    out.push(Effect::Completion(number, LockResult::Granted));
-                    return Ok(());
-                }
-                let (mut effects, at) = (Vec::new(), out.len());
-                let number = self
-                    .lockspace
-                    .request(&name, mode, flags, wants_bast, pid, &mut effects)
-                    .map_err(refused)?;
-                client_state.locks.insert(lock, number);
-                self.owners.insert(number, (client, lock));
-                debug_assert_eq!(at, out.len());
-                out.append(&mut effects);
-                Ok(())
-            }
-            ClientRequest::Convert { lock, mode, flags, lvb } => {
-                self.lockspace.convert(number(lock)?, mode, flags, lvb, pid, out).map_err(refused)
-            }
-            ClientRequest::Unlock { lock, flags, lvb } => {
-                self.lockspace.unlock(number(lock)?, flags, lvb, pid, out).map_err(refused)
-            }
-            ClientRequest::Cancel(lock) => self.lockspace.cancel(number(lock)?, out).map_err(refused),
-            ClientRequest::Purge => std::mem::take(&mut self.orphans).into_iter().try_for_each(|number| {
-                self.lockspace.unlock(number, Flags::default(), [0; LVB_BYTES], pid, out).map_err(refused)
-            }),
-            ClientRequest::Plock { number, op, range } => {
-                self.lockspace.request_plock(client, number, op, &range, out);
-                Ok(())
-            }
-            ClientRequest::CancelPlock(number) => {
-                self.lockspace.cancel_plock(client, number, out);
-                Ok(())
-            }
-        }
-    }
-
-    fn release_client(&mut self, client: ClientId, out: &mut Vec<Effect>) {
-        let Some(client_state) = self.clients.get_mut(&client) else { return };
-        client_state.is_gone = true;
-        self.lockspace.release_plocks(client, out);
-        let locks: Vec<u32> = client_state.locks.values().copied().collect();
-        if locks.is_empty() {
-            self.clients.remove(&client);
-        }
-        locks.into_iter().for_each(|number| self.release_abandoned_lock(client, number, out));
-    }
-
-    /// Finds the local orphan lock on resource `name`, which must be granted in `mode`.
-    fn find_orphan(&self, name: &[u8], mode: Mode) -> Result<u32, String> {
-        let is_meant = |number: &u32| self.lockspace.name(*number) == Some(name);
-        let found =
-            self.orphans.iter().copied().find(is_meant).ok_or("there is no orphan lock on this resource")?;
-        let has = self.lockspace.lock(found).and_then(|lock| lock.granted);
-        if has == Some(mode) {
-            Ok(found)
-        } else {
-            Err(format!("the orphan lock has mode {has:?}, not {mode:?}"))
-        }
-    }
-
-    /// Releases a lock of a disconnected client, or orphans it if it is persistent. The value block is
-    /// invalidated, because the client may have died before updating it.
-    fn release_abandoned_lock(&mut self, client: ClientId, number: u32, out: &mut Vec<Effect>) {
-        let lock = self.lockspace.lock(number);
-        if lock.is_some_and(|lock| {
-            lock.flags.has(Flags::PERSISTENT) && lock.requested.is_none() && lock.granted.is_some()
-        }) {
-            self.orphans.insert(number);
-            if let Some((_, lock)) = self.owners.remove(&number)
-                && let Some(client_state) = self.clients.get_mut(&client)
-            {
-                client_state.locks.remove(&lock);
-                if client_state.locks.is_empty() {
-                    self.clients.remove(&client);
-                }
-            }
-            return;
-        }
-        match self.lockspace.unlock(number, Flags::IVVALBLK, [0; LVB_BYTES], 0, out) {
-            Err(LockError::Recovering) => self.deferred.push_back((client, None)),
-            // The lock is released when the cancel completes.
-            Err(LockError::Busy(_)) => drop(self.lockspace.cancel(number, out)),
-            _ => {}
-        }
-    }
-
-    /// Handles the completion of a lock operation. Returns the event for the client, and further effects if
-    /// the client is gone.
-    fn complete(&mut self, number: u32, result: LockResult) -> (Option<Output>, Vec<Effect>) {
-        let state = self.lockspace.lock(number).map(Lksb::from).filter(|state| state.mode.is_some());
-        let Some(&(client, lock)) = self.owners.get(&number) else { return (None, Vec::new()) };
-        if self.must_leave {
-            return (None, Vec::new());
-        }
-        let is_released = state.is_none();
-        let client_state = self.clients.get_mut(&client).expect("a lock's owner exists");
-        if is_released {
-            client_state.locks.remove(&lock);
-            self.owners.remove(&number);
-        }
-        if !client_state.is_gone {
-            if result == LockResult::NoOp {
-                return (None, Vec::new());
-            }
-            return (
-                Some(Output::Event(client, ClientEvent::Completion { lock, result, state })),
-                Vec::new(),
-            );
-        }
-        let mut further = Vec::new();
-        if !is_released {
-            self.release_abandoned_lock(client, number, &mut further);
-        } else if client_state.locks.is_empty() {
-            self.clients.remove(&client);
-        }
-        (None, further)
-    }
 }
 
-fn refusal(client: ClientId, why: &str) -> Output {
-    Output::Event(client, ClientEvent::Refused(why.to_owned()))
+fn refusal(client: ClientId, why: &RequestError) -> Output {
+    Output::Event(client, ClientEvent::Refused(why.to_string()))
 }

@@ -285,44 +285,44 @@ impl Plocks {
     /// Handles a request as the file's master, then grants any waiters that it unblocks.
     fn handle_as_master(&mut self, from: NodeId, message: PlockMessage, out: &mut Vec<Effect>) {
         let PlockMessage { kind, lock, .. } = message;
-        let answer = |kind, lock| PlockMessage { kind, lock, ..message };
+        let reply = |kind, lock| PlockMessage { kind, lock, ..message };
         let file = self.files.entry(lock.inode.get()).or_default();
-        let answer = match (kind, file.locks.conflict_with(&lock)) {
+        let reply = match (kind, file.locks.conflict_with(&lock)) {
             (PlockKind::Unlock, _) => {
                 file.locks.set(&lock, false);
-                Some(answer(PlockKind::Done, lock))
+                Some(reply(PlockKind::Done, lock))
             }
             (PlockKind::Cancel, _) => {
                 let before = file.waiting.len();
                 file.waiting.retain(|(node, other)| (*node, other.id) != (from, message.id));
                 // If it is no longer waiting, the request has already been answered.
-                (file.waiting.len() < before).then(|| answer(PlockKind::Cancelled, lock))
+                (file.waiting.len() < before).then(|| reply(PlockKind::Cancelled, lock))
             }
             (PlockKind::Wait, Some(_)) => {
                 file.waiting.push((from, message));
                 None
             }
-            (_, Some(other)) => Some(answer(PlockKind::Busy, *other)),
-            (PlockKind::Test, None) => Some(answer(PlockKind::Done, lock)),
+            (_, Some(other)) => Some(reply(PlockKind::Busy, *other)),
+            (PlockKind::Test, None) => Some(reply(PlockKind::Done, lock)),
             (_, None) => {
                 file.locks.set(&lock, true);
-                Some(answer(PlockKind::Done, lock))
+                Some(reply(PlockKind::Done, lock))
             }
         };
-        let mut answers: Vec<_> = answer.map(|answer| (from, answer)).into_iter().collect();
+        let mut replies: Vec<_> = reply.map(|reply| (from, reply)).into_iter().collect();
         // Grant waiters in order of arrival.
         while let Some(at) =
             file.waiting.iter().position(|(_, waiter)| file.locks.conflict_with(&waiter.lock).is_none())
         {
             let (node, waiter) = file.waiting.remove(at);
             file.locks.set(&waiter.lock, true);
-            answers.push((node, PlockMessage { kind: PlockKind::Done, ..waiter }));
+            replies.push((node, PlockMessage { kind: PlockKind::Done, ..waiter }));
         }
         if file.locks.0.is_empty() && file.waiting.is_empty() {
             self.files.remove(&lock.inode.get());
         }
-        for (node, answer) in answers {
-            self.send(node, answer, out);
+        for (node, reply) in replies {
+            self.send(node, reply, out);
         }
     }
 

@@ -294,7 +294,7 @@ impl Cluster {
                     channel.push_back(InFlight::Rcom(rcom));
                 }
                 Effect::Blocking(lock, _) => self.blocking.push((node, lock)),
-                Effect::Completion(_, answer) => assert!(answer != LockResult::Queued),
+                Effect::Completion(_, result) => assert!(result != LockResult::Queued),
                 Effect::SendPlock { .. } | Effect::PlockCompletion { .. } => {
                     unreachable!("this test uses no plocks")
                 }
@@ -518,8 +518,8 @@ proptest! {
                     };
                     let result = if requested < 2 { 0xff } else { remote_id };
                     let asked_sequence = granted.unsigned_abs().into();
-                    let said = Rcom { result, id: id.into(), sequence: 0, reply_sequence: asked_sequence, body };
-                    ours.receive_rcom(from.max(2), said, &mut out);
+                    let rcom = Rcom { result, id: id.into(), sequence: 0, reply_sequence: asked_sequence, body };
+                    ours.receive_rcom(from.max(2), rcom, &mut out);
                 }
                 _ => drop(ours.request(&vec![b'a'; length], mode, Flags::default(), true, 0, &mut out)),
             }

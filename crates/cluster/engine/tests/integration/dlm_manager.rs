@@ -30,14 +30,14 @@ struct Node {
 
 struct Cluster {
     nodes: Vec<Node>,
-    wires: BTreeMap<(u32, u32), VecDeque<Packet>>,
+    channels: BTreeMap<(u32, u32), VecDeque<Packet>>,
     latest: ClientId,
 }
 
 impl Cluster {
     fn new(nodes: u32) -> Self {
         let node = |id| Node { manager: Manager::new(id), clients: BTreeMap::new(), is_off: false };
-        Self { nodes: (1..=nodes).map(node).collect(), wires: BTreeMap::new(), latest: 0 }
+        Self { nodes: (1..=nodes).map(node).collect(), channels: BTreeMap::new(), latest: 0 }
     }
 
     /// Two nodes, each with one client that has joined the first lockspace.
@@ -59,7 +59,7 @@ impl Cluster {
             match output {
                 Output::Packet(to, packet) => {
                     if !self.node(to).is_off {
-                        self.wires.entry((id, to)).or_default().push_back(packet);
+                        self.channels.entry((id, to)).or_default().push_back(packet);
                     }
                 }
                 Output::Disconnect(client) => drop(self.node(id).clients.remove(&client)),
@@ -96,9 +96,9 @@ impl Cluster {
         self.check();
     }
 
-    fn request(&mut self, id: u32, client: ClientId, order: ClientRequest) {
+    fn request(&mut self, id: u32, client: ClientId, request: ClientRequest) {
         let mut out = Vec::new();
-        self.node(id).manager.handle_request(client, order, &mut out);
+        self.node(id).manager.handle_request(client, request, &mut out);
         self.take(id, out);
     }
 
@@ -168,10 +168,10 @@ impl Cluster {
     }
 
     fn deliver(&mut self, which: usize) -> bool {
-        self.wires.retain(|_, channel| !channel.is_empty());
-        let ways: Vec<(u32, u32)> = self.wires.keys().copied().collect();
+        self.channels.retain(|_, channel| !channel.is_empty());
+        let ways: Vec<(u32, u32)> = self.channels.keys().copied().collect();
         let Some(&(from, to)) = ways.get(which % ways.len().max(1)) else { return false };
-        let packet = self.wires.get_mut(&(from, to)).unwrap().pop_front().unwrap();
+        let packet = self.channels.get_mut(&(from, to)).unwrap().pop_front().unwrap();
         // Pass the packet through its wire encoding.
         let (packet, _) = Packet::decode(&packet.encode()).unwrap().unwrap();
         let mut out = Vec::new();
@@ -185,7 +185,7 @@ impl Cluster {
         for (from, to) in [(first, second), (second, first)] {
             if from != to && !self.node(from).is_off && !self.node(to).is_off {
                 let repeated = self.node(from).manager.unacked(to).into();
-                self.wires.insert((from, to), repeated);
+                self.channels.insert((from, to), repeated);
             }
         }
     }
@@ -193,12 +193,12 @@ impl Cluster {
     fn lose(&mut self, id: u32) {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
             *self.node(id) = Node { manager: Manager::new(id), clients: BTreeMap::new(), is_off: true };
-            self.wires.retain(|(from, to), _| *from != id && *to != id);
+            self.channels.retain(|(from, to), _| *from != id && *to != id);
             self.nodes.iter_mut().for_each(|node| node.manager.remove_node(id));
         }
     }
 
-    fn ask_again(&mut self) {
+    fn retry(&mut self) {
         for id in 1..=self.nodes.len() as u32 {
             let mut out = Vec::new();
             if !self.node(id).is_off {
@@ -231,14 +231,14 @@ impl Cluster {
             assert!(
                 !turns.all(|turn| self.deliver(turn)),
                 "messages without end: {:?} {:?}",
-                self.wires,
+                self.channels,
                 self.nodes.iter().map(|node| &node.manager).collect::<Vec<_>>()
             );
             if !self.decide() {
                 if !self.nodes.iter().any(|node| node.manager.is_recovering()) {
                     return;
                 }
-                self.ask_again();
+                self.retry();
             }
         }
     }
@@ -267,7 +267,7 @@ proptest! {
                 (9, Some(program)) => cluster.change(id, program, which / 8, None),
                 (10, _) if which < 16 => cluster.lose(id),
                 (11, _) => cluster.reconnect(id, which as u32 % 3 + 1),
-                (12, _) => cluster.ask_again(),
+                (12, _) => cluster.retry(),
                 (13..=15, _) => {
                     cluster.decide();
                 }
@@ -355,18 +355,18 @@ fn a_persistent_lock_outlives_its_client() {
     let locks = |cluster: &Cluster, id: usize, client| {
         cluster.nodes[id - 1].clients[&client].locks.values().map(|(_, mode, _)| *mode).collect::<Vec<_>>()
     };
-    let order = |cluster: &mut Cluster, client: ClientId, flags| {
+    let request = |cluster: &mut Cluster, client: ClientId, flags| {
         cluster.node(1).clients.get_mut(&client).unwrap().locks.insert(1, (0, None, true));
         let (name, mode) = (vec![b'a'], Mode::Ex);
         cluster.request(1, client, ClientRequest::Lock { lock: 1, name, mode, flags, wants_bast: false });
         cluster.settle();
     };
-    order(&mut cluster, 1, Flags::PERSISTENT);
+    request(&mut cluster, 1, Flags::PERSISTENT);
     cluster.disconnect_client(1, 1);
     cluster.lock(2, 2, 0, Mode::Pr);
     cluster.settle();
     assert_eq!(locks(&cluster, 2, 2), [None], "the orphan still blocks");
-    order(&mut cluster, 3, Flags::ORPHAN);
+    request(&mut cluster, 3, Flags::ORPHAN);
     assert_eq!(locks(&cluster, 1, 3), [Some(Mode::Ex)]);
     cluster.disconnect_client(1, 3);
     cluster.settle();
@@ -461,8 +461,8 @@ fn a_lost_ack_does_not_block_closing() {
     cluster.disconnect_client(2, 2);
     while cluster.decide() {}
     // Drop every ACK, including those of the FINs.
-    while cluster.wires.values().any(|channel| !channel.is_empty()) {
-        cluster.wires.values_mut().for_each(|channel| {
+    while cluster.channels.values().any(|channel| !channel.is_empty()) {
+        cluster.channels.values_mut().for_each(|channel| {
             let is_ack = |packet: &Packet| matches!(packet.body, cluster_format::dlm::Body::Ack(_));
             channel.retain(|packet| !is_ack(packet));
         });
@@ -470,7 +470,7 @@ fn a_lost_ack_does_not_block_closing() {
     }
     assert!(!cluster.nodes.iter().all(|node| node.manager.is_idle()));
     for _ in 0..100 {
-        cluster.ask_again();
+        cluster.retry();
         while cluster.deliver(0) {}
     }
     assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));
@@ -490,7 +490,7 @@ fn the_wait_for_fin_times_out() {
     cluster.disconnect_client(2, 2);
     cluster.settle();
     for _ in 0..100 {
-        cluster.ask_again();
+        cluster.retry();
         while cluster.deliver(0) {}
     }
     assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));

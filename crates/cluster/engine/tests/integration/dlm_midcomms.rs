@@ -30,7 +30,7 @@ fn packets_are_acknowledged_as_by_the_kernel() {
         assert!(ours.len() > 700, "{}", ours.len());
         // The kernel sends one ACK for each batch that it reads.
         let mut ours = ours.into_iter();
-        assert!(theirs.iter().all(|ack| ours.any(|said| said == *ack)), "node {node}");
+        assert!(theirs.iter().all(|ack| ours.any(|payload| payload == *ack)), "node {node}");
     }
 }
 
@@ -42,16 +42,16 @@ proptest! {
     #[test]
     fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
         let mut ends = [MidcommsNode::new(1), MidcommsNode::new(2)];
-        let mut wires: [VecDeque<Packet>; 2] = Default::default();
+        let mut channels: [VecDeque<Packet>; 2] = Default::default();
         let (mut sent, mut got) = ([0_u32; 2], [0_u32; 2]);
-        let mut deliver = |from: usize, ends: &mut [MidcommsNode; 2], wires: &mut [VecDeque<Packet>; 2]| {
-            let Some(packet) = wires[from].pop_front() else { return false };
-            let (said, ack) = ends[1 - from].receive(packet);
-            if let Some(Body::Rcom { lockspace, .. } | Body::Message { lockspace, .. }) = said {
+        let mut deliver = |from: usize, ends: &mut [MidcommsNode; 2], channels: &mut [VecDeque<Packet>; 2]| {
+            let Some(packet) = channels[from].pop_front() else { return false };
+            let (payload, ack) = ends[1 - from].receive(packet);
+            if let Some(Body::Rcom { lockspace, .. } | Body::Message { lockspace, .. }) = payload {
                 assert_eq!(lockspace, got[from]);
                 got[from] += 1;
             }
-            wires[1 - from].extend(ack);
+            channels[1 - from].extend(ack);
             true
         };
         for (end, what) in steps {
@@ -62,17 +62,17 @@ proptest! {
                         message: Message { kind: MessageKind::Grant, lock: LockState::default(), extra: Vec::new() },
                     };
                     sent[end] += 1;
-                    wires[end].push_back(ends[end].send(body));
+                    channels[end].push_back(ends[end].send(body));
                 }
                 3 => {
-                    for (end, wire) in ends.iter().zip(&mut wires) {
+                    for (end, wire) in ends.iter().zip(&mut channels) {
                         *wire = end.unacked().cloned().collect();
                     }
                 }
-                _ => drop(deliver(end, &mut ends, &mut wires)),
+                _ => drop(deliver(end, &mut ends, &mut channels)),
             }
         }
-        while deliver(0, &mut ends, &mut wires) || deliver(1, &mut ends, &mut wires) {}
+        while deliver(0, &mut ends, &mut channels) || deliver(1, &mut ends, &mut channels) {}
         prop_assert_eq!(got, sent);
         prop_assert!(ends.iter().all(|end| end.unacked().next().is_none()));
     }

@@ -18,7 +18,7 @@ enum InFlight {
 }
 
 struct Node {
-    space: Lockspace,
+    lockspace: Lockspace,
     is_off: bool,
     latest: u64,
     /// The locked bytes of each owner.
@@ -29,19 +29,19 @@ struct Node {
 
 struct Cluster {
     nodes: Vec<Node>,
-    wires: BTreeMap<(u32, u32), VecDeque<InFlight>>,
+    channels: BTreeMap<(u32, u32), VecDeque<InFlight>>,
 }
 
 impl Cluster {
     fn new(count: u32) -> Self {
         let node = |id| Node {
-            space: Lockspace::new(id, (1..=count).collect()),
+            lockspace: Lockspace::new(id, (1..=count).collect()),
             is_off: false,
             latest: 0,
             held: BTreeMap::new(),
             pending: BTreeMap::new(),
         };
-        Self { nodes: (1..=count).map(node).collect(), wires: BTreeMap::new() }
+        Self { nodes: (1..=count).map(node).collect(), channels: BTreeMap::new() }
     }
 
     fn node(&mut self, id: u32) -> &mut Node {
@@ -67,7 +67,7 @@ impl Cluster {
                 _ => unreachable!("nothing else is locked"),
             };
             if !self.node(to).is_off {
-                self.wires.entry((id, to)).or_default().push_back(in_flight);
+                self.channels.entry((id, to)).or_default().push_back(in_flight);
             }
         }
         self.check();
@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    fn order(&mut self, id: u32, op: PlockOp, range: FileRange) {
+    fn request(&mut self, id: u32, op: PlockOp, range: FileRange) {
         let node = self.node(id);
         // An owner has at most one request pending.
         if node.is_off || node.pending.values().any(|(_, open)| open.owner == range.owner) {
@@ -103,26 +103,26 @@ impl Cluster {
         node.latest += 1;
         node.pending.insert(node.latest, (op, range));
         let mut out = Vec::new();
-        node.space.request_plock(1, node.latest, op, &range, &mut out);
+        node.lockspace.request_plock(1, node.latest, op, &range, &mut out);
         self.take(id, out);
     }
 
     fn cancel(&mut self, id: u32) {
         let (mut out, node) = (Vec::new(), self.node(id));
         if let Some(number) = node.pending.keys().next().copied().filter(|_| !node.is_off) {
-            node.space.cancel_plock(1, number, &mut out);
+            node.lockspace.cancel_plock(1, number, &mut out);
         }
         self.take(id, out);
     }
 
     fn deliver(&mut self, which: usize) -> bool {
-        self.wires.retain(|_, channel| !channel.is_empty());
-        let ways: Vec<(u32, u32)> = self.wires.keys().copied().collect();
+        self.channels.retain(|_, channel| !channel.is_empty());
+        let ways: Vec<(u32, u32)> = self.channels.keys().copied().collect();
         let Some(&(from, to)) = ways.get(which % ways.len().max(1)) else { return false };
         let mut out = Vec::new();
-        match self.wires.get_mut(&(from, to)).unwrap().pop_front().unwrap() {
-            InFlight::Range(message) => self.node(to).space.receive_plock(from, message, &mut out),
-            InFlight::Recovery(recovery) => self.node(to).space.receive_rcom(from, recovery, &mut out),
+        match self.channels.get_mut(&(from, to)).unwrap().pop_front().unwrap() {
+            InFlight::Range(message) => self.node(to).lockspace.receive_plock(from, message, &mut out),
+            InFlight::Recovery(recovery) => self.node(to).lockspace.receive_rcom(from, recovery, &mut out),
         }
         self.take(to, out);
         true
@@ -133,7 +133,7 @@ impl Cluster {
             while self.deliver(0) {}
             let due: Vec<u32> = (1..)
                 .zip(&self.nodes)
-                .filter(|(_, node)| !node.is_off && !node.space.is_running())
+                .filter(|(_, node)| !node.is_off && !node.lockspace.is_running())
                 .map(|(id, _)| id)
                 .collect();
             if due.is_empty() {
@@ -141,7 +141,7 @@ impl Cluster {
             }
             for id in due {
                 let mut out = Vec::new();
-                self.node(id).space.retry_recovery(&mut out);
+                self.node(id).lockspace.retry_recovery(&mut out);
                 self.take(id, out);
             }
         }
@@ -150,9 +150,9 @@ impl Cluster {
     fn lose(&mut self, id: u32) {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
             let node = self.node(id);
-            (node.space, node.is_off) = (Lockspace::new(id, vec![id]), true);
+            (node.lockspace, node.is_off) = (Lockspace::new(id, vec![id]), true);
             (node.held, node.pending) = (BTreeMap::new(), BTreeMap::new());
-            self.wires.retain(|(from, to), _| *from != id && *to != id);
+            self.channels.retain(|(from, to), _| *from != id && *to != id);
         }
     }
 
@@ -160,19 +160,19 @@ impl Cluster {
     fn change(&mut self) {
         let up = (1..).zip(&self.nodes).filter(|(_, node)| !node.is_off);
         let members: Vec<u32> = up.map(|(id, _)| id).collect();
-        members.iter().for_each(|id| self.node(*id).space.stop());
+        members.iter().for_each(|id| self.node(*id).lockspace.stop());
         for id in &members {
             let mut out = Vec::new();
-            self.node(*id).space.start(members.clone(), &[], &mut out);
+            self.node(*id).lockspace.start(members.clone(), &[], &mut out);
             self.take(*id, out);
         }
     }
 }
 
 impl Node {
-    fn done(&mut self, number: u64, answer: PlockResult) {
+    fn done(&mut self, number: u64, result: PlockResult) {
         let (op, range) = self.pending.remove(&number).expect("the request is pending");
-        if answer != PlockResult::Done || op == PlockOp::Test {
+        if result != PlockResult::Done || op == PlockOp::Test {
             return;
         }
         let bytes = self.held.entry(range.owner).or_default();
@@ -200,10 +200,10 @@ proptest! {
         for (what, id, file, start, len, exclusive) in steps {
             let wanted = range(file, start, (start + len).min(BYTES - 1), len % 2, exclusive);
             match what {
-                0..=3 => cluster.order(id, PlockOp::Try, wanted),
-                4..=7 => cluster.order(id, PlockOp::Wait, wanted),
-                8..=10 => cluster.order(id, PlockOp::Unlock, wanted),
-                11 => cluster.order(id, PlockOp::Test, wanted),
+                0..=3 => cluster.request(id, PlockOp::Try, wanted),
+                4..=7 => cluster.request(id, PlockOp::Wait, wanted),
+                8..=10 => cluster.request(id, PlockOp::Unlock, wanted),
+                11 => cluster.request(id, PlockOp::Test, wanted),
                 12 => cluster.cancel(id),
                 13 if start == 0 => {
                     cluster.lose(id);
@@ -231,19 +231,19 @@ proptest! {
             prop_assert!(cluster.node(*id).pending.is_empty(), "{id}: {:?}", cluster.node(*id).pending);
         }
         for (id, owner, file) in ids.iter().flat_map(|id| (0..4).map(move |which| (*id, which % 2, which / 2))) {
-            cluster.order(id, PlockOp::Unlock, range(file, 0, BYTES, owner, false));
+            cluster.request(id, PlockOp::Unlock, range(file, 0, BYTES, owner, false));
             cluster.settle();
         }
         for id in &ids {
-            prop_assert_eq!(cluster.node(*id).space.plock_status(), []);
+            prop_assert_eq!(cluster.node(*id).lockspace.plock_status(), []);
         }
         // No stale lock remains: every node can lock every file completely.
         for (id, file) in ids.iter().flat_map(|id| [(*id, 0), (*id, 1)]) {
-            cluster.order(id, PlockOp::Try, range(file, 0, BYTES - 1, 0, true));
+            cluster.request(id, PlockOp::Try, range(file, 0, BYTES - 1, 0, true));
             cluster.settle();
             let has = cluster.node(id).held[&0].keys().filter(|(known, _)| *known == file).count();
             prop_assert_eq!(has as u64, BYTES);
-            cluster.order(id, PlockOp::Unlock, range(file, 0, BYTES, 0, false));
+            cluster.request(id, PlockOp::Unlock, range(file, 0, BYTES, 0, false));
             cluster.settle();
         }
     }

@@ -31,7 +31,7 @@ fn play(script: &str) -> String {
             let names = ["NL", "CR", "CW", "PR", "PW", "EX"];
             Mode::ALL[names.iter().position(|known| *known == name).unwrap()]
         };
-        let answer = match &rest[..1] {
+        let result = match &rest[..1] {
             "-" => resource.unlock(number, flags, [0; LVB_BYTES], &mut out),
             "x" => resource.cancel(number, &mut out),
             ">" => resource.convert(number, mode(&rest[1..]), flags, [0; LVB_BYTES], &mut out),
@@ -41,7 +41,7 @@ fn play(script: &str) -> String {
             Callback::Granted((_, lock)) => format!(" +{lock}"),
             Callback::Blocking((_, lock), mode) => format!(" {lock}!{mode:?}"),
         });
-        results.push(format!("{answer:?}{}", callbacks.collect::<String>()));
+        results.push(format!("{result:?}{}", callbacks.collect::<String>()));
     }
     results.join(", ")
 }
@@ -95,9 +95,9 @@ proptest! {
 
     /// Granted modes are always compatible, and the first waiter always conflicts with a granted lock.
     #[test]
-    fn granted_modes_are_compatible_and_waiters_are_blocked(orders in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
+    fn granted_modes_are_compatible_and_waiters_are_blocked(operations in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
         let mut resource = LockQueues::default();
-        for (what, number, mode, letters) in orders {
+        for (what, number, mode, letters) in operations {
             let (mode, mut out) = (Mode::ALL[mode], Vec::new());
             // HEADQUE is left out: as in the kernel, such a request waits for the next change even if it
             // could be granted.
@@ -122,10 +122,10 @@ proptest! {
             }
             if let Some(first) = locks.iter().find(|lock| lock.requested.is_some()) {
                 let wanted = first.requested.unwrap();
-                let in_the_way = |lock: &&&cluster_engine::dlm::Lock| {
+                let blocks = |lock: &&&cluster_engine::dlm::Lock| {
                     lock.id != first.id && lock.granted.is_some_and(|mode| !mode.is_compatible_with(wanted))
                 };
-                prop_assert!(locks.iter().any(|lock| in_the_way(&lock)), "no lock blocks the waiter: {locks:?}");
+                prop_assert!(locks.iter().any(|lock| blocks(&lock)), "no lock blocks the waiter: {locks:?}");
             }
         }
     }

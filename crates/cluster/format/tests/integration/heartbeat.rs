@@ -28,7 +28,7 @@ fn rows() -> impl Strategy<Value = Vec<PeerEntry>> {
     })
 }
 
-fn beat() -> impl Strategy<Value = Heartbeat> {
+fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let permitted = [view(), view(), view(), view()].prop_map(ViewHistory);
     let views = (view(), option::of(view()), permitted);
     (member(), any::<u64>(), views, any::<[bool; 3]>(), any::<u32>(), rows()).prop_map(
@@ -56,14 +56,14 @@ fn beat() -> impl Strategy<Value = Heartbeat> {
 
 proptest! {
     #[test]
-    fn heartbeat_round_trips(beat in beat()) {
-        assert_eq!(Heartbeat::decode(&beat.encode()), Ok(beat));
+    fn heartbeat_round_trips(heartbeat in heartbeat()) {
+        assert_eq!(Heartbeat::decode(&heartbeat.encode()), Ok(heartbeat));
     }
 
     #[test]
-    fn malformed_heartbeats_are_rejected(mut bytes in vec(any::<u8>(), 0..400), beat in beat(), at in any::<usize>()) {
+    fn malformed_heartbeats_are_rejected(mut bytes in vec(any::<u8>(), 0..400), heartbeat in heartbeat(), at in any::<usize>()) {
         let _ = Heartbeat::decode(&bytes);
-        let whole = beat.encode();
+        let whole = heartbeat.encode();
         assert!(Heartbeat::decode(&whole[..at % whole.len()]).is_err());
         bytes.splice(..0, whole);
         let _ = Heartbeat::decode(&bytes);

@@ -12,7 +12,7 @@ use cluster_format::{Heartbeat, Member};
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceState, Node};
 use crate::membership::MembershipBackend;
-use library::{CallbackEvent, Group, Process};
+use library::{CallbackEvent, CorosyncError, Group, Process};
 
 /// The closed process group (CPG) that the daemons of all nodes join.
 const GROUP: &str = "lockstep";
@@ -58,17 +58,17 @@ impl RingState {
 impl Node {
     /// Follows Corosync's membership until shutdown, reconnecting whenever the connection fails.
     pub(super) fn follow_corosync(&self, shutdown: &AtomicBool) {
-        let mut last_error = String::new();
+        let mut last_error: Option<CorosyncError> = None;
         while !shutdown.load(Relaxed) {
             let Err(why) = Group::join(GROUP).and_then(|group| self.follow(group, shutdown)) else { return };
             // Without Corosync this node has no quorum, and stops its resources.
             self.handle_corosync_event(CorosyncEvent::Quorate(false));
-            if why != last_error {
+            if last_error.as_ref() != Some(&why) {
                 tracing::error!(
-                    why,
+                    why = why.to_string(),
                     "cannot use Corosync; this node has no quorum until it can. Check that Corosync is running"
                 );
-                last_error = why;
+                last_error = Some(why);
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
@@ -82,13 +82,10 @@ impl Node {
         });
     }
 
-    fn follow(&self, group: Group, shutdown: &AtomicBool) -> Result<(), String> {
+    fn follow(&self, group: Group, shutdown: &AtomicBool) -> Result<(), CorosyncError> {
         let known = group.own_node()?;
         if known != self.id {
-            return Err(format!(
-                "Corosync knows this server as node {known}, but corosync.conf says {}",
-                self.id
-            ));
+            return Err(CorosyncError::NodeId { actual: known, configured: self.id });
         }
         let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
         while !shutdown.load(Relaxed) {
@@ -132,7 +129,7 @@ impl Node {
         Ok(())
     }
 
-    fn flush_outbox(&self, group: &Group) -> Result<(), String> {
+    fn flush_outbox(&self, group: &Group) -> Result<(), CorosyncError> {
         let mut state = self.state();
         while let Some(heartbeat) = state.corosync_outbox.first() {
             if !group.multicast(&heartbeat.encode())? {
@@ -147,7 +144,7 @@ impl Node {
     /// unseen nodes count as fenced.
     fn fence_unseen_nodes(&self) {
         let is_trusting: bool = self.state().trusts_unseen_nodes;
-        for (node, state) in self.membership().fates {
+        for (node, state) in self.membership().absence_states {
             if state.is_unseen() && is_trusting {
                 self.mark_fenced(Member { node, incarnation: UNKNOWN_INCARNATION });
             } else if state <= AbsenceState::Lost {

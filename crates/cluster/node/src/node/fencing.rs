@@ -15,7 +15,7 @@ use cluster_resources::Configuration;
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceStates, Node, State};
 use crate::clock::now;
-use crate::fence_agent;
+use crate::fence_agent::{self, FenceError};
 use crate::membership::{MembershipBackend, is_lease_valid};
 use crate::resources::Devices;
 
@@ -28,8 +28,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// `startup-fencing`).
 pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The error text for a node without any fence device.
-pub const NO_FENCE_DEVICE: &str = "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf";
+/// Why `lockstep cluster confirm-off` was refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConfirmError {
+    #[error("node {0} is a cluster member, so it is not powered off")]
+    IsMember(NodeId),
+    #[error("node {0} is not configured, or has not been seen since this daemon started")]
+    NeverSeen(NodeId),
+}
 
 impl Node {
     /// Fences each lost member in a thread of its own, until `run` has returned.
@@ -67,7 +73,7 @@ impl Node {
             } else if let Err(why) = self.run_fence_methods(&name) {
                 tracing::error!(
                     node = name,
-                    why,
+                    why = why.to_string(),
                     "fencing failed and will be retried; repair the fence device, or power the node off and run `lockstep cluster confirm-off`"
                 );
                 self.state().unfenced.insert(member.node);
@@ -113,10 +119,10 @@ impl Node {
     }
 
     /// Accepts the administrator's confirmation that an absent node is powered off.
-    pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), String> {
+    pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), ConfirmError> {
         let state = self.state();
         if state.backend.view().members.iter().any(|member| member.node == node) {
-            return Err(format!("node {node} is a cluster member, so it is not powered off"));
+            return Err(ConfirmError::IsMember(node));
         }
         let last_seen: Option<Member> = state.backend.last_incarnation(node);
         // In a two-node cluster, a node that has never seen its peer gets no write lease even after a
@@ -125,9 +131,7 @@ impl Node {
             .absences
             .incarnation(node)
             .filter(|_| last_seen.is_some() || !state.backend.waits_for_fencing());
-        let absent: Member = absent.ok_or_else(|| {
-            format!("node {node} is not configured, or has not been seen since this daemon started")
-        })?;
+        let absent: Member = absent.ok_or(ConfirmError::NeverSeen(node))?;
         drop(state);
         self.mark_fenced(absent);
         last_seen.into_iter().for_each(|member| self.mark_fenced(member));
@@ -188,8 +192,8 @@ impl Node {
     ///
     /// # Errors
     /// The last failure, or that no device is configured.
-    pub fn run_fence_methods(&self, name: &str) -> Result<(), String> {
-        let mut why = NO_FENCE_DEVICE.to_owned();
+    pub fn run_fence_methods(&self, name: &str) -> Result<(), FenceError> {
+        let mut why: FenceError = FenceError::NoDevice;
         for method in self.methods(name) {
             match method.iter().try_for_each(|device| fence_agent::run(device, name)) {
                 Ok(()) => {

@@ -1,6 +1,7 @@
 //! The part of a view's representative: it knows what there is on each member, and orders what is to be done.
 
 mod absent;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +12,12 @@ use std::time::Duration;
 
 use cluster_cib::{Element, UnpackedCib, unpack};
 use cluster_engine::dlm::LockspaceCoordinator;
-use cluster_resources::admin::{Adjustment, Reply, Request, Status};
+use cluster_resources::admin::Reply;
 use cluster_resources::{Command, Condition, Instance, Report, Role, decide};
-use jiff::Zoned;
 
-use super::fencing::Devices;
 use super::message::{Absent, CoordinatorMessage, ExecutorMessage, WireViewId, wire_view_id};
 use crate::channel::{self, ChannelHalf};
-use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, NO_FENCE_DEVICE, Node};
+use crate::node::{AbsenceState, AbsenceStates, MembershipStatus, Node};
 use crate::wire::Codec;
 
 /// Between two calls of a member that does not answer.
@@ -259,9 +258,9 @@ impl Term<'_> {
                     ExecutorMessage::StoredCib { cib, is_stale } => {
                         (follower.cib, follower.is_stale) = (Some(cib), is_stale)
                     }
-                    ExecutorMessage::Report { number, report, is_leaving, is_evicted, fates } => {
-                        if follower.absences != fates {
-                            (follower.absences, follower.sent_absent) = (fates, None);
+                    ExecutorMessage::Report { number, report, is_leaving, is_evicted, absence_states } => {
+                        if follower.absences != absence_states {
+                            (follower.absences, follower.sent_absent) = (absence_states, None);
                         }
                         (follower.report, follower.is_leaving) = (Some(report), is_leaving);
                         follower.is_evicted = is_evicted;
@@ -309,65 +308,6 @@ impl Term<'_> {
         }
     }
 
-    /// None if there is an answer later.
-    fn handle_request(&mut self, member: &str, request_id: u64, request: Request) -> Option<Reply> {
-        match request {
-            Request::Status => Some(Reply::Status(self.status())),
-            Request::Score { .. } => {
-                Some(Reply::Refused("a promotion score must be set on its own node".to_owned()))
-            }
-            Request::CleanUp { resource, node } => {
-                if let Some(node) = node.as_ref().filter(|node| !self.followers.contains_key(*node)) {
-                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
-                }
-                let unpacked = self.cib.as_ref().map(unpack);
-                let knows = |name: &String| {
-                    unpacked
-                        .as_ref()
-                        .is_none_or(|unpacked| !unpacked.configuration.primitives_of(name).is_empty())
-                };
-                if let Some(name) = resource.as_ref().filter(|name| !knows(name)) {
-                    return Some(Reply::Refused(format!("there is no resource `{name}`")));
-                }
-                let wanted = |name: &String| node.as_ref().is_none_or(|node| node == name);
-                for (_, follower) in self.followers.iter_mut().filter(|(name, _)| wanted(name)) {
-                    follower.commands_sent += 1;
-                    follower.send(&CoordinatorMessage::CleanUp(resource.clone()));
-                }
-                Some(Reply::Done)
-            }
-            Request::Fence { node } => {
-                if !self.followers.contains_key(&node) {
-                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
-                }
-                if !self.coordinator.node.can_fence(&node) {
-                    return Some(Reply::Refused(format!("`{node}`: {NO_FENCE_DEVICE}")));
-                }
-                self.fence(&node);
-                Some(Reply::Done)
-            }
-            Request::Adjust(adjustment) => match self.adjusted(&adjustment) {
-                Ok(configure) => self.handle_request(member, request_id, configure),
-                Err(why) => Some(Reply::Refused(why)),
-            },
-            Request::Configure { epoch, cib } => match self.configure(member, epoch, &cib) {
-                Ok(cib) => {
-                    self.waiting.push(PendingChange { member: member.to_owned(), request_id, cib });
-                    None
-                }
-                Err(why) => Some(Reply::Refused(why)),
-            },
-        }
-    }
-
-    /// The request that replaces the CIB by an adjusted copy.
-    fn adjusted(&self, adjustment: &Adjustment) -> Result<Request, String> {
-        let mut cib = self.cib.clone().ok_or("the cluster is still forming: try again")?;
-        cluster_cib::adjust(&mut cib, adjustment, &self.status().nodes)?;
-        let [_, epoch, _] = version(&cib);
-        Ok(Request::Configure { epoch, cib: cib.to_string() })
-    }
-
     /// That it is gone is for the others to notice.
     fn fence(&self, name: &str) {
         let (node, name) = (Arc::clone(&self.coordinator.node), name.to_owned());
@@ -375,84 +315,21 @@ impl Term<'_> {
             if let Err(why) = node.run_fence_methods(&name) {
                 tracing::error!(
                     node = name,
-                    why,
+                    why = why.to_string(),
                     "fencing failed; repair the fence device, or power the node off and run `lockstep cluster confirm-off`"
                 );
             }
         });
     }
 
-    fn configure(&mut self, member: &str, epoch: u64, text: &str) -> Result<String, String> {
-        let Some(current) = &self.cib else {
-            return Err("the cluster is still forming: try again".to_owned());
-        };
-        // Where the write lease waits for fencing, the fence devices must remain repairable.
-        let is_repair: bool =
-            self.awaits_fencing() && self.membership.fates.values().any(|fate| *fate == AbsenceState::Lost);
-        if !self.membership.has_write_lease && !is_repair {
-            return Err(
-                "cannot change the configuration: no quorum, or a lost node is not fenced yet; see `crm status`"
-                    .to_owned(),
-            );
-        }
-        let [_, is, _] = version(current);
-        if is != epoch {
-            return Err("the configuration was changed concurrently: review it and try again".to_owned());
-        }
-        let mut cib = Element::parse(text).map_err(|why| why.to_string())?;
-        cluster_cib::repair(&mut cib);
-        cluster_cib::validate_change(current, &cib)?;
-        if self.risks_data(&cib) && !self.risks_data(current) {
-            return Err("this configuration lets several nodes write to shared data without fencing, \
-                        which risks data loss.\nConfigure a fence device for every node, or accept the risk once with \
-                        `crm --i-accept-data-loss configure …`"
-                .to_owned());
-        }
-        cib.set("epoch", (is + 1).to_string());
-        cib.set("num_updates", "0");
-        // Pacemaker's bookkeeping attributes, which tools display.
-        cib.set("cib-last-written", Zoned::now().strftime("%a %b %e %T %Y").to_string());
-        for (name, value) in [("update-origin", member), ("update-client", "crm"), ("update-user", "root")] {
-            cib.set(name, value);
-        }
-        let text = cib.to_string();
-        self.cib = Some(cib);
-        Ok(text)
-    }
-
-    /// Several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
-    fn risks_data(&self, cib: &Element) -> bool {
-        let unpacked: UnpackedCib = unpack(cib);
-        let devices: Devices = Devices::of(&unpacked.configuration);
-        let node: &Node = &self.coordinator.node;
-        let can_fence = node.names().all(|(_, name)| node.has_methods(name) || devices.can_fence(name));
-        unpacked.needs_fencing && !can_fence && !unpacked.accepts_data_loss
-    }
-
-    fn status(&self) -> Status {
-        let reports = self
-            .followers
-            .iter()
-            .filter_map(|(name, follower)| Some((name.clone(), follower.report.clone()?)));
-        Status {
-            cib: self.cib.as_ref().map(Element::to_string).unwrap_or_default(),
-            coordinator: Some(self.coordinator.node.own_name().to_owned()),
-            has_quorum: self.membership.has_write_lease,
-            reports: reports.collect(),
-            nodes: self.coordinator.node.names().map(|(_, name)| name.to_owned()).collect(),
-            unclean: self.unclean(),
-            awaiting_fencing: self.verdict.holds().resources(),
-            has_lock_manager: None,
-        }
-    }
-
     /// The view has quorum, but gets no permit until the absent nodes are off.
     fn awaits_fencing(&self) -> bool {
-        let MembershipStatus { has_write_lease, may_fence, waits_for_fencing, fates, .. } = &self.membership;
+        let MembershipStatus { has_write_lease, may_fence, waits_for_fencing, absence_states, .. } =
+            &self.membership;
         !has_write_lease
             && *may_fence
             && *waits_for_fencing
-            && fates.values().any(|fate| *fate < AbsenceState::Left)
+            && absence_states.values().any(|absence| *absence < AbsenceState::Left)
     }
 
     /// Whatever can be done now.

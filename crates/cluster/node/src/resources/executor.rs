@@ -7,7 +7,7 @@ mod unmounting;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Sender, channel};
@@ -23,7 +23,7 @@ use cluster_resources::{
 use super::agent::{self, Notification};
 use super::fencing::Devices;
 use super::message::{Absent, CoordinatorMessage, ExecutorMessage, WireViewId, wire_view_id};
-use super::store::{CIB, Store};
+use super::store::{CIB, CibError, Store, StoreError};
 use crate::channel::{self, ChannelHalf};
 use crate::dlm::DlmService;
 use crate::node::Node;
@@ -41,6 +41,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Of what would have to move, whatever is promoted counts for so many others.
 const PROMOTED_WEIGHT: u32 = 100;
+
+/// Why the executor cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum ExecutorError {
+    #[error("cannot install the tools for resource agents: {0}")]
+    Tools(std::io::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{}: {source}", directory.display())]
+    Orphans { directory: PathBuf, source: std::io::Error },
+}
 
 /// This node's resources.
 pub struct Executor {
@@ -106,14 +117,14 @@ impl Executor {
     ///
     /// # Errors
     /// The configuration that is on the disk cannot be read.
-    pub fn new(node: Arc<Node>, codec: Arc<Codec>, dlm: Arc<DlmService>) -> Result<Arc<Self>, String> {
-        agent::install_tools()
-            .map_err(|why| format!("cannot install the tools for resource agents: {why}"))?;
+    pub fn new(node: Arc<Node>, codec: Arc<Codec>, dlm: Arc<DlmService>) -> Result<Arc<Self>, ExecutorError> {
+        agent::install_tools().map_err(ExecutorError::Tools)?;
         let store = Store::new(Path::new(CIB));
         let cib = store.read()?;
         let configuration: Configuration = apply(&cib, &node);
         let directory = orphans::directory();
-        let orphans = Orphans::find(&directory).map_err(|why| format!("{}: {why}", directory.display()))?;
+        let orphans =
+            Orphans::find(&directory).map_err(|source| ExecutorError::Orphans { directory, source })?;
         let state = State {
             node: Arc::clone(&node),
             cib: cib.to_string(),
@@ -254,7 +265,7 @@ impl Executor {
                 if let Err(why) = self.store_cib(&mut state, cib) {
                     // The new CIB is not acknowledged, so the coordinator does not rely on it.
                     tracing::error!(
-                        why,
+                        why = why.to_string(),
                         "cannot save the CIB; resource management waits until it is saved. Check /var/lib/pacemaker/cib"
                     );
                 }
@@ -300,8 +311,8 @@ impl Executor {
                 self.dlm.apply_update(update);
                 state.queue_lockspace_report(&self.dlm);
             }
-            CoordinatorMessage::Absent(Absent { fates, unmanaged, awaited }) => {
-                self.node.merge_absences(fates, unmanaged, awaited)
+            CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited }) => {
+                self.node.merge_absences(absence_states, unmanaged, awaited)
             }
             CoordinatorMessage::Reply(request_id, reply) => {
                 if let Some(requester) = state.pending_requests.remove(&request_id) {
@@ -314,9 +325,9 @@ impl Executor {
         true
     }
 
-    fn store_cib(&self, state: &mut State, cib: String) -> Result<(), String> {
-        let element = Element::parse(&cib).map_err(|why| why.to_string())?;
-        self.store.write(&cib).map_err(|why| why.to_string())?;
+    fn store_cib(&self, state: &mut State, cib: String) -> Result<(), CibError> {
+        let element = Element::parse(&cib)?;
+        self.store.write(&cib)?;
         state.configuration = apply(&element, &self.node);
         state.is_stale = false;
         state.cib.clone_from(&cib);
@@ -540,7 +551,7 @@ impl State {
             report: self.report.clone(),
             is_leaving: self.is_leaving,
             is_evicted: self.is_evicted,
-            fates: Some(self.node.membership().fates),
+            absence_states: Some(self.node.membership().absence_states),
         };
         // Only the latest counts.
         self.outbox.retain(|message| !matches!(message, ExecutorMessage::Report { .. }));

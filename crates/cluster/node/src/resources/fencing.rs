@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_resources::{Configuration, FenceDevice, Fencing};
 
-use crate::fence_agent;
+use crate::fence_agent::{self, FenceError};
 
 /// The fence devices and levels of a CIB.
 #[derive(Clone, Default)]
@@ -38,15 +38,15 @@ impl Devices {
     ///
     /// # Errors
     /// Why the last one has not.
-    pub fn fence(&self, node: &str) -> Result<(), String> {
-        let mut outcome: Result<(), String> = Err("no fence device is configured for this node".to_owned());
+    pub fn fence(&self, node: &str) -> Result<(), FenceError> {
+        let mut outcome: Result<(), FenceError> = Err(FenceError::NoDevice);
         for method in self.fencing.methods(node) {
             outcome = outcome.or_else(|_| self.apply(&method, node));
         }
         outcome
     }
 
-    fn apply(&self, method: &[&FenceDevice], node: &str) -> Result<(), String> {
+    fn apply(&self, method: &[&FenceDevice], node: &str) -> Result<(), FenceError> {
         // Rebooting redundant power feeds in turn would never cut the power.
         let is_split: bool = self.action == "reboot" && method.len() > 1;
         for device in method {
@@ -56,7 +56,12 @@ impl Devices {
         for device in method.iter().filter(|_| is_split) {
             // The node has been off, so it is fenced whatever comes of this.
             if let Err(why) = run(device, "on", node) {
-                tracing::info!(node, device = device.id, why, "fenced, but could not be powered on again");
+                tracing::info!(
+                    node,
+                    device = device.id,
+                    why = why.to_string(),
+                    "fenced, but could not be powered on again"
+                );
             }
         }
         Ok(())
@@ -73,7 +78,7 @@ fn delay(device: &FenceDevice, node: &str) -> Duration {
     base.min(device.delay_max) + device.delay_max.saturating_sub(base).mul_f64(share)
 }
 
-fn run(device: &FenceDevice, action: &str, node: &str) -> Result<(), String> {
+fn run(device: &FenceDevice, action: &str, node: &str) -> Result<(), FenceError> {
     let action = &device.actions[action];
     let mut options: BTreeMap<String, String> = device.parameters.clone();
     options.insert("action".to_owned(), action.name.clone());

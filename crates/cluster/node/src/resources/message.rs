@@ -55,7 +55,7 @@ pub enum CoordinatorMessage {
     Reply(u64, Reply),
     /// Of lockspaces; whatever is done, it is answered.
     Lockspaces(LockspaceUpdate),
-    /// Only for members whose reports have `fates`.
+    /// Only for members whose reports have `absence_states`.
     Absent(Absent),
 }
 
@@ -63,7 +63,8 @@ pub enum CoordinatorMessage {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Absent {
     /// The best that any member knows.
-    pub fates: AbsenceStates,
+    #[serde(rename = "fates")]
+    pub absence_states: AbsenceStates,
     /// What each member would leave running if it left now.
     pub unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
     /// The unclean nodes that something waits for.
@@ -86,8 +87,8 @@ pub enum ExecutorMessage {
         #[serde(rename = "is_left_over")]
         is_evicted: bool,
         /// What it knows of absent nodes; none from an older release.
-        #[serde(default)]
-        fates: Option<AbsenceStates>,
+        #[serde(default, rename = "fates")]
+        absence_states: Option<AbsenceStates>,
     },
     /// The configuration that it has; said first, and whenever it has kept another.
     #[serde(rename = "Has")]

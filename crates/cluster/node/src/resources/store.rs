@@ -1,15 +1,34 @@
 //! The configuration on this node's disk, where Pacemaker has it.
 
-use std::fs::{self};
+use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use cluster_cib::Element;
+use cluster_cib::{Element, NotXml};
 use os::atomic_file::{AtomicFile, Durability};
 
 /// The folder of `cib.xml`.
 pub const CIB: &str = "/var/lib/pacemaker/cib";
+
+/// Why a CIB cannot be read, parsed or saved.
+#[derive(Debug, thiserror::Error)]
+pub enum CibError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    NotXml(#[from] NotXml),
+    #[error("the document is <{0}>, and should be <cib>")]
+    WrongRoot(String),
+}
+
+/// The CIB file cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {source}", path.display())]
+pub struct StoreError {
+    path: PathBuf,
+    source: CibError,
+}
 
 /// One node's copy.
 pub struct Store(PathBuf);
@@ -24,11 +43,11 @@ impl Store {
     ///
     /// # Errors
     /// It cannot be read: with what is in it, something may be running.
-    pub fn read(&self) -> Result<Element, String> {
+    pub fn read(&self) -> Result<Element, StoreError> {
         match fs::read(&self.0) {
-            Ok(bytes) => parse(&bytes).map_err(|why| format!("{}: {why}", self.0.display())),
+            Ok(bytes) => parse(&bytes).map_err(|source| StoreError { path: self.0.clone(), source }),
             Err(why) if why.kind() == std::io::ErrorKind::NotFound => Ok(cluster_cib::empty()),
-            Err(why) => Err(format!("{}: {why}", self.0.display())),
+            Err(why) => Err(StoreError { path: self.0.clone(), source: why.into() }),
         }
     }
 
@@ -53,10 +72,10 @@ impl Store {
     }
 }
 
-fn parse(bytes: &[u8]) -> Result<Element, String> {
-    let cib = Element::from_bytes(bytes).map_err(|why| why.to_string())?;
+fn parse(bytes: &[u8]) -> Result<Element, CibError> {
+    let cib = Element::from_bytes(bytes)?;
     if cib.name != "cib" {
-        return Err(format!("the document is <{}>, and should be <cib>", cib.name));
+        return Err(CibError::WrongRoot(cib.name));
     }
     Ok(cib)
 }
@@ -67,10 +86,12 @@ mod tests {
 
     #[test]
     fn a_saved_file_is_read_and_a_damaged_one_is_refused() {
-        let clean = parse(b"<cib><configuration id='a'/></cib>\n");
-        assert!(clean.is_ok());
-        assert_eq!(parse(b"\xef\xbb\xbf<cib>\r\n<!-- gr\xfc\xdf --><configuration id='a'/></cib>"), clean);
-        let why = parse(b"<cib><nvpair id='pw' value='gr\xfc\xdf'/></cib>").unwrap_err();
+        let clean = parse(b"<cib><configuration id='a'/></cib>\n").unwrap();
+        assert_eq!(
+            parse(b"\xef\xbb\xbf<cib>\r\n<!-- gr\xfc\xdf --><configuration id='a'/></cib>").unwrap(),
+            clean
+        );
+        let why = parse(b"<cib><nvpair id='pw' value='gr\xfc\xdf'/></cib>").unwrap_err().to_string();
         assert!(why.contains("is not UTF-8"), "{why}");
         for damaged in [&b""[..], b"<cib><configuration>", b"<resources/>"] {
             assert!(parse(damaged).is_err());

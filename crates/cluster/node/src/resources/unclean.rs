@@ -12,7 +12,7 @@ pub struct Situation<'a> {
     /// What is wanted.
     pub configuration: &'a Configuration,
     /// The best that any member knows of each absent node.
-    pub fates: &'a AbsenceStates,
+    pub absence_states: &'a AbsenceStates,
     /// All configured nodes.
     pub names: &'a BTreeMap<NodeId, &'a str>,
     /// A member has returned, and is still stopping what was taken over from it.
@@ -88,7 +88,7 @@ impl Holds {
         let configuration: &Configuration = situation.configuration;
         let (mut holds, mut waiting): (Self, BTreeSet<&str>) = (Self::default(), BTreeSet::new());
         let mut may_run_anything: bool = situation.has_evicted_member;
-        for (&node, state) in situation.fates.iter().filter(|_| !configuration.is_fencing_disabled) {
+        for (&node, state) in situation.absence_states.iter().filter(|_| !configuration.is_fencing_disabled) {
             let is_unknown: bool =
                 *state == AbsenceState::Lost || state.is_unseen() && !configuration.trusts_unseen_nodes;
             let abandoned: Vec<&str> = situation.abandoned(node, state);

@@ -1,7 +1,6 @@
 //! `crm configure`: shows and changes the CIB in the crm shell's syntax.
 
-use std::io::Read;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -10,10 +9,11 @@ use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, unpack};
 use conf::Sources;
 
 use super::arguments::{Configure, Method};
+use crate::CommandResult;
 use crate::manager::{self, change};
 
 /// Runs a `crm configure` subcommand. Without one, it reads statements from standard input.
-pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result<(), String> {
+pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> CommandResult {
     // The acceptance is stored as a property, so that `crm status` keeps showing it.
     let accepted =
         if accepts_data_loss { format!("\n\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
@@ -21,7 +21,7 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
     match command {
         None => {
             let mut bytes: Vec<u8> = Vec::new();
-            std::io::stdin().read_to_end(&mut bytes).map_err(|why| why.to_string())?;
+            std::io::stdin().read_to_end(&mut bytes)?;
             update("standard input", conf::decode(&bytes) + &accepted)
         }
         Some(Configure::Show { ids }) if *ids == ["xml"] => {
@@ -32,7 +32,7 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
             let text = crm::show(&current()?, &borrowed(ids));
             match &ids[..] {
                 [missing, ..] if text.is_empty() => {
-                    Err(format!("there is no object `{missing}` in the configuration"))
+                    Err(format!("there is no object `{missing}` in the configuration").into())
                 }
                 _ => {
                     print!("{text}");
@@ -47,7 +47,7 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
                 std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
             saved
                 .and_then(|mut saved| saved.write_all(text.as_bytes()))
-                .map_err(|why| format!("{file}: {why}"))
+                .map_err(|why| format!("{file}: {why}").into())
         }
         Some(Configure::Load { method, file }) => {
             let text =
@@ -59,9 +59,9 @@ pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> Result
             let unpacked = unpack(&current()?);
             unpacked.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
             let findings: Vec<String> = manager::findings(&unpacked).collect();
-            if findings.is_empty() { Ok(()) } else { Err(findings.join("\n")) }
+            if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }
         }
-        Some(Configure::Delete { ids }) => change(|cib| crm::delete(cib, &borrowed(ids))),
+        Some(Configure::Delete { ids }) => Ok(change(|cib| crm::delete(cib, &borrowed(ids)))?),
         Some(Configure::Statement(statement)) => {
             let is_xml: bool = statement.first().is_some_and(|keyword| keyword == "xml");
             let word = |word: &String| if is_xml { word.replace('\n', " ") } else { crm::quoted(word) };
@@ -75,28 +75,27 @@ fn borrowed(ids: &[String]) -> Vec<&str> {
     ids.iter().map(String::as_str).collect()
 }
 
-fn read(name: &str, text: String) -> Result<Vec<Element>, String> {
+fn read(name: &str, text: String) -> CommandResult<Vec<Element>> {
     let mut sources = Sources::new();
     let file = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
-    crm::read(&sources, file).map_err(|why| why.render(&sources, false))
+    crm::read(&sources, file).map_err(|why| why.render(&sources, false).into())
 }
 
-fn update(name: &str, text: String) -> Result<(), String> {
+fn update(name: &str, text: String) -> CommandResult {
     let statements = read(name, text)?;
-    change(|cib| crm::update(cib, statements))
+    Ok(change(|cib| crm::update(cib, statements))?)
 }
 
 /// Replaces the configuration with the statements in `text`. Parts of the CIB that the crm syntax cannot
 /// express are kept.
-fn replace(name: &str, text: String) -> Result<(), String> {
+fn replace(name: &str, text: String) -> CommandResult {
     let statements = read(name, text)?;
-    change(|cib| crm::replace(cib, statements))
+    Ok(change(|cib| crm::replace(cib, statements))?)
 }
 
-fn edit(before: &str, accepted: &str) -> Result<(), String> {
-    let file =
-        tempfile::Builder::new().prefix("crm").suffix(".crm").tempfile().map_err(|why| why.to_string())?;
-    std::fs::write(file.path(), before).map_err(|why| why.to_string())?;
+fn edit(before: &str, accepted: &str) -> CommandResult {
+    let file = tempfile::Builder::new().prefix("crm").suffix(".crm").tempfile()?;
+    std::fs::write(file.path(), before)?;
     let editor =
         ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok()).unwrap_or("vi".to_owned());
     // Run the editor through the shell, because the variable may include arguments.
@@ -104,14 +103,14 @@ fn edit(before: &str, accepted: &str) -> Result<(), String> {
     let edited = Command::new("sh").args(["-c", &line, "sh"]).arg(file.path()).status();
     let edited = edited.map_err(|why| format!("{editor}: {why}"))?;
     if !edited.success() {
-        return Err(format!("{editor}: {edited}; nothing has changed"));
+        return Err(format!("{editor}: {edited}; nothing has changed").into());
     }
-    let after = conf::decode(&std::fs::read(file.path()).map_err(|why| why.to_string())?);
+    let after = conf::decode(&std::fs::read(file.path())?);
     if after == before {
         return Ok(());
     }
     replace("the edited text", after + accepted).map_err(|why| {
         let kept = file.keep().map(|(_, path)| format!("\nthe edited text is saved in {}", path.display()));
-        why + &kept.unwrap_or_default()
+        format!("{why}{}", kept.unwrap_or_default()).into()
     })
 }

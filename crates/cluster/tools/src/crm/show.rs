@@ -64,8 +64,8 @@ fn summary(status: &Status, cib: &Element) -> String {
         writeln!(text, "  * Current DC: {coordinator} (version {}) - {partition}", env!("CARGO_PKG_VERSION"));
     let _ = writeln!(text, "  * Last updated: {}", Zoned::now().strftime(TIME));
     if let Some(when) = cib.get("cib-last-written") {
-        let said = |name: &str| cib.get(name).unwrap_or("unknown");
-        let [user, client, origin] = ["update-user", "update-client", "update-origin"].map(said);
+        let shown = |name: &str| cib.get(name).unwrap_or("unknown");
+        let [user, client, origin] = ["update-user", "update-client", "update-origin"].map(shown);
         let _ = writeln!(text, "  * Last change:  {when} by {user} via {client} on {origin}");
     }
     let _ = writeln!(text, "  * {} configured", plural(status.nodes.len(), "node"));
@@ -417,12 +417,12 @@ mod tests {
     const C: (&str, &str) = ("c", "ping p1 p2");
 
     /// Compares from the node count onwards. The lines before it describe the cluster manager itself.
-    fn assert_same(said: &str, golden: &str) {
+    fn assert_same(shown: &str, golden: &str) {
         let part = |text: &str| {
             let lines = text.lines().skip_while(|line| !line.ends_with("nodes configured"));
             lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
         };
-        assert_eq!(part(said), part(golden));
+        assert_eq!(part(shown), part(golden));
     }
 
     #[test]

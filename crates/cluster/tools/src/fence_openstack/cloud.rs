@@ -3,7 +3,22 @@
 
 use serde_json::{Value, json};
 
-use super::http::{Http, Response};
+use super::http::{Http, HttpError, Response};
+
+/// Why an operation on the cloud failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CloudError {
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    #[error("{url}: status {status}: {message}")]
+    Rejected { url: String, status: u16, message: String },
+    #[error("{url}: the catalog has no public compute endpoint in this region")]
+    NoEndpoint { url: String },
+    #[error("the project has no server `{0}`")]
+    NoServer(String),
+    #[error("{count} servers are called `{name}`: give the UUID")]
+    AmbiguousName { name: String, count: usize },
+}
 
 /// The credentials and endpoint for logging in to an OpenStack cloud.
 #[derive(Clone, Debug)]
@@ -45,11 +60,11 @@ impl Server {
     }
 }
 
-/// Formats an error response as its HTTP status and the service's message.
-fn refusal(response: &Response) -> String {
+/// Extracts the HTTP status and the service's message from an error response.
+fn refusal(url: &str, response: &Response) -> CloudError {
     let error = response.body.as_object().and_then(|body| body.values().next());
     let message = error.and_then(|error| error["message"].as_str()).unwrap_or("no reason is given");
-    format!("status {}: {message}", response.status)
+    CloudError::Rejected { url: url.to_owned(), status: response.status, message: message.to_owned() }
 }
 
 impl Cloud {
@@ -57,7 +72,7 @@ impl Cloud {
     ///
     /// # Errors
     /// If the identity service is unreachable or rejects the account, or the catalog has no compute service.
-    pub fn log_in(http: Http, account: &Account) -> Result<Self, String> {
+    pub fn log_in(http: Http, account: &Account) -> Result<Self, CloudError> {
         let domain = |name: &str| json!({ "name": name });
         let user = json!({
             "name": account.username, "password": account.password, "domain": domain(&account.user_domain)
@@ -69,7 +84,7 @@ impl Cloud {
         let base = account.auth_url.trim_end_matches('/').trim_end_matches("/v3");
         let response = http.request("POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
         let token = response.header("X-Subject-Token").filter(|_| response.status == 201);
-        let token = token.ok_or_else(|| format!("{base}: {}", refusal(&response)))?.to_owned();
+        let token = token.ok_or_else(|| refusal(base, &response))?.to_owned();
         let services = response.body["token"]["catalog"].as_array();
         let endpoints = services
             .into_iter()
@@ -82,26 +97,21 @@ impl Cloud {
                 && account.region.as_ref().is_none_or(|region| endpoint["region"] == region.as_str())
         };
         let compute = endpoints.filter(is_ours).find_map(|endpoint| endpoint["url"].as_str());
-        let compute = compute
-            .ok_or_else(|| format!("{base}: the catalog has no public compute endpoint in this region"))?;
+        let compute = compute.ok_or_else(|| CloudError::NoEndpoint { url: base.to_owned() })?;
         Ok(Self { http, token, compute: compute.trim_end_matches('/').to_owned() })
     }
 
-    fn request(&self, method: &str, path: &str, body: &Value) -> Result<Response, String> {
+    fn request(&self, method: &str, path: &str, body: &Value) -> Result<Response, CloudError> {
         let url = format!("{}{path}", self.compute);
         let response = self.http.request(method, &url, Some(&self.token), body)?;
-        if (200..300).contains(&response.status) {
-            Ok(response)
-        } else {
-            Err(format!("{url}: {}", refusal(&response)))
-        }
+        if (200..300).contains(&response.status) { Ok(response) } else { Err(refusal(&url, &response)) }
     }
 
     /// Lists all servers of the project.
     ///
     /// # Errors
     /// If the request fails or is rejected.
-    pub fn servers(&self) -> Result<Vec<Server>, String> {
+    pub fn servers(&self) -> Result<Vec<Server>, CloudError> {
         let response = self.request("GET", "/servers/detail", &Value::Null)?;
         Ok(response.body["servers"].as_array().into_iter().flatten().filter_map(Server::read).collect())
     }
@@ -110,16 +120,16 @@ impl Cloud {
     ///
     /// # Errors
     /// If no server matches, or several have that name.
-    pub fn server(&self, wanted: &str) -> Result<Server, String> {
+    pub fn server(&self, wanted: &str) -> Result<Server, CloudError> {
         let mut servers = self.servers()?;
         if let Some(at) = servers.iter().position(|server| server.id == wanted) {
             return Ok(servers.swap_remove(at));
         }
         servers.retain(|server| server.name == wanted);
         match servers.len() {
-            0 => Err(format!("the project has no server `{wanted}`")),
+            0 => Err(CloudError::NoServer(wanted.to_owned())),
             1 => Ok(servers.remove(0)),
-            several => Err(format!("{several} servers are called `{wanted}`: give the UUID")),
+            count => Err(CloudError::AmbiguousName { name: wanted.to_owned(), count }),
         }
     }
 
@@ -127,7 +137,7 @@ impl Cloud {
     ///
     /// # Errors
     /// If the request fails or is rejected.
-    pub fn set_power(&self, server: &Server, is_on: bool) -> Result<(), String> {
+    pub fn set_power(&self, server: &Server, is_on: bool) -> Result<(), CloudError> {
         let action = if is_on { "os-start" } else { "os-stop" };
         self.request("POST", &format!("/servers/{}/action", server.id), &json!({ action: null })).map(drop)
     }

@@ -7,6 +7,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+/// Why no HTTP response arrived.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    #[error("curl: {0}")]
+    Curl(#[from] std::io::Error),
+    #[error("{url}: {message}")]
+    Transfer { url: String, message: String },
+    #[error("{url}: the response is not HTTP")]
+    NotHttp { url: String },
+}
+
 /// The timeout and TLS settings for HTTP requests.
 #[derive(Clone, Debug)]
 pub struct Http {
@@ -68,7 +79,7 @@ impl Http {
         url: &str,
         token: Option<&str>,
         body: &Value,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, HttpError> {
         let mut config =
             line("request", method) + &line("url", url) + &line("header", "Accept: application/json");
         config += &line("max-time", &self.timeout.as_secs().to_string());
@@ -82,15 +93,17 @@ impl Http {
         }
         let mut curl = Command::new("curl");
         curl.args(["--config", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let failed = |why: std::io::Error| format!("curl: {why}");
-        let mut child = curl.spawn().map_err(failed)?;
-        child.stdin.take().expect("stdin is piped").write_all(config.as_bytes()).map_err(failed)?;
-        let output = child.wait_with_output().map_err(failed)?;
+        let mut child = curl.spawn()?;
+        child.stdin.take().expect("stdin is piped").write_all(config.as_bytes())?;
+        let output = child.wait_with_output()?;
         if !output.status.success() {
-            return Err(format!("{url}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+            return Err(HttpError::Transfer {
+                url: url.to_owned(),
+                message: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+            });
         }
         let response = Response::parse(&String::from_utf8_lossy(&output.stdout));
-        response.ok_or_else(|| format!("{url}: the response is not HTTP"))
+        response.ok_or_else(|| HttpError::NotHttp { url: url.to_owned() })
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::{Agent, parameter, tool};
+use super::{Agent, AgentError, parameter, tool};
 
 /// The number of gratuitous ARP packets, because a neighbour may miss the first.
 const ANNOUNCEMENTS: u32 = 3;
@@ -30,7 +30,7 @@ struct InterfaceAddress {
     prefix: u8,
 }
 
-fn list_addresses() -> Result<Vec<InterfaceAddress>, String> {
+fn list_addresses() -> Result<Vec<InterfaceAddress>, AgentError> {
     let read = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
         let (interface, _family) = (words.next()?.to_owned(), words.next()?);
@@ -40,17 +40,17 @@ fn list_addresses() -> Result<Vec<InterfaceAddress>, String> {
     Ok(tool("ip", &["-o", "addr", "show"])?.lines().filter_map(read).collect())
 }
 
-fn configured_address() -> Result<IpAddr, String> {
+fn configured_address() -> Result<IpAddr, AgentError> {
     let text = parameter("ip").expect("required parameters were checked");
-    text.parse().map_err(|_| format!("`{text}` is not an IP address"))
+    text.parse().map_err(|_| AgentError::InvalidAddress(text))
 }
 
-fn find_address() -> Result<Option<InterfaceAddress>, String> {
+fn find_address() -> Result<Option<InterfaceAddress>, AgentError> {
     let wanted = configured_address()?;
     Ok(list_addresses()?.into_iter().find(|listed| listed.address == wanted))
 }
 
-fn monitor() -> Result<bool, String> {
+fn monitor() -> Result<bool, AgentError> {
     let there = find_address()?;
     // A node that hung while it had the address may have announced it again since.
     if let Some(InterfaceAddress { interface, address: IpAddr::V4(address), .. }) = &there {
@@ -68,7 +68,7 @@ fn network(address: IpAddr, prefix: u8) -> (bool, u128) {
     (address.is_ipv4(), bits.checked_shr(width - u32::from(prefix).min(width)).unwrap_or_default())
 }
 
-fn start() -> Result<(), String> {
+fn start() -> Result<(), AgentError> {
     let (address, nic) = (configured_address()?, parameter("nic"));
     let is_on = |other: &&InterfaceAddress| {
         nic.as_ref().map_or_else(
@@ -82,8 +82,7 @@ fn start() -> Result<(), String> {
     let all = list_addresses()?;
     let same = all.iter().find(is_on);
     let interface = nic.clone().or_else(|| Some(same?.interface.clone()));
-    let interface = interface
-        .ok_or_else(|| format!("no interface is on the network of {address}: set the parameter `nic`"))?;
+    let interface = interface.ok_or(AgentError::NoInterface(address))?;
     let prefix = match parameter("cidr_netmask") {
         Some(prefix) => prefix,
         None => same.map_or(if address.is_ipv4() { 32 } else { 128 }, |same| same.prefix).to_string(),
@@ -103,7 +102,7 @@ fn start() -> Result<(), String> {
     Ok(())
 }
 
-fn stop() -> Result<(), String> {
+fn stop() -> Result<(), AgentError> {
     let Some(InterfaceAddress { interface, address, prefix }) = find_address()? else { return Ok(()) };
     tool("ip", &["addr", "del", &format!("{address}/{prefix}"), "dev", &interface]).map(drop)
 }

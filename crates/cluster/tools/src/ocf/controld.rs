@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use cluster_api::dlm::admin::{Reply, Request};
 
-use super::{Agent, parameter};
+use super::{Agent, AgentError, parameter};
 use crate::dlm::call;
 
 pub const AGENT: Agent = Agent {
@@ -28,26 +28,23 @@ fn gfs_controld_marker() -> Option<PathBuf> {
     daemon.map(|_| cluster_conf::dlm_admin_socket().with_file_name("gfs_controld"))
 }
 
-fn is_dlm_running() -> Result<bool, String> {
+fn is_dlm_running() -> Result<bool, AgentError> {
     Ok(matches!(call(&Request::Status)?, Reply::Status(Some(_))))
 }
 
-fn monitor() -> Result<bool, String> {
+fn monitor() -> Result<bool, AgentError> {
     Ok(is_dlm_running()? && gfs_controld_marker().is_none_or(|mark| mark.exists()))
 }
 
-fn start() -> Result<(), String> {
-    let Some(mark) = gfs_controld_marker() else { return call(&Request::Start).map(drop) };
+fn start() -> Result<(), AgentError> {
+    let Some(mark) = gfs_controld_marker() else { return Ok(call(&Request::Start).map(drop)?) };
     if !is_dlm_running()? {
-        return Err(
-            "gfs_controld needs the lock manager: order a resource with daemon=\"dlm_controld\" before it"
-                .to_owned(),
-        );
+        return Err(AgentError::NoLockManager);
     }
-    fs::write(&mark, "").map_err(|why| format!("{}: {why}", mark.display()))
+    fs::write(&mark, "").map_err(|why| AgentError::system(mark.display(), why))
 }
 
-fn stop() -> Result<(), String> {
-    let Some(mark) = gfs_controld_marker() else { return call(&Request::Stop).map(drop) };
-    fs::remove_file(&mark).map_err(|why| format!("{}: {why}", mark.display()))
+fn stop() -> Result<(), AgentError> {
+    let Some(mark) = gfs_controld_marker() else { return Ok(call(&Request::Stop).map(drop)?) };
+    fs::remove_file(&mark).map_err(|why| AgentError::system(mark.display(), why))
 }

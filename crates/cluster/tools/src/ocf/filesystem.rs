@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use block::mountinfo;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Agent, POLL_INTERVAL, parameter, tool};
+use super::{Agent, AgentError, POLL_INTERVAL, parameter, tool};
 
 /// Processes that keep the mount busy get SIGTERM at first, and SIGKILL after this long.
 const KILL_AFTER: Duration = Duration::from_secs(5);
@@ -32,20 +32,20 @@ fn directory() -> String {
     fs::canonicalize(&path).map_or(path, |path| path.display().to_string())
 }
 
-fn monitor() -> Result<bool, String> {
-    let (mounts, directory) = (mountinfo::own().map_err(|why| why.to_string())?, directory());
+fn monitor() -> Result<bool, AgentError> {
+    let (mounts, directory) = (mountinfo::own().map_err(AgentError::MountTable)?, directory());
     Ok(mounts.iter().any(|mount| mount.point == directory))
 }
 
-fn start() -> Result<(), String> {
+fn start() -> Result<(), AgentError> {
     let [device, directory, kind] = ["device", "directory", "fstype"]
         .map(|name| parameter(name).expect("required parameters were checked"));
-    fs::create_dir_all(&directory).map_err(|why| format!("{directory}: {why}"))?;
+    fs::create_dir_all(&directory).map_err(|why| AgentError::system(&directory, why))?;
     let options = parameter("options").unwrap_or_else(|| "defaults".to_owned());
     tool("mount", &["-t", &kind, "-o", &options, &device, &directory]).map(drop)
 }
 
-fn stop() -> Result<(), String> {
+fn stop() -> Result<(), AgentError> {
     let (directory, began) = (directory(), Instant::now());
     // If the processes cannot be killed, the operation's timeout ends this loop.
     loop {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 
-use super::{Agent, POLL_INTERVAL, instance, parameter};
+use super::{Agent, AgentError, POLL_INTERVAL, instance, parameter};
 
 /// The default number of seconds between SIGTERM and SIGKILL.
 const STOP_TIMEOUT_S: u64 = 15;
@@ -54,11 +54,11 @@ fn process() -> Option<Pid> {
     (start_ticks(pid) == Some(since)).then(|| Pid::from_raw(pid))?
 }
 
-fn monitor() -> Result<bool, String> {
+fn monitor() -> Result<bool, AgentError> {
     Ok(process().is_some())
 }
 
-fn start() -> Result<(), String> {
+fn start() -> Result<(), AgentError> {
     let program = parameter("binfile").expect("required parameters were checked");
     let line = format!("exec {program} {}", parameter("cmdline_options").unwrap_or_default());
     let mut command = match parameter("user") {
@@ -76,7 +76,7 @@ fn start() -> Result<(), String> {
     let output = || match parameter("logfile") {
         Some(file) => {
             let opened = fs::File::options().create(true).append(true).open(&file);
-            opened.map(Stdio::from).map_err(|why| format!("{file}: {why}"))
+            opened.map(Stdio::from).map_err(|why| AgentError::system(&file, why))
         }
         None => Ok(Stdio::null()),
     };
@@ -85,20 +85,19 @@ fn start() -> Result<(), String> {
     // SAFETY: the closure only calls setsid(2), which is async-signal-safe. The new session keeps the program
     // alive if the agent is killed.
     unsafe { command.pre_exec(|| setsid().map(drop).map_err(Into::into)) };
-    let child = command.spawn().map_err(|why| format!("{program}: {why}"))?;
-    let since = start_ticks(child.id() as i32)
-        .ok_or_else(|| format!("{program} exited immediately after starting"))?;
+    let child = command.spawn().map_err(|why| AgentError::system(&program, why))?;
+    let since = start_ticks(child.id() as i32).ok_or_else(|| AgentError::ExitedEarly(program.clone()))?;
     let file = pid_file();
     let created = file.parent().map_or(Ok(()), fs::create_dir_all);
     created
         .and_then(|()| fs::write(&file, format!("{}\n{since}\n", child.id())))
-        .map_err(|why| format!("{}: {why}", file.display()))?;
+        .map_err(|why| AgentError::system(file.display(), why))?;
     // A program that cannot start exits at once.
     sleep(POLL_INTERVAL);
-    if monitor()? { Ok(()) } else { Err(format!("{program} exited immediately after starting")) }
+    if monitor()? { Ok(()) } else { Err(AgentError::ExitedEarly(program)) }
 }
 
-fn stop() -> Result<(), String> {
+fn stop() -> Result<(), AgentError> {
     let seconds = parameter("stop_timeout").and_then(|text| text.parse().ok()).unwrap_or(STOP_TIMEOUT_S);
     let (timeout, began) = (Duration::from_secs(seconds), Instant::now());
     let mut signal = Signal::TERM;

@@ -28,6 +28,17 @@ const TRACK: c_uint = 1 | 2;
 /// `CPG_MAX_NAME_LENGTH`.
 const NAME_BYTES_MAX: usize = 128;
 
+/// Why Corosync cannot be used.
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
+pub enum CorosyncError {
+    #[error("{0}")]
+    Load(String),
+    #[error("corosync: {what}: error {code} (cs_error_t)")]
+    Call { what: &'static str, code: c_int },
+    #[error("Corosync knows this server as node {actual}, but corosync.conf says {configured}")]
+    NodeId { actual: u32, configured: u32 },
+}
+
 /// A member of the process group: its node id and process id.
 pub type Process = (u32, u32);
 
@@ -164,7 +175,7 @@ struct Functions {
 }
 
 impl Functions {
-    fn load() -> Result<Self, String> {
+    fn load() -> Result<Self, CorosyncError> {
         let (cpg, quorum) = (open(c"libcpg.so.4")?, open(c"libquorum.so.5")?);
         // SAFETY: the types match corosync/cpg.h and corosync/quorum.h for these sonames.
         unsafe {
@@ -189,21 +200,21 @@ impl Functions {
 }
 
 /// Loads a shared library, which is never unloaded.
-fn open(name: &CStr) -> Result<*mut c_void, String> {
+fn open(name: &CStr) -> Result<*mut c_void, CorosyncError> {
     // SAFETY: `name` is a C string, and loading only runs the initialisers of a system library.
     let library = unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) };
-    if library.is_null() { Err(loader_error()) } else { Ok(library) }
+    if library.is_null() { Err(CorosyncError::Load(loader_error())) } else { Ok(library) }
 }
 
 /// Looks up a function in a loaded library.
 ///
 /// # Safety
 /// `F` must be the pointer type of the function called `name`.
-unsafe fn find<F: Copy>(library: *mut c_void, name: &CStr) -> Result<F, String> {
+unsafe fn find<F: Copy>(library: *mut c_void, name: &CStr) -> Result<F, CorosyncError> {
     // SAFETY: the library is loaded.
     let function = unsafe { libc::dlsym(library, name.as_ptr()) };
     if function.is_null() {
-        return Err(loader_error());
+        return Err(CorosyncError::Load(loader_error()));
     }
     // SAFETY: the caller guarantees that `F` is this function's type.
     Ok(unsafe { mem::transmute_copy::<*mut c_void, F>(&function) })
@@ -229,8 +240,8 @@ pub struct Group {
     _one_thread: std::marker::PhantomData<*const ()>,
 }
 
-fn checked(what: &str, code: c_int) -> Result<(), String> {
-    if code == CS_OK { Ok(()) } else { Err(format!("corosync: {what}: error {code} (cs_error_t)")) }
+fn checked(what: &'static str, code: c_int) -> Result<(), CorosyncError> {
+    if code == CS_OK { Ok(()) } else { Err(CorosyncError::Call { what, code }) }
 }
 
 impl Group {
@@ -238,7 +249,7 @@ impl Group {
     ///
     /// # Errors
     /// If Corosync is not installed or not running.
-    pub fn join(name: &str) -> Result<Self, String> {
+    pub fn join(name: &str) -> Result<Self, CorosyncError> {
         let functions = Functions::load()?;
         let mut bytes = [0; NAME_BYTES_MAX];
         bytes[..name.len()].copy_from_slice(name.as_bytes());
@@ -273,7 +284,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn own_node(&self) -> Result<u32, String> {
+    pub fn own_node(&self) -> Result<u32, CorosyncError> {
         let mut node = 0;
         // SAFETY: the out-pointer refers to a live integer.
         checked("own node", unsafe { (self.functions.cpg_local_get)(self.cpg, &mut node) })?;
@@ -284,7 +295,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn wait(&self, timeout: Duration) -> Result<Vec<CallbackEvent>, String> {
+    pub fn wait(&self, timeout: Duration) -> Result<Vec<CallbackEvent>, CorosyncError> {
         let (mut group, mut quorum) = (-1, -1);
         // SAFETY: both out-pointers refer to live integers.
         unsafe {
@@ -313,7 +324,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn ping(&self) -> Result<(), String> {
+    pub fn ping(&self) -> Result<(), CorosyncError> {
         let mut is_quorate = 0;
         // SAFETY: the out-pointer refers to a live integer.
         checked("quorum", unsafe { (self.functions.quorum_getquorate)(self.quorum, &mut is_quorate) })
@@ -324,7 +335,7 @@ impl Group {
     ///
     /// # Errors
     /// If the connection to Corosync is lost.
-    pub fn multicast(&self, message: &[u8]) -> Result<bool, String> {
+    pub fn multicast(&self, message: &[u8]) -> Result<bool, CorosyncError> {
         let bytes = libc::iovec { iov_base: message.as_ptr().cast_mut().cast(), iov_len: message.len() };
         // SAFETY: the library only reads the message, and only during the call.
         let code = unsafe { (self.functions.cpg_mcast_joined)(self.cpg, AGREED, &bytes, 1) };

@@ -42,7 +42,7 @@ impl Term<'_> {
         }
         let situation = Situation {
             configuration,
-            fates: &states,
+            absence_states: &states,
             names: &names,
             has_evicted_member: self.followers.values().any(|follower| follower.is_evicted),
             has_write_lease: self.membership.has_write_lease,
@@ -69,7 +69,7 @@ impl Term<'_> {
                 (self.coordinator.id_of(name), left_running(configuration, name, report))
             };
             absent.unmanaged = members.iter().map(running).collect();
-            absent.fates = states;
+            absent.absence_states = states;
         }
         self.verdict.holds = holds;
         // A member of an older release sends no fates, and would drop the connection over this order.

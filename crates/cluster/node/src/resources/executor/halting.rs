@@ -34,7 +34,7 @@ impl Executor {
                 drop(state);
                 old.into_iter().for_each(|session| self.end_session(session));
             }
-            if now.fates != membership.fates {
+            if now.absence_states != membership.absence_states {
                 self.state().queue_report();
                 self.changed.notify_all();
             }

@@ -27,13 +27,13 @@ fn configuration(text: &str) -> Configuration {
 /// With node 3 of three absent.
 fn holds(
     text: &str,
-    fate: AbsenceState,
+    absence: AbsenceState,
     accounted: &Accounted,
     change: impl Fn(&mut Situation<'_>),
 ) -> Holds {
     let mut situation = Situation {
         configuration: &configuration(text),
-        fates: &[(3, fate)].into(),
+        absence_states: &[(3, absence)].into(),
         names: &[(1, "a"), (2, "b"), (3, "c")].into(),
         has_evicted_member: false,
         has_write_lease: true,
@@ -46,8 +46,8 @@ fn listed(holds: &Holds) -> String {
     holds.resources().into_iter().collect::<Vec<_>>().join(" ")
 }
 
-fn held(text: &str, fate: AbsenceState) -> String {
-    listed(&holds(text, fate, &Accounted::default(), |_| ()))
+fn held(text: &str, absence: AbsenceState) -> String {
+    listed(&holds(text, absence, &Accounted::default(), |_| ()))
 }
 
 #[test]
@@ -104,10 +104,10 @@ fn absence_states_and_properties_decide_which_node_is_unclean() {
         ("property startup-fencing=false", AbsenceState::Unseen, false),
         ("property startup-fencing=false", AbsenceState::Lost, true),
     ];
-    for (property, fate, is_unclean) in cases {
-        let holds = holds(&format!("{DB}\n{property}"), fate.clone(), &Accounted::default(), |_| ());
+    for (property, absence, is_unclean) in cases {
+        let holds = holds(&format!("{DB}\n{property}"), absence.clone(), &Accounted::default(), |_| ());
         let found = (holds.unclean().contains(&3), listed(&holds) == "db");
-        assert_eq!(found, (is_unclean, is_unclean), "{property} {fate:?}");
+        assert_eq!(found, (is_unclean, is_unclean), "{property} {absence:?}");
     }
 }
 

@@ -12,8 +12,9 @@ use cluster_format::dlm::{
     Message, MessageKind, Rcom, RcomBody, RcomConfig, RcomLock, directory_node, name_hash,
 };
 
-use super::lockspace::{Effect, Lkb, Lockspace, Master, Rsb, lock_from_record, message};
-use super::resource::LockQueues;
+use super::wire::{lock_from_record, message};
+use super::{Effect, Lkb, Lockspace, Master, Rsb};
+use crate::dlm::resource::LockQueues;
 
 /// For each step, the `DLM_RS_…` bits for "this node has finished" and "all nodes have finished". The steps
 /// are members, directory, locks and done.

@@ -1,0 +1,25 @@
+//! The errors of changing a CIB.
+
+/// Why a statement or an adjustment cannot be applied to a CIB.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum EditError {
+    #[error("there is no resource `{0}`")]
+    NoResource(String),
+    #[error("there is no node `{0}`")]
+    NoNode(String),
+    #[error("there is no object `{0}` in the configuration")]
+    NoObject(String),
+    #[error("`{0}` is not a valid role")]
+    InvalidRole(String),
+    #[error("{container}: the resource `{member}` does not exist, or already belongs to a group or clone")]
+    UnavailableMember { container: String, member: String },
+    #[error("<{0}> is unsupported here")]
+    UnsupportedElement(String),
+    #[error("fencing_topology: the configuration has no nodes yet, so name the targets")]
+    TopologyWithoutNodes,
+}
+
+/// The unsupported or invalid settings that a change would add. It prints one on each line.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{}", .0.join("\n"))]
+pub struct NewFindings(pub(crate) Vec<String>);

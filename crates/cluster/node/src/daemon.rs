@@ -1,0 +1,227 @@
+//! Start-up, threads and shutdown of the cluster daemon and the witness daemon.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use cluster_conf::{Settings, Witness, WitnessLocation};
+use cluster_format::ViewHistory;
+use conf::{FileSystem, Sources};
+use control::{ControlError, Server, readiness};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::dlm::DlmService;
+use crate::key::{self, KeyError};
+use crate::links::StartError;
+use crate::node::Node;
+use crate::resources::{Coordinator, Executor, ExecutorError, with_lock_manager_flag};
+use crate::view_store::{ViewStore, ViewStoreError};
+use crate::watchdog::{self, WatchdogError};
+use crate::wire::Codec;
+use crate::witness_disk::{self, WitnessDisk, WitnessDiskError};
+use crate::{drbd_lease, roles};
+
+/// Why a daemon cannot start, or has to exit.
+#[derive(Debug, thiserror::Error)]
+pub enum DaemonError {
+    #[error("{0}")]
+    Configuration(String),
+    #[error(
+        "corosync.conf defines no network witness: add `quorum {{ device {{ votes: 1 net {{ host: … }} }} }}`"
+    )]
+    NoWitness,
+    #[error("port {port}: {source}")]
+    WitnessSocket { port: u16, source: io::Error },
+    #[error("{address} (TCP): {source}")]
+    Listen { address: SocketAddr, source: io::Error },
+    #[error("{}: {source}", directory.display())]
+    SocketDirectory { directory: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    ViewStore(#[from] ViewStoreError),
+    #[error(transparent)]
+    WitnessDisk(#[from] WitnessDiskError),
+    #[error(transparent)]
+    Links(#[from] StartError),
+    #[error(transparent)]
+    Executor(#[from] ExecutorError),
+    #[error(transparent)]
+    Watchdog(#[from] WatchdogError),
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Runs the witness daemon with the configuration below `root`, until SIGTERM or SIGINT.
+pub fn run_witness(root: &Path) -> Result<(), DaemonError> {
+    capabilities::restrict(capabilities::Daemon::Witness);
+    start_log("lockstep-witness");
+    let (settings, codec) = load_settings(root)?;
+    if !matches!(settings.witness, Some(Witness { location: WitnessLocation::Machine(_), .. })) {
+        return Err(DaemonError::NoWitness);
+    }
+    let shutdown = shutdown_flag()?;
+    let view_store = ViewStore::new(root, "witness");
+    let write_history = ViewHistory(view_store.read()?);
+    crate::witness::run(&settings, &codec, &view_store, write_history, &shutdown)
+        .map_err(|source| DaemonError::WitnessSocket { port: settings.port, source })
+}
+
+/// Runs this node's cluster daemon until it has left the cluster after SIGTERM or SIGINT.
+pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
+    capabilities::restrict(capabilities::Daemon::Cluster);
+    start_log("lockstep-cluster");
+    let (settings, codec) = load_settings(Path::new("/"))?;
+    let codec = Arc::new(codec);
+    let disk = match &settings.witness {
+        Some(Witness { location: WitnessLocation::Disk(device), .. }) if !has_corosync => {
+            Some(WitnessDisk::open(device, settings.digest())?)
+        }
+        _ => None,
+    };
+    let view_store = ViewStore::new(Path::new("/"), "node");
+    let [last_write_view] = view_store.read()?;
+    let (node, losses) = Node::start(settings, Arc::clone(&codec), has_corosync, last_write_view)?;
+    let node = Arc::new(node);
+    if let Some(disk) = disk {
+        // Not joined at shutdown, because a hung disk would block it.
+        let node = Arc::clone(&node);
+        std::thread::spawn(move || witness_disk::poll(&disk, &node));
+    }
+    let dlm = {
+        let writer = Arc::clone(&node);
+        DlmService::new(node.id(), node.all_addresses(), move || writer.lease_and_evictions())
+    };
+    let executor = Executor::new(Arc::clone(&node), Arc::clone(&codec), Arc::clone(&dlm))?;
+    let coordinator = Coordinator::new(Arc::clone(&node), codec);
+    let listen =
+        |address| TcpListener::bind(address).map_err(|source| DaemonError::Listen { address, source });
+    let watchdog = node.watchdog().map(watchdog::open).transpose()?;
+    let listeners = node.addresses().map(listen).collect::<Result<Vec<_>, _>>()?;
+    let sockets =
+        [cluster_conf::socket(), cluster_conf::resources_socket(), cluster_conf::dlm_admin_socket()];
+    let [membership_server, resources_server, dlm_server] =
+        [bind(&sockets[0])?, bind(&sockets[1])?, bind(&sockets[2])?];
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let _registration = register_status(&node, &executor, &dlm);
+    // The sockets are bound, so requests from now on will be answered.
+    readiness::notify("READY=1");
+    let (signalled, shutdown) = (signals.handle(), AtomicBool::new(false));
+    let ran = std::thread::scope(|scope| {
+        let (node, executor, dlm, shutdown) = (&node, &executor, &dlm, &shutdown);
+        let serving = scope.spawn(|| {
+            membership_server.serve_with_roles(roles::membership, |_, request| node.handle_request(request))
+        });
+        let managing = scope.spawn(|| {
+            resources_server.serve_with_roles(roles::resources, |peer, request| {
+                with_lock_manager_flag(roles::redacted(executor.handle_request(request), peer.role))
+            })
+        });
+        let locked = scope
+            .spawn(|| dlm_server.serve_with_roles(roles::locks, |_, request| dlm.handle_request(request)));
+        scope.spawn(move || node.fence_lost(losses, shutdown));
+        scope.spawn(|| node.persist_views(&view_store, shutdown));
+        for listener in &listeners {
+            scope.spawn(|| executor.listen(listener, shutdown));
+        }
+        scope.spawn(|| executor.guard(shutdown));
+        scope.spawn(|| executor.report_lockspaces(shutdown));
+        scope.spawn(|| coordinator.run(shutdown));
+        scope.spawn(|| drbd_lease::renew(node, shutdown));
+        watchdog.map(|device| scope.spawn(|| watchdog::feed(device, || !executor.is_halting(), shutdown)));
+        scope.spawn(move || {
+            let mut received = signals.forever();
+            if received.next().is_some() {
+                scope.spawn(|| {
+                    executor.leave();
+                    shutdown.store(true, Relaxed);
+                });
+                // A second signal skips the clean shutdown, so the node counts as lost. It is ignored while a
+                // lockspace is in use: that would get the node fenced, and systemd sends such a signal by
+                // itself.
+                if received.any(|_| dlm.used_lockspaces().is_empty()) && !shutdown.load(Relaxed) {
+                    node.suppress_leave();
+                    shutdown.store(true, Relaxed);
+                }
+            }
+        });
+        let ran = node.run(shutdown);
+        if ran.is_err() {
+            node.suppress_leave();
+        }
+        shutdown.store(true, Relaxed);
+        signalled.close();
+        [&membership_server, &resources_server, &dlm_server]
+            .into_iter()
+            .for_each(|server| server.stopper().stop());
+        // Wake the listener threads, which check the shutdown flag only after an accept.
+        node.addresses().for_each(|address| drop(TcpStream::connect(address)));
+        let served =
+            [serving, managing, locked].map(|thread| thread.join().expect("request handlers do not panic"));
+        ran.and(served.into_iter().collect())
+    });
+    sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
+    Ok(ran?)
+}
+
+/// Makes the daemon visible to `lockstep status`.
+fn register_status(
+    node: &Arc<Node>,
+    executor: &Arc<Executor>,
+    dlm: &Arc<DlmService>,
+) -> observe::Registration {
+    let (node, executor, dlm) = (Arc::clone(node), Arc::clone(executor), Arc::clone(dlm));
+    let surveyor = Arc::clone(&executor);
+    // Not joined at shutdown, because a hung coordinator would block it.
+    std::thread::spawn(move || surveyor.survey());
+    observe::serve(observe::Program::Cluster, "", move || {
+        [vec![node.report()], executor.report(), dlm.report()].concat()
+    })
+}
+
+fn bind(socket: &Path) -> Result<Server, DaemonError> {
+    if let Some(directory) = socket.parent() {
+        control::create_socket_directory(directory)
+            .map_err(|source| DaemonError::SocketDirectory { directory: directory.to_owned(), source })?;
+    }
+    Ok(Server::bind(socket)?)
+}
+
+fn start_log(identifier: &'static str) {
+    if let Err(error) = logging::Log::new(identifier).start() {
+        eprintln!("{identifier}: {error}");
+    }
+}
+
+/// Reads the configuration and the key below `root`, and builds the codec for cluster traffic.
+pub fn load_settings(root: &Path) -> Result<(Settings, Codec), DaemonError> {
+    let mut sources = Sources::new();
+    let settings = Settings::read(&mut sources, &FileSystem, root)
+        .map_err(|why| DaemonError::Configuration(why.render(&sources, false)))?;
+    settings.warnings.iter().for_each(|warning| eprint!("{}", warning.render(&sources, false)));
+    let key = if settings.is_secured {
+        Some(key::read(&root.join(settings.key_file.strip_prefix("/").unwrap_or(&settings.key_file)))?)
+    } else {
+        tracing::warn!(
+            "`secauth: off`: any host that can reach this one can pose as a cluster node; run `lockstep cluster keygen` and set `secauth: on`"
+        );
+        None
+    };
+    let codec = Codec::new(settings.digest(), key);
+    Ok((settings, codec))
+}
+
+/// Returns a flag that SIGTERM and SIGINT set.
+fn shutdown_flag() -> Result<Arc<AtomicBool>, DaemonError> {
+    let shutdown = Arc::new(AtomicBool::new(false));
+    for signal in [SIGTERM, SIGINT] {
+        signal_hook::flag::register(signal, Arc::clone(&shutdown))?;
+    }
+    Ok(shutdown)
+}
