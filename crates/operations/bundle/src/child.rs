@@ -15,7 +15,7 @@ const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 pub struct Runner {
     pub timeout: Duration,
-    /// The number of the signal that interrupted the collection, or 0.
+    /// The number of the signal that interrupted `lockstep bundle`, or 0.
     pub signal: Arc<AtomicUsize>,
 }
 
@@ -24,7 +24,7 @@ impl Runner {
         Some(self.signal.load(Ordering::Relaxed) as u8).filter(|signal| *signal != 0)
     }
 
-    /// Fails if a signal has interrupted the collection.
+    /// Fails if a signal has interrupted `lockstep bundle`.
     pub fn check(&self) -> io::Result<()> {
         self.interruption().map_or(Ok(()), |_| Err(io::Error::other("interrupted; nothing was written")))
     }

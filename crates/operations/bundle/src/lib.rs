@@ -50,29 +50,31 @@ struct Arguments {
     read: Option<PathBuf>,
 }
 
-/// A file or a command's output.
+/// One entry of a support archive: a collected file, or the output of a command.
 #[derive(Default, Deserialize, Serialize)]
 struct Item {
-    /// Path in the archive.
+    /// The path of this entry inside the support archive.
     name: String,
-    /// The file's absolute path, or the command line.
+    /// Where this entry of the support archive came from: a file's absolute path, or a command line.
     source: String,
-    /// The contents, or `None` if the item is left out.
+    /// The text that goes into the support archive, or `None` if this file or output is left out.
     text: Option<String>,
-    /// The contents of a key file, to be searched for in the other items.
+    /// If this item is a key file, its contents. Redaction removes them wherever they occur in the support
+    /// archive.
     key: Vec<u8>,
-    /// Why the item is incomplete or left out.
+    /// Why this file or command output is incomplete or left out of the support archive.
     note: Option<String>,
-    /// Whether reading the item failed or timed out, which causes a warning.
+    /// Whether reading this file or running this command failed or timed out, which makes `lockstep bundle`
+    /// print a warning.
     failed: bool,
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep bundle`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep bundle`.
+/// Runs `lockstep bundle`, which writes a support archive and prints its path.
 pub fn bundle(args: Vec<OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(args);
     if let Some(prefix) = &arguments.read {

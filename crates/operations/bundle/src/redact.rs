@@ -17,10 +17,12 @@ use crate::Item;
 
 const REDACTED: &str = "[REDACTED]";
 
-/// Lengths of the secrets that are searched for everywhere. Shorter ones would match all over the place.
+/// The range of lengths of the secrets that are searched for in all collected files. Shorter ones would match
+/// too much unrelated text.
 const LEARNED_BYTES: Range<usize> = 4..32 << 10;
 
-/// Limit for all learned secrets together, which bounds the size of the automaton.
+/// The limit on the total size of the secrets that redaction searches for in all collected files. It bounds
+/// the size of the search automaton.
 const LEARNED_TOTAL_BYTES_MAX: usize = 8 << 20;
 
 /// Placeholders in the rules, and the patterns that they expand to. `NAME` covers the parameters of Debian's
@@ -65,8 +67,8 @@ const SECRET_RULES: &[&str] = &[
     r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----((?s:.*?))(?:-----END|\z)",
 ];
 
-/// Patterns for secrets that are removed where they stand but not searched for elsewhere, because they may be
-/// common words.
+/// Patterns for secrets that are redacted only where the pattern matches. The matched values are not searched
+/// for elsewhere, because they may be common words.
 const LOCAL_RULES: &[&str] = &[
     r"\busername=([^\s,]+)",
     r",user=([^\s,]+)",
@@ -110,7 +112,8 @@ pub fn key_files(text: &str) -> Vec<String> {
     find(&KEY_FILES, text).into_iter().map(|path| text[path].to_owned()).collect()
 }
 
-/// The ways in which a value may be written in another file.
+/// The forms in which a secret may appear in other files, such as XML-escaped, backslash-escaped or
+/// Base64-encoded.
 fn spellings(value: &str) -> Vec<String> {
     const ENTITIES: [(&str, &str); 5] =
         [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&apos;")];
@@ -145,7 +148,8 @@ pub struct Redactor {
 }
 
 impl Redactor {
-    /// Learns the secrets of all items. Fails, rather than miss some, if there are too many.
+    /// Gathers the secrets in all collected files and command outputs, so that they can be removed wherever
+    /// they occur. If there are too many, it fails rather than miss some.
     pub fn learn(items: &[Item]) -> anyhow::Result<Self> {
         let (mut learned, mut total_bytes) = (BTreeSet::new(), 0);
         for item in items {

@@ -8,13 +8,14 @@ use std::process::Command;
 use crate::child::Runner;
 use crate::{ITEM_BYTES_MAX, Item, redact};
 
-/// Limit for all files of one row of [`FILES`].
+/// The limit on the bytes that a support archive collects from all files under one path prefix of [`FILES`].
 const DIRECTORY_BYTES_MAX: usize = 32 << 20;
 
-/// Limit for the key files that configurations refer to.
+/// The most key files that a support bundle reads, out of those that the collected configuration files refer
+/// to.
 const KEY_FILES_MAX: usize = 32;
 
-/// The prefixes of the paths that are collected, relative to the root.
+/// The path prefixes of the files that go into a support archive, relative to the root directory.
 const FILES: &[&str] = &[
     "etc/cluster",
     "etc/corosync",
@@ -35,7 +36,8 @@ const FILES: &[&str] = &[
     "var/log/pacemaker",
 ];
 
-/// The commands that are run, each with the file name for its output. None of them changes anything.
+/// The commands whose output goes into a support archive, each with the file name for that output. None of
+/// them changes anything.
 const COMMANDS: &[(&str, &str)] = &[
     ("version.txt", "lockstep --version; uname -a; uptime"),
     (
@@ -79,8 +81,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("firewall.txt", "iptables-save"),
 ];
 
-/// Shell functions for [`COMMANDS`]; `$0` is this program. `tool` prefers the installed command, which is the
-/// original on a server that is not yet taken over.
+/// Shell functions that the support archive's [`COMMANDS`] use; `$0` is this program. The function `tool`
+/// prefers the installed command, which is the upstream one on a server that Lockstep has not yet taken over.
 const SHELL_FUNCTIONS: &str = r#"PATH=$PATH:/usr/sbin:/sbin
 lockstep() { "$0" "$@"; }
 tool() { if command -v "$1" >/dev/null; then "$@"; else lockstep "$@"; fi; }
@@ -93,7 +95,8 @@ struct Collector<'a> {
     root: &'a Path,
 }
 
-/// Collects all items, unredacted. With `root`, it reads that directory's files and runs no commands.
+/// Collects all files and command outputs for a support archive, unredacted. If `root` is given, it reads
+/// that directory's files and runs no commands.
 pub fn collect(runner: &Runner, root: Option<&Path>) -> io::Result<Vec<Item>> {
     let collector =
         Collector { runner, program: std::env::current_exe()?, root: root.unwrap_or(Path::new("/")) };
@@ -133,7 +136,8 @@ impl Collector<'_> {
         items
     }
 
-    /// Reads a file only to learn its secrets.
+    /// Reads a key file so that its secrets can be removed from the rest of the support archive. Its own
+    /// contents are left out.
     fn key_file(&self, path: &str) -> Vec<Item> {
         let mut items = self.files(path.trim_start_matches('/'));
         items.retain(|item| item.source == path);

@@ -83,7 +83,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A process that was started from this program's path.
+/// A running Lockstep daemon: a process that was started from the same path as this program.
 #[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Daemon {
     pub kind: Kind,

@@ -24,7 +24,7 @@ use crate::system::{has_systemd, require_root, systemctl};
 /// The package's private directory, with one subdirectory for each product.
 const PRIVATE: &str = "/usr/lib/lockstep";
 
-/// The saved [`Record`]. The file exists only while a product is enabled.
+/// The file in which `lockstep links` records what it has created. It exists only while a product is enabled.
 const RECORD: &str = "/var/lib/lockstep/links.json";
 
 /// Make the originals' command and unit names run Lockstep, or undo that
@@ -75,12 +75,11 @@ struct Record {
     directories: BTreeSet<PathBuf>,
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep links`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep links`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, |arguments| run(arguments).map(|()| ExitCode::SUCCESS))
 }
@@ -147,7 +146,8 @@ fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Maps the public path of each of these products' files to its path below [`PRIVATE`].
+/// Lists the files of these products. Maps the path at which each is installed, in /usr/local or /sbin, to
+/// its source in the package's private directory ([`PRIVATE`]).
 fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<BTreeMap<PathBuf, PathBuf>> {
     let mut files = BTreeMap::new();
     for tree in products.into_iter().map(|product| Path::new(PRIVATE).join(product)) {

@@ -33,12 +33,11 @@ enum Arguments {
     Daemons,
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep stop`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep stop`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, |arguments| {
         require_root()?;

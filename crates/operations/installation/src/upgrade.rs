@@ -50,12 +50,11 @@ struct Outcome {
     action: Option<&'static str>,
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep upgrade`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep upgrade`.
 pub fn main(args: Vec<OsString>) -> ExitCode {
     crate::run(args, run)
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::Severity;
 
-/// The catalogue's description of one [`Code`].
+/// The name, severity and explanatory texts of one kind of lint finding ([`Code`]).
 pub(crate) struct Entry {
     pub name: &'static str,
     /// The highest severity that a finding with this code can have.

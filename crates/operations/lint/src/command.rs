@@ -52,7 +52,7 @@ struct Arguments {
     list: bool,
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep lint`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
@@ -70,7 +70,8 @@ pub fn lint(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The exit status and the standard output of the command. Findings are wrapped and coloured only for a terminal.
+/// Runs `lockstep lint`, and returns its exit status and standard output. Findings are wrapped and coloured
+/// only for a terminal.
 pub fn run(args: Vec<OsString>, is_terminal: bool) -> (u8, String) {
     let arguments = match Arguments::try_parse_from(std::iter::once("lint".into()).chain(args)) {
         Ok(arguments) => arguments,

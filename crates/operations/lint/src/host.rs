@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 /// A Linux version: major and minor.
 pub type Kernel = (u32, u32);
 
-/// A host, seen through its file system.
+/// The machine whose kernel, devices and installed programs lint checks, by reading files such as /proc and
+/// /dev.
 #[derive(Debug)]
 pub struct Host {
     root: PathBuf,

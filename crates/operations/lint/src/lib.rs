@@ -60,7 +60,8 @@ pub fn check_takeover(path: &Path, host: &Host) -> Report {
     report
 }
 
-/// Parses and checks the files at `path`. Returns their model, or `None` if `path` cannot be opened.
+/// Parses and lints the files at `path`. Returns the parsed configuration, or `None` if `path` cannot be
+/// opened.
 fn examine(path: &Path, takeover_on: Option<&Host>, report: &mut Report) -> Option<System> {
     match Input::open(path) {
         Ok(Input::Root(root)) => {

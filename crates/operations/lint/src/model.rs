@@ -26,7 +26,8 @@ pub struct System {
     pub network: network::Network,
     pub firewalls: Vec<firewall::Firewall>,
     pub sshd: sshd::Sshd,
-    /// Whether the files come from a runbook, so that they may be excerpts, and from different servers.
+    /// Whether the configuration was extracted from a runbook. Its files may then be incomplete, and may
+    /// belong to different servers.
     pub is_excerpt: bool,
 }
 
@@ -47,14 +48,16 @@ impl System {
         }
     }
 
-    /// Whether cman starts corosync. A corosync.conf with a node list is of a later generation than cman.
+    /// Whether the cluster runs under cman (cluster.conf) rather than plain corosync. Pacemaker's
+    /// `cluster-infrastructure` decides; without it, a corosync.conf with a node list rules cman out, because
+    /// such files came later.
     pub fn uses_cman(&self) -> bool {
         let stack = self.cib.as_ref().and_then(|cib| cib.property("cluster-infrastructure"));
         let is_old = self.corosync.as_ref().is_none_or(|corosync| corosync.nodes.is_empty());
         self.cman.is_some() && stack.map_or(is_old, |stack| stack.text == "cman")
     }
 
-    /// The configuration that decides membership.
+    /// The cluster membership configuration in effect: cluster.conf under cman, and corosync.conf otherwise.
     pub fn cluster(&self) -> Option<&cluster::Cluster> {
         if self.uses_cman() { self.cman.as_ref() } else { self.corosync.as_ref() }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// A product, by the name that `lockstep links` has for it.
+/// A group of original software that Lockstep takes over as a unit. The names are those of `lockstep links`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Product {

@@ -38,13 +38,14 @@ impl fmt::Display for Severity {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Finding {
     pub code: Code,
-    /// The code's severity, or a note where the files leave room for doubt.
+    /// The severity that the catalogue gives this kind of finding, or `Note` if the checked files leave room
+    /// for doubt.
     pub severity: Severity,
-    /// The file, starting with the path that was given.
+    /// The path of the file that the finding is about. It starts with the path that was passed to lint.
     pub file: String,
     /// The line number, counting from 1; 1 if the finding is about the whole file.
     pub line: usize,
-    /// What will happen, and why.
+    /// What the checked configuration will cause to happen, and why.
     pub reason: String,
     /// What to change in the configuration.
     pub mend: String,
@@ -54,7 +55,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Replaces the catalogue's general advice.
+    /// Sets this finding's advice on how to fix it, in place of the general advice for its code.
     pub(crate) fn mend(&mut self, mend: impl Into<String>) -> &mut Self {
         self.mend = mend.into();
         self
@@ -68,18 +69,19 @@ impl Finding {
     }
 }
 
-/// The result of a check.
+/// Everything that one run of `lockstep lint` has found.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     /// The findings, worst first, then by file and line.
     pub findings: Vec<Finding>,
-    /// The verdicts of `--takeover`.
+    /// For each product, whether Lockstep can take it over. Empty without `--takeover`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub products: Vec<Verdict>,
-    /// The files that were read.
+    /// The paths of the files that lint has read.
     #[serde(skip)]
     pub files: Vec<String>,
-    /// The number of findings of each code and severity, not counting the last one added.
+    /// The number of findings of each code and severity. The newest finding is not counted yet, because its
+    /// severity may still be lowered.
     #[serde(skip)]
     counts: std::collections::BTreeMap<(Code, Severity), usize>,
     /// The product to which new findings are attributed.
@@ -88,7 +90,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Attributes the findings of `check` to a product.
+    /// Runs the closure `check`, and attributes the findings that it adds to `product`.
     pub(crate) fn about<T>(&mut self, product: Product, check: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.product.replace(product);
         let result = check(self);

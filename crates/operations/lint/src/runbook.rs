@@ -10,7 +10,8 @@ use crate::input::{Document, Root};
 use crate::model::System;
 use crate::{Code, Report, checks};
 
-/// Checks the commands, the configuration that they leave behind, and what the text says about it.
+/// Lints a runbook: its commands, the configuration files that they produce, and the claims in its prose.
+/// Returns the configuration that the runbook describes.
 pub fn check(document: &Document, report: &mut Report) -> System {
     let commands = shell::commands(document);
     let root = files::extract(document, &commands, report);

@@ -15,7 +15,7 @@ use crate::{Code, Finding, Host, Product, Report, Severity};
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Verdict {
     pub product: Product,
-    /// Whether the files configure the product at all.
+    /// Whether the checked files configure this product at all.
     pub configured: bool,
     /// Whether no finding prevents the takeover.
     pub can_be_taken_over: bool,
@@ -43,7 +43,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Drops the obstacles that are only unreadable files. Returns `None` if no other obstacle remains.
+    /// Removes the reasons for this refusal that only say that a file is unreadable. Returns `None` if no
+    /// other reason remains.
     pub fn without_unreadable(mut self) -> Option<Self> {
         self.obstacles.retain(|finding| finding.code != Code::Unreadable);
         (!self.obstacles.is_empty()).then_some(self)
@@ -112,7 +113,7 @@ fn mounted_at(system: &System, product: Product) -> Option<&Location> {
         .map(|mount| &mount.at)
 }
 
-/// The products that the files configure.
+/// The products that the checked files configure.
 pub(crate) fn configured(system: &System) -> Vec<Product> {
     Product::ALL.into_iter().filter(|product| configured_at(system, *product).is_some()).collect()
 }
@@ -150,7 +151,8 @@ pub(crate) fn check_host(system: &System, host: &Host, report: &mut Report) {
     }
 }
 
-/// Reports a key or a device that the cluster daemon would miss when it starts.
+/// Reports a key file or a device that the cluster daemon needs at startup, if `lacks` says that its path
+/// does not exist.
 pub(crate) fn check_cluster_files(
     system: &System,
     settings: &Settings,

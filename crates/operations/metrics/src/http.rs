@@ -45,7 +45,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server, and returns a function that connects and sends.
+    /// Starts an HTTP server for a test. The returned function opens a connection to it and sends the given
+    /// request.
     fn server(timeout: Duration) -> impl Fn(&str) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

@@ -64,12 +64,11 @@ fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:9954 or [::]:9954")
 }
 
-/// The command line, for the manual page and completions.
+/// The clap definition of `lockstep metrics`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep metrics`.
 pub fn metrics(args: Vec<OsString>) -> ExitCode {
     let arguments = Arguments::parse_from(args);
     let outcome = match arguments.listen {

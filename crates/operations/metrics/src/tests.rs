@@ -12,7 +12,7 @@ const ALERTS: &str = include_str!("../../../../monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../monitoring/dashboard.json");
 const DOCS: &str = include_str!("../../../../docs/metrics.md");
 
-/// A status with every metric, on a subject whose name needs escaping.
+/// Test data: a status with every metric, on a DRBD mirror whose name needs escaping.
 fn status() -> Status {
     let mut subject = Subject::new(Kind::Mirror, "a\"b\\c\nd", "");
     metric::ALL.iter().for_each(|metric| subject.measure(metric, u64::MAX));
@@ -35,7 +35,8 @@ lockstep_mirror_sent_bytes_total{mirror="a\"b\\c\nd"} 18446744073709551615
     );
 }
 
-/// The dashboard's queries as recording rules.
+/// Converts the queries of the shipped dashboard into Prometheus recording rules, so that promtool can check
+/// them.
 fn dashboard_rules() -> String {
     let dashboard: Value = DASHBOARD.replace("$__rate_interval", "1m").parse().unwrap();
     let targets =
@@ -70,7 +71,8 @@ fn promtool_accepts_everything() {
     }
 }
 
-/// The lab test `lab_monitoring` checks that real daemons export every row of the table.
+/// Compares the table in docs/metrics.md with the metric definitions. The lab test `lab_monitoring` checks
+/// that real daemons export every metric in that table.
 #[test]
 fn the_documented_metrics_are_the_defined_ones() {
     let row = |family| {

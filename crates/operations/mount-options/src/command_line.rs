@@ -7,7 +7,8 @@ use support::Support;
 
 use crate::table::{Row, Table};
 
-/// A helper's command line, whose help lists every row of `table`. `source` is the help of the first operand.
+/// The clap definition of a mount helper, whose help lists every option in `table`. `source` is the help text
+/// of the first operand.
 pub fn command<S>(name: &'static str, source: &'static str, table: &Table<S>) -> Command {
     let (refused, accepted): (Vec<&Row<S>>, Vec<&Row<S>>) =
         table.rows().iter().partition(|row| matches!(row.support(), Support::Unsupported(..)));

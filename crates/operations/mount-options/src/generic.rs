@@ -7,12 +7,12 @@ use crate::table::{Effect, Reading};
 
 const LABELS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
-/// An option that `FLAGS` lacks because it is the default.
+/// A mount option that the shared `FLAGS` table of mount(2) flags does not list, because it is the default.
 const NO_STRICT_ATIME: &str = "nostrictatime";
 
 const FOR_OTHERS: &str = "mount(8), the init system or another program acts on them";
 
-/// The generic options that need no effect, grouped by the reason.
+/// The generic mount options that are accepted but have no effect, grouped by the reason why none is needed.
 const NO_EFFECT: [(&str, &[&str]); 5] = [
     (
         FOR_OTHERS,
@@ -77,7 +77,7 @@ pub fn read<S>(option: &str) -> Option<Reading<S>> {
     Some(flag.map(|(_, flag, sets)| Some(Effect::Flag(flag, sets))).ok_or_else(|| "it takes no value".into()))
 }
 
-/// The help text for the generic options, with one paragraph for each class.
+/// The help text for the generic mount options, grouped into paragraphs by how Lockstep treats them.
 pub fn help() -> String {
     let flags = FLAGS.iter().map(|(word, ..)| *word).chain([NO_STRICT_ATIME]);
     let passed: Vec<&str> = flags.chain(LABELS).collect();

@@ -40,13 +40,13 @@ pub enum Setting {
 /// The values of `quota=`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Quota {
-    /// Blocks are not counted.
+    /// Quotas are off: block usage is not counted.
     Off,
-    /// Blocks are counted, and limits ignored.
+    /// Block usage is counted, but quota limits are not enforced.
     Account,
-    /// Limits are enforced.
+    /// Quota limits are enforced.
     On,
-    /// Limits are enforced without logging.
+    /// Quota limits are enforced, but violations are not logged.
     Quiet,
 }
 
@@ -56,7 +56,7 @@ const GROUPS: &str = "it only chooses how the kernel caches resource groups";
 const COOKIES: &str = "directory positions have 56 bits here, and are the same on all nodes";
 const ASSERTIONS: &str = "it concerns assertions in the kernel's module; see errors=";
 
-/// Every option of `mount.gfs2`, with its class and help text.
+/// Every option of `mount.gfs2`, with its help text and whether Lockstep supports it.
 pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented("acl", "Enable access control lists (always on)", |_| Ok(None)),
     Row::implemented("barrier", "Flush the disk's cache at each commit (always on)", |_| Ok(None)),

@@ -12,14 +12,14 @@ pub enum Effect<S> {
     Flag(MountFlags, bool),
     /// Pass this SELinux option to mount(2).
     Label(String),
-    /// A setting of the file system.
+    /// The option selects a setting that is specific to this type of file system.
     Own(S),
 }
 
 /// Why an option is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
-    /// The option is in no table.
+    /// The mount option is neither a generic one nor one that this file system knows.
     #[error("unknown mount option `{0}`: it is misspelt or unsupported")]
     Unknown(String),
     /// Lockstep does not implement the option, or this value of it.
@@ -57,7 +57,8 @@ impl From<&str> for Fault {
     }
 }
 
-/// The result of parsing an option's value; `Ok(None)` if it asks for what Lockstep does anyway.
+/// The result of parsing a mount option's value. It is `Ok(None)` if the option asks for what Lockstep does
+/// anyway.
 pub(crate) type Reading<S> = Result<Option<Effect<S>>, Fault>;
 
 pub(crate) fn own<S>(setting: S) -> Reading<S> {
@@ -136,7 +137,8 @@ impl<S> Table<S> {
         self.0.iter().find(|row| cli::name_of(row.syntax) == name)
     }
 
-    /// The class of the option with this name. Some values of an implemented option may still be unsupported.
+    /// Whether the mount option `name` is implemented, needs no effect or is unsupported; `None` if it is
+    /// unknown. Some values of an implemented option may still be unsupported.
     pub fn support(&self, name: &str) -> Option<Support> {
         self.row(name).map(Row::support).or_else(|| generic::support(name))
     }

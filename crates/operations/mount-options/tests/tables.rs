@@ -6,8 +6,8 @@ use fuse::MountFlags;
 use mount_options::glusterfs::{Family, Setting, TranslatorOption};
 use mount_options::{Effect, Mistake, Table, gfs2, glusterfs};
 
-/// Reads an original's file, or the copy that `lockstep links` has diverted. Reports a skip and returns
-/// `None` if it is not installed.
+/// Reads a file of the upstream package for a test to compare with, from `path` or from where `lockstep
+/// links` has diverted it. If it is not installed, prints that `test` is skipped and returns `None`.
 fn original(test: &str, path: &str, is_original: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
     let files = [path.to_owned(), format!("{path}.distrib")].into_iter().flat_map(std::fs::read);
     let found = files.into_iter().find(|bytes| is_original(bytes));

@@ -9,17 +9,17 @@ use observe::{Daemon, DaemonStatus, Endpoint, Program, SCHEMA_VERSION, Status, S
 
 use crate::expected::{self, Host};
 
-/// Collects the state of this host. A daemon that does not reply within `timeout` becomes a condition in the
-/// result.
+/// Collects the state of this host from its daemons. A daemon that does not reply within `timeout` is listed
+/// as a problem in the result.
 pub fn collect(timeout: Duration) -> Status {
     Reports::collect(timeout).host
 }
 
 /// The state of this host, and what each daemon has contributed to it.
 pub struct Reports {
-    /// All reports, merged and compared with the configuration.
+    /// The status of the whole host: the reports of all daemons, merged and compared with the configuration.
     pub host: Status,
-    /// Each daemon's own subjects, in the order of `host.daemons`.
+    /// The status rows that each daemon reported, before merging, in the order of `host.daemons`.
     parts: Vec<Vec<Subject>>,
 }
 
@@ -33,7 +33,8 @@ impl Reports {
         worst_first(self.host.host.clone(), self.host.time, subjects, daemons)
     }
 
-    /// Queries all daemons and checks the configuration. `timeout` bounds each step.
+    /// Queries all daemons, and compares their replies with the configuration. `timeout` limits each single
+    /// wait, not the whole call.
     pub fn collect(timeout: Duration) -> Self {
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
@@ -79,7 +80,8 @@ fn worst_first(
     Status { schema_version: SCHEMA_VERSION, host, time, severity, subjects, daemons }
 }
 
-/// Whether a dead daemon needs a row of its own.
+/// Whether a daemon that has died needs a row of its own in `lockstep status`. It does not if it has been
+/// replaced, its mount is gone, or glusterd reports on it.
 fn is_missed(dead: &Daemon, alive: &[&Daemon], host: &Host) -> bool {
     let has_successor =
         alive.iter().any(|other| other.program == dead.program && other.instance == dead.instance);

@@ -42,12 +42,11 @@ struct Arguments {
     explain: Option<&'static Code>,
 }
 
-/// The command line of `lockstep status`.
+/// The clap definition of `lockstep status`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep status`.
 pub fn status(args: Vec<OsString>) -> ExitCode {
     let arguments: Arguments = cli::parse(args, UNKNOWN);
     if arguments.watch {

@@ -36,12 +36,11 @@ struct Arguments {
     no_follow: bool,
 }
 
-/// The command line of `lockstep events`.
+/// The clap definition of `lockstep events`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep events`.
 pub fn events(args: Vec<OsString>) -> ExitCode {
     run(&cli::parse(args, 2)).unwrap_or_else(|error| {
         eprintln!("lockstep events: {}: {error}", Endpoint::root().display());
@@ -81,7 +80,7 @@ fn run(arguments: &Arguments) -> std::io::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Fetches the recent events of the running daemons. The flag is false if a daemon did not reply.
+/// Fetches the recent events of the running daemons. The returned `bool` is false if a daemon did not reply.
 fn history(endpoints: &[Endpoint]) -> (Vec<Event>, bool) {
     let (mut all, mut is_complete) = (Vec::new(), true);
     for (endpoint, answer) in query_all(endpoints, |endpoint| endpoint.history(HISTORY_TIMEOUT)) {

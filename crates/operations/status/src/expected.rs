@@ -20,7 +20,8 @@ const FSTAB: &str = "/etc/fstab";
 /// program that collects repeatedly.
 const RESOLVERS_MAX: usize = 16;
 
-/// The state of this host while it is being collected.
+/// The status of this host while it is being assembled from the daemons' replies, the mount table and the
+/// configuration.
 #[derive(Default)]
 pub struct Host {
     pub name: String,
@@ -36,8 +37,8 @@ pub fn is_clustered(fs_type: &str) -> bool {
 }
 
 impl Host {
-    /// Returns the result of reading `path`, or the default if that failed. An error other than a missing
-    /// file becomes a condition.
+    /// Unwraps `read`, the result of reading `path`, and returns the default if it failed. An error other
+    /// than a missing file is added to the status as a problem.
     pub fn readable<T: Default>(&mut self, path: &str, read: io::Result<T>) -> T {
         read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
@@ -53,7 +54,8 @@ impl Host {
         self.subjects.push(subject);
     }
 
-    /// Adds a subject for everything that is configured and missing.
+    /// Adds an entry to the status for each DRBD resource, daemon or mount that is configured on this host
+    /// but missing.
     pub fn check_configuration(&mut self, timeout: Duration) {
         self.check_mirrors();
         self.check_cluster();
@@ -67,7 +69,8 @@ impl Host {
         self.check_mounts();
     }
 
-    /// Whether the daemon replied, or `None` if it is not registered at all.
+    /// Whether the daemon `program` replied to the status query, or `None` if no such daemon is registered on
+    /// this host.
     fn is_up(&self, program: Program) -> Option<bool> {
         self.daemons.iter().find(|status| status.daemon.program == program).map(|status| status.up)
     }

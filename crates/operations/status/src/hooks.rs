@@ -37,12 +37,12 @@ struct Arguments {
     timeout: Duration,
 }
 
-/// The command line of `lockstep hooks`.
+/// The clap definition of `lockstep hooks`, from which the manual page and shell completions are generated.
 pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `lockstep hooks`.
+/// Runs `lockstep hooks`, which runs the hook programs on each event and returns only after an error.
 pub fn hooks(args: Vec<OsString>) -> ExitCode {
     let Err(error) = serve(&cli::parse(args, 2));
     eprintln!("lockstep hooks: {error}");
@@ -72,7 +72,8 @@ fn serve(arguments: &Arguments) -> Result<Infallible, String> {
     }
 }
 
-/// Records how far the events of running daemons are handled, so that a restart neither repeats nor skips them.
+/// Saves in the file `cursor` how far each running daemon's events have been handled, so that a restart of
+/// `lockstep hooks` neither repeats nor skips events.
 fn save(cursor: &Path, seen: &mut BTreeMap<Daemon, u64>) -> io::Result<()> {
     let running = Endpoint::list()?;
     seen.retain(|daemon, _| running.iter().any(|endpoint| endpoint.daemon == *daemon));

@@ -17,8 +17,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Detects the layout for standard output. Only a terminal gets colour, and only if `NO_COLOR` is not
-    /// set.
+    /// Detects the text width and colouring for standard output. Only a terminal gets colour, and only if
+    /// `NO_COLOR` is not set.
     pub fn detect() -> Self {
         let terminal = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
         let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
@@ -77,7 +77,8 @@ pub fn colour(severity: Severity) -> AnsiColor {
     }
 }
 
-/// Each subject with its kind, name and summary in aligned columns.
+/// The rows of `lockstep status`: each reported object, with a line that has its kind, name and summary in
+/// aligned columns.
 pub fn rows(status: &Status) -> impl Iterator<Item = (&Subject, String)> {
     let widest = |width: fn(&Subject) -> usize| status.subjects.iter().map(width).max().unwrap_or(0);
     let (kinds, names) = (widest(|row| row.kind.to_string().len()), widest(|row| row.name.chars().count()));
@@ -87,7 +88,8 @@ pub fn rows(status: &Status) -> impl Iterator<Item = (&Subject, String)> {
     })
 }
 
-/// The `why` and `next` lines of a subject.
+/// The `why:` and `next:` lines below a row of `lockstep status`, which give the reason for each problem and
+/// what to do about it.
 pub fn explanation(subject: &Subject, layout: Layout) -> String {
     let mut text = String::new();
     for alike in subject.conditions.chunk_by(|a, b| a.action == b.action) {
@@ -99,7 +101,7 @@ pub fn explanation(subject: &Subject, layout: Layout) -> String {
     text
 }
 
-/// Counts the subjects by severity, as in `1 critical, 3 ok`.
+/// Counts the rows of `lockstep status` by severity, as in `1 critical, 3 ok`.
 pub fn tally(status: &Status) -> String {
     if status.subjects.is_empty() {
         return "no mirror, cluster, file system or volume is configured".to_owned();
@@ -108,7 +110,7 @@ pub fn tally(status: &Status) -> String {
     groups.map(|group| format!("{} {}", group.len(), group[0].severity)).collect::<Vec<_>>().join(", ")
 }
 
-/// A subject's state, followed by its free space or lock counts.
+/// The summary text of one row of `lockstep status`: its state, followed by its free space or lock counts.
 pub fn summary(subject: &Subject) -> String {
     let space =
         subject.total(&metric::FILESYSTEM_FREE_BYTES).zip(subject.total(&metric::FILESYSTEM_SIZE_BYTES));

@@ -19,7 +19,7 @@ pub enum Daemon {
     Brick,
     /// The supervisor and worker of a GlusterFS mount.
     GlusterMount,
-    /// Self-heal and rebalance, which reach bricks over the network only.
+    /// The GlusterFS self-heal and rebalance daemons, which reach bricks over the network only.
     GlusterClient,
     /// The health check of a GlusterFS mount.
     MountHealth,
@@ -98,8 +98,9 @@ impl Daemon {
         self.needs().iter().fold(for_children, |kept, need| kept | need.0)
     }
 
-    /// Whether the daemon runs handlers or agents. Those may reboot, load modules or run set-user-ID
-    /// programs, so the bounding set stays and `no_new_privs` is not set.
+    /// Whether the daemon runs programs that the administrator configures, such as DRBD handlers or resource
+    /// agents. Those may reboot, load modules or run set-user-ID programs, so the capability bounding set is
+    /// kept and `no_new_privs` is not set.
     pub fn runs_site_programs(self) -> bool {
         matches!(self, Self::Drbd | Self::Cluster)
     }

@@ -51,7 +51,7 @@ impl Log {
         }
     }
 
-    /// Uses the default file instead of standard error.
+    /// If the log would go to standard error, sends it to the daemon's default log file instead.
     pub fn or_default_file(self) -> Self {
         if self.target == Target::Stderr { Self { target: Target::File, ..self } } else { self }
     }
@@ -81,7 +81,7 @@ impl Log {
         self
     }
 
-    /// The file that will be written, if any.
+    /// The path of the log file, or `None` if the log does not go to a file.
     pub fn path(&self) -> Option<&Path> {
         (self.target() == Target::File).then_some(&self.file)
     }

@@ -14,7 +14,8 @@ const VALUE_BYTES_MAX: usize = 4096;
 /// own prefix.
 const KERNEL_BYTES_MAX: usize = 900;
 
-/// The process that logs.
+/// Identifies the process that writes a log: its syslog identifier, and the device, mount point or volume
+/// that it serves.
 pub struct Origin {
     pub identifier: &'static str,
     pub instance: Option<String>,
@@ -25,7 +26,8 @@ pub struct Record {
     level: Level,
     module: &'static str,
     message: String,
-    /// Name, value, and whether text shows a string in quotes.
+    /// The record's structured fields: each one's name, its value, and whether the text format puts the value
+    /// in quotes.
     fields: Vec<(&'static str, Value, bool)>,
 }
 

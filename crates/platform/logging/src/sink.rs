@@ -55,7 +55,7 @@ impl Sink {
         Self { target, format, path, origin, file: None, is_torn: false }
     }
 
-    /// Opens the log for the first time.
+    /// Opens the log for the first time. For a log file, it first creates the directory if that is missing.
     pub fn create(&mut self) -> io::Result<()> {
         let directory = self.path.parent().filter(|_| self.target == Target::File);
         directory

@@ -26,7 +26,7 @@ struct State {
 
 #[derive(Default)]
 struct Shared {
-    /// The queue's contents. This lock is never held during I/O.
+    /// The log records that wait for the writer thread. This lock is never held during I/O.
     state: Mutex<State>,
     written: Condvar,
 }

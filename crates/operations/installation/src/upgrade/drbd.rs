@@ -19,7 +19,8 @@ pub fn status() -> anyhow::Result<Vec<ResourceStatus>> {
     }
 }
 
-/// Fails if a resource cannot afford to lose its connection.
+/// Fails if restarting the DRBD daemon is unsafe, because it drops the peer connections: a resource has two
+/// primaries, or a primary without an up-to-date disk.
 pub fn check_restart() -> anyhow::Result<()> {
     for ResourceStatus { name, devices, .. } in status()? {
         for device in devices {

@@ -9,7 +9,8 @@ use crate::model::network::{ipv4, is_address, is_same_host};
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
-/// The size for which a sync is predicted if the resource states none.
+/// The device size (100 GiB) that lint assumes when it predicts the sync time of a DRBD resource that states
+/// no size.
 const EXAMPLE_KIB: f64 = 100.0 * 1024.0 * 1024.0;
 
 pub fn check(system: &System, report: &mut Report) {

@@ -80,12 +80,14 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     Some("there is no fence device".into())
 }
 
-/// Whether the cluster has a third vote, so that Lockstep's write lease expires on a lost node.
+/// Whether Lockstep's write lease (a node's time-limited permission to write) protects against a lost node.
+/// That takes Lockstep's cluster daemon and at least three votes.
 fn has_lease(system: &System) -> bool {
     system.uses_lockstep() && system.cluster().is_some_and(|cluster| cluster.votes() > 2)
 }
 
-/// The resources whose failover needs fencing in spite of the lease. A clone that runs on every node has no failover.
+/// The cluster resources that cannot fail over without fencing, because Lockstep's write lease does not cover
+/// their writes. Clones that run on every node are left out, as they never fail over.
 fn unleased<'a>(cib: &'a Cib, system: &System) -> Vec<&'a str> {
     let Some(configuration) = &cib.configuration else { return Vec::new() };
     let needing_fencing = Takeover::new(configuration).needing_fencing();
@@ -155,8 +157,8 @@ fn quorum_ignored(policy: &Value, lacks_fencing: bool, system: &System, report: 
     report.add(Code::QuorumIgnored, &policy.at, reason);
 }
 
-/// Reports how a DRBD resource can split brain. `of_cluster` lists the reasons why the cluster does not stop
-/// a lost node.
+/// Reports the ways in which a DRBD resource can get into a split brain. `of_cluster` lists the reasons why
+/// the cluster manager would not stop a lost node.
 fn resource_fencing(resource: &Resource, of_cluster: &[String], system: &System, report: &mut Report) {
     let (name, policy) = (&resource.name, resource.fencing());
     let mut gap = policy.is_none().then_some("DRBD has no fencing policy");

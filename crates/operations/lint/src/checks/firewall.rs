@@ -12,15 +12,17 @@ const DLM_PORT: u16 = 21064;
 /// The ports on which bricks listened before GlusterFS 3.4.
 const OLD_BRICK_PORTS: RangeInclusive<u16> = 24009..=24108;
 
-/// A service that other servers connect to.
+/// A network service on the checked server that other servers connect to, so the firewall must let it
+/// through.
 struct Service {
     name: String,
     protocol: &'static str,
     /// The service is reachable if any of these ports is open.
     ports: Vec<RangeInclusive<u16>>,
-    /// Name and address of each server that takes part, including this one.
+    /// The name and address of each server that uses this network service, including the checked server.
     members: Vec<(String, String)>,
-    /// Whether it is certain that the service runs.
+    /// Whether the configuration proves that this network service is needed. If not, a blocked port is only a
+    /// note.
     is_certain: bool,
 }
 

@@ -28,11 +28,12 @@ struct Name<'a> {
 /// How the configuration uses a host name.
 #[derive(Clone, Copy, PartialEq)]
 enum Usage {
-    /// The name only identifies a node.
+    /// The host name only identifies a node, so it does not have to resolve to an address.
     Label,
     /// Clients resolve the name to connect to the server.
     Server,
-    /// Corosync resolves the name for the link with this number, both to connect and to listen.
+    /// The name is a node's address on the corosync link with this number. Corosync resolves it both to
+    /// connect and to listen.
     Link(usize),
 }
 
@@ -154,7 +155,8 @@ fn resolution(name: &str, at: &Location, usage: Usage, system: &System, report: 
     }
 }
 
-/// The widest network that `bindnetaddr` can stand for; it has no mask, and may be a host's address.
+/// The widest network that corosync's `bindnetaddr` can stand for. The setting has no netmask, and may be a
+/// host's address.
 fn bound_network(system: &System) -> Option<Ipv4Net> {
     let address: Ipv4Addr = system.corosync.as_ref()?.get("bindnetaddr")?.text.parse().ok()?;
     let zeros = address.to_bits().trailing_zeros() as u8;
@@ -166,7 +168,8 @@ fn networks(system: &System) -> impl Iterator<Item = Ipv4Net> {
     of_interfaces.chain(system.network.subnets.iter().copied()).chain(bound_network(system))
 }
 
-/// The private address that a public one turns into when its first or second octet is taken from `model`.
+/// Guesses the private address that was meant if `address` is public only through a typo. That is assumed if
+/// its first three octets differ from those of the private address `model` in just the first or the second.
 pub fn corrected(address: Ipv4Addr, model: Ipv4Addr) -> Option<Ipv4Addr> {
     let ([a, b, c, host], [x, y, z, _]) = (address.octets(), model.octets());
     let is_public = !address.is_private() && !address.is_documentation() && !address.is_loopback();

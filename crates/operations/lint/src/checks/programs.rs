@@ -23,11 +23,12 @@ const UNIT_DIRECTORIES: &[&str] = &[
     "/lib/systemd/system",
 ];
 
-/// Fence agents that are Lockstep's own, or stand for the CIB's devices.
+/// Fence agents that need no installed program: Lockstep implements them itself, or they only redirect to the
+/// fence devices in the CIB.
 const BUILT_IN_FENCE_AGENTS: &[&str] = &["fence_openstack", "fence_pcmk"];
 
-/// Reports handlers and agents that `host` lacks. If a copied root is being checked, a program in that `copy`
-/// also counts as installed.
+/// Reports configured handlers and agents that `host` lacks. If lint is checking a copy of a server's files,
+/// passed as `copy`, a program in there also counts as installed.
 pub fn check(system: &System, copy: Option<&Root>, host: &Host, report: &mut Report) {
     let is_copied = |path: &str| copy.is_some_and(|root| root.exists(Path::new(path)));
     let lacks = |path: &str| host.lacks_program(path) && !is_copied(path);

@@ -4,7 +4,7 @@ use crate::model::System;
 use crate::model::gluster::Volume;
 use crate::text::list;
 
-/// The largest number of servers for which all pairs are examined.
+/// The most servers that a GlusterFS volume may have for lint to examine the loss of every pair of them.
 const PAIRED_SERVERS_MAX: usize = 128;
 
 /// Client quorum: which bricks of a set must be up.

@@ -20,7 +20,8 @@ impl Location {
     }
 }
 
-/// A file, or the lines of a runbook that make up one. Every line ends in LF.
+/// The text of one input file of lint, or of a configuration file that is assembled from lines of a runbook.
+/// Every line ends in LF.
 #[derive(Clone, Debug)]
 pub struct Document {
     pub file: Rc<str>,
@@ -42,7 +43,8 @@ impl Document {
         document
     }
 
-    /// An empty document, to be filled with lines from the file of `at`.
+    /// An empty document that belongs to the same file as the location `at`, to be filled with lines from
+    /// that file.
     pub fn empty(at: &Location) -> Self {
         Self { file: at.file.clone(), text: String::new(), has_byte_order_mark: false, lines: Vec::new() }
     }

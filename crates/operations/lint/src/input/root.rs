@@ -15,16 +15,19 @@ use crate::{Product, Report};
 /// The limit on symbolic links in one path, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// The limit on bytes read from one root, so that includes and wildcards cannot multiply without end.
+/// The limit on bytes that lint reads from one server's file tree, so that includes and wildcards cannot
+/// multiply without end.
 const TOTAL_BYTES_MAX: usize = 128 << 20;
 
-/// What each directory entry and opened file counts towards [`TOTAL_BYTES_MAX`].
+/// The cost in bytes that each directory entry and each opened file adds to lint's limit on bytes read
+/// ([`TOTAL_BYTES_MAX`]).
 const ENTRY_BYTES: usize = 4096;
 
 /// A server's file tree: files on disk, overlaid with documents that take precedence.
 #[derive(Default)]
 pub struct Root {
-    /// A path inside the root, and the path on disk that stands for it.
+    /// Where the checked tree is on disk, if it is: a path as the checked server sees it, and the real path
+    /// that corresponds to it.
     disk: Option<(PathBuf, PathBuf)>,
     overlay: BTreeMap<PathBuf, Rc<Document>>,
     loaded: RefCell<BTreeMap<PathBuf, Rc<Document>>>,
@@ -67,7 +70,8 @@ impl Root {
         self.failed.borrow().keys().any(|path| path.to_string_lossy().starts_with(prefix))
     }
 
-    /// The first line of a file, named by a path that is valid outside the root.
+    /// The location for a finding about the whole file `path` of the checked tree: line 1, under the path by
+    /// which the user can open the file from outside that tree.
     pub fn location(&self, path: &Path) -> Location {
         Location::of_file(
             self.real(path)
@@ -160,7 +164,8 @@ fn is_absence(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Failures are kept for [`Root::finish`], and parsers see empty files and directories in their place.
+/// Gives configuration parsers access to the checked tree. They see an unreadable file or directory as empty,
+/// and [`Root::finish`] reports the failure later.
 impl Files for Root {
     fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
         let text =

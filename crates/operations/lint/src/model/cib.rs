@@ -37,7 +37,7 @@ pub struct Cib {
     pub is_partial: bool,
     /// The configuration as the cluster daemon would read it; `None` if a statement could not be applied.
     pub configuration: Option<Configuration>,
-    /// The problems that the cluster daemon would report.
+    /// The problems that Lockstep's cluster daemon would report in this CIB, each with its location.
     pub findings: Vec<(Location, Finding)>,
 }
 
@@ -50,7 +50,7 @@ pub struct Primitive {
     pub parameters: Pairs,
 }
 
-/// A group, clone, bundle or tag.
+/// A Pacemaker group, clone, bundle or tag: an element that contains other resources.
 pub struct Container {
     pub id: String,
     members: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Container {
     pub meta: Pairs,
 }
 
-/// An order or a colocation.
+/// A Pacemaker order or colocation constraint.
 pub struct Constraint {
     pub id: String,
     pub at: Location,

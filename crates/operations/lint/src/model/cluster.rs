@@ -17,9 +17,10 @@ const NUMBERS: &[&str] =
     &["token", "token_coefficient", "consensus", "expected_votes", "two_node", "mcastport"];
 
 pub struct Cluster {
-    /// Where the timeouts are set, or would be.
+    /// The place in corosync.conf or cluster.conf where the totem timeouts are set, or would have to be
+    /// added.
     pub totem_at: Location,
-    /// Where the quorum settings are, or would be.
+    /// The place in corosync.conf or cluster.conf where the quorum settings are, or would have to be added.
     pub quorum_at: Location,
     pub nodes: Vec<Node>,
     /// Votes of a quorum device or disk; 0 without one.

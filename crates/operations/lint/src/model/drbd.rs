@@ -21,7 +21,8 @@ pub struct Resource {
     pub settings: Vec<model::Setting>,
     /// The options by name, including those of DRBD 9. The shared secret's value is left out.
     options: BTreeMap<String, Value>,
-    /// False if a template or a connection of DRBD 9 may set more options.
+    /// False if the DRBD resource may have options that lint has not read, from a DRBD 9 template file or
+    /// `connection` section.
     pub is_complete: bool,
 }
 

@@ -24,8 +24,8 @@ const JUMPS_MAX: usize = 256;
 pub struct Firewall {
     pub dialect: Dialect,
     chains: BTreeMap<String, Vec<Rule>>,
-    /// The chains that every incoming packet has to pass, each with the location of its policy if that is to
-    /// drop.
+    /// The firewall chains that every incoming packet has to pass. A chain whose default policy is to drop
+    /// has the location of that policy as its value.
     inputs: BTreeMap<String, Option<Location>>,
 }
 
@@ -51,7 +51,7 @@ enum Condition {
     Port(Vec<RangeInclusive<u16>>),
     Source(Vec<Ipv4Net>),
     Interface(Vec<String>),
-    /// Matches no new IPv4 connection.
+    /// A condition that no new IPv4 connection can match, such as one for established connections only.
     Never,
     Unknown,
 }
@@ -123,8 +123,8 @@ impl Condition {
         Self::Interface(names.iter().map(ToString::to_string).collect())
     }
 
-    /// The condition for a list of connection states: `Never` if new connections are not among them, and
-    /// otherwise none.
+    /// Converts a firewall rule's list of conntrack states. Returns `Never` if `new` is not among them, and
+    /// otherwise `None`, because the list then does not restrict new connections.
     fn states(states: &[&str]) -> Option<Self> {
         (!states.iter().any(|state| state.eq_ignore_ascii_case("new"))).then_some(Self::Never)
     }

@@ -28,7 +28,8 @@ pub struct Volume {
     pub name: String,
     pub at: Location,
     pub bricks: Vec<Brick>,
-    /// The keys of its `info` file, and the options of all volumes.
+    /// The settings in the volume's `info` file, together with glusterd's global options, which apply to all
+    /// volumes.
     pub settings: BTreeMap<String, Value>,
 }
 
@@ -52,7 +53,7 @@ impl Volume {
         self.settings.get(key).map(|value| value.text.as_str())
     }
 
-    /// The setting's value, if it is a number above 0.
+    /// The value of the volume setting `key`, if it is a number above 0.
     pub fn count(&self, key: &str) -> Option<usize> {
         self.settings.get(key)?.number().map(|number| number as usize).filter(|&count| count > 0)
     }
@@ -133,7 +134,8 @@ fn note(finding: Option<Finding>, at: &Location, report: &mut Report) {
     }
 }
 
-/// Notes the files beside the store that ask for something Lockstep lacks.
+/// Reports auxiliary files in glusterd's working directory that configure a feature that Lockstep does not
+/// support.
 fn companions(root: &Root, directory: &Path, report: &mut Report) {
     for kind in Companion::unsupported() {
         for path in root.glob(directory.join(kind.pattern)) {

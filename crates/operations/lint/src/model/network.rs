@@ -18,7 +18,7 @@ pub struct Network {
     /// The lines of /etc/hosts by name in lower case.
     pub hosts: BTreeMap<String, Vec<(IpAddr, Location)>>,
     pub interfaces: Vec<Interface>,
-    /// Networks that a runbook creates.
+    /// The subnets that the commands of a runbook create, if lint is checking a runbook.
     pub subnets: Vec<Ipv4Net>,
 }
 
@@ -35,7 +35,8 @@ impl Network {
         all.filter_map(|(address, at)| Some((ipv4(*address)?, at))).collect()
     }
 
-    /// The address that a name or a literal stands for.
+    /// The address for `name`, which is an IPv4 literal or a name in the checked server's /etc/hosts. DNS is
+    /// not used.
     pub fn resolve(&self, name: &str) -> Option<Ipv4Addr> {
         name.parse().ok().or_else(|| Some(self.entries(name).first()?.0))
     }

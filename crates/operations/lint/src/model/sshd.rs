@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct Sshd {
-    /// Each keyword's first argument; both in lower case.
+    /// Maps each sshd_config keyword to its first argument, both in lower case.
     settings: BTreeMap<String, Value>,
     files: BTreeSet<PathBuf>,
 }

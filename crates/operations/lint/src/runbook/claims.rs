@@ -10,7 +10,7 @@ use crate::model::System;
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
-/// How far apart a statement and its evidence may be.
+/// How far lint searches before or after a claim in a runbook for the figures or output that it rests on.
 const NEARBY_BYTES: usize = 4096;
 
 /// The duration from which a sync is reported as slow.
@@ -153,8 +153,8 @@ fn redundancy(document: &Document, system: &System, report: &mut Report) {
     }
 }
 
-/// Reports a bit rate that is presented as a result and was converted from a nearby byte rate with a factor
-/// of 10 or 1 instead of 8.
+/// Reports a throughput figure in a runbook that was converted wrongly: a bit rate that is 10 or 1 times a
+/// byte rate shortly before it, instead of 8 times.
 fn throughput(document: &Document, report: &mut Report) {
     let claim = regex!(
         r"(?:[Tt]hroughput|results?|measured|[MG]B/s)[^0-9.|]{1,24}([0-9][0-9.]*) ?([MG])(?:b/s|bit/s|bps)"

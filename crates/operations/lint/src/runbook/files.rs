@@ -8,10 +8,12 @@ use super::shell::{Command, is_comment, without_prompt};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// The limit on the lines of one listing; the search for its end stops there.
+/// The limit on the lines of one configuration file that is quoted in a runbook; the search for its end stops
+/// there.
 const LISTING_LINES_MAX: usize = 2000;
 
-/// Files that are recognised by the command that writes them. The others are recognised by their content.
+/// The configuration files that lint extracts from a runbook when a shell command writes to their path. Other
+/// configuration files are recognised by their content.
 const WRITTEN: &[&str] = &["/etc/hosts", "/etc/fstab", "/etc/ssh/sshd_config", "/etc/nftables.conf"];
 
 const CRM_CONF: &str = "/etc/crm.conf";
@@ -65,7 +67,8 @@ pub fn extract(document: &Document, commands: &[Command], report: &mut Report) -
     root
 }
 
-/// Takes the listing that starts on the first of `lines`, if one does, and returns how many lines it has.
+/// If the first of these runbook lines starts the text of a configuration file, stores that text in `files`.
+/// Returns the number of lines that it spans.
 fn listing(lines: &[Line<'_>], files: &mut Files) -> usize {
     let first = lines[0].1.trim();
     let until = |end: &str| lines.iter().position(|(_, line)| line.contains(end)).map_or(0, |last| last + 1);

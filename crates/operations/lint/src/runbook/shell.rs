@@ -6,7 +6,7 @@ use crate::input::{Document, Location};
 const PREFIXES: &[&str] = &["sudo", "do", "then", "else", "if", "time", "exec", "lockstep"];
 
 pub struct Command {
-    /// The command's first line.
+    /// The file and line at which this shell command starts.
     pub at: Location,
     /// The words without quotes, starting with the program's base name. Redirection operators are words of
     /// their own.
@@ -18,7 +18,7 @@ impl Command {
         self.words.iter().map(String::as_str).collect()
     }
 
-    /// The words that are not options.
+    /// The words of this shell command that do not start with `-`, including the program's name.
     pub fn operands(&self) -> Vec<&str> {
         self.words.iter().map(String::as_str).filter(|word| !word.starts_with('-')).collect()
     }
@@ -39,7 +39,8 @@ pub fn without_prompt(line: &str) -> &str {
     &line[prompt.find(line).map_or(0, |found| found.end())..]
 }
 
-/// Whether `line` is a comment. That applies only in a script: anywhere else `#` may be root's prompt.
+/// Whether `line` of a runbook is a comment. Only scripts have comments: anywhere else, `#` may be root's
+/// prompt.
 pub fn is_comment(document: &Document, line: &str) -> bool {
     let is_script = document.text.starts_with("#!")
         || [".sh", ".bash", "_history"].iter().any(|end| document.file.ends_with(end));

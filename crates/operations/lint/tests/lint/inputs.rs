@@ -116,7 +116,8 @@ fn shell_history_gives_notes() {
     assert_eq!(root.expect(Code::InstallRepeated, "lvm2").severity, Severity::Note);
 }
 
-/// `LINT_MUTATIONS` sets the number of rounds for each root.
+/// Lints randomly damaged copies of the test fixtures. The environment variable `LINT_MUTATIONS` sets the
+/// number of rounds for each fixture.
 #[test]
 fn mutated_files_cause_no_panic() {
     let splinters: Vec<_> =

@@ -4,8 +4,8 @@ use lint::{Code, Severity};
 
 use crate::scratch::Scratch;
 
-/// Defines a test for each root. A row has the file, the edit, and the severity, code and line of the
-/// expected finding.
+/// Defines one test for each fixture with a correct configuration. Each row gives a file, an edit that breaks
+/// it, and the severity, code and line text of the finding that lint must then report.
 macro_rules! cases {
     ($($test:ident $root:literal { $($file:literal: $old:literal => $new:literal, $severity:ident $code:ident $line:literal;)* })*) => {
         $(#[test]

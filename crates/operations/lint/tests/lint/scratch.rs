@@ -47,7 +47,7 @@ impl Scratch {
         self.files.push(path);
     }
 
-    /// The file whose path ends in `name`.
+    /// The file of this test fixture whose path ends in `name`. Panics if there is none.
     pub fn file(&self, name: &str) -> &Path {
         self.files.iter().find(|path| path.ends_with(name)).expect(name)
     }
@@ -59,7 +59,8 @@ impl Scratch {
         fs::write(self.file(name), text.replace(old, new)).unwrap();
     }
 
-    /// Checks the root, or the runbook if that is all there is. No report may have a secret in it.
+    /// Lints this test fixture's directory, or its runbook if that is its only file. Panics if the report
+    /// contains one of the fixtures' secrets.
     pub fn lint(&self) -> Report {
         let report = match &self.files[..] {
             [runbook] if runbook.parent() == Some(self.directory.path()) => lint::check(runbook),
@@ -74,7 +75,8 @@ impl Scratch {
         self.lint().findings.into_iter().find(|finding| finding.code == code)
     }
 
-    /// The first finding with a code, which must point at a line that has `text` in it.
+    /// Lints this test fixture and returns the first finding with `code`. Panics unless there is one and the
+    /// line that it points at contains `text`.
     #[track_caller]
     pub fn expect(&self, code: Code, text: &str) -> Finding {
         let Some(finding) = self.find(code) else { panic!("no {code} in {:#?}", self.lint().findings) };

@@ -4,8 +4,8 @@ use lint::Code;
 
 use crate::scratch::{Scratch, assert_clean};
 
-/// Defines a test for each mistake. A row has the test's name, the root, the code, texts of the line and the
-/// reason, and the edits that fix it.
+/// Defines a test for each mistake in the tutorial fixtures. A row gives the test's name, the fixture, the
+/// finding's code, text expected in the reported line and in the reason, and the edits that fix the mistake.
 macro_rules! mistakes {
     ($($test:ident: $root:ident, $code:ident, $line:literal, $reason:literal $(, $file:literal: $old:literal => $new:literal)+;)*) => {
         $(#[test]
@@ -17,7 +17,7 @@ macro_rules! mistakes {
             assert!(root.find(Code::$code).is_none_or(|left| left.severity < finding.severity));
         })*
 
-        /// A copy of a root with all its mistakes fixed.
+        /// A copy of the test fixture `name`, with all of its known configuration mistakes fixed.
         pub fn mended(name: &str) -> Scratch {
             let root = Scratch::of(name);
             $(if name == $root { $(root.replace($file, $old, $new);)+ })*

@@ -4,7 +4,8 @@ use lint::Code;
 
 use crate::scratch::Scratch;
 
-/// The settings that lint reports as unsupported, sorted.
+/// Lints the test fixture `root`, and returns the sorted names of the settings that are reported as
+/// unsupported.
 fn unsupported(root: &Scratch) -> Vec<String> {
     let notes = root.lint().findings.into_iter().filter(|finding| finding.code == Code::Unsupported);
     let mut names: Vec<String> =

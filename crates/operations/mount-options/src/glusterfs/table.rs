@@ -18,7 +18,7 @@ const CACHES: &str = "the kernel's caches are dropped whenever they may be out o
 const DIAGNOSTICS: &str = "it only adds to the original's state dumps";
 const HALO: &str = "every write goes to all replicas";
 
-/// Every option of `mount.glusterfs`, with its class and help text.
+/// Every option of `mount.glusterfs`, with its help text and whether Lockstep supports it.
 pub static TABLE: Table<Setting> = Table::new(&[
     Row::implemented(
         "backup-volfile-servers=SERVER:SERVER...",

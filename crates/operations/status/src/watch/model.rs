@@ -37,7 +37,8 @@ impl Model {
         self.events.truncate(EVENTS_MAX);
     }
 
-    /// A counter's increase per second. Samples that are new or were reset are left out, as they would show a spike.
+    /// A counter's increase per second between the last two status reports. Samples that are new or were
+    /// reset are left out, as they would show a spike.
     pub fn rate(&self, subject: &Subject, counter: &Metric) -> Option<u64> {
         let ((_, now), (previous, then)) = self.current.as_ref().zip(self.previous.as_ref())?;
         let before =

@@ -33,7 +33,8 @@ fn status(written_bytes: u64) -> Status {
     }
 }
 
-/// Builds a model from two reports that are two seconds apart, and from events that arrive out of order.
+/// Builds test data for the `status --watch` screen from two status reports that are two seconds apart, and
+/// from events that arrive out of order.
 fn model(written_bytes: [u64; 2]) -> Model {
     let (mut model, start) = (Model::default(), Instant::now());
     model.update(status(written_bytes[0]), start);

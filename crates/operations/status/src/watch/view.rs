@@ -17,21 +17,21 @@ use crate::render::{self, Layout};
 const WIDTH_MIN: usize = 40;
 const HEIGHT_MIN: usize = 6;
 
-/// Below this height, events are shown only after Tab.
+/// The terminal height, in lines, below which `status --watch` shows events only after the user presses Tab.
 const EVENTS_HEIGHT_MIN: usize = 16;
 
 /// The left margin, as wide as the severity column.
 const INDENT: &str = "          ";
 
-/// How a metric is shown.
+/// How `status --watch` shows a metric: as bytes per second, as a count per second, or as its current value.
 enum Figure {
     Throughput,
     Rate,
     Count,
 }
 
-/// The metrics to show, with their labels. A subject shows those that it has; a lockspace's locks are in its
-/// summary instead.
+/// The metrics that `status --watch` shows, with their labels. Each row shows those that it has; a
+/// lockspace's lock counts are in its summary instead.
 const FIGURES: &[(&str, &Metric, Figure)] = &[
     ("read", &metric::MIRROR_READ_BYTES, Figure::Throughput),
     ("write", &metric::MIRROR_WRITTEN_BYTES, Figure::Throughput),

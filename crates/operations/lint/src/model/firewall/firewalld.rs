@@ -8,7 +8,8 @@ use super::{Condition, Dialect, Firewall, Verdict};
 use crate::Report;
 use crate::input::Root;
 
-/// Services that open no storage port, for copies that lack /usr/lib/firewalld.
+/// firewalld services that are known to open no storage port. They are used when a service's definition is
+/// missing, as in a copied tree without /usr/lib/firewalld.
 const UNRELATED_SERVICES: &[&str] =
     &["ssh", "dhcpv6-client", "cockpit", "http", "https", "mdns", "samba-client"];
 
@@ -49,7 +50,8 @@ pub fn read(root: &Root, report: &mut Report) -> Option<Firewall> {
     Some(firewall)
 }
 
-/// The kinds of traffic that an element of a zone accepts.
+/// The traffic that an XML element of a firewalld zone, such as `<port>` or `<service>`, accepts. Each inner
+/// list holds the match conditions for one kind of traffic.
 fn opened(element: &Element, root: &Root) -> Vec<Vec<Condition>> {
     let unknown = || vec![vec![Condition::Unknown]];
     let attribute = |name| element.get(name).unwrap_or_default();

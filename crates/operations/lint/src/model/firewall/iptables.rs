@@ -3,7 +3,7 @@
 use super::{Condition, Dialect, Firewall, Verdict};
 use crate::input::{Document, Root};
 
-/// The paths at which packages and common guides save rules.
+/// The paths at which packages and common guides save iptables rules.
 const PATHS: &[&str] = &[
     "/etc/iptables/rules.v4",
     "/etc/iptables/rules",
@@ -13,11 +13,11 @@ const PATHS: &[&str] = &[
     "/etc/network/iptables.up.rules",
 ];
 
-/// Modules that match nothing except through their options.
+/// The iptables match modules for which `-m NAME` alone does not restrict a rule; only their options do.
 const PLAIN_MODULES: &[&str] = &["tcp", "udp", "state", "conntrack", "multiport", "comment"];
 
-/// Reads the files saved by iptables-save. Red Hat ships restrictive rules in its file, so that is read only
-/// if `with_service` says that its service may run.
+/// Reads the files saved by iptables-save. Red Hat ships restrictive default rules, so its file is read only
+/// if `with_service` is true, meaning that the iptables service may run.
 pub fn read_saved(root: &Root, with_service: bool) -> impl Iterator<Item = Firewall> {
     let paths = PATHS.iter().copied().chain(with_service.then_some("/etc/sysconfig/iptables"));
     paths.filter_map(|path| root.document(path)).map(|document| {

@@ -16,7 +16,7 @@ const BLOCKS: &[&str] = &["table", "chain"];
 struct Reader<'a> {
     root: &'a Root,
     firewall: Firewall,
-    /// Family and name of the open table.
+    /// The family and name of the nftables `table` block that is being parsed.
     table: String,
     chain: Option<String>,
     files: BTreeSet<Rc<str>>,
@@ -33,7 +33,8 @@ pub fn read(root: &Root) -> Option<Firewall> {
 }
 
 impl Reader<'_> {
-    /// Splits a file into statements in which a set or list is one word with commas.
+    /// Parses one nftables file, statement by statement. Within a statement, a set or list is treated as one
+    /// comma-separated word.
     fn file(&mut self, document: &Document) -> Option<()> {
         if !self.files.insert(document.file.clone()) || self.files.len() > FILES_MAX {
             return None;
