@@ -186,6 +186,7 @@ mod tests {
             point: point.into(),
             kind: kind.into(),
             source: String::new(),
+            options: String::new(),
             super_options: String::new(),
         };
         assert!(is_system_mount(&mount("ext4", "/var", 8)));

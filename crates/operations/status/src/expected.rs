@@ -215,6 +215,7 @@ mod tests {
             point: point.into(),
             kind: "fuse.glusterfs".into(),
             source: "a:v".into(),
+            options: String::new(),
             super_options: String::new(),
         };
         let mut host = Host { mounts: vec![mount("/my www"), mount("/usr")], ..Host::default() };

@@ -16,6 +16,8 @@ pub struct Mount {
     pub kind: String,
     /// The mount source, such as a device path.
     pub source: String,
+    /// The comma-separated options of this mount, such as `rw,noatime`.
+    pub options: String,
     /// The comma-separated options of the superblock, such as the controllers of a cgroup hierarchy.
     pub super_options: String,
 }
@@ -49,6 +51,7 @@ pub fn parse(line: &str) -> Option<Mount> {
         point: unescape(point),
         kind: file_system.next()?.to_owned(),
         source: unescape(file_system.next()?),
+        options: fields.next().unwrap_or_default().to_owned(),
         super_options: file_system.next().unwrap_or_default().to_owned(),
     })
 }
@@ -72,6 +75,7 @@ mod tests {
             point: "/mnt 2".into(),
             kind: "ext3".into(),
             source: "/dev/root".into(),
+            options: "rw,noatime".into(),
             super_options: "rw,errors=continue".into(),
         };
         assert_eq!(parse(line), Some(expected));

@@ -14,7 +14,7 @@ pub const SERVERS: [&str; 4] = [
 ];
 
 pub fn id(text: &str) -> Uuid {
-    Uuid::try_parse(text).expect("an identifier")
+    Uuid::try_parse(text).expect("a valid UUID")
 }
 
 /// The host name of server `number`.

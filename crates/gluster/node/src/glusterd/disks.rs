@@ -4,30 +4,48 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use block::mountinfo::{self, Mount};
 use gluster_api::DiskStatus;
-
-/// A line of /proc/self/mounts.
-struct Mount {
-    device: String,
-    point: String,
-    kind: String,
-    options: String,
-}
 
 /// Finds the mount that contains a path: the deepest mount point above it, and the last one mounted there.
 fn mount(path: &Path) -> Option<Mount> {
-    let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;
-    let all = mounts.lines().filter_map(|line| {
-        // Spaces in names are written as \040.
-        let mut words = line.split(' ').map(|word| word.replace("\\040", " "));
-        Some(Mount {
-            device: words.next()?,
-            point: words.next()?,
-            kind: words.next()?,
-            options: words.next()?,
+    let mounts = mountinfo::own().ok()?.into_iter();
+    mounts.filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.len())
+}
+
+/// Whether /proc/mounts lists a superblock option before the mount's own: the generic flags and SELinux's.
+fn is_generic(option: &&str) -> bool {
+    matches!(
+        option.split_once('=').map_or(*option, |(name, _)| name),
+        "sync"
+            | "dirsync"
+            | "mand"
+            | "lazytime"
+            | "seclabel"
+            | "context"
+            | "fscontext"
+            | "defcontext"
+            | "rootcontext"
+    )
+}
+
+/// Merges the options of a mount and of its superblock into the list that /proc/mounts has and GlusterFS prints.
+/// Both lists start with `ro` or `rw`.
+fn merge_options(of_mount: &str, of_superblock: &str) -> String {
+    // An SELinux context is quoted if it contains commas.
+    let mut is_quoted: bool = false;
+    let mut superblock = of_superblock
+        .split(|letter: char| {
+            is_quoted ^= letter == '"';
+            letter == ',' && !is_quoted
         })
-    });
-    all.filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.len())
+        .peekable();
+    let mut mount = of_mount.split(',');
+    let is_read_only: bool = [mount.next(), superblock.next()].contains(&Some("ro"));
+    let mut merged: Vec<&str> = vec![if is_read_only { "ro" } else { "rw" }];
+    merged.extend(std::iter::from_fn(|| superblock.next_if(is_generic)));
+    merged.extend(mount.chain(superblock));
+    merged.join(",")
 }
 
 /// Reads the on-disk inode size from an ext2, ext3, ext4 or XFS superblock.
@@ -54,10 +72,10 @@ pub fn status(path: &Path) -> Option<DiskStatus> {
     let sizes = rustix::fs::statvfs(path).ok()?;
     let mount = mount(&std::fs::canonicalize(path).ok()?)?;
     Some(DiskStatus {
-        inode_bytes: inode_bytes(&mount.device, &mount.kind),
+        inode_bytes: inode_bytes(&mount.source, &mount.kind),
+        mount_options: merge_options(&mount.options, &mount.super_options),
         file_system: mount.kind,
-        device: mount.device,
-        mount_options: mount.options,
+        device: mount.source,
         free_bytes: sizes.f_bfree * sizes.f_frsize,
         block_bytes: sizes.f_bsize,
         total_bytes: sizes.f_blocks * sizes.f_frsize,
@@ -75,4 +93,18 @@ pub fn locate(path: &Path) -> (String, String, u64) {
     });
     let number = rustix::fs::statvfs(path).map_or(0, |sizes| sizes.f_fsid);
     (real.display().to_string(), below.unwrap_or_else(|| "/".into()), number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::merge_options;
+
+    #[test]
+    fn options_are_in_the_order_of_proc_mounts() {
+        assert_eq!(merge_options("rw,relatime", "rw"), "rw,relatime");
+        assert_eq!(
+            merge_options("rw,noatime", r#"ro,sync,context="u:r:t:s0:c1,c2",inode64"#),
+            r#"ro,sync,context="u:r:t:s0:c1,c2",noatime,inode64"#
+        );
+    }
 }

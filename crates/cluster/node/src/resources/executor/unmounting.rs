@@ -123,6 +123,7 @@ mod tests {
             point: point.to_owned(),
             kind: kind.to_owned(),
             source: source.to_owned(),
+            options: String::new(),
             super_options: String::new(),
         };
         let mounts = [
