@@ -19,9 +19,9 @@ pub const PROC: &str = "if [ -e /proc/drbd ]; then cat /proc/drbd; else lockstep
 
 /// Defines the shell function `state [MINOR]`, which prints the connection state, roles and disk states. It
 /// uses only shell builtins, because starting a program is slow in User Mode Linux.
-pub const STATE: &str = r#"told() { while read -r number cs ro ds rest; do
+pub const STATE: &str = r#"parse_state() { while read -r number cs ro ds rest; do
 case $number in $1:) echo "${cs#cs:} ${ro#ro:} ${ds#ds:}";; esac; done; }
-state() { if [ -e /proc/drbd ]; then told ${1:-0} </proc/drbd; else lockstep proc drbd | told ${1:-0}; fi; }"#;
+state() { if [ -e /proc/drbd ]; then parse_state ${1:-0} </proc/drbd; else lockstep proc drbd | parse_state ${1:-0}; fi; }"#;
 
 /// A DRBD node with its own `drbdadm` and /etc/drbd.d, on which scripts can be run.
 pub trait DrbdNode {

@@ -18,11 +18,11 @@ use anyhow::{Context, ensure};
 
 use super::gluster_servers::cases::{CASES, Volumes};
 use super::gluster_servers::volume::{Implementation, Setup, Volume};
-use super::gluster_servers::{self as servers, Ground, Pool, posix, scenario};
+use super::gluster_servers::{self as servers, GlusterContext, Pool, posix, scenario};
 use crate::scenario::{Scenario, Selection};
 use crate::subprocess::output;
 
-const CLIENTS: &[Scenario<Ground>] = &[
+const CLIENTS: &[Scenario<GlusterContext>] = &[
     scenario("one-real-brick", false, |_| {
         posix::run_workload(&Volume::start_with(&[Implementation::GlusterFs], ours())?.mount())
     }),

@@ -60,7 +60,7 @@ const LOGICAL_VOLUMES: &[Need] = &[
 ];
 
 /// The suite's context: a private network, and the volumes and pools that scenarios share.
-pub(super) struct Ground {
+pub(super) struct GlusterContext {
     segment: Segment,
     /// Starts the volumes that the shell cases compare.
     start_volumes: fn() -> anyhow::Result<Volumes>,
@@ -71,12 +71,12 @@ pub(super) struct Ground {
 pub(super) const fn scenario(
     name: &'static str,
     quick: bool,
-    run: fn(&mut Ground) -> anyhow::Result<()>,
-) -> Scenario<Ground> {
+    run: fn(&mut GlusterContext) -> anyhow::Result<()>,
+) -> Scenario<GlusterContext> {
     Scenario { name, quick, needs: NEEDS, run }
 }
 
-const BRICKS: &[Scenario<Ground>] = &[
+const BRICKS: &[Scenario<GlusterContext>] = &[
     scenario("one-brick", true, |_| {
         posix::run_workload(&Volume::start(&[Implementation::Lockstep])?.mount())
     }),
@@ -152,7 +152,7 @@ const BRICKS: &[Scenario<Ground>] = &[
         name: "logical-volumes",
         quick: false,
         needs: LOGICAL_VOLUMES,
-        run: |ground| logical_volumes::run(&ground.segment),
+        run: |context| logical_volumes::run(&context.segment),
     },
 ];
 
@@ -164,7 +164,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 
 /// Runs scenarios in a private network. `start_volumes` creates the volumes for the shell cases.
 pub(super) fn run_all(
-    scenarios: Vec<&Scenario<Ground>>,
+    scenarios: Vec<&Scenario<GlusterContext>>,
     selection: &Selection,
     start_volumes: fn() -> anyhow::Result<Volumes>,
 ) -> anyhow::Result<bool> {
@@ -175,7 +175,9 @@ pub(super) fn run_all(
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(1024), ..files })?;
     let segment = Segment::enter()?;
-    scenario::run(scenarios, selection, || Ok(Ground { segment, start_volumes, volumes: None, pools: None }))
+    scenario::run(scenarios, selection, || {
+        Ok(GlusterContext { segment, start_volumes, volumes: None, pools: None })
+    })
 }
 
 /// After a POSIX workload, both replicas must have the same files, attributes and handles.

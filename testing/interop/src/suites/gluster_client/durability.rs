@@ -5,9 +5,9 @@ use anyhow::ensure;
 use super::pair;
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{Ground, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
 
-pub const SCENARIOS: &[Scenario<Ground>] = &[
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("durable-with-the-original", false, |_| flushed_is_on_disk(GlusterFs, GlusterFs)),
     scenario("durable-on-real-bricks", false, |_| flushed_is_on_disk(GlusterFs, Lockstep)),
     scenario("durable-on-ours", false, |_| flushed_is_on_disk(Lockstep, Lockstep)),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::super::gluster_servers::volume::Implementation::{self, GlusterFs, Lockstep};
-use super::super::gluster_servers::{Ground, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, Pool, scenario};
 use crate::scenario::Scenario;
 use crate::{lockstep, subprocess};
 
@@ -34,7 +34,7 @@ macro_rules! story {
     };
 }
 
-pub const SCENARIOS: &[Scenario<Ground>] = &[
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     story!("heal-by-daemon", ALL),
     story!("heal-from-mount", ALL),
     Scenario { quick: true, ..story!("heal-with-a-brick-away", OUR_HEALERS) },

@@ -3,12 +3,12 @@
 use anyhow::ensure;
 
 use super::super::gluster_servers::volume::Implementation;
-use super::super::gluster_servers::{Ground, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, Pool, scenario};
 use super::pair;
 use super::rebalance::{Site, same};
 use crate::scenario::Scenario;
 
-pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
+pub(super) const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("layouts-equal", false, |_| compare(&|maker| layouts(maker, [64, 64, 64, 64]))),
     scenario("layouts-weighted", false, |_| compare(&|maker| layouts(maker, [64, 200, 100, 33]))),
     scenario("layouts-and-link-files-repaired", false, |_| compare(&repairs)),

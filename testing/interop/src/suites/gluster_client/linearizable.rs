@@ -7,9 +7,9 @@ use history::{Event, check};
 use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{Ground, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
 
-pub const SCENARIOS: &[Scenario<Ground>] = &[
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("linearizable-on-ours", false, |_| run(Lockstep, [DEFAULT; 4], None)),
     scenario("linearizable-on-real-bricks", false, |_| run(GlusterFs, [UNCACHED; 4], None)),
     scenario("linearizable-beside-the-real-client", false, |_| {

@@ -6,9 +6,9 @@ use super::pair;
 use crate::lockstep;
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{Ground, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
 
-pub const SCENARIOS: &[Scenario<Ground>] = &[
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("calls-within-budget", true, |_| check(Lockstep, "call_budget")),
     scenario("calls-beside-the-real-client", false, |_| check(GlusterFs, "calls_beside_the_real_client")),
     scenario("daemon-killed-in-a-recall", false, |_| check(Lockstep, "killed_in_a_recall")),

@@ -3,11 +3,11 @@
 use anyhow::{Context, ensure};
 
 use super::super::gluster_servers::volume::Implementation;
-use super::super::gluster_servers::{Ground, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, Pool, scenario};
 use super::pair;
 use crate::scenario::Scenario;
 
-pub(super) const SCENARIOS: &[Scenario<Ground>] = &[
+pub(super) const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("rebalance-every-kind-of-file", false, |_| every_kind_of_file(Implementation::Lockstep)),
     scenario("rebalance-on-real-bricks", false, |_| every_kind_of_file(Implementation::GlusterFs)),
     scenario("rebalance-under-both-clients", false, |_| {

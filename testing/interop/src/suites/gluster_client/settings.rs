@@ -7,9 +7,9 @@ use super::pair;
 use crate::lockstep;
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{Ground, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
 
-pub const SCENARIOS: &[Scenario<Ground>] = &[
+pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("volfile-unservable", true, |_| unservable()),
     scenario("volfile-tuning", false, |_| tuning()),
     scenario("volfile-old-op-version", false, |_| old_op_version()),

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 
 use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Ground;
+use crate::suites::gluster_servers::GlusterContext;
 use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::cases::NEEDS;
 
@@ -20,7 +20,7 @@ macro_rules! workloads {
     };
 }
 
-pub const SCENARIOS: &[Scenario<Ground>] = workloads![
+pub const SCENARIOS: &[Scenario<GlusterContext>] = workloads![
     "fsx": include_str!("../gluster_servers/cases/fsx.sh"), &"All operations completed A-OK!\n".repeat(3);
     "untar": UNTAR, "the same\n";
     "compile": include_str!("../gluster_servers/cases/compile.sh"), "650\n";

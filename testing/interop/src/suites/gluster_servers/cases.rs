@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
-use super::Ground;
+use super::GlusterContext;
 use super::volume::{Implementation, Setup, Volume};
 use crate::scenario::{Need, Scenario};
 use crate::subprocess;
@@ -41,15 +41,15 @@ macro_rules! cases {
             name: $name,
             quick: false,
             needs: NEEDS,
-            run: |ground: &mut Ground| {
-                Volumes::of(ground)?.compare($name, include_str!(concat!("cases/", $name, ".sh")))
+            run: |context: &mut GlusterContext| {
+                Volumes::of(context)?.compare($name, include_str!(concat!("cases/", $name, ".sh")))
             },
         }),*]
     };
 }
 
 /// One scenario per script in `cases/`.
-pub const CASES: &[Scenario<Ground>] = cases![
+pub const CASES: &[Scenario<GlusterContext>] = cases![
     "create" "rename" "rename-flags" "hard-links" "symlinks" "names" "deep-paths" "unlink" "directory-in-use"
     "modes" "modes-of-a-user" "groups" "owners" "times" "xattrs" "access-lists" "append" "sparse" "truncate"
     "fallocate" "read-write" "open-flags" "direct-io" "mapped" "copy-range" "many-entries" "directory-links"
@@ -81,11 +81,11 @@ impl Volumes {
     }
 
     /// The volumes that all cases share, started on first use.
-    fn of(ground: &mut Ground) -> anyhow::Result<&Self> {
-        if ground.volumes.is_none() {
-            ground.volumes = Some((ground.start_volumes)()?);
+    fn of(context: &mut GlusterContext) -> anyhow::Result<&Self> {
+        if context.volumes.is_none() {
+            context.volumes = Some((context.start_volumes)()?);
         }
-        ground.volumes.as_ref().ok_or_else(|| anyhow::anyhow!("no volumes"))
+        context.volumes.as_ref().ok_or_else(|| anyhow::anyhow!("no volumes"))
     }
 
     fn compare(&self, name: &str, script: &str) -> anyhow::Result<()> {

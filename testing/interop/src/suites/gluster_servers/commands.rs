@@ -15,7 +15,7 @@ use regex::{Captures, Regex};
 
 use super::pool::Pool;
 use super::volume::Implementation;
-use super::{Ground, NEEDS};
+use super::{GlusterContext, NEEDS};
 use crate::scenario::Scenario;
 use crate::subprocess::Finished;
 
@@ -55,19 +55,19 @@ macro_rules! commands {
             name: concat!("gluster-", $name),
             quick: false,
             needs: NEEDS,
-            run: |ground: &mut Ground| {
-                Pools::of(ground)?.compare(include_str!(concat!("commands/", $name, ".txt")))
+            run: |context: &mut GlusterContext| {
+                Pools::of(context)?.compare(include_str!(concat!("commands/", $name, ".txt")))
             },
         }),*]
     };
 }
 
 /// The scenarios that share one pair of pools.
-pub const COMMANDS: &[Scenario<Ground>] =
+pub const COMMANDS: &[Scenario<GlusterContext>] =
     commands!["words" "create" "life" "set" "bricks" "rebalance" "looks"];
 
 /// The scenarios that need fresh pools, because they probe or kill servers.
-pub const OF_SERVERS: &[Scenario<Ground>] = &[
+pub const OF_SERVERS: &[Scenario<GlusterContext>] = &[
     Scenario {
         name: "gluster-peers",
         quick: false,
@@ -122,11 +122,11 @@ impl Pools {
     }
 
     /// The pools that most scenarios share, started on first use.
-    fn of(ground: &mut Ground) -> anyhow::Result<&Self> {
-        if ground.pools.is_none() {
-            ground.pools = Some(Self::start(SERVERS - 1)?);
+    fn of(context: &mut GlusterContext) -> anyhow::Result<&Self> {
+        if context.pools.is_none() {
+            context.pools = Some(Self::start(SERVERS - 1)?);
         }
-        ground.pools.as_ref().ok_or_else(|| anyhow::anyhow!("no pools"))
+        context.pools.as_ref().ok_or_else(|| anyhow::anyhow!("no pools"))
     }
 
     fn compare(&self, text: &str) -> anyhow::Result<()> {

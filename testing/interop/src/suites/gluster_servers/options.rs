@@ -8,7 +8,7 @@ use anyhow::ensure;
 use super::cases::transcript;
 use super::pool::Pool;
 use super::volume::{Implementation, Setup, Volume};
-use super::{Ground, NEEDS, shell};
+use super::{GlusterContext, NEEDS, shell};
 use crate::scenario::{Need, Scenario};
 
 /// A translator type, an option name and its value.
@@ -53,7 +53,7 @@ macro_rules! trials {
 
 /// One scenario per group of options.
 #[rustfmt::skip]
-pub const TRIALS: &[Scenario<Ground>] = trials![
+pub const TRIALS: &[Scenario<GlusterContext>] = trials![
     "read-only-volume" &[], &[("features/read-only", "read-only", "on")],
         "echo old > f; mkdir d",
         "cat f; echo new > f; echo x > g; rm f; mkdir e; rmdir d; chmod 600 f; ln f h; mv f h; touch f
