@@ -116,6 +116,15 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("observe", "os"),
 ];
 
+/// Each daemon, and an engine that it drives.
+const ENGINE_DRIVERS: &[(&str, &str)] = &[
+    ("cluster-node", "cluster-engine"),
+    ("drbd-node", "drbd-engine"),
+    ("gluster-mount", "gluster-client"),
+    ("gluster-node", "gluster-client"),
+    ("gluster-node", "gluster-engine"),
+];
+
 const PRODUCTS: [&str; 4] = ["cluster", "drbd", "gfs2", "gluster"];
 
 /// The crates outside the products' directories that work with the products. All others are independent of them.
@@ -170,6 +179,10 @@ fn violation(from: &str, to: &str) -> Option<&'static str> {
     if upper <= Layer::Engine && product(to).is_some() && product(from) != product(to) {
         return Some("an engine or a protocol uses only its own product's crates");
     }
+    // `cluster-resources` also holds the model of the CIB, which the tools need.
+    if lower == Layer::Engine && to != "cluster-resources" && !ENGINE_DRIVERS.contains(&(from, to)) {
+        return Some("only the daemon that drives an engine links it; clients use the product's `api` crate");
+    }
     if product(from).is_none() && product(to).is_some() && !CROSS_PRODUCT.contains(&from) {
         return Some("shared crates are independent of the products");
     }
@@ -200,6 +213,8 @@ mod tests {
             ("lab", "drbd-tools"),
             ("interop", "lockstep"),
             ("drbd-engine", "gfs2-format"),
+            ("drbd-tools", "drbd-engine"),
+            ("gfs2-mount", "cluster-engine"),
         ] {
             assert!(violation(from, to).is_some(), "{from} -> {to}");
         }
