@@ -114,7 +114,7 @@ pub fn set_gi(disk: &MetaDisk, text: &str, force: bool) -> Result<(), Failed> {
 }
 
 /// An invalid field in the argument of `set-gi`.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FieldError {
     #[error("'{0}' is not a number.")]
     Identifier(String),
