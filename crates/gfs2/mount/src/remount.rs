@@ -1,10 +1,11 @@
 //! `mount -o remount`, in the helper and in the daemon. To become read-only, the kernel first excludes
 //! writers; the daemon then marks the journal clean and stops writing.
 
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use control::Client;
+use control::{Client, ControlError};
 use fuse::MountFlags;
 use gfs2_fs::admin::{self, Reply};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use supervisor::Supervisor;
 
 use crate::admin::socket_of_device;
 use crate::handler::Handler;
-use crate::options::MountRequest;
+use crate::options::{MountRequest, RemountError};
 
 /// The name under which the supervisor stores remounted options for the next worker.
 pub const REMOUNTED_OPTIONS: &str = "changed options";
@@ -33,17 +34,36 @@ pub enum ControlRequest {
     FileSystem(admin::Request),
 }
 
+/// The reason why a remount failed, in the helper or in the daemon.
+#[derive(Debug, thiserror::Error)]
+pub enum RemountFailure {
+    #[error(transparent)]
+    Kernel(io::Error),
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    /// The daemon's own `RemountFailure`, as the helper receives it.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Options(#[from] RemountError),
+    #[error(transparent)]
+    FileSystem(#[from] gfs2_fs::Error),
+    /// The options are in effect, but the supervisor could not store them for the next worker.
+    #[error(transparent)]
+    Supervisor(io::Error),
+}
+
 /// Applies a remount in the kernel and in the daemon. The kernel goes first for read-only, and last
 /// otherwise.
-pub fn remount(request: &MountRequest) -> Result<(), String> {
-    let kernel = || fuse::remount(&request.directory, request.flags).map_err(|why| why.to_string());
+pub fn remount(request: &MountRequest) -> Result<(), RemountFailure> {
+    let kernel = || fuse::remount(&request.directory, request.flags).map_err(RemountFailure::Kernel);
     let daemon = || {
-        let socket = socket_of_device(&request.device).map_err(|why| why.to_string())?;
-        let mut client = Client::connect(&socket, CONNECT_TIMEOUT).map_err(|why| why.to_string())?;
+        let socket = socket_of_device(&request.device)?;
+        let mut client = Client::connect(&socket, CONNECT_TIMEOUT)?;
         match client.call(&ControlRequest::Remount { remount: request.option_string.clone() }) {
-            Ok(Reply::Refused(why)) => Err(why),
+            Ok(Reply::Refused(why)) => Err(RemountFailure::Refused(why)),
             Ok(_) => Ok(()),
-            Err(why) => Err(why.to_string()),
+            Err(why) => Err(why.into()),
         }
     };
     if request.flags.contains(MountFlags::RDONLY) {
@@ -69,9 +89,9 @@ impl Controller<'_> {
                 Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
             }
             ControlRequest::FileSystem(request) => handler.fs.administer(request),
-            ControlRequest::Remount { remount } => {
-                self.apply_remount(handler, &remount).map_or_else(Reply::Refused, |()| Reply::Done)
-            }
+            ControlRequest::Remount { remount } => self
+                .apply_remount(handler, &remount)
+                .map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done),
         }
     }
 
@@ -79,16 +99,16 @@ impl Controller<'_> {
         self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn apply_remount(&self, handler: &Handler, options: &str) -> Result<(), String> {
+    fn apply_remount(&self, handler: &Handler, options: &str) -> Result<(), RemountFailure> {
         let mut request = self.request();
-        let wanted = request.remounted(options).map_err(|why| why.to_string())?;
+        let wanted = request.remounted(options)?;
         let is_read_only = wanted.options.read_only;
         if is_read_only {
             // The kernel has verified that no unlinked inode is open.
             handler.unlinked.delete_all(&handler.fs);
         }
-        handler.fs.set_read_only(is_read_only).map_err(|why| why.to_string())?;
-        handler.fs.set_quota_mode(wanted.options.quota).map_err(|why| why.to_string())?;
+        handler.fs.set_read_only(is_read_only)?;
+        handler.fs.set_quota_mode(wanted.options.quota)?;
         handler.fs.set_discards(wanted.options.discard);
         handler.low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
         handler.set_flags(wanted.flags);
@@ -97,6 +117,6 @@ impl Controller<'_> {
             supervisor.store(REMOUNTED_OPTIONS, wanted.remountable_options().as_bytes(), &[])
         });
         *request = wanted;
-        stored.unwrap_or(Ok(())).map_err(|why| why.to_string())
+        stored.unwrap_or(Ok(())).map_err(RemountFailure::Supervisor)
     }
 }

@@ -81,7 +81,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
         return Ok(());
     }
     if request.remounts {
-        return remount(request).map_err(failed);
+        return remount(request).map_err(|why| failed(why.to_string()));
     }
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;

@@ -8,6 +8,15 @@ use gfs2_fs::admin::Account;
 /// getent(1) resolves names through NSS, which includes network directories such as LDAP.
 const PROGRAM: &str = "getent";
 
+/// A name that NSS does not know.
+#[derive(Debug, thiserror::Error)]
+pub enum UnknownAccount {
+    #[error("no user {0}")]
+    User(String),
+    #[error("no group {0}")]
+    Group(String),
+}
+
 /// Returns the name and ID of each of `keys` that exists in the NSS database `database`.
 fn look_up(database: &str, keys: &[String]) -> Vec<(String, u32)> {
     // Without keys, getent would list the whole database.
@@ -27,16 +36,16 @@ fn look_up(database: &str, keys: &[String]) -> Vec<(String, u32)> {
 ///
 /// # Errors
 /// If no user has that name.
-pub fn user(word: &str) -> Result<Account, String> {
-    number(word, "passwd").map(Account::User).ok_or_else(|| format!("no user {word}"))
+pub fn user(word: &str) -> Result<Account, UnknownAccount> {
+    number(word, "passwd").map(Account::User).ok_or_else(|| UnknownAccount::User(word.to_owned()))
 }
 
 /// Parses a group name or numeric group ID.
 ///
 /// # Errors
 /// If no group has that name.
-pub fn group(word: &str) -> Result<Account, String> {
-    number(word, "group").map(Account::Group).ok_or_else(|| format!("no group {word}"))
+pub fn group(word: &str) -> Result<Account, UnknownAccount> {
+    number(word, "group").map(Account::Group).ok_or_else(|| UnknownAccount::Group(word.to_owned()))
 }
 
 fn number(word: &str, database: &str) -> Option<u32> {

@@ -8,11 +8,10 @@ use block::FileDevice;
 use clap::{CommandFactory, Parser, Subcommand};
 use gfs2_fs::admin::Request;
 
+use crate::error::CommandError;
+use crate::mounted::{self, MountArgument};
+use crate::quota;
 use crate::show::show;
-use crate::{
-    mounted::{self, MountArgument},
-    quota,
-};
 
 /// Inspect blocks; manage quotas; freeze, thaw or upgrade a mount
 #[derive(Debug, Parser)]
@@ -73,14 +72,13 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Executes a command and returns the text for standard output, or an error message.
-fn execute(command: &Command) -> Result<String, String> {
+/// Executes a command and returns the text for standard output.
+fn execute(command: &Command) -> Result<String, CommandError> {
     match command {
         Command::Show { device, what, json } => {
             let opened = FileDevice::open(device, false);
-            let disk =
-                opened.map_err(|error| format!("{}: {}", device.display(), crate::strerror(&error)))?;
-            let page = show(&disk, what.as_deref()).map_err(|cause| cause.to_string())?;
+            let disk = opened.map_err(|error| CommandError::Io(device.clone(), error))?;
+            let page = show(&disk, what.as_deref())?;
             Ok(if *json { format!("{:#}\n", page.json()) } else { page.text() })
         }
         Command::Quota(command) => quota::execute(command),

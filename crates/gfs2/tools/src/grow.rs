@@ -12,6 +12,7 @@ use gfs2_format::BlockSize;
 use gfs2_format::rgrp_plan::Stripe;
 use gfs2_fs::admin::{Reply, Request};
 
+use crate::error::CommandError;
 use crate::getopt::{self, flag, option};
 use crate::mounted;
 
@@ -81,11 +82,11 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
         let mount = match mounted::find(place) {
             Ok(Some(mount)) => mount,
             Ok(None) => {
-                eprintln!("{}: not a mounted gfs2 file system", place.display());
+                eprintln!("{}", CommandError::NotGfs2(place.clone()));
                 continue;
             }
             Err(why) => {
-                eprintln!("Error looking up mount '{}': {}", place.display(), crate::strerror(&why));
+                eprintln!("{}", CommandError::MountLookup(place.clone(), why));
                 return ExitCode::FAILURE;
             }
         };
@@ -106,16 +107,14 @@ pub fn gfs2_grow(args: Vec<OsString>) -> ExitCode {
 
 /// Grows one mounted file system, or only reports the growth if `is_test` is set. Returns false if no new
 /// resource group fits.
-fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, String> {
-    let failed = |why: std::io::Error| format!("{}: {}", mount.source, crate::strerror(&why));
+fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, CommandError> {
+    let failed = |why: std::io::Error| CommandError::Io(PathBuf::from(&mount.source), why);
     let status = rustix::fs::statfs(&mount.point).map_err(|errno| failed(errno.into()))?;
-    let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block
-        .ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
+    let block: BlockSize = mounted::block_size(mount, &status)?;
     let topology = FileDevice::open(Path::new(&mount.source), false).and_then(|device| device.topology());
-    let stripe = topology.map_err(failed)?.map_or(Ok(Stripe::default()), |topology: Topology| {
-        crate::stripe::from_topology(topology, block).map_err(|why| why.to_string())
-    })?;
+    let stripe = topology
+        .map_err(failed)?
+        .map_or(Ok(Stripe::default()), |topology: Topology| crate::stripe::from_topology(topology, block))?;
     if level >= INFO {
         println!("Gathering resource group information for {}", place.display());
     }
@@ -124,10 +123,7 @@ fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, 
         mounted::call(place, &Request::Grow { stripe_width, stripe_unit, is_dry_run })
     };
     let Reply::Growth { begin, device, groups } = request(true)? else {
-        return Err(format!(
-            "{}: unexpected reply from the mount's daemon, which may be of another version",
-            place.display()
-        ));
+        return Err(CommandError::UnexpectedReply(place.into()));
     };
     if groups == 0 {
         if level >= ERROR {

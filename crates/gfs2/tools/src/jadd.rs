@@ -9,6 +9,7 @@ use clap::{ArgMatches, Command};
 use gfs2_format::{BlockSize, Geometry};
 use gfs2_fs::admin::{Reply, Request};
 
+use crate::error::CommandError;
 use crate::getopt::{self, flag, number, option};
 use crate::mounted;
 
@@ -94,15 +95,14 @@ fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
     if !QUOTA_CHANGE_MIB.contains(&new.quota_change_mib) {
         return Err(usage_error("bad quota change size"));
     }
-    add(place, &new, &matches).map_err(|text| (text, FAILED))
+    add(place, &new, &matches).map_err(|why| (why.to_string(), FAILED))
 }
 
-fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, String> {
+fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, CommandError> {
     let shown = place.display();
     let found = mounted::find(place);
-    let mount =
-        found.map_err(|why| format!("Error looking up mount '{shown}': {}", crate::strerror(&why)))?;
-    let mount = mount.ok_or_else(|| format!("{shown}: not a mounted gfs2 file system"))?;
+    let mount = found.map_err(|why| CommandError::MountLookup(place.into(), why))?;
+    let mount = mount.ok_or_else(|| CommandError::NotGfs2(place.into()))?;
     let block = check_fit(&mount, new)?;
     let mut journals = 0;
     for _ in 0..new.journals {
@@ -124,12 +124,10 @@ fn add(place: &Path, new: &NewJournals, matches: &ArgMatches) -> Result<String, 
 }
 
 /// Checks that all new journals fit before any is added, and returns the file system's block size.
-fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, String> {
+fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, CommandError> {
     let status = rustix::fs::statfs(&mount.point)
-        .map_err(|errno| format!("{}: {}", mount.point, crate::strerror(&errno.into())))?;
-    let block = u32::try_from(status.f_bsize).ok().and_then(|bytes| BlockSize::new(bytes).ok());
-    let block = block
-        .ok_or_else(|| format!("{}: unsupported block size of {} bytes", mount.point, status.f_bsize))?;
+        .map_err(|errno| CommandError::Io(PathBuf::from(&mount.point), errno.into()))?;
+    let block: BlockSize = mounted::block_size(mount, &status)?;
     let geometry = Geometry::new(block);
     let of = |mib: u32| blocks_for(&geometry, (u64::from(mib) << 20) >> block.shift());
     let each = 2 + of(new.quota_change_mib) + of(new.journal_mib);
@@ -141,7 +139,7 @@ fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, String> {
         );
         println!("Required space  : {all:>10} blks ({each} blks per journal)");
         println!("Available space : {:>10} blks\n", status.f_bfree);
-        return Err("Failed to add journals: No space left on device".to_owned());
+        return Err(CommandError::NoSpaceForJournals);
     }
     Ok(block)
 }

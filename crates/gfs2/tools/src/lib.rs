@@ -8,6 +8,7 @@
 
 mod accounts;
 mod command;
+mod error;
 mod getopt;
 mod grow;
 mod jadd;

@@ -8,6 +8,28 @@ const NAME_BYTES_MAX: usize = 30;
 /// The cluster lock protocols that gfs2-utils accepts. `lock_gulm` is obsolete.
 const SHARED: [&str; 2] = ["lock_dlm", "lock_gulm"];
 
+/// A mistake in a lock table name, with the message of gfs2-utils.
+#[derive(Debug, thiserror::Error)]
+pub enum LockTableError {
+    #[error("Invalid lock table: invalid character '{0}'")]
+    InvalidCharacter(char),
+    #[error("Invalid lock table: missing colon")]
+    MissingColon,
+    #[error("Invalid lock table: cluster name is missing")]
+    MissingCluster,
+    #[error("Invalid lock table: cluster name is too long")]
+    ClusterTooLong,
+    #[error("Invalid lock table: contains more than one colon")]
+    ExtraColon,
+    #[error("Invalid lock table: file system name is missing")]
+    MissingName,
+    #[error("Invalid lock table: file system name is too long")]
+    NameTooLong,
+    /// The name does not fit into the superblock.
+    #[error("Invalid lock table: too long")]
+    TooLong,
+}
+
 /// Returns whether the lock protocol `proto` requires a lock table name.
 pub fn is_needed(proto: &str) -> bool {
     SHARED.contains(&proto)
@@ -16,31 +38,26 @@ pub fn is_needed(proto: &str) -> bool {
 /// Validates a lock table name.
 ///
 /// # Errors
-/// The message that gfs2-utils prints for the same mistake.
-pub fn check(table: &str) -> Result<(), String> {
-    find_fault(table).map_or(Ok(()), |fault| Err(format!("Invalid lock table: {fault}")))
-}
-
-fn find_fault(table: &str) -> Option<String> {
+/// The first mistake, in the order in which gfs2-utils checks.
+pub fn check(table: &str) -> Result<(), LockTableError> {
     let is_allowed = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_' | ':');
     if let Some(letter) = table.chars().find(|letter| !is_allowed(letter)) {
-        return Some(format!("invalid character '{letter}'"));
+        return Err(LockTableError::InvalidCharacter(letter));
     }
-    let fault = match table.split_once(':') {
-        None => "missing colon",
-        Some(("", _)) => "cluster name is missing",
-        Some((cluster, _)) if cluster.len() > CLUSTER_BYTES_MAX => "cluster name is too long",
-        Some((_, name)) if name.contains(':') => "contains more than one colon",
-        Some((_, "")) => "file system name is missing",
-        Some((_, name)) if name.len() > NAME_BYTES_MAX => "file system name is too long",
-        Some(_) => return None,
-    };
-    Some(fault.to_owned())
+    match table.split_once(':') {
+        None => Err(LockTableError::MissingColon),
+        Some(("", _)) => Err(LockTableError::MissingCluster),
+        Some((cluster, _)) if cluster.len() > CLUSTER_BYTES_MAX => Err(LockTableError::ClusterTooLong),
+        Some((_, name)) if name.contains(':') => Err(LockTableError::ExtraColon),
+        Some((_, "")) => Err(LockTableError::MissingName),
+        Some((_, name)) if name.len() > NAME_BYTES_MAX => Err(LockTableError::NameTooLong),
+        Some(_) => Ok(()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::find_fault;
+    use super::check;
 
     #[test]
     fn each_invalid_name_has_its_message() {
@@ -56,7 +73,8 @@ mod tests {
             (&format!("{}:b", long(33)), Some("cluster name is too long")),
             (&format!("a:{}", long(31)), Some("file system name is too long")),
         ] {
-            assert_eq!(find_fault(table).as_deref(), fault, "{table}");
+            let expected: Option<String> = fault.map(|fault| format!("Invalid lock table: {fault}"));
+            assert_eq!(check(table).err().map(|why| why.to_string()), expected, "{table}");
         }
     }
 }

@@ -6,8 +6,11 @@ use std::time::Duration;
 use block::mountinfo::{self, Mount};
 use clap::{Arg, ValueHint, value_parser};
 use control::{Client, ControlError};
+use gfs2_format::BlockSize;
 use gfs2_fs::admin::{Reply, Request, socket_path};
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatFs, StatxFlags, statx};
+
+use crate::error::CommandError;
 
 /// The timeout for connecting only. The request itself may take longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,11 +34,10 @@ pub fn places() -> Arg {
 
 /// The device number, as `MAJOR:MINOR`, of the block device `place` or of the file system that contains
 /// `place`.
-fn device_number(place: &Path) -> Result<String, String> {
+fn device_number(place: &Path) -> Result<String, CommandError> {
     // `AT_STATX_DONT_SYNC` avoids a request to the file system, which may be frozen or withdrawn.
     let result = statx(CWD, place, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
-    let status =
-        result.map_err(|errno| format!("{}: {}", place.display(), crate::strerror(&errno.into())))?;
+    let status = result.map_err(|errno| CommandError::Io(place.into(), errno.into()))?;
     Ok(match FileType::from_raw_mode(status.stx_mode.into()) {
         FileType::BlockDevice => format!("{}:{}", status.stx_rdev_major, status.stx_rdev_minor),
         _ => format!("{}:{}", status.stx_dev_major, status.stx_dev_minor),
@@ -46,18 +48,15 @@ fn device_number(place: &Path) -> Result<String, String> {
 ///
 /// # Errors
 /// If it is not mounted by `mount.gfs2`, or the daemon refuses the request.
-pub fn call(place: &Path, request: &Request) -> Result<Reply, String> {
-    let shown = place.display();
+pub fn call(place: &Path, request: &Request) -> Result<Reply, CommandError> {
     let mut client = Client::connect(&socket_path(&device_number(place)?), CONNECT_TIMEOUT).map_err(
         |error| match error {
-            ControlError::NotRunning { .. } => {
-                format!("{shown}: not a GFS2 file system mounted by mount.gfs2")
-            }
-            error => format!("{shown}: {error}"),
+            ControlError::NotRunning { .. } => CommandError::NoDaemon(place.into()),
+            error => CommandError::Control(place.into(), error),
         },
     )?;
-    match client.call(request).map_err(|error| format!("{shown}: {error}"))? {
-        Reply::Refused(why) => Err(format!("{shown}: {why}")),
+    match client.call(request).map_err(|error| CommandError::Control(place.into(), error))? {
+        Reply::Refused(why) => Err(CommandError::Refused(place.into(), why)),
         reply => Ok(reply),
     }
 }
@@ -84,27 +83,37 @@ pub fn find(path: &Path) -> std::io::Result<Option<Mount>> {
     Ok(mountinfo::own()?.into_iter().find(is_wanted))
 }
 
+/// Validates the block size that statfs(2) reported for `mount`.
+///
+/// # Errors
+/// If GFS2 has no such block size.
+pub fn block_size(mount: &Mount, status: &StatFs) -> Result<BlockSize, CommandError> {
+    u32::try_from(status.f_bsize)
+        .ok()
+        .and_then(|bytes| BlockSize::new(bytes).ok())
+        .ok_or_else(|| CommandError::BlockSize { mount_point: mount.point.clone(), bytes: status.f_bsize })
+}
+
 /// Flushes the kernel's dirty pages for the file system with syncfs(2), as FIFREEZE does before freezing.
 ///
 /// # Errors
 /// If it is not mounted, or a write fails.
-pub fn write_back(place: &Path) -> Result<(), String> {
+pub fn write_back(place: &Path) -> Result<(), CommandError> {
     let root = mount_point(place)?;
     let opened = rustix::fs::open(&root, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty());
     let written = opened.and_then(rustix::fs::syncfs);
-    written.map_err(|errno| format!("{}: {}", root.display(), crate::strerror(&errno.into())))
+    written.map_err(|errno| CommandError::Io(root, errno.into()))
 }
 
 /// Returns a directory on which the root of the file system is mounted.
 ///
 /// # Errors
 /// If there is none in this mount namespace.
-pub fn mount_point(place: &Path) -> Result<PathBuf, String> {
+pub fn mount_point(place: &Path) -> Result<PathBuf, CommandError> {
     let number = device_number(place)?;
-    let mounts =
-        mountinfo::own().map_err(|error| format!("/proc/self/mountinfo: {}", crate::strerror(&error)))?;
+    let mounts = mountinfo::own().map_err(|error| CommandError::Io("/proc/self/mountinfo".into(), error))?;
     let is_wanted =
         |mount: &Mount| mount.root == "/" && format!("{}:{}", mount.device.0, mount.device.1) == number;
     let found = mounts.into_iter().find(is_wanted).map(|mount| PathBuf::from(mount.point));
-    found.ok_or_else(|| format!("{}: the file system is not mounted", place.display()))
+    found.ok_or_else(|| CommandError::NotMounted(place.into()))
 }

@@ -9,6 +9,7 @@ use gfs2_fs::admin::{Account, Quota, Reply, Request};
 use serde_json::json;
 
 use crate::accounts;
+use crate::error::CommandError;
 use crate::mounted::{self, MountArgument};
 
 /// The user or group whose quota is set.
@@ -78,16 +79,19 @@ pub enum Command {
 
 const UNITS: [&str; 7] = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected a number followed by K, M, G, T or P, or 0")]
+struct InvalidSize;
+
 /// Parses a size with one of the binary suffixes K, M, G, T or P, or a plain 0.
-fn size(text: &str) -> Result<u64, String> {
-    let invalid = || "expected a number followed by K, M, G, T or P, or 0".to_owned();
+fn size(text: &str) -> Result<u64, InvalidSize> {
     if text == "0" {
         return Ok(0);
     }
-    let unit = text.chars().last().map(|letter| letter.to_ascii_uppercase()).ok_or_else(invalid)?;
-    let power = "KMGTP".find(unit).ok_or_else(invalid)? as u32 + 1;
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
-    number.checked_mul(1 << (10 * power)).filter(|bytes| *bytes <= i64::MAX as u64).ok_or_else(invalid)
+    let unit = text.chars().last().map(|letter| letter.to_ascii_uppercase()).ok_or(InvalidSize)?;
+    let power = "KMGTP".find(unit).ok_or(InvalidSize)? as u32 + 1;
+    let number: u64 = text[..text.len() - 1].parse().map_err(|_| InvalidSize)?;
+    number.checked_mul(1 << (10 * power)).filter(|bytes| *bytes <= i64::MAX as u64).ok_or(InvalidSize)
 }
 
 fn format_size(bytes: u64) -> String {
@@ -101,8 +105,8 @@ fn format_size(bytes: u64) -> String {
 /// Executes a quota command and returns the text for standard output.
 ///
 /// # Errors
-/// The message for standard error.
-pub fn execute(command: &Command) -> Result<String, String> {
+/// If the daemon is unreachable or refuses, or `check` finds wrong usage and may not repair it.
+pub fn execute(command: &Command) -> Result<String, CommandError> {
     match command {
         Command::List { place: MountArgument { place }, user, group, json } => {
             let mut quotas = fetch_quotas(place)?;
@@ -122,16 +126,13 @@ pub fn execute(command: &Command) -> Result<String, String> {
     }
 }
 
-fn set(place: &Path, request: &Request) -> Result<String, String> {
+fn set(place: &Path, request: &Request) -> Result<String, CommandError> {
     mounted::call(place, request).map(|_| String::new())
 }
 
-fn fetch_quotas(place: &Path) -> Result<Vec<Quota>, String> {
+fn fetch_quotas(place: &Path) -> Result<Vec<Quota>, CommandError> {
     let Reply::Quotas { are_counted, are_enforced, quotas } = mounted::call(place, &Request::Quotas)? else {
-        return Err(format!(
-            "{}: unexpected reply from the mount's daemon, which may be of another version",
-            place.display()
-        ));
+        return Err(CommandError::UnexpectedReply(place.into()));
     };
     if !are_counted {
         eprintln!(
@@ -190,11 +191,11 @@ fn format_table(quotas: &[Quota]) -> String {
 }
 
 /// Compares the recorded usage with the sizes of all files, and corrects it if `repair` is set.
-fn check(place: &Path, repair: bool) -> Result<String, String> {
+fn check(place: &Path, repair: bool) -> Result<String, CommandError> {
     let root = mounted::mount_point(place)?;
     let recorded: BTreeMap<Account, u64> =
         fetch_quotas(place)?.into_iter().map(|quota| (quota.account, quota.used_bytes)).collect();
-    let counted = count(&root).map_err(|error| format!("{}: {}", root.display(), crate::strerror(&error)))?;
+    let counted = count(&root).map_err(|error| CommandError::Io(root.clone(), error))?;
     let accounts: std::collections::BTreeSet<Account> =
         recorded.keys().chain(counted.keys()).copied().collect();
     let names = accounts::names(accounts.iter().copied());
@@ -215,7 +216,7 @@ fn check(place: &Path, repair: bool) -> Result<String, String> {
     if text.is_empty() || repair {
         return Ok(text);
     }
-    Err(text + "run with `--repair` to correct the recorded usage")
+    Err(CommandError::WrongQuotaUsage(text))
 }
 
 /// Walks the tree and sums the allocated bytes of each user and group. The result is exact only if nothing is

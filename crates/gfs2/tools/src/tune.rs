@@ -185,13 +185,13 @@ impl Changes {
         }
         if let Some(table) = &self.lock_table {
             let checked = if table.len() >= LOCK_NAME_BYTES {
-                Err("Invalid lock table: too long".to_owned())
+                Err(lock_table::LockTableError::TooLong)
             } else if lock_table::is_needed(&superblock.lock_proto()) {
                 lock_table::check(table)
             } else {
                 Ok(())
             };
-            checked.map_err(wrong)?;
+            checked.map_err(|why| wrong(why.to_string()))?;
             superblock.set_lock_table(table);
         }
         if let Some(text) = &self.format {

@@ -1,24 +1,33 @@
 //! Probes a device for an existing file system or partition table, for the warning before it is overwritten.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 /// wipefs(8) from util-linux recognizes file systems, RAID members and partition tables.
 const PROGRAM: &str = "wipefs";
+
+/// The reason why a device could not be probed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error("{}: {}", PROGRAM, crate::strerror(.0))]
+    Spawn(std::io::Error),
+    #[error("{}: {}", PROGRAM, .0)]
+    Failed(ExitStatus),
+}
 
 /// Returns a sentence about the signature found on `device`, or `None` if there is none.
 ///
 /// # Errors
 /// If wipefs cannot be run or fails.
-pub fn probe(device: &Path) -> Result<Option<String>, String> {
+pub fn probe(device: &Path) -> Result<Option<String>, ProbeError> {
     let output = Command::new(PROGRAM)
         .args(["--no-act", "--noheadings", "--output", "USAGE,TYPE", "--"])
         .arg(device)
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| format!("{PROGRAM}: {}", crate::strerror(&error)))?;
+        .map_err(ProbeError::Spawn)?;
     if !output.status.success() {
-        return Err(format!("{PROGRAM}: {}", output.status));
+        return Err(ProbeError::Failed(output.status));
     }
     Ok(describe(&String::from_utf8_lossy(&output.stdout)))
 }

@@ -134,7 +134,7 @@ impl Options {
             lock_table: value(&matches, "t").unwrap_or_default().to_owned(),
             uuid: value(&matches, "U").map(str::to_owned),
         };
-        check_locking(&options.lock_proto, value(&matches, "t")).map_err(Exit::invalid)?;
+        check_locking(&options.lock_proto, value(&matches, "t"))?;
         options.check(value(&matches, "j"))?;
         Ok(options)
     }
@@ -174,15 +174,15 @@ impl Options {
 }
 
 /// Checks that the lock protocol is known, and has a valid lock table if it needs one.
-fn check_locking(proto: &str, table: Option<&str>) -> Result<(), String> {
+fn check_locking(proto: &str, table: Option<&str>) -> Result<(), Exit> {
     match table {
         _ if !lock_table::is_needed(proto) && proto != "lock_nolock" => {
-            Err(format!("Invalid lock protocol: {proto}"))
+            Err(Exit::invalid(format!("Invalid lock protocol: {proto}")))
         }
-        None if lock_table::is_needed(proto) => Err("No lock table specified.".to_owned()),
+        None if lock_table::is_needed(proto) => Err(Exit::invalid("No lock table specified.")),
         None => Ok(()),
-        Some("") => Err("Lock table is empty.".to_owned()),
-        Some(table) => lock_table::check(table),
+        Some("") => Err(Exit::invalid("Lock table is empty.")),
+        Some(table) => lock_table::check(table).map_err(|why| Exit::invalid(why.to_string())),
     }
 }
 
