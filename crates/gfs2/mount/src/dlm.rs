@@ -1,97 +1,28 @@
 //! The mount's client of the cluster's lock manager (DLM), in the role of the kernel's `lock_dlm`.
 
 mod file_locks;
+mod join;
+mod lease;
 
 use std::cell::Cell;
-use std::io::{self, BufReader};
+use std::io::BufReader;
 use std::os::unix::net::UnixStream;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, Sender};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use block::Device;
 use cluster_api::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, LockResult, Lvb, Mode};
-use cluster_api::{membership, resources};
-use control::{Client, frame};
+use control::frame;
 use gfs2_fs::{FileSystem, LockKind, LockMode, LockModule, LockName};
 use rustc_hash::{FxHashMap, FxHashSet};
 use rustix::io::Errno;
 
 use crate::unlinked::UnlinkedInodes;
 use file_locks::FileLocks;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The interval between attempts to connect to a lock manager that the cluster is about to start.
-const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub use join::JoinError;
+pub use lease::LeasedDevice;
 
 /// An empty lock value block. GFS2 locks here do not use LVBs.
 const EMPTY_LVB: Lvb = [0; LVB_BYTES];
-
-/// The reason why the mount cannot join its lockspace.
-#[derive(Debug, thiserror::Error)]
-pub enum JoinError {
-    #[error("the lock table `{0}` is not CLUSTER:NAME; change it with `tunegfs2 -o locktable=CLUSTER:NAME`")]
-    InvalidLockTable(String),
-    #[error(
-        "the file system was made for a cluster, but the cluster daemon is not running on this node; start it or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"
-    )]
-    NoCluster,
-    #[error("the file system belongs to the cluster `{theirs}`, but this node is in `{ours}`")]
-    OtherCluster { theirs: String, ours: String },
-    #[error(
-        "the cluster's lock manager is not running on this node; start it with an `ocf:pacemaker:controld` resource"
-    )]
-    NotRunning,
-    #[error("the cluster has no quorum on this node")]
-    NoQuorum,
-    #[error("other nodes have the file system mounted; mounting it with lock_nolock would corrupt it")]
-    MountedByOthers,
-    #[error("cannot communicate with the cluster's lock manager: {0}")]
-    Connection(#[from] control::ControlError),
-    #[error("the cluster's lock manager refused to join the lockspace")]
-    Refused,
-}
-
-/// A device whose writes and discards block while this node has no valid write lease, so that it cannot write
-/// after other nodes have taken over its locks.
-pub struct LeasedDevice {
-    pub device: Box<dyn Device>,
-    /// The lock manager connection that supplies the write lease.
-    pub dlm: Arc<DlmClient>,
-}
-
-impl Device for LeasedDevice {
-    fn size_bytes(&self) -> u64 {
-        self.device.size_bytes()
-    }
-
-    fn measure(&self) -> io::Result<u64> {
-        self.device.measure()
-    }
-
-    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        self.device.read_at(into, offset)
-    }
-
-    fn write_at(&self, reader: &[u8], offset: u64) -> io::Result<()> {
-        self.dlm.wait_for_lease()?;
-        self.device.write_at(reader, offset)
-    }
-
-    fn flush(&self) -> io::Result<()> {
-        self.device.flush()
-    }
-
-    fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.dlm.wait_for_lease()?;
-        self.device.discard(offset, len)
-    }
-
-    fn will_read(&self, offset: u64, len: u64) {
-        self.device.will_read(offset, len);
-    }
-}
 
 /// An event from the lock manager that the file system must handle.
 pub enum DlmEvent {
@@ -103,29 +34,6 @@ pub enum DlmEvent {
     NodeFailed,
     /// The connection to the lock manager ended, so this node's locks are no longer valid.
     Evicted,
-}
-
-/// Connects to the local lock manager. If the cluster is configured to start it, as after a boot, and `waits`
-/// is given, reports the wait through `waits` and retries indefinitely.
-fn connect_to_lock_manager(waits: Option<&dyn Fn(&str)>) -> Result<Client, JoinError> {
-    let mut is_reported = false;
-    loop {
-        if let Ok(client) = Client::connect(&cluster_conf::dlm_client_socket(), CONNECT_TIMEOUT) {
-            return Ok(client);
-        }
-        let waits = waits.filter(|_| is_lock_manager_configured()).ok_or(JoinError::NotRunning)?;
-        if !std::mem::replace(&mut is_reported, true) {
-            waits("until the cluster has started its lock manager on this node");
-        }
-        std::thread::sleep(CONNECT_RETRY_INTERVAL);
-    }
-}
-
-/// Returns whether the cluster's configuration has a lock manager resource, or may turn out to have one.
-fn is_lock_manager_configured() -> bool {
-    Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
-        .and_then(|mut daemon| daemon.call(&resources::Request::Status))
-        .is_ok_and(|reply: resources::Reply| reply.expects_lock_manager())
 }
 
 /// A connection to the local lock manager, joined to one file system's lockspace.
@@ -180,69 +88,6 @@ pub fn as_recovery_thread<T>(act: impl FnOnce() -> T) -> T {
 }
 
 impl DlmClient {
-    /// Returns whether this node is connected and has a valid write lease.
-    pub fn may_write(&self) -> bool {
-        let state = self.state();
-        !state.is_disconnected && state.has_lease()
-    }
-
-    /// Joins the lockspace of the lock table `CLUSTER:NAME`, and returns the client and its event channel. If
-    /// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
-    /// through `waits` and blocks indefinitely.
-    pub fn join(
-        table: &str,
-        waits: Option<&dyn Fn(&str)>,
-    ) -> Result<(Arc<Self>, Receiver<DlmEvent>), JoinError> {
-        let (theirs, name) =
-            table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
-        let mut daemon =
-            Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
-        let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
-            return Err(JoinError::NoCluster);
-        };
-        if status.cluster != theirs {
-            return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
-        }
-        if status.write_lease_ms.is_none() {
-            waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
-        }
-        let mut writer = connect_to_lock_manager(waits)?.into_stream();
-        let mut reader = BufReader::new(writer.try_clone().map_err(|_| JoinError::NotRunning)?);
-        frame::send(&mut writer, "order", None, &ClientRequest::Join(name.to_owned()))?;
-        frame::send(&mut writer, "order", None, &ClientRequest::RequireRecovery)?;
-        let mut state = State::default();
-        let slot = loop {
-            match frame::decode("news", &frame::receive(&mut reader, "news", None)?)? {
-                ClientEvent::Joined { slot } => break slot,
-                ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
-                // Mounting recovers all unused journals anyway.
-                ClientEvent::NodeFailed => {}
-                _ => return Err(JoinError::Refused),
-            }
-        };
-        let client = Arc::new(Self {
-            slot,
-            writer: Mutex::new(writer),
-            state: Mutex::new(state),
-            changed: Condvar::new(),
-        });
-        let (events, receiver) = channel();
-        let listener = Arc::clone(&client);
-        std::thread::spawn(move || listener.receive_events(reader, &events));
-        Ok((client, receiver))
-    }
-
-    /// Takes the live lock exclusively for a `lock_nolock` mount, which keeps other nodes from mounting until
-    /// this process exits. Does nothing if this node cannot join the lockspace.
-    pub fn exclude_others(table: &str) -> Result<(), JoinError> {
-        let Ok((client, _)) = Self::join(table, None) else { return Ok(()) };
-        // Other nodes need not recover this mount if it fails: it replays its own journal.
-        let is_exclusive = client
-            .send(&ClientRequest::MarkClean)
-            .and_then(|()| client.set_mode(LockName::LIVE, Some(LockMode::Exclusive), false));
-        if is_exclusive == Ok(false) { Err(JoinError::MountedByOthers) } else { Ok(()) }
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -298,18 +143,6 @@ impl DlmClient {
         let _ = events.send(DlmEvent::Evicted);
     }
 
-    /// Blocks until this node has a valid write lease, or fails if it was evicted.
-    fn wait_for_lease(&self) -> io::Result<()> {
-        let is_expired = |state: &mut State| !state.is_disconnected && !state.has_lease();
-        let waited =
-            self.changed.wait_while(self.state(), is_expired).unwrap_or_else(PoisonError::into_inner);
-        if waited.is_disconnected {
-            Err(io::Error::other("this node was evicted from the cluster and has lost its locks"))
-        } else {
-            Ok(())
-        }
-    }
-
     fn send(&self, request: &ClientRequest) -> Result<(), Errno> {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         frame::send(&mut *writer, "order", None, request).map_err(|_| Errno::SHUTDOWN)
@@ -318,8 +151,8 @@ impl DlmClient {
     /// Applies the lock manager's events to the file system, until the connection ends.
     pub fn serve(&self, fs: &FileSystem, unlinked: &UnlinkedInodes, receiver: &Receiver<DlmEvent>) {
         std::thread::scope(|scope| {
-            for events in receiver {
-                match events {
+            for event in receiver {
+                match event {
                     DlmEvent::Blocking(name, mode) => fs.request_demote(name, mode),
                     DlmEvent::Granted(name) => {
                         fs.lock_granted(name);

@@ -1,0 +1,125 @@
+//! Joins a file system's lockspace, after checking the cluster's name and quorum.
+
+use std::io::BufReader;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use cluster_api::dlm::{ClientEvent, ClientRequest};
+use cluster_api::{membership, resources};
+use control::{Client, frame};
+use gfs2_fs::{LockMode, LockModule, LockName};
+
+use super::{DlmClient, DlmEvent, State};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The interval between attempts to connect to a lock manager that the cluster is about to start.
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The reason why the mount cannot join its lockspace.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    #[error("the lock table `{0}` is not CLUSTER:NAME; change it with `tunegfs2 -o locktable=CLUSTER:NAME`")]
+    InvalidLockTable(String),
+    #[error(
+        "the file system was made for a cluster, but the cluster daemon is not running on this node; start it or, if no other node has the file system mounted, use `-o lockproto=lock_nolock`"
+    )]
+    NoCluster,
+    #[error("the file system belongs to the cluster `{theirs}`, but this node is in `{ours}`")]
+    OtherCluster { theirs: String, ours: String },
+    #[error(
+        "the cluster's lock manager is not running on this node; start it with an `ocf:pacemaker:controld` resource"
+    )]
+    NotRunning,
+    #[error("the cluster has no quorum on this node")]
+    NoQuorum,
+    #[error("other nodes have the file system mounted; mounting it with lock_nolock would corrupt it")]
+    MountedByOthers,
+    #[error("cannot communicate with the cluster's lock manager: {0}")]
+    Connection(#[from] control::ControlError),
+    #[error("the cluster's lock manager refused to join the lockspace")]
+    Refused,
+}
+
+impl DlmClient {
+    /// Joins the lockspace of the lock table `CLUSTER:NAME`, and returns the client and its event channel. If
+    /// there is no quorum or no lock manager yet, fails unless `waits` is given; then it reports the reason
+    /// through `waits` and blocks indefinitely.
+    pub fn join(
+        table: &str,
+        waits: Option<&dyn Fn(&str)>,
+    ) -> Result<(Arc<Self>, Receiver<DlmEvent>), JoinError> {
+        let (theirs, name) =
+            table.split_once(':').ok_or_else(|| JoinError::InvalidLockTable(table.to_owned()))?;
+        let mut daemon =
+            Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT).map_err(|_| JoinError::NoCluster)?;
+        let membership::Reply::Status(status) = daemon.call(&membership::Request::Status)? else {
+            return Err(JoinError::NoCluster);
+        };
+        if status.cluster != theirs {
+            return Err(JoinError::OtherCluster { theirs: theirs.to_owned(), ours: status.cluster });
+        }
+        if status.write_lease_ms.is_none() {
+            waits.ok_or(JoinError::NoQuorum)?("until the cluster has quorum on this node");
+        }
+        let mut writer = connect_to_lock_manager(waits)?.into_stream();
+        let mut reader = BufReader::new(writer.try_clone().map_err(|_| JoinError::NotRunning)?);
+        frame::send(&mut writer, "order", None, &ClientRequest::Join(name.to_owned()))?;
+        frame::send(&mut writer, "order", None, &ClientRequest::RequireRecovery)?;
+        let mut state = State::default();
+        let slot = loop {
+            match frame::decode("news", &frame::receive(&mut reader, "news", None)?)? {
+                ClientEvent::Joined { slot } => break slot,
+                ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
+                // Mounting recovers all unused journals anyway.
+                ClientEvent::NodeFailed => {}
+                _ => return Err(JoinError::Refused),
+            }
+        };
+        let client = Arc::new(Self {
+            slot,
+            writer: Mutex::new(writer),
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        });
+        let (events, receiver) = channel();
+        let receiving = Arc::clone(&client);
+        std::thread::spawn(move || receiving.receive_events(reader, &events));
+        Ok((client, receiver))
+    }
+
+    /// Takes the live lock exclusively for a `lock_nolock` mount, which keeps other nodes from mounting until
+    /// this process exits. Does nothing if this node cannot join the lockspace.
+    pub fn exclude_others(table: &str) -> Result<(), JoinError> {
+        let Ok((client, _)) = Self::join(table, None) else { return Ok(()) };
+        // Other nodes need not recover this mount if it fails: it replays its own journal.
+        let is_exclusive = client
+            .send(&ClientRequest::MarkClean)
+            .and_then(|()| client.set_mode(LockName::LIVE, Some(LockMode::Exclusive), false));
+        if is_exclusive == Ok(false) { Err(JoinError::MountedByOthers) } else { Ok(()) }
+    }
+}
+
+/// Connects to the local lock manager. If the cluster is configured to start it, as after a boot, and `waits`
+/// is given, reports the wait through `waits` and retries indefinitely.
+fn connect_to_lock_manager(waits: Option<&dyn Fn(&str)>) -> Result<Client, JoinError> {
+    let mut is_reported = false;
+    loop {
+        if let Ok(client) = Client::connect(&cluster_conf::dlm_client_socket(), CONNECT_TIMEOUT) {
+            return Ok(client);
+        }
+        let waits = waits.filter(|_| is_lock_manager_configured()).ok_or(JoinError::NotRunning)?;
+        if !std::mem::replace(&mut is_reported, true) {
+            waits("until the cluster has started its lock manager on this node");
+        }
+        std::thread::sleep(CONNECT_RETRY_INTERVAL);
+    }
+}
+
+/// Returns whether the cluster's configuration has a lock manager resource, or may turn out to have one.
+fn is_lock_manager_configured() -> bool {
+    Client::connect(&cluster_conf::resources_socket(), CONNECT_TIMEOUT)
+        .and_then(|mut daemon| daemon.call(&resources::Request::Status))
+        .is_ok_and(|reply: resources::Reply| reply.expects_lock_manager())
+}

@@ -1,0 +1,136 @@
+//! Requests on directories: lookup, create, unlink, rename and readdir.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use fuse::abi::{CreateIn, CreateOut, EntryOut, ReadIn};
+use fuse::{Answer, Directory, Entry, Errno, Request};
+use gfs2_fs::{Attributes, Error, FileType, NewInode, RenameMode};
+
+use super::{Handler, Outcome, errno_of};
+
+/// Number of directory entries fetched per batch: more than fit, with attributes, into a one-page READDIRPLUS
+/// reply.
+const READDIR_BATCH: usize = 64;
+
+/// The flags of renameat2(2).
+const RENAME_NOREPLACE: u32 = 1;
+const RENAME_EXCHANGE: u32 = 2;
+
+impl Handler {
+    pub(super) fn lookup(&self, dir: u64, name: &OsStr) -> Outcome {
+        match self.fs.lookup(dir, name.as_bytes()) {
+            Ok(inode) => Ok(Answer::Entry(self.counted_entry(&inode))),
+            // The kernel may cache the negative entry.
+            Err(Error::Refused(Errno::NOENT)) if self.caches_dentries => {
+                Ok(Answer::Entry(EntryOut::absent(self.cache_timeout())))
+            }
+            Err(error) => Err(errno_of(error)),
+        }
+    }
+
+    pub(super) fn forget(&self, ino: u64, times: u64) {
+        if self.fs.dec_lookup_count(ino, times) {
+            self.unlinked.add(ino);
+        }
+        self.unlinked.forgotten(ino);
+    }
+
+    fn new_inode(
+        &self,
+        request: &Request<'_>,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        device: (u32, u32),
+        target: &[u8],
+    ) -> Result<Attributes, Errno> {
+        let new = NewInode { mode, umask, uid: request.uid, gid: request.gid, device, target };
+        self.fs.create(self.ino(request.node), name.as_bytes(), &new).map_err(errno_of)
+    }
+
+    pub(super) fn create(
+        &self,
+        request: &Request<'_>,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        device: (u32, u32),
+        target: &[u8],
+    ) -> Outcome {
+        Ok(Answer::Entry(self.counted_entry(&self.new_inode(request, name, mode, umask, device, target)?)))
+    }
+
+    pub(super) fn create_and_open(&self, request: &Request<'_>, args: &CreateIn, name: &OsStr) -> Outcome {
+        let mode = args.mode & 0o7777 | FileType::Regular as u32;
+        let inode = match self.new_inode(request, name, mode, args.umask, (0, 0), b"") {
+            // Another node created the name first. ESTALE makes the kernel repeat the lookup and open the
+            // existing file.
+            Err(Errno::EXIST) if self.is_shared && args.flags & libc::O_EXCL as u32 == 0 => {
+                return Err(Errno::STALE);
+            }
+            made => made?,
+        };
+        self.fs.inc_lookup_count(inode.ino);
+        // Opening may wait for other nodes, which makes the attributes uncacheable, so build the entry
+        // afterwards.
+        let open = self.open_reply(inode.ino, args.flags)?;
+        Ok(Answer::Created(CreateOut { entry: self.entry(&inode), open }))
+    }
+
+    pub(super) fn unlink(&self, dir: u64, name: &OsStr, is_directory: bool) -> Outcome {
+        let (ino, was_last) = self.fs.unlink(dir, name.as_bytes(), is_directory).map_err(errno_of)?;
+        if was_last {
+            self.unlinked.add(ino);
+        }
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn rename(&self, from: (u64, &[u8]), to: (u64, &[u8]), flags: u32) -> Outcome {
+        let how = match flags {
+            0 => RenameMode::Replace,
+            RENAME_NOREPLACE => RenameMode::NoReplace,
+            RENAME_EXCHANGE => RenameMode::Exchange,
+            _ => return Err(Errno::INVAL),
+        };
+        if let Some(replaced) = self.fs.rename(from, to, how).map_err(errno_of)? {
+            self.unlinked.add(replaced);
+        }
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn list(&self, dir: u64, read: &ReadIn, with_attributes: bool) -> Outcome {
+        let mut out = Directory::new(read.size);
+        let mut from = read.offset;
+        loop {
+            let names = if with_attributes {
+                self.fs.list_with_attributes(dir, from, READDIR_BATCH)
+            } else {
+                let names = self.fs.list(dir, from, READDIR_BATCH);
+                names.map(|names| names.into_iter().map(|name| (name, None)).collect())
+            };
+            let names = names.map_err(errno_of)?;
+            let Some((last, _)) = names.last() else { break };
+            from = last.next;
+            for (name, inode) in &names {
+                let entry = Entry {
+                    ino: name.ino,
+                    next_offset: name.next,
+                    kind: u32::from(name.kind),
+                    name: OsStr::from_bytes(&name.name),
+                };
+                let known = inode.as_ref().map_or_else(EntryOut::default, |inode| self.entry(inode));
+                let fits = if with_attributes { out.push_plus(&known, &entry) } else { out.push(&entry) };
+                if !fits {
+                    return Ok(Answer::Bytes(out.into_bytes()));
+                }
+                inode.iter().for_each(|inode| self.fs.inc_lookup_count(inode.ino));
+            }
+            if self.is_shared {
+                // Another batch would release the glocks that protect the entries already in the reply.
+                break;
+            }
+        }
+        Ok(Answer::Bytes(out.into_bytes()))
+    }
+}
