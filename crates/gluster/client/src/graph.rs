@@ -57,7 +57,7 @@ pub enum Unsupported {
     /// The client does not implement this translator, or not at this position in the graph.
     #[error("{kind} is unsupported: this client cannot run translator {name} at its position in the graph")]
     Kind {
-        /// The translator's `type`.
+        /// The translator's `type` line in the volfile, such as `cluster/replicate`.
         kind: String,
         /// The translator's name in the volfile.
         name: String,
@@ -71,8 +71,8 @@ pub enum Unsupported {
     Below(String),
 }
 
-/// A translator and those defined before it. Children are looked up only among those, so a cycle cannot cause
-/// an endless walk.
+/// A volfile translator together with the translators defined before it. Children are looked up only among
+/// those, so a cycle cannot cause an endless walk.
 #[derive(Clone, Copy)]
 struct Node<'a> {
     volume: &'a Volume,

@@ -72,7 +72,7 @@ pub struct Handle {
     pub(crate) reopen_lock: futures_util::lock::Mutex<()>,
 }
 
-/// The mutable state of a [`Handle`].
+/// The parts of an open file that change while it is open, such as its brick descriptors and POSIX locks.
 #[derive(Debug)]
 struct HandleState {
     fds: Fds,

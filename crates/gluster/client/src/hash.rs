@@ -12,7 +12,8 @@ const ROUNDS_LAST: u32 = 10;
 #[derive(Debug, Default)]
 pub(crate) struct NameHash {
     patterns: Vec<Regex>,
-    /// `rsync-hash-regex` is set, and replaces [`final_name`].
+    /// `rsync-hash-regex` is set, and replaces the built-in rule that recognizes rsync's temporary file
+    /// names.
     replaces_default: bool,
 }
 

@@ -82,7 +82,7 @@ impl Inode {
         handles.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Adds a newly opened file to [`Self::handles`].
+    /// Adds a newly opened file to this inode's list of open files.
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
         let handles: &mut Vec<Weak<Handle>> =
             &mut self.handles.lock().unwrap_or_else(PoisonError::into_inner);

@@ -103,8 +103,8 @@ impl Layout {
     /// right sizes. Otherwise swaps equal-sized ranges so that few names change subvolume
     /// (`dht_selfheal_layout_maximize_overlap`).
     pub fn rebalanced(&self, shares: &[(usize, u64)], commit: u32) -> Self {
-        /// A range may be off by 1% of its size, because some file systems report a slightly varying
-        /// capacity.
+        /// A hash range counts as having the right size if it is off by at most 1%, because some file systems
+        /// report a slightly varying capacity.
         const TOLERANCE_DIVISOR: i64 = 100;
         let mut new = self.divided(shares, commit);
         let size = |part: HashRange| part.overlap(part);

@@ -38,14 +38,16 @@ const DEFERRED_MAX: usize = 256;
 /// The most evicted leases that one renewal returns.
 const RETURNED_MAX: usize = 64 << 10;
 
-/// The main content of a compound call, apart from its prelude.
+/// The main content of a compound call, as opposed to the deferred requests and returned leases that it also
+/// carries.
 #[derive(Clone, Copy, Debug)]
 pub enum CompoundPurpose<'a> {
     /// A file operation. The caller appends its payload after the arguments.
     Request(&'a Request<'a>),
     /// A prefetch of one page of a directory.
     Survey(&'a Survey),
-    /// No request: the call only carries the prelude and renews the lease term.
+    /// No request: the call only renews the lease term, and carries any deferred requests and returned
+    /// leases.
     Renewal,
 }
 
@@ -61,12 +63,12 @@ pub struct InFlightCall {
     lock: Option<locks::LockRequest>,
 }
 
-/// Whether leases guarantee the results that a session has given for an inode.
+/// Whether leases guarantee that what a brick connection has reported about an inode is still valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LeaseCoverage {
-    /// The session has not dealt with the inode.
+    /// This brick connection has no lease on the inode, and has given no result that would need one.
     NotInvolved,
-    /// The results hold until this time, unless the lease is recalled.
+    /// The session's results for the inode stay valid until this time, unless the lease is recalled.
     Until(Duration),
     /// A lease was missing or has ended, so the results must not be cached.
     Uncovered,
@@ -222,8 +224,8 @@ impl Session {
         Ok(answer)
     }
 
-    /// Handles a lease recall. If it returns true, call [`Session::return_lease`] as soon as no cache above
-    /// relies on earlier results.
+    /// Handles a brick's recall of the lease on `gfid`. If this returns true, call [`Session::return_lease`]
+    /// as soon as no other cache, such as the kernel's, relies on results obtained under the lease.
     pub fn recall(&mut self, gfid: Gfid) -> bool {
         self.cache.recall(gfid)
     }
@@ -261,8 +263,8 @@ impl Session {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory))?
     }
 
-    /// Whether leases guarantee the results given since `since` for an inode and its entries. This client's
-    /// own changes do not end the guarantee.
+    /// Whether leases guarantee that what this session has reported about an inode and its entries, from the
+    /// time `since` onwards, is still valid. This client's own changes do not end the guarantee.
     pub fn coverage(&self, gfid: &Gfid, since: LogicalTime) -> LeaseCoverage {
         self.cache.coverage(gfid, since, self.valid_until)
     }

@@ -27,8 +27,8 @@ pub const PROTECT_WRITES: &str = "trusted.glusterfs.protect.writes";
 /// The directory in a brick's root that holds GlusterFS's internal files.
 pub const INTERNAL_DIR: &str = ".glusterfs";
 
-/// `AFR_ANON_DIR_PREFIX`: prefix of the directory where entry self-heal parks an inode that has lost its name
-/// on this brick but has another name on the source.
+/// `AFR_ANON_DIR_PREFIX`: name prefix of the directory in which entry self-heal temporarily keeps an inode
+/// that has lost its name on this brick but has another name on the source.
 pub const ANONYMOUS_INODE_DIR_PREFIX: &str = ".glusterfs-anonymous-inode-";
 
 /// Name of the xattr that points to another subvolume: on a link file, the one with the data; on a file under

@@ -40,12 +40,13 @@ pub fn is_in_facts(xattr: &[u8]) -> bool {
 structures! {
     /// Arguments of a compound call. The request of `procedure` and its payload follow.
     Compound<'a> {
-        /// The number of earlier calls on this connection that had a prelude. The brick finishes those
-        /// preludes first.
+        /// The number of earlier calls on this connection that carried deferred requests or returned leases.
+        /// The brick finishes processing those first.
         preludes_before: u64,
-        /// First part of the prelude: deferred requests, whose results the client has already predicted.
+        /// The deferred requests that the brick executes before the call's own request. The client has
+        /// already predicted their results.
         deferred: Listing<Deferred<'a>>,
-        /// Second part of the prelude: the leases that the client returns.
+        /// The leases that the client returns with this call, after its deferred requests.
         returned: Listing<Gfid>,
         survey: Option<Survey>,
         procedure: Option<Fop>,
@@ -53,10 +54,11 @@ structures! {
     /// Requests a page of a directory's entries, with a lease on each inode. `offset` is 0 or the previous
     /// page's `next`.
     Survey { directory: Gfid, offset: u64, names_max: u32, }
-    /// The leases that a brick grants with a reply, and the state after the call of the inodes and names that
-    /// it accessed.
+    /// Lease information that a brick sends with a reply: the leases that it grants, and the resulting state
+    /// of the inodes and names that the call accessed.
     Statement<'a> { grants: Listing<Grant<'a>>, names: Listing<Binding<'a>>, page: Option<Page<'a>>, }
-    /// The client's rights on one inode.
+    /// The lease and lock delegation that a brick grants to a client on one inode, optionally with the
+    /// inode's current state.
     Grant<'a> {
         gfid: Gfid,
         /// No other client can change the inode, or its entries, until the lease is returned.
@@ -68,20 +70,22 @@ structures! {
     /// An inode's state as LOOKUP, STAT and GETXATTR would report it.
     Facts<'a> {
         attributes: Iatt,
-        /// The AFR and DHT xattrs: all that [`is_in_facts`] selects.
+        /// The inode's AFR and DHT xattrs, such as changelogs and layouts. [`is_in_facts`] defines the exact
+        /// set.
         xattrs: Dict<'a>,
         /// The inode has xattrs other than GlusterFS's internal ones.
         has_other_xattrs: bool,
     }
     /// A directory entry: the gfid that `name` resolves to, or `None` if the name does not exist.
     Binding<'a> { directory: Gfid, name: Bytes<'a>, gfid: Option<Gfid>, }
-    /// The reply to a [`Survey`]. `next` is `None` at the end of the directory.
+    /// One page of directory entries that a brick returns for a prefetch. `next` is the offset of the
+    /// following page, or `None` at the end of the directory.
     Page<'a> { directory: Gfid, offset: u64, names: Listing<Binding<'a>>, next: Option<u64>, }
 }
 
 impl Compound<'_> {
-    /// Whether the call carries deferred requests or returned leases, which the brick must process before
-    /// later calls.
+    /// Whether the call carries deferred requests or returned leases (its prelude), which the brick must
+    /// process before later calls.
     pub fn has_prelude(&self) -> bool {
         !self.deferred.0.is_empty() || !self.returned.0.is_empty()
     }
@@ -116,7 +120,7 @@ impl<'a> Statement<'a> {
 }
 
 structures! {
-    /// A request that the client has postponed and sends in the prelude of a later call.
+    /// A request that the client has postponed, and sends piggybacked on a later compound call.
     Deferred<'a> {
         /// For an OPEN, the descriptor number that the client chose.
         fd: Option<i64>,

@@ -6,9 +6,9 @@
 pub struct Malformed {
     /// The name of the structure that was being decoded.
     pub place: &'static str,
-    /// The field of that structure that is invalid.
+    /// The name of the invalid field within the structure that was being decoded.
     pub field: &'static str,
     pub found: String,
-    /// A description of the valid values.
+    /// A description of the values that the decoder would have accepted, for the error message.
     pub expected: &'static str,
 }

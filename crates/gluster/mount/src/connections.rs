@@ -47,9 +47,9 @@ pub struct BrickConnections {
     leasing: OnceLock<Arc<Leasing>>,
     /// The directory to request with `subdir-mount`, which the bricks then present as the root.
     pub subdirectory: OnceLock<String>,
-    /// Overrides [`RETRY`], the delay between connection attempts.
+    /// Overrides [`RETRY`], the default delay between attempts to connect to a brick.
     pub retry: OnceLock<Duration>,
-    /// A [`TimestampMode`] as a number.
+    /// Which calls carry the client's timestamp: a [`TimestampMode`], stored as a number.
     times: AtomicU8,
     /// The volume's name, sent as `volfile-key`.
     name: String,
@@ -85,7 +85,6 @@ impl BrickLink {
         (changes % 2 == 1).then_some(changes)
     }
 
-    /// The brick's host and path.
     fn host_and_path(&self) -> (Option<&str>, Option<&str>) {
         host_and_path(&self.translator)
     }

@@ -27,19 +27,19 @@ use info::Listing;
 #[derive(Parser)]
 #[command(name = "lockstep glfsheal", args_override_self = true)]
 struct CommandLine {
-    /// A replicated volume
+    /// The name of the replicated volume to inspect or heal
     #[arg(value_name = "VOLNAME")]
     volume: String,
-    /// Without one, list the entries that need healing, brick by brick
+    /// The heal operation to perform. Without one, list the entries that need healing, brick by brick
     #[arg(value_parser = Keywords::of(OPERATIONS))]
     operation: Option<String>,
     /// The operands, then optionally `volfile-path FILE` or `glusterd-sock PATH`. A FILE to heal is a path from the
     /// volume's root, or gfid:UUID
     arguments: Vec<OsString>,
-    /// Print a listing as XML
+    /// Print the list of entries that need healing as XML
     #[arg(long)]
     xml: bool,
-    /// Ignored
+    /// Accepted for compatibility with upstream's glfsheal, and ignored
     #[arg(long)]
     nolog: bool,
 }
@@ -49,7 +49,8 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// One operation keyword. Its action returns `None` if the number of operands is wrong.
+/// A `glfsheal` operation keyword with the function that parses its operands. The function returns `None` if
+/// their number is wrong.
 type Row = Keyword<for<'a> fn(&[&'a [u8]]) -> Option<Operation<'a>>>;
 
 const OPERATIONS: &[Row] = &[
@@ -129,7 +130,7 @@ struct Brick {
 struct Failure(Errno, String);
 
 impl Failure {
-    /// A failure with exit status 1.
+    /// A `glfsheal` failure that prints `message` and exits with status 1.
     const fn plain(message: String) -> Self {
         Self(Errno(1), message)
     }
@@ -146,7 +147,6 @@ fn strerror(errno: Errno) -> String {
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// The entry point of `glfsheal`.
 pub fn glfsheal(args: Vec<OsString>) -> ExitCode {
     let line = cli::parse(args, u8::MAX);
     let Some(arguments) = Arguments::parse(&line) else {

@@ -31,7 +31,7 @@ const STATEDUMP_DIR: &str = "/var/run/gluster";
 #[derive(Parser)]
 #[command(name = "glustershd", version)]
 struct Arguments {
-    /// The volume to heal
+    /// The volume to heal, as the key of its self-heal volfile in glusterd
     #[arg(long, value_name = "shd/VOLUME", required_unless_present = "volfile")]
     volfile_id: Option<String>,
     /// Read the volfile from this file instead of fetching it from glusterd
@@ -40,7 +40,7 @@ struct Arguments {
     /// The host whose glusterd provides the volfile
     #[arg(short = 's', long, value_name = "HOST", default_value = "localhost")]
     volfile_server: String,
-    /// The port of that glusterd
+    /// The TCP port of the glusterd that provides the volfile
     #[arg(long, value_name = "PORT", default_value_t = 24007)]
     volfile_server_port: u16,
     /// This server's UUID: crawl only its bricks. Without it, crawl all bricks
@@ -62,7 +62,6 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The entry point of `glustershd`.
 pub fn glustershd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
     let arguments = match Arguments::try_parse_from(std::iter::once("glustershd".into()).chain(args)) {

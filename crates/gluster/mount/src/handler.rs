@@ -92,11 +92,12 @@ pub struct Handler {
     positions: Mutex<Positions>,
     locks: Mutex<LockRecords>,
     waiters: Mutex<Waiters>,
-    /// Held while a predecessor's file is reopened.
+    /// Serializes reopening the files that the previous daemon process had open.
     reclaiming: async_lock::Mutex<()>,
-    /// Shared by running requests; an upgrade takes it exclusively.
+    /// Every running FUSE request holds this lock shared. A daemon upgrade takes it exclusively, to wait for
+    /// them.
     serving: RwLock<()>,
-    /// The kernel can resend requests to a successor.
+    /// The kernel can resend unanswered FUSE requests to a restarted daemon.
     can_restart: bool,
     /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
     can_map_uncached: bool,

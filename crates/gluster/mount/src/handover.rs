@@ -36,8 +36,8 @@ impl HandoverStore {
         Ok(Self { supervisor: holder.into(), inherited, is_successor })
     }
 
-    /// Removes an item from the inherited state. Returns `None` in a mount's first worker, and fails if a
-    /// successor lacks the item.
+    /// Takes the named item out of the state that the previous worker process left behind. Returns `None` in
+    /// a mount's first worker, and fails in a later worker if the item is missing.
     fn take(&mut self, name: &str) -> io::Result<Option<HandoverRecord>> {
         match self.inherited.iter().position(|kept| kept.name == name) {
             _ if !self.is_successor => Ok(None),
@@ -50,8 +50,8 @@ impl HandoverStore {
         locked(&self.supervisor).store(name, data, fds)
     }
 
-    /// The predecessor's shared-memory table of this name, or a new one. A new record layout needs a new
-    /// name.
+    /// The shared-memory table of this name that the previous worker process left behind, or a new one. A new
+    /// record layout needs a new name.
     pub fn table<const WORDS: usize>(&mut self, name: &str) -> io::Result<Table<WORDS>> {
         if let Some(fd) = self.take(name)?.and_then(|mut kept| kept.fds.pop()) {
             return Table::inherit(fd);
@@ -61,7 +61,7 @@ impl HandoverStore {
         Ok(table)
     }
 
-    /// The predecessor's mount id, or a new one.
+    /// The mount ID that the previous worker process used, or a new one for a new mount.
     pub fn mount_id(&mut self) -> io::Result<u64> {
         let left = self.take(MOUNT_ID)?.and_then(|kept| kept.data.try_into().ok());
         let id = left.map_or_else(|| uuid::Uuid::new_v4().as_u64_pair().1, u64::from_le_bytes);
@@ -69,7 +69,8 @@ impl HandoverStore {
         Ok(id)
     }
 
-    /// The volfile that the predecessor used last, so that a restart does not depend on a volfile server.
+    /// The volfile that the previous worker process used last, so that a restart does not depend on a volfile
+    /// server.
     pub fn volfile(&mut self) -> io::Result<Option<String>> {
         self.text(VOLFILE)
     }
@@ -78,7 +79,8 @@ impl HandoverStore {
         self.save_text(VOLFILE, text)
     }
 
-    /// A newer volfile that put the predecessor on hold, if any.
+    /// The newer, unsupported volfile because of which the previous worker process had suspended I/O on the
+    /// mount, if any.
     pub fn held_volfile(&mut self) -> io::Result<Option<String>> {
         if !self.inherited.iter().any(|kept| kept.name == HELD_VOLFILE) {
             return Ok(None);
@@ -104,7 +106,7 @@ impl HandoverStore {
         self.save(name, &[], &[file.as_fd()])
     }
 
-    /// Whether the predecessor attached to the bricks with `subdir-mount`.
+    /// Whether the mount's previous worker process attached to the bricks with `subdir-mount`.
     pub fn is_confined(&self) -> bool {
         self.inherited.iter().any(|kept| kept.name == CONFINED)
     }
@@ -113,7 +115,8 @@ impl HandoverStore {
         self.save(CONFINED, &[], &[])
     }
 
-    /// The predecessor's FUSE session. The kernel resends its unanswered requests.
+    /// The FUSE session that the previous worker process was serving, if any. The kernel resends its
+    /// unanswered requests.
     pub fn session(&mut self) -> io::Result<Option<Server>> {
         self.take(SESSION)?.map(resume_session).transpose()
     }

@@ -40,9 +40,9 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
     after_help = "Exit status: 0 if healthy, 1 if degraded, 2 on any other error."
 )]
 struct Arguments {
-    /// The mount point
+    /// The mount point of the GlusterFS volume to check
     directory: PathBuf,
-    /// Keep running, and send that line to every TCP client (for HAProxy's tcp-check)
+    /// Keep running, and send the health status line to every TCP client (for HAProxy's tcp-check)
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<SocketAddr>,
 }
@@ -52,7 +52,6 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The entry point of `lockstep mount-health`.
 pub fn mount_health(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::MountHealth);
     let arguments = Arguments::parse_from([OsString::from("lockstep mount-health")].into_iter().chain(args));
@@ -94,7 +93,7 @@ pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
 struct Probe {
     queries: SyncSender<()>,
     answers: Receiver<String>,
-    /// When the outstanding query was sent.
+    /// When the health query that the mount has not answered yet was sent.
     pending: Option<Instant>,
 }
 

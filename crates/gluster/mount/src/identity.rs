@@ -16,8 +16,8 @@ pub static MOUNT_ID: OnceLock<u64> = OnceLock::new();
 /// inode number.
 const TAG_BYTES: usize = 6;
 
-/// This many consecutive request numbers share a gfid handle directory. That is about 70 files, which fill
-/// one directory block.
+/// Inodes created by this many consecutive FUSE request numbers get gfids with the same prefix, and so share
+/// a gfid handle directory on the brick. That is about 70 files, which fill one directory block.
 const RUN: u64 = 1024;
 
 thread_local! {

@@ -26,14 +26,16 @@ use crate::sync::locked;
 /// process runs again, which cannot be observed; an earlier notification would be lost.
 const REPLY_GRACE: Duration = Duration::from_millis(20);
 
-/// Brackets the handling of one request, for lease checks. The reply counts as sent when this is dropped.
+/// Records when the handling of a FUSE request began and when its reply was sent, to decide whether leases
+/// allow the kernel to cache the reply. The reply counts as sent when this is dropped.
 pub struct PendingReply {
     since: LogicalTime,
     answered_at: Arc<OnceLock<Duration>>,
 }
 
 impl PendingReply {
-    /// Starts the bracket. Call it before consulting bricks or lease caches.
+    /// Records that the handling of a FUSE request begins now. Call it before consulting bricks or lease
+    /// caches.
     pub fn new() -> Self {
         Self { since: LogicalTime::now(), answered_at: Arc::default() }
     }
@@ -45,7 +47,8 @@ impl Drop for PendingReply {
     }
 }
 
-/// An inode's attributes, or a name in a directory, that the kernel was allowed to cache.
+/// An inode's attributes, or a name in a directory, that the kernel was allowed to cache and that a lease
+/// recall must invalidate.
 #[derive(Clone)]
 struct CachedEntry {
     gfid: Gfid,
@@ -63,11 +66,12 @@ impl CachedEntry {
 /// The kernel's attribute, dentry and page caches for one mount.
 pub struct KernelCache {
     notifier: Notifier<Arc<Device>>,
-    /// The number of the FUSE descriptor that the notifier uses.
+    /// The file descriptor of `/dev/fuse` through which invalidations are sent to the kernel.
     device: u32,
     can_expire: bool,
     nodes: Arc<Nodes>,
-    /// The entries handed out in about the last second, oldest first.
+    /// The attributes and dentries that the kernel was allowed to cache in about the last second, oldest
+    /// first.
     cached: Mutex<VecDeque<CachedEntry>>,
 }
 
@@ -139,8 +143,8 @@ impl KernelCache {
         completion
     }
 
-    /// Expires a renamed dentry if its new name is not leased. A rename moves the dentry with the timeout
-    /// that it had.
+    /// Expires the kernel's dentry after a rename, unless a lease covers the new name. The kernel would
+    /// otherwise keep the cache timeout that it was given for the old name.
     pub fn renamed(
         self: &Arc<Self>,
         connections: &BrickConnections,
@@ -157,8 +161,9 @@ impl KernelCache {
         }
     }
 
-    /// Invalidates the attributes and pages of all inodes, as needed when a predecessor's leases have ended.
-    /// Dentries are left to time out, because expiring all at once would unmount whatever is mounted on them.
+    /// Invalidates the kernel's cached attributes and pages of all inodes, for example after a daemon restart
+    /// has ended all leases. Dentries are left to time out, because expiring all at once would unmount
+    /// whatever is mounted on them.
     pub fn invalidate_all_inodes(self: &Arc<Self>) {
         let nodes = self.nodes.ids();
         nodes.iter().for_each(|node| drop(self.notifier.invalidate_inode(*node, -1, 0)));
@@ -167,9 +172,10 @@ impl KernelCache {
         });
     }
 
-    /// Runs `work` on a thread that has only the notifier's descriptor. A notification may block unkillably
-    /// on a request. If the daemon then dies, only its successor can answer that request, and it needs locks
-    /// that the bricks keep for as long as the old sockets are open.
+    /// Runs `work`, which sends FUSE notifications, on a thread that has closed its copies of the daemon's
+    /// other descriptors. A notification may block unkillably until a request is answered. If the daemon dies
+    /// then, the blocked thread would keep the brick sockets open, and with them locks that the restarted
+    /// daemon needs in order to answer that request.
     fn spawn_notifier(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let kernel = Arc::clone(self);
         in_background(move || {
@@ -220,7 +226,8 @@ impl KernelCache {
         });
     }
 
-    /// Sends the invalidations. Returns whether the kernel accepted all of them.
+    /// Tells the kernel to invalidate the `cached` attributes and dentries, and the pages of the node
+    /// `with_pages`. Returns whether the kernel accepted every notification.
     fn notify(&self, cached: &[CachedEntry], with_pages: Option<u64>) -> bool {
         let nodes: HashSet<u64> = cached.iter().map(|cached| cached.node).collect();
         let names: HashSet<_> =
@@ -231,8 +238,8 @@ impl KernelCache {
     }
 }
 
-/// Runs `work` on a new thread. If that cannot be started, the lease is not returned and the brick closes the
-/// connection.
+/// Runs a kernel cache invalidation on a new thread. If the thread cannot be started, the recalled lease is
+/// never returned, and the brick closes the connection.
 fn in_background(work: impl FnOnce() + Send + 'static) {
     if let Err(why) = std::thread::Builder::new().name("recall".to_owned()).spawn(work) {
         tracing::error!(%why, "cannot start a thread to invalidate the kernel's cache");

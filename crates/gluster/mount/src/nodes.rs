@@ -18,8 +18,9 @@ pub fn inode_number(gfid: &Gfid) -> u64 {
     if *gfid == ROOT { ROOT_ID } else { u64::from_be_bytes(gfid[8..].try_into().expect("eight bytes")) }
 }
 
-/// Objects indexed by the kernel's number for them, each mirrored by a shared-memory record that starts with
-/// that number. An inherited object is `None` until it is restored.
+/// A table of inodes or open files, indexed by FUSE node ID or file handle. Each also has a shared-memory
+/// record that starts with that number and survives a daemon restart. After a restart an object is `None`
+/// until it is restored.
 struct Mirrored<T, const WORDS: usize> {
     objects: FxHashMap<u64, (Slot, Option<Arc<T>>)>,
     records: Table<WORDS>,
@@ -34,7 +35,8 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
         self.objects.get(&number)?.1.clone()
     }
 
-    /// Stores an object, and inserts `record` unless the number already has one.
+    /// Stores an object under the node ID or file handle that is the first word of `record`. Writes `record`
+    /// to shared memory unless that number already has a record.
     fn put(&mut self, record: [u64; WORDS], object: Arc<T>) -> Slot {
         let entry = self.objects.entry(record[0]).or_insert_with(|| (self.records.insert(record), None));
         entry.1 = Some(object);
@@ -173,7 +175,8 @@ impl<T> HandleTable<T> {
         locked(&self.0).get(fh).ok_or(Errno::BADF)
     }
 
-    /// The node id and flags of a predecessor's handle that is not restored yet.
+    /// The node ID and open flags of a file handle that the previous daemon process had open and this one has
+    /// not reopened yet.
     pub fn inherited(&self, fh: u64) -> Option<(u64, u32)> {
         let all = locked(&self.0);
         let (slot, None) = all.objects.get(&fh)? else { return None };
@@ -181,22 +184,25 @@ impl<T> HandleTable<T> {
         Some((node, flags as u32))
     }
 
-    /// All file handles, including inherited ones that are not restored yet.
+    /// All FUSE file handles, including those from before a daemon restart that have not been reopened yet.
     pub fn handles(&self) -> Vec<u64> {
         locked(&self.0).objects.keys().copied().collect()
     }
 
-    /// All open objects with their handles, except inherited ones that are not restored yet.
+    /// All open files or directories with their FUSE handles, except those from before a daemon restart that
+    /// have not been reopened yet.
     pub fn entries(&self) -> Vec<(u64, Arc<T>)> {
         locked(&self.0).objects.iter().filter_map(|(fh, (_, opened))| Some((*fh, opened.clone()?))).collect()
     }
 
-    /// Replaces the object of a handle, unless the handle has been closed meanwhile.
+    /// Replaces the open file or directory behind the FUSE handle `fh`, unless the handle has been closed
+    /// meanwhile.
     pub fn replace(&self, fh: u64, opened: T) {
         locked(&self.0).replace(fh, Arc::new(opened));
     }
 
-    /// Unregisters a handle, and returns its object if it had been restored.
+    /// Unregisters a FUSE file handle, and returns its open file or directory. Returns `None` if that has not
+    /// been reopened since a daemon restart.
     pub fn remove(&self, fh: u64) -> Option<Arc<T>> {
         locked(&self.0).remove(fh)
     }

@@ -32,7 +32,8 @@ pub fn command_line() -> clap::Command {
 #[error("`{0}`: a volume is written SERVER:/VOLUME, and a volfile's path begins with `/`")]
 pub struct InvalidSource(String);
 
-/// The parsed command line of `mount.glusterfs`.
+/// The parsed command line of `mount.glusterfs`: the volume, its volfile servers, the mount point and the
+/// mount options.
 #[derive(Clone, Debug)]
 pub struct MountRequest {
     /// The source argument, as the mount table shows it.
@@ -46,7 +47,6 @@ pub struct MountRequest {
     pub volume: String,
     /// The directory of the volume to mount as the root; empty for the whole volume.
     pub subdirectory: String,
-    /// The mount point.
     pub directory: PathBuf,
     pub flags: MountFlags,
     /// The SELinux options to pass to mount(2).
@@ -63,8 +63,8 @@ pub struct MountRequest {
     pub log_level: LevelFilter,
     /// `mount -f`: check the arguments, but do not mount.
     pub is_dry: bool,
-    /// Invalid options. A new mount refuses them; a daemon that takes over an earlier version's mount ignores
-    /// them.
+    /// The invalid mount options. A new mount refuses them, but a daemon that takes over a mount from an
+    /// earlier version ignores them.
     pub mistakes: Vec<Mistake>,
 }
 

@@ -24,10 +24,10 @@ use crate::error::DaemonError;
 use crate::sync::locked;
 use crate::volfile::{self, Overrides, Volfile};
 
-/// The interval between updates of the state file.
+/// How often the rebalance process writes its progress to the state file for `glusterd`.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
-/// The pause between attempts. Attempts that fail because a brick is offline do not count towards
-/// `ATTEMPTS_MAX`.
+/// The pause before a failed rebalance is tried again. Attempts that fail because a brick is offline do not
+/// count towards `ATTEMPTS_MAX`.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -37,7 +37,7 @@ const ATTEMPTS_MAX: u32 = 5;
 #[derive(Parser)]
 #[command(name = "gluster-rebalance", version)]
 struct Arguments {
-    /// The volume's volfile
+    /// The volfile that describes the volume to rebalance
     #[arg(short = 'f', long, value_name = "FILE")]
     volfile: PathBuf,
     /// The task and its counters, as glusterd's node_state.info; rewritten twice a second
@@ -62,7 +62,6 @@ pub fn command_line() -> clap::Command {
     Arguments::command()
 }
 
-/// The entry point of `gluster-rebalance`.
 pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
     let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
@@ -132,8 +131,8 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Daemo
     })
 }
 
-/// The progress to show in `lockstep status`. The counters come from `glusterd` instead, which still has them
-/// after this process exits.
+/// The rebalance's completed fraction, rate and remaining time, for `lockstep status`. File counts are not
+/// included: `glusterd` reports them, and still has them after this process exits.
 fn status_progress(state: &NodeState, progress: &RebalanceProgress) -> Progress {
     let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
     Progress {
@@ -169,11 +168,13 @@ fn run_with_retries(
     }
 }
 
-/// Adds this process's progress to that of its predecessors, and estimates the time left.
+/// Adds this rebalance process's progress to that of earlier processes of the same task, and estimates the
+/// time left.
 struct Meter {
     earlier: NodeState,
     started: Instant,
-    /// The first sample of `work_done` in this pass, with its time: the baseline for the rate.
+    /// The time and value of the first progress sample in the current rebalance pass, from which the rate is
+    /// computed.
     first_work: Option<(Instant, u64)>,
 }
 

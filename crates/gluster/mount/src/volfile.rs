@@ -55,7 +55,8 @@ fn matches(pattern: &str, name: &str) -> bool {
     unsafe { libc::fnmatch(pattern.as_ptr(), name.as_ptr(), libc::FNM_NOESCAPE) == 0 }
 }
 
-/// The settings in a volfile that this client does not support. As an error, it shows the unsafe ones.
+/// The settings in a volfile that this client does not support. When displayed as an error, it names only
+/// those that are unsafe to ignore.
 #[derive(Clone, Debug, Default, thiserror::Error)]
 #[error("{}", self.objection().unwrap_or_default())]
 pub struct Findings(Vec<Unsupported>);
@@ -80,7 +81,8 @@ impl Findings {
         Some(serious.map(ToString::to_string).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// Raises a status condition on `subject` for each unsupported setting.
+    /// Adds a condition for each unsupported volfile setting to `subject`, the daemon's entry in `lockstep
+    /// status`.
     pub fn raise(&self, subject: &mut Subject) {
         for found in &self.0 {
             let code = match found.risk {
@@ -124,8 +126,8 @@ impl Volfile {
         if volfile.findings.objection().is_some() { Err(volfile.findings) } else { Ok(volfile) }
     }
 
-    /// Like [`Self::read`], but accepts unsafe options. For a volfile that an earlier version has already
-    /// mounted.
+    /// Parses a volfile and applies the mount's overrides, but accepts options that are unsafe to ignore. For
+    /// a volfile that an earlier version has already mounted.
     ///
     /// # Errors
     /// If it is malformed or has a translator that the client lacks.
@@ -191,7 +193,7 @@ impl Volfile {
     }
 }
 
-/// The text of a volfile, however it was saved.
+/// Reads a volfile from disk and decodes it to text, whichever encoding it was saved in.
 pub fn load(path: &Path) -> io::Result<String> {
     std::fs::read(path).map(|bytes| conf::decode(&bytes))
 }

@@ -19,7 +19,7 @@ const OUTBOX_BYTES_MAX: usize = 32 << 20;
 /// While a client's unsent replies exceed this size, the server reads no further calls from it.
 const OUTBOX_BYTES_BUSY: usize = 4 << 20;
 
-/// The result of reading from a connection.
+/// The outcome of an attempt to read one RPC record from a client's connection.
 #[derive(Debug)]
 pub(super) enum Received {
     /// A complete record, and whether more input may already be waiting.
@@ -126,8 +126,9 @@ impl<S> Connection<S> {
         }
     }
 
-    /// The read loop of [`Self::receive`], run by the one thread that holds the inbox. A short read counts as
-    /// a drained socket, unless `is_read_empty` asks to read on in order to detect end of file.
+    /// Reads from the socket until a record is complete or the socket is drained. Only the thread that holds
+    /// the inbox calls this. A short read counts as a drained socket, unless `is_read_empty` is true, in
+    /// which case reading continues in order to detect end of file.
     fn fill(
         &self,
         inbox: &mut Inbox,

@@ -110,7 +110,8 @@ fn our_healer() -> Setup {
     Setup { healer: Implementation::Lockstep, ..ours() }
 }
 
-/// Our client and upstream's change one directory and append to one file under locks. Nothing may be lost.
+/// Tests our client and upstream's together: both change one directory and append to one file under locks,
+/// and nothing may be lost.
 fn both_at_once(makers: [Implementation; 2]) -> anyhow::Result<()> {
     const LINES: usize = 300;
     let volume = Volume::start_with(&makers, ours())?;
@@ -161,7 +162,7 @@ while os.path.exists(sys.argv[1]):
     time.sleep(0.002)
 print(count)";
 
-/// A program writes through one open, locked file while each brick in turn is restarted.
+/// Tests that a program can keep writing through one open, locked file while each brick in turn is restarted.
 fn outlive(makers: [Implementation; 2]) -> anyhow::Result<()> {
     const RIVAL: &str = "import fcntl
 log = open('log', 'a')
@@ -198,7 +199,7 @@ except BlockingIOError: print('locked')";
 /// The number of files created in each new directory after `add-brick`.
 const FILES: u32 = 40;
 
-/// Adds two bricks to a mounted volume while a program writes to an open, locked file.
+/// Tests adding two bricks to a mounted volume while a program writes to an open, locked file.
 fn grows(maker: Implementation) -> anyhow::Result<Pool> {
     let pool = Pool::joined(&[maker, maker])?;
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} force", pair(0)))?;
@@ -248,13 +249,15 @@ fn has_changed(times: u32) -> String {
 /// Grows a volume, then removes its first pair with upstream's rebalance while a program is listing a
 /// directory.
 fn grows_and_shrinks() -> anyhow::Result<()> {
-    /// Starts listing a directory, waits for a shell command, then reads every file in the listing.
+    /// A Python test program that starts listing a directory, runs a shell command, and then reads every file
+    /// in the listing.
     const LISTER: &str = "import os, subprocess, sys
 names = os.scandir('/mnt/v/many')
 first = next(names).name
 subprocess.run(['bash', '-c', sys.argv[1]], check=True)
 print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.name for entry in names]))";
-    /// The number of files, enough with long names to need several READDIR requests.
+    /// The number of files in a large test directory. With long names, listing them takes several READDIR
+    /// requests.
     const MANY: u32 = 400;
     let pool = grows(Implementation::GlusterFs)?;
     pool.run_at_client(&format!(

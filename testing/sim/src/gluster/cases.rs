@@ -34,7 +34,7 @@ use super::{MS, simulate};
 
 const TIMINGS: u64 = 120;
 
-/// A volume shape with no random workload, faults or background healing.
+/// The configuration of a simulated volume with no random workload, faults or background healing.
 fn volume(subvolumes: usize, replication: Replication) -> Shape {
     Shape {
         replication,
@@ -51,7 +51,8 @@ fn volume(subvolumes: usize, replication: Replication) -> Shape {
     }
 }
 
-/// Runs a script with many timings. Panics, after printing the trace, at the first timing that fails a check.
+/// Runs a simulation script under many seeds, each with different timing. Prints the trace and panics at the
+/// first seed that fails a check.
 #[track_caller]
 fn check(shape: &Shape, script: &'static str) {
     let mut is_complete = false;
@@ -76,8 +77,8 @@ fn number(word: &str) -> usize {
 }
 
 impl Runner {
-    /// Runs until a call whose trace line contains `text` is served. Returns false if none is within five
-    /// seconds.
+    /// Runs the simulation until a call whose trace line contains `text` is served. Returns false if that
+    /// does not happen within five simulated seconds.
     fn wait_for(&mut self, text: String) -> bool {
         self.world.lock().fault_trigger = Some(Box::new(move |_, line, _, _| line.contains(&text)));
         let until = self.world.lock().now + 5000 * MS;
@@ -85,7 +86,7 @@ impl Runner {
         self.world.lock().fault_trigger.take().is_none()
     }
 
-    /// Executes a script. Returns whether all of its scripted faults were triggered.
+    /// Executes a simulation script. Returns whether all the faults that it schedules were triggered.
     fn run_script(&mut self, script: &'static str) -> bool {
         let mut is_complete = true;
         self.run_job(0, "the first mount", Mount::root).expect("no fault has been injected yet");
@@ -119,7 +120,8 @@ impl Runner {
 }
 
 impl World {
-    /// Arms a scripted fault. Returns whether the previous one had been triggered.
+    /// Schedules the fault that a line of a simulation script describes. Returns whether the previously
+    /// scheduled fault had been triggered.
     fn arm_fault(&mut self, step: &'static str) -> bool {
         let (when, faults) = step.split_once(": ").expect("WHEN: FAULTS");
         let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
@@ -135,8 +137,8 @@ impl World {
         self.fault_trigger.replace(Box::new(ambush)).is_none()
     }
 
-    /// Executes one fault or environment step. `call` is the call being served, as its brick and its range of
-    /// disk changes.
+    /// Executes one command of a simulation script, such as a fault or a disk sync. `call` is the call being
+    /// served, if any, given as its brick and its range of disk changes.
     fn apply_step(&mut self, step: &str, call: Option<(usize, Range<usize>)>) {
         self.had_fault |= !step.starts_with("sync") && step != "mend";
         match step.split(' ').collect::<Vec<_>>()[..] {

@@ -25,12 +25,14 @@ pub struct Disk(Arc<Mutex<Recording>>);
 
 #[derive(Debug, Default)]
 struct Recording {
-    /// The current state: the result of applying all of `journal` to an empty file system.
+    /// The simulated disk's current contents, including changes that have not been synced.
     image: Image,
     journal: Vec<Change>,
-    /// The length of the prefix of `journal` that survives a power cut, except for the writes in `unsynced`.
+    /// How many entries of the simulated disk's log of changes survive a power cut. Data writes among them
+    /// are still lost if they have not been synced.
     committed: usize,
-    /// The writes that are only in the page cache, as file and index in `journal`.
+    /// The simulated writes that a power cut may lose, each as the file and the write's index in the disk's
+    /// log of changes.
     unsynced: Vec<(Ino, usize)>,
 }
 
@@ -65,7 +67,7 @@ impl Disk {
         Open::root(self.clone())
     }
 
-    /// Calls `look` with the current file system state.
+    /// Calls `look` with the simulated disk's current contents, including unsynced changes.
     pub fn inspect<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         look(&self.lock().image)
     }

@@ -7,7 +7,7 @@ use super::history::{Id, Key, View};
 use super::mount::DIRECTORIES;
 use super::world::{Connection, Effect, Event, TO_BRICK, TO_CLIENT, World};
 
-/// Read-only calls are hit by faults this many times less often than modifying ones.
+/// Simulated faults hit read-only calls this many times less often than modifying ones.
 const READ_PERIODS: u64 = 8;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -30,8 +30,8 @@ impl Fault {
 pub type FaultTrigger = Box<dyn FnMut(&mut World, &str, usize, Range<usize>) -> bool + Send>;
 
 impl World {
-    /// Injects a random fault with the shape's probability. The call on `connection` has just made `changes`
-    /// to its brick's disk.
+    /// Injects a random fault into the simulation with the configured probability. `changes` is the range of
+    /// disk changes that the call on `connection` has just made on its brick.
     pub fn maybe_inject_fault(&mut self, connection: usize, changes: Range<usize>) {
         let period = self.shape.fault_period * if changes.is_empty() { READ_PERIODS } else { 1 };
         if !self.injects_faults || self.shape.faults.is_empty() || self.rng.below(period) != 0 {
@@ -57,7 +57,8 @@ impl World {
         }
     }
 
-    /// Whether a partial removal may have deleted an inode's good copies and left a stale one.
+    /// Whether a simulated removal that reached only some bricks may have deleted an inode's good copies and
+    /// left a stale one.
     pub fn is_remnant(&self, inode: Id) -> bool {
         self.had_fault
             && self.shape.replicas() > 1
@@ -65,14 +66,15 @@ impl World {
             && self.has_lost_copy(inode)
     }
 
-    /// Whether a register may show an outdated value because a stale copy outlived the good ones. The victim
-    /// of an interrupted rename may also regain a former name.
+    /// Whether a simulated name, block or attribute may show an outdated value, because a stale copy has
+    /// outlived the good ones. A file that an interrupted rename was replacing may also regain a former name.
     pub fn may_come_back(&self, key: Key, value: Id) -> bool {
         self.is_remnant(key.inode())
             || matches!(key, Key::Name(..)) && self.is_remnant(value) && self.history.is_half_replaced(value)
     }
 
-    /// Whether the only copy that no changelog blames may be gone, so that nothing can be healed from it.
+    /// Whether a simulated inode may have lost its only copy that no changelog blames, so that self-heal has
+    /// no source for it.
     pub fn may_lack_source(&self, inode: Id) -> bool {
         self.is_remnant(inode)
             || self.shape.replicas() > 2
@@ -80,8 +82,8 @@ impl World {
                 && self.history.is_creation_exposed(inode)
     }
 
-    /// Whether a brick may temporarily lack a name that several directories have had, because self-heal
-    /// replaces a directory in two steps.
+    /// Whether a simulated brick may temporarily lack a name that has belonged to several directories in
+    /// turn, because self-heal removes the old directory before it creates the new one.
     pub fn may_be_half_healed(&self, key: Key, view: View) -> bool {
         self.had_fault
             && self.shape.replicas() > 1
@@ -131,7 +133,8 @@ impl World {
         self.schedule_in(delay.max(known_at - self.now), Event::Boot { brick });
     }
 
-    /// Undoes a random suffix of the `changes` of a killed brick's last call.
+    /// Simulates a brick that was killed in the middle of a call, by undoing a random number of the last disk
+    /// changes that the call made.
     pub fn interrupt(&mut self, brick: usize, changes: Range<usize>) {
         if !changes.is_empty() {
             let made = self.rng.below(changes.len() as u64 + 1) as usize;

@@ -49,8 +49,8 @@ impl Runner {
         }
     }
 
-    /// Resumes the rebalance, which must succeed. A decommissioned subvolume is then removed, and nothing may
-    /// be missing without it.
+    /// Resumes the simulated rebalance, which must succeed. Any decommissioned subvolume is then removed, and
+    /// no file may be missing afterwards.
     fn finish_rebalance(&mut self) {
         let world = self.world.lock();
         let may_commit: bool = self.shape.rebalance == Some(Rebalance::RemoveBrick)
@@ -85,8 +85,8 @@ impl Runner {
         self.wait(20 * MS);
     }
 
-    /// Runs index crawls until no changelog is set. The indices must lead to every marked inode, and none may
-    /// be in split-brain.
+    /// At the end of a simulation, runs index crawls until all changelogs are clean. The bricks' indices must
+    /// lead to every inode that needs healing, and none may be in split-brain.
     fn heal_marked(&mut self) {
         for round in 0.. {
             let mut is_clean = true;
@@ -115,9 +115,10 @@ impl Runner {
         }
     }
 
-    /// Runs full crawls until the replicas agree. Entry and metadata transactions set no mark while all
-    /// bricks are up, so an unacknowledged one can leave replicas different, as can a power cut. Unsynced
-    /// blocks are exempt, because a full crawl does not read files that look equal.
+    /// At the end of a simulation, runs full self-heal crawls until the replicas agree. Replicas can differ
+    /// with clean changelogs after a power cut, or after an unacknowledged entry or metadata transaction,
+    /// since these set no dirty mark while all bricks are up. Unsynced blocks may stay different, because a
+    /// full crawl does not read files that look equal.
     fn heal_unmarked(&mut self) {
         for round in 0.. {
             let world = self.world.lock();
@@ -157,7 +158,8 @@ impl Runner {
 }
 
 impl Mount {
-    /// Reads every register that can be reached from the root.
+    /// Walks the simulated volume from the root, and returns the value of every name, block and attribute
+    /// that it reaches.
     async fn walk(&self) -> Result<BTreeMap<Key, Id>, Errno> {
         self.seen.take();
         let mut directories = vec![self.look_up_root().await?];

@@ -10,10 +10,12 @@ use gluster_format::Gfid;
 
 use super::xattrs::Attribute;
 
-/// An operation's number, from 1. It also stands for the inode that the operation creates (the root is 0) and for the data that it writes.
+/// The number of a simulated file system operation, counted from 1. It also identifies the inode that the
+/// operation creates (the root is 0) and the data that it writes.
 pub type Id = u32;
 
-/// The initial value of every register: no such name, zeros, or the initial mode.
+/// The value that the simulation's consistency checker assumes before any write: a name does not exist, a
+/// block holds zeros, and a mode is the initial one.
 pub const NOTHING: Id = 0;
 
 /// The bytes of a gfid that hold the number of the operation that created the inode.
@@ -23,13 +25,15 @@ pub fn id(gfid: &Gfid) -> Id {
     Id::from_be_bytes(gfid[ID_BYTES].try_into().expect("4 bytes"))
 }
 
-/// Identifies a register: one independently checked property of an inode.
+/// Identifies one property of an inode (a directory entry, block, mode or xattr) that the simulation's
+/// consistency checker tracks as an independent read/write register.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Key {
-    /// Which inode has this name in the directory.
+    /// A directory entry in the simulation, given as the directory and a one-letter name. Its value is the
+    /// inode that has the name.
     Name(Id, char),
     Block(Id, u32),
-    /// 1 if the file is long enough to have this block.
+    /// Whether a simulated file is long enough to contain the block with this index. The value is 1 if it is.
     Covers(Id, u32),
     Mode(Id),
     Xattr(Id, Attribute),
@@ -53,11 +57,13 @@ impl Key {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Value {
     Is(Id),
-    /// The operation's own number.
+    /// The simulated operation writes its own number as the value.
     Own,
-    /// The new name of a rename gets the value that this old name had.
+    /// The write that a simulated rename makes to its new name: that name gets the inode that the given old
+    /// name had.
     MovedFrom(Key),
-    /// The old name of a rename is removed, unless this new one is a name of the same file.
+    /// The write that a simulated rename makes to its old name, given the new name. The old name is removed,
+    /// unless both names refer to the same file.
     MovedTo(Key),
 }
 
@@ -65,13 +71,13 @@ pub enum Value {
 struct Operation {
     id: Id,
     client: usize,
-    /// The period in which the operation takes effect, if it does.
+    /// The interval of simulated time within which the operation takes effect, if it does at all.
     span: Range<u64>,
     writes: Vec<(Key, Value)>,
     is_acknowledged: bool,
     /// An fsync has made the operation durable.
     is_durable: bool,
-    /// A power cut occurred before the operation was durable.
+    /// A simulated power cut occurred before the operation was durable, so its effect may be lost.
     is_exposed: bool,
 }
 
@@ -81,12 +87,13 @@ impl Operation {
     }
 }
 
-/// Which acknowledged writes a read has to see.
+/// Which acknowledged writes a simulated read must reflect for the consistency checker to accept it.
 #[derive(Clone, Copy, Debug)]
 pub struct View {
-    /// The read must see all writes acknowledged before this time.
+    /// The simulated read must reflect all writes that were acknowledged before this time.
     pub since: u64,
-    /// A client and a time: the read must also see that client's writes acknowledged before then.
+    /// A simulated client and a time. The read must also reflect that client's own writes that were
+    /// acknowledged before this time.
     pub own: Option<(usize, u64)>,
 }
 
@@ -101,16 +108,18 @@ impl View {
     }
 }
 
-/// Memoizes the values that operations may have found in registers. Concurrent renames can depend on each
-/// other, so it is iterated to a fixed point.
+/// Memoizes, for the simulation's consistency checker, the values that each operation may have found in a
+/// name, block or attribute. Concurrent renames can depend on each other, so the computation is repeated
+/// until nothing changes.
 #[derive(Default)]
 struct Memo {
     found: BTreeMap<(Id, Key), Vec<Id>>,
-    /// The entries computed in the current iteration.
+    /// The pairs of operation and key whose possible values have been computed in the current iteration.
     visited: BTreeSet<(Id, Key)>,
 }
 
-/// Repeats `search` until the memo stops changing.
+/// Repeats a memoized search for the values that a simulated read may return, until the memoized results stop
+/// changing.
 fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
     let mut memo = Memo::default();
     loop {
@@ -123,7 +132,8 @@ fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
     }
 }
 
-/// The log of all operations, from which the oracle computes the values that a read may return.
+/// The log of all simulated operations, from which the consistency checker computes the values that a read
+/// may return.
 #[derive(Debug)]
 pub struct History {
     operations: Vec<Operation>,
@@ -135,8 +145,8 @@ impl History {
         Self { operations: Vec::new(), is_distributed }
     }
 
-    /// Whether a name change may have reached only some subvolumes. That can leave two files under the name,
-    /// and the hidden one appears when the other is removed.
+    /// Whether a simulated operation's change to a name may have reached only some subvolumes. That can leave
+    /// two files under the name, and the hidden one appears when the other is removed.
     fn is_half_done(&self, operation: &Operation, key: Key, value: Value) -> bool {
         let has_failed = !operation.is_acknowledged && operation.span.end != u64::MAX;
         self.is_distributed
@@ -144,7 +154,8 @@ impl History {
             && (operation.is_exposed || has_failed && matches!(value, Value::MovedFrom(_)))
     }
 
-    /// Whether an interrupted operation may have left two files under any name.
+    /// Whether an interrupted operation in the simulation may have left two different files under one name,
+    /// on different subvolumes.
     pub fn may_have_doubles(&self) -> bool {
         self.operations.iter().any(|operation| {
             operation.writes.iter().any(|&(key, value)| self.is_half_done(operation, key, value))
@@ -170,12 +181,13 @@ impl History {
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
     }
 
-    /// Records that an operation is known to have had no effect.
+    /// Records that a simulated operation is known to have had no effect.
     pub fn retract(&mut self, id: Id) {
         self.operations[id as usize - 1].writes.clear();
     }
 
-    /// Ends the open operations of a killed client at `end`, when its last call arrives.
+    /// Ends the unfinished operations of a killed simulated client at the time `end`, when its last call
+    /// reaches a brick.
     pub fn abandon(&mut self, client: usize, end: u64) {
         for operation in self.operations.iter_mut().filter(|operation| operation.client == client) {
             operation.span.end = operation.span.end.min(end);
@@ -218,17 +230,19 @@ impl History {
         self.writes(key).any(|(operation, _)| !operation.is_acknowledged)
     }
 
-    /// Whether a power cut has occurred while a write to the register was not durable.
+    /// Whether a simulated power cut occurred while a write to this name, block or attribute was not yet
+    /// durable.
     pub fn is_exposed(&self, key: Key) -> bool {
         self.writes(key).any(|(operation, _)| operation.is_exposed)
     }
 
-    /// The values that a read of `key` that ends now may return.
+    /// The values that a simulated read of the name, block or attribute `key` may legally return if it ends
+    /// now. `view` says which writes it must reflect.
     pub fn possible(&self, key: Key, view: View) -> Vec<Id> {
         fixed_point(|known| self.values(key, view, None, known))
     }
 
-    /// The values that `operation` may have found in the register `key`.
+    /// The values that the name, block or attribute `key` may have had when the simulated `operation` ran.
     fn found_by(&self, operation: &Operation, key: Key, known: &mut Memo) -> Vec<Id> {
         let memo = (operation.id, key);
         if known.visited.insert(memo) {
@@ -296,7 +310,7 @@ impl History {
         survivors
     }
 
-    /// The inodes from which `operation` may have permanently removed a name.
+    /// The inodes from which a simulated operation may have permanently removed a name.
     fn victims(&self, operation: &Operation) -> Vec<Id> {
         let removals = operation.writes.iter().filter(|write| match write {
             (Key::Name(..), Value::Is(NOTHING) | Value::MovedFrom(_)) => true,
@@ -314,7 +328,8 @@ impl History {
             .collect()
     }
 
-    /// Whether a rename of an inode may have been undone after its old name had been used again.
+    /// Whether a simulated rename of this inode may have been undone after another operation had reused its
+    /// old name, which can leave the inode without a name.
     pub fn may_be_crowded_out(&self, inode: Id) -> bool {
         self.operations.iter().filter(|rename| !rename.is_certain()).any(|rename| {
             let [(old, Value::MovedTo(_)), _] = rename.writes[..] else { return false };
@@ -330,7 +345,8 @@ impl History {
         self.operations.iter().any(|operation| operation.id == inode && operation.is_exposed)
     }
 
-    /// Whether an inode has lost names only to unacknowledged renames over it.
+    /// Whether the only simulated operations that may have removed a name of this inode are unacknowledged
+    /// renames that had it as their target.
     pub fn is_half_replaced(&self, inode: Id) -> bool {
         let mut removals =
             self.operations.iter().filter(|operation| self.victims(operation).contains(&inode));
@@ -338,8 +354,8 @@ impl History {
             && removals.all(|removal| !removal.is_acknowledged && removal.writes.len() == 2)
     }
 
-    /// Whether any operation may have tried to remove the inode. A partial removal may have hit only the good
-    /// copies.
+    /// Whether any simulated operation may have tried to remove the inode. A removal that reached only some
+    /// bricks may have deleted just the good copies.
     pub fn is_condemned(&self, inode: Id) -> bool {
         self.operations.iter().any(|operation| self.victims(operation).contains(&inode))
     }

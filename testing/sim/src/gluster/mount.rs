@@ -22,7 +22,8 @@ pub const BLOCKS: u32 = 3;
 pub const FILES: [char; 3] = ['a', 'b', 'c'];
 pub const DIRECTORIES: [char; 2] = ['d', 'e'];
 
-/// The permissions of a new inode. chmod flips the bits of its operation's number.
+/// The permissions of a new inode in the simulation. A simulated chmod XORs them with its operation's number,
+/// so that each chmod can be recognized.
 pub const MODE: u32 = 0o700;
 
 /// The errors that concurrent applications can cause each other without any fault.
@@ -34,7 +35,7 @@ pub fn block(contents: &[u8], at: u32) -> Id {
     bytes.map_or(NOTHING, |bytes| Id::from_be_bytes(*bytes))
 }
 
-/// An inode, and the start time of the lookup that found it.
+/// An inode that a simulated application has looked up, and the time at which that lookup started.
 #[derive(Clone)]
 pub struct Found {
     pub inode: Arc<Inode>,
@@ -51,9 +52,10 @@ pub struct Mount {
     transport: SimTransport,
     pub volume: Arc<Volume>,
     pub caller: Caller<'static>,
-    /// Keeps inodes alive as the kernel would, and with them the client's cached state.
+    /// References that keep a simulated client's inodes, and the state cached in them, alive as the kernel's
+    /// inode cache would.
     inodes: RefCell<BTreeMap<Id, Arc<Inode>>>,
-    /// The last value that this client has read from each register.
+    /// The last value that this simulated client has read from each name, block and attribute.
     pub seen: RefCell<BTreeMap<Key, Id>>,
 }
 
@@ -90,8 +92,9 @@ impl Mount {
         self.transport.sleep(Duration::from_nanos(time)).await.expect("timers fire");
     }
 
-    /// The writes that a read starting now must see. AFR learns only at a lookup that another client has left
-    /// a brick stale; that cannot happen before the first fault, or without replicas.
+    /// Returns a function that says which writes a simulated read starting now must reflect. After a fault on
+    /// a replicated volume, other clients' writes count only up to the lookup that produced `found`, because
+    /// AFR learns only at a lookup that another client has left a brick stale.
     pub fn view(&self, found: &Found) -> impl Fn() -> View {
         let now = self.now();
         let is_replicated: bool = self.world().shape.replicas() > 1;
@@ -118,7 +121,8 @@ impl Mount {
         assert!(world.had_fault || REFUSALS.contains(&errno), "{errno:?} without a fault");
     }
 
-    /// Runs an operation that writes to registers, and records it in the history.
+    /// Runs a simulated file system operation and logs it for the consistency checker. `writes` lists the
+    /// names, blocks and attributes that it changes, with their new values.
     pub async fn record<T>(
         &self,
         writes: Vec<(Key, Value)>,
@@ -142,7 +146,8 @@ impl Mount {
         Ok((id, done))
     }
 
-    /// Ends an operation as unacknowledged. Before the first fault it must have had no effect.
+    /// Logs a simulated operation as failed, so it may or may not have taken effect. If no fault has been
+    /// injected yet, it is required to have had no effect.
     pub fn fail(&self, id: Id) {
         let mut world = self.world();
         let end = world.horizon(self.transport.client);
@@ -195,8 +200,9 @@ impl Mount {
         }
     }
 
-    /// Whether the inode's mode and xattrs must be current. A directory's need not be during faults, because
-    /// any subvolume answers while its MDS is down.
+    /// Whether the simulation requires a read of the inode's mode and xattrs to return the latest values. It
+    /// does not for a directory during faults, because any subvolume may answer while the directory's
+    /// metadata subvolume (MDS) is down.
     pub fn has_current_metadata(&self, inode: &Inode) -> bool {
         let world = self.world();
         !(inode.is_directory() && world.shape.subvolumes > 1 && world.had_fault && world.injects_faults)
@@ -232,7 +238,7 @@ impl Mount {
         Ok(())
     }
 
-    /// Opens, reads and closes a file.
+    /// Makes a simulated application open, read and close a file.
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
         let handle = self.volume.open(&self.caller, Arc::clone(&found.inode), 0).await?;
         let read = self.read(found, &handle).await;

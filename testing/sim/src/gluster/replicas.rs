@@ -11,7 +11,7 @@ use super::shape::VOLUME_ID;
 use super::world::World;
 use super::xattrs::Attribute;
 
-/// The registers of all inodes that are reachable by name on one brick.
+/// The names, blocks and attributes of all inodes that are reachable by path on one simulated brick.
 #[derive(Default)]
 struct Replica {
     registers: BTreeMap<Key, Id>,
@@ -69,7 +69,8 @@ impl Replica {
 }
 
 impl World {
-    /// The registers whose values differ between the bricks of a subvolume, with those values.
+    /// The names, blocks and attributes that differ between the simulated bricks of a subvolume, each with
+    /// the values found.
     pub fn differences(&self) -> Vec<(Key, BTreeSet<Id>)> {
         let mut all: BTreeMap<(usize, Key), BTreeSet<Id>> = BTreeMap::new();
         for brick in 0..self.shape.bricks() {
@@ -99,7 +100,7 @@ impl World {
         replicas.all(|replica| !replica.registers.keys().any(|key| matches!(key, Key::Block(..))))
     }
 
-    /// Whether a data brick has parked the inode in its anonymous inode directory.
+    /// Whether self-heal has put the inode into the anonymous inode directory of any simulated data brick.
     pub fn is_parked(&self, inode: Id) -> bool {
         let name = format!("{}{VOLUME_ID}", brick::ANONYMOUS_INODE_DIR_PREFIX);
         let keeps = |image: &Image| {

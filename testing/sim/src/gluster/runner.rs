@@ -17,11 +17,12 @@ use super::{MS, S};
 /// A job that takes longer than this in simulated time is considered stuck.
 const JOB_TIMEOUT: u64 = 120 * S;
 
-/// A client process: its tasks, which are dropped when it is killed.
+/// A simulated client process. It owns the client's tasks, which are dropped when it is killed.
 struct Process {
     pool: LocalPool,
     mount: Rc<Mount>,
-    /// Each running job holds a clone, so the reference count shows whether the process is idle.
+    /// Each job that runs on this simulated client holds a clone, so the reference count shows whether the
+    /// client is idle.
     jobs: Rc<()>,
 }
 
@@ -39,7 +40,7 @@ impl Process {
     }
 }
 
-/// Runs the client processes against the simulated world.
+/// Drives a simulation run: delivers events and polls the simulated clients' tasks.
 pub struct Runner {
     pub world: SharedWorld,
     pub shape: Shape,
@@ -80,7 +81,7 @@ impl Runner {
         self.finish("the workload");
     }
 
-    /// Creates a few files and makes them durable, before any fault.
+    /// Creates a few files in the simulated volume and makes them durable, before any fault is injected.
     fn prepare(&mut self) {
         let least = if self.shape.rebalance.is_some() { 2 } else { 0 };
         self.run_job(0, "the first mount", async move |mount| {
@@ -102,7 +103,8 @@ impl Runner {
         world.note(|| "== prepared".into());
     }
 
-    /// Gives all clients, which must be idle, the volfile of `phase`. Their connections and leases are kept.
+    /// Gives all simulated clients, which must be idle, the volfile from before, during or after the brick
+    /// change, as `phase` selects. Their connections and leases are kept.
     pub fn remount(&mut self, phase: Phase) {
         self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
         for (client, process) in self.processes.iter_mut().flatten().enumerate() {

@@ -22,7 +22,8 @@ pub enum Replication {
     Arbiter,
 }
 
-/// What the administrator does to the volume's last subvolume before the workload begins.
+/// Whether the simulated administrator adds or removes the volume's last subvolume before the workload
+/// begins.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Rebalance {
     AddBrick,
@@ -37,13 +38,13 @@ pub enum Phase {
     After,
 }
 
-/// The configuration of one simulation run.
+/// The configuration of one GlusterFS simulation run: volume layout, clients, workload and faults.
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub replication: Replication,
     pub subvolumes: usize,
     pub rebalance: Option<Rebalance>,
-    /// A bit mask of the bricks that offer leases and compound calls.
+    /// A bit mask of the simulated bricks that offer leases and compound calls.
     pub leasing: u64,
     /// Mounts heal too: `data-self-heal`, `metadata-self-heal` and `entry-self-heal` are on.
     pub mounts_heal: bool,
@@ -52,9 +53,9 @@ pub struct Shape {
     /// The number of clients that run applications. The self-heal daemon and the rebalance process get the
     /// next client numbers.
     pub mounts: usize,
-    /// The number of concurrent applications on each mount.
+    /// The number of simulated applications that run concurrently on each mount.
     pub programs: usize,
-    /// The total number of actions, over all applications.
+    /// The total number of operations that the simulated applications perform in one run.
     pub steps: u64,
     pub actions: Vec<Action>,
     /// The number of distinct file names in each directory.
@@ -62,7 +63,7 @@ pub struct Shape {
     pub faults: Vec<Fault>,
     /// On average, one in this many modifying calls triggers a fault.
     pub fault_period: u64,
-    /// The longest time for which a brick or connection is down, in nanoseconds.
+    /// The longest time for which a simulated fault keeps a brick or connection down, in nanoseconds.
     pub outage: u64,
     /// Whether the self-heal daemon runs during the workload.
     pub heals_early: bool,

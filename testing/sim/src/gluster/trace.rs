@@ -86,8 +86,8 @@ pub fn format_request(request: &Request<'_>, payload: &[u8], reply: Option<&[u8]
     format!("{:?} {text}: {outcome}", request.procedure())
 }
 
-/// Abbreviates a gfid to its operation number. Index gfids are random and are hidden, so that a seed always
-/// prints the same trace.
+/// Abbreviates a gfid in a simulation trace to the number of the operation that created the inode. The random
+/// gfids of index directories are hidden, so that a seed always prints the same trace.
 fn short(gfid: &Gfid) -> String {
     if id(gfid) < 1000 { format!("#{}", id(gfid)) } else { "internal".to_owned() }
 }

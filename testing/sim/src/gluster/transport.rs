@@ -18,7 +18,7 @@ use super::mount::{BLOCK_BYTES, BLOCKS};
 use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, World};
 use super::{MS, S, trace};
 
-/// A run that makes more requests than this is stuck in a loop.
+/// A simulation run that makes more requests than this is assumed to be stuck in a loop.
 const SERIAL_MAX: u32 = 100_000;
 
 impl World {
@@ -76,8 +76,8 @@ impl World {
         receiver
     }
 
-    /// Records a lookup that assigns a gfid to the remains of an interrupted mkdir. It completes that mkdir
-    /// under a new operation number.
+    /// Tells the simulation's consistency checker about a lookup that assigns a gfid to a directory left by
+    /// an interrupted mkdir. The lookup counts as a new operation that completes that mkdir.
     fn record_adoption(&mut self, client: usize, request: &Request<'_>) {
         if let Request::Lookup(lookup) = request
             && let [name] = *lookup.name
@@ -113,7 +113,8 @@ impl World {
         }
     }
 
-    /// Sends a lease renewal if the connection has a session for which one `is_due`.
+    /// Sends a lease renewal on a simulated connection, if it has a lease session and the `is_due` callback
+    /// returns true.
     pub fn renew(&mut self, connection: usize, is_due: impl FnOnce(&mut Session) -> bool) {
         if self.connections[connection].session.as_mut().is_some_and(is_due) {
             drop(self.call(connection, &Caller::default(), CompoundPurpose::Renewal, &[]));
@@ -174,7 +175,8 @@ impl Transport for SimTransport {
         self.world.lock().links[self.client].to[brick].map(|connection| connection as u32)
     }
 
-    /// Small enough that the longest files are healed in two steps, concurrently with their writers.
+    /// The block size of data self-heal. It is so small in the simulation that the longest files take two
+    /// blocks, and are healed concurrently with their writers.
     fn heal_unit_bytes(&self) -> u64 {
         ((BLOCKS - 1) * BLOCK_BYTES).into()
     }

@@ -75,7 +75,7 @@ pub enum FileOp {
     Sync {
         data_only: bool,
     },
-    /// An action on the file's attributes, long after the lookup.
+    /// A simulated application reads or changes the open file's attributes, long after it looked the file up.
     Metadata(Action),
 }
 
@@ -85,7 +85,7 @@ fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
 }
 
 impl Mount {
-    /// Runs one application until the workload's steps are used up.
+    /// Runs one simulated application until the run's budget of operations is used up.
     pub async fn work(&self) {
         loop {
             self.pause_for_rebalance(6 * MS).await;
@@ -102,7 +102,8 @@ impl Mount {
         }
     }
 
-    /// Pauses, and also waits out the rebalance's own pause, so that the few steps overlap with its work.
+    /// Makes a simulated application sleep for a random time, and beyond the end of any sleep of the
+    /// rebalance process, so that the application's few operations overlap with migrations.
     pub async fn pause_for_rebalance(&self, longest: u64) {
         let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
         self.pause(longest).await;
@@ -135,7 +136,8 @@ impl Mount {
         Ok(Entry { key: Key::Name(parent.id(), name), parent, name: [name as u8], found })
     }
 
-    /// Performs an action on a random name. If the name does not exist, it is created instead.
+    /// Makes a simulated application perform `action` on a random name. If the name does not exist, it is
+    /// created instead.
     pub async fn act(&self, action: Action) -> Result<(), Errno> {
         let is_directory = match action {
             Action::List if self.random(2) == 0 => {
@@ -149,8 +151,8 @@ impl Mount {
         self.act_on(action, &self.entry(is_directory).await?, None, None).await
     }
 
-    /// Performs an action on `entry`. The `second` name of a link or rename, and the `uses` of an opened
-    /// file, are random unless given.
+    /// Makes a simulated application perform `action` on `entry`. `second` is the new name for a link or
+    /// rename, and `uses` lists the operations on an opened file. Both are chosen at random if `None`.
     pub async fn act_on(
         &self,
         action: Action,
@@ -196,7 +198,8 @@ impl Mount {
         }
     }
 
-    /// Performs an action that needs no name. Any other action becomes a stat.
+    /// Performs a simulated application's chmod or xattr operation on an inode. Any action that would need a
+    /// name is replaced by a stat.
     pub async fn act_on_inode(&self, action: Action, found: &Found) -> Result<(), Errno> {
         match action {
             Action::Chmod => self.chmod(found).await,

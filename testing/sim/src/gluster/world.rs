@@ -41,9 +41,10 @@ pub enum Event {
     Notice(usize, Upcall),
     /// The client returns a recalled lease.
     ReturnLease(usize, Gfid),
-    /// The client sends the requests that are still deferred.
+    /// A timer on this simulated connection expires, and the client sends the requests that are still
+    /// deferred.
     Linger(usize),
-    /// A tick of the lease timer, with its sequence number.
+    /// A numbered tick of the simulated timer that drives the bricks' lease timeouts and clients' renewals.
     Tick(u32),
     EndAtBrick(usize),
     EndAtClient(usize),
@@ -63,9 +64,9 @@ pub enum Event {
     },
 }
 
-/// The effect of an event on a client process.
+/// The effect of a simulation event on a client process, such as waking its tasks.
 pub enum Effect {
-    /// One of the client's tasks can continue.
+    /// One of the simulated client's blocked tasks can continue.
     Woken,
     Connected,
     Killed,
@@ -94,16 +95,18 @@ pub struct Server {
     pub brick: Option<Brick>,
 }
 
-/// A client's view of its connections.
+/// A simulated client's record of its connections to the bricks.
 #[derive(Clone)]
 pub struct Links {
-    /// The current connection number for each brick.
+    /// For each brick, the number of the simulated client's current connection to it; `None` while
+    /// disconnected.
     pub to: Vec<Option<usize>>,
     pub epoch: u64,
     pub is_alive: bool,
 }
 
-/// The whole simulated state except the clients' tasks: clock, event queue, bricks, connections and history.
+/// The whole state of a GlusterFS simulation except the clients' tasks: clock, event queue, bricks,
+/// connections and the log of operations.
 pub struct World {
     pub shape: Shape,
     pub now: u64,
@@ -112,21 +115,23 @@ pub struct World {
     pub servers: Vec<Server>,
     pub connections: Vec<Connection>,
     pub links: Vec<Links>,
-    /// Effects on clients, for the runner to apply.
+    /// The pending effects of simulation events, each with the number of the client process to which it must
+    /// be applied.
     pub effects: Vec<(usize, Effect)>,
     pub spawned: Vec<(usize, Task)>,
     pub history: History,
-    /// The operation being polled, whose number goes into new gfids.
+    /// The simulated operation that is currently running. Its number is embedded in any gfid that is
+    /// generated.
     pub creator: Option<Id>,
-    /// When the rebalance's latest sleep ends.
+    /// The simulated time at which the rebalance process's latest sleep ends.
     pub rebalance_wakes_at: u64,
     /// The latest rebalance finished without failures.
     pub is_rebalanced: bool,
-    /// The counter from which xids and lock owners are taken.
+    /// The counter from which the simulation takes RPC transaction IDs and lock owners.
     pub serial: u32,
-    /// The number of workload steps that have not started yet.
+    /// The number of operations that the simulated applications have yet to start.
     pub steps_left: u64,
-    /// Faults may currently be injected.
+    /// Whether the simulation is currently allowed to inject faults.
     pub injects_faults: bool,
     /// At least one fault has been injected.
     pub had_fault: bool,
@@ -135,7 +140,7 @@ pub struct World {
     pub once_removed: Vec<Id>,
     /// The inodes that a brick has lost in a power cut.
     pub uncreated: Vec<Id>,
-    /// Pairs of client and brick that a script has partitioned.
+    /// The pairs of simulated client and brick between which a test script has cut the network.
     pub cuts: Vec<(usize, usize)>,
     pub fault_trigger: Option<FaultTrigger>,
     is_traced: bool,
@@ -144,7 +149,8 @@ pub struct World {
     pub calls: u64,
 }
 
-/// The world, shared by the runner and all transports. No client code runs while it is locked.
+/// The simulated bricks, network and clock, shared by the simulation's driver and all clients' transports. No
+/// client code runs while it is locked.
 #[derive(Clone)]
 pub struct SharedWorld(Arc<Mutex<World>>);
 
@@ -211,7 +217,7 @@ impl World {
         self.queue.add(*arrival, event);
     }
 
-    /// The time by which all of a client's calls will have arrived.
+    /// The simulated time by which all calls that a client has sent will have reached their bricks.
     pub fn horizon(&mut self, client: usize) -> u64 {
         let now = self.tick();
         let own = self.connections.iter().filter(|connection| connection.client == client);

@@ -5,12 +5,12 @@ use gluster_client::Errno;
 use super::history::{Id, Key, NOTHING, Value};
 use super::mount::{Found, Mount, block};
 
-/// The xattrs that the workload uses. Each holds the number of the operation that set it.
+/// The xattrs that simulated applications use. Each holds the number of the operation that set it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Attribute {
     User,
-    /// The access ACL. Bricks refuse it on link files, so a migration copies it last. Simulated disks derive
-    /// no mode from it.
+    /// The access ACL of a simulated file. Bricks refuse it on link files, so a migration copies it last.
+    /// Unlike a real file system, a simulated disk does not update the mode from it.
     Acl,
 }
 
@@ -45,7 +45,7 @@ impl Mount {
         removed.map(drop)
     }
 
-    /// Reads each attribute that any operation has written.
+    /// Makes a simulated application read each xattr of the inode that any operation has written.
     pub async fn get_xattrs(&self, found: &Found) -> Result<(), Errno> {
         for attribute in Attribute::ALL {
             let key = Key::Xattr(found.id(), attribute);

@@ -31,7 +31,7 @@ pub(super) struct DataTransaction {
     locked: BrickSet,
     /// The bricks on which the pre-op set the dirty mark.
     pub marked: BrickSet,
-    /// The marked bricks that had good data at the pre-op.
+    /// The bricks on which the pre-op set the dirty mark and found good data.
     sources: BrickSet,
     progress: Mutex<Progress>,
 }

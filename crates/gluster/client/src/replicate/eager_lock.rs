@@ -51,14 +51,16 @@ enum Phase {
 }
 
 impl State {
-    /// Returns a receiver that completes at the next phase change.
+    /// Returns a receiver that completes when the eager lock next changes phase, for example from being
+    /// acquired to being held.
     fn wait(&mut self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.push(sender);
         receiver
     }
 
-    /// Takes the held transaction, if any. The caller must then release it.
+    /// Takes the open data transaction out of the eager lock, if one is held. The caller must then finish the
+    /// transaction.
     fn take(&mut self) -> Option<Arc<DataTransaction>> {
         match std::mem::take(&mut self.phase) {
             Phase::Held(transaction) => {
@@ -79,7 +81,7 @@ impl EagerLock {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Switches to `phase` and wakes all waiters.
+    /// Moves the eager lock to `phase`, and wakes all tasks that wait for such a change.
     fn enter(&self, phase: Phase) {
         let mut state = self.state();
         state.phase = phase;

@@ -89,7 +89,8 @@ pub(super) struct SelfHeal {
     /// The names of the bricks' `protocol/client` translators, by replica index.
     children: Vec<String>,
     options: HealOptions,
-    /// Where entry self-heal parks renamed inodes; `None` without `use-anonymous-inode`.
+    /// The directory in which entry self-heal temporarily keeps renamed inodes; `None` without
+    /// `use-anonymous-inode`.
     anonymous_dir: Option<AnonymousInodeDir>,
     throttle: Mutex<throttle::Throttle>,
     background: background::BackgroundHeals,

@@ -31,7 +31,7 @@ pub(crate) enum Lock<'a> {
 /// The start of the lock range that stands for an inode's metadata (`LLONG_MAX - 1`).
 pub(crate) const METADATA_START: u64 = 0x7fff_ffff_ffff_fffe;
 
-/// The lock operation to request.
+/// Whether a request to a brick takes a lock without blocking, waits for it, or releases it.
 enum LockStep {
     Try,
     Wait,

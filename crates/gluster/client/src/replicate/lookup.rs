@@ -62,8 +62,8 @@ type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 enum LookupMismatch {
     /// The bricks disagree on whether the name exists, or on its gfid.
     Name,
-    /// Unblamed bricks have different attributes. A heal may have started after the sink's reply and finished
-    /// before the source's.
+    /// Unblamed bricks returned different attributes. This can be harmless: a whole heal may have run between
+    /// the sink's reply and the source's.
     Attributes,
 }
 

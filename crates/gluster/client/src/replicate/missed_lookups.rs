@@ -21,7 +21,8 @@ impl MissedLookups {
         self.0[replica].store(now.as_secs(), Ordering::Relaxed);
     }
 
-    /// Whether an operation that starts at `now` may rely on a lookup that `replica` missed.
+    /// Whether the brick `replica` failed to answer a lookup so recently that an operation starting at `now`
+    /// may still depend on that lookup's result.
     pub fn is_recent(&self, replica: usize, now: Duration) -> bool {
         self.0[replica].load(Ordering::Relaxed) + LOOKUP_AGE_S > now.as_secs()
     }

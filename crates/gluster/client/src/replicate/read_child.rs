@@ -11,18 +11,19 @@ use crate::brick_set::BrickSet;
 use crate::inode::Inode;
 use crate::transport::Transport;
 
-/// The values of `read-hash-mode`.
+/// The values of `read-hash-mode`: the policy that chooses the replica to read from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum ReadHashMode {
-    /// Mode 0: the first readable brick.
+    /// `read-hash-mode` 0: read from the first brick that has a good copy.
     First,
-    /// Modes 1 and 2: a hash of the gfid XORed with this salt. In mode 2 each client has its own salt.
+    /// `read-hash-mode` 1 and 2: choose the brick by a hash of the gfid XORed with this salt. In mode 2 each
+    /// client has its own salt.
     Hash(Gfid),
-    /// Mode 3: the brick with the fewest reads in flight.
+    /// `read-hash-mode` 3: read from the brick with the fewest reads in flight.
     FewestReads,
-    /// Mode 4: the brick with the lowest latency.
+    /// `read-hash-mode` 4: read from the brick with the lowest latency.
     LowestLatency,
-    /// Mode 5: the brick with the lowest product of latency and reads in flight.
+    /// `read-hash-mode` 5: read from the brick with the lowest product of latency and reads in flight.
     LatencyTimesReads,
 }
 

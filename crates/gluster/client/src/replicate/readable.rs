@@ -21,8 +21,8 @@ pub(crate) struct Readable {
     epoch: ReadableEpoch,
 }
 
-/// When a [`Readable`] was determined. Take it before sending the lookup, so that a concurrent event
-/// invalidates the result.
+/// Identifies the state of brick connections and blame under which a set of readable bricks was determined.
+/// Take it before sending the lookup, so that a concurrent reconnect or blame invalidates the result.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct ReadableEpoch {
     generation: u64,
@@ -34,7 +34,8 @@ pub(super) struct ReadableEpoch {
 pub(super) struct BlameCounter(AtomicU64);
 
 impl Readable {
-    /// The result of a lookup that was sent in `epoch`.
+    /// Combines the bricks that a lookup found to have good data and good metadata. `epoch` must have been
+    /// taken before the lookup was sent.
     pub(super) const fn new(data: BrickSet, metadata: BrickSet, epoch: ReadableEpoch) -> Self {
         Self { data, metadata, epoch }
     }
@@ -47,7 +48,7 @@ impl Readable {
 }
 
 impl Replicate {
-    /// Grows whenever a brick connects, disconnects or is blamed by this client.
+    /// A counter that grows whenever a brick connects, disconnects or is blamed by this client.
     fn readable_generation(&self) -> u64 {
         self.transport.epoch() + self.blames.0.load(Ordering::Acquire)
     }
@@ -62,8 +63,8 @@ impl Replicate {
         readable.epoch.generation == self.readable_generation()
     }
 
-    /// Invalidates the cached [`Readable`] sets after `blamed` were blamed. A disconnected brick needs no
-    /// invalidation: its reconnect changes the transport's epoch.
+    /// Invalidates every inode's cached set of readable bricks, after this client has blamed the bricks in
+    /// `blamed`. A disconnected brick needs no invalidation, because its reconnect causes one.
     pub(super) fn invalidate_readable(&self, blamed: BrickSet) {
         if !blamed.intersection(self.up()).is_empty() {
             self.blames.0.fetch_add(1, Ordering::AcqRel);
@@ -105,7 +106,7 @@ impl Replicate {
         }
     }
 
-    /// The [`Readable`] sets of an inode that was just created on the bricks `made`.
+    /// The bricks that may serve reads of an inode that was just created on the bricks in `made`.
     pub fn readable_after_create(&self, made: BrickSet) -> Readable {
         Readable { data: made.intersection(self.data_bricks()), metadata: made, epoch: self.readable_epoch() }
     }

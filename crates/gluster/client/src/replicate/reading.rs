@@ -21,7 +21,8 @@ impl Replicate {
         self.read_from(inode, caller, counter, request).await.map(|(_, answer)| answer)
     }
 
-    /// Like [`Self::read`], and also returns the replica index of the brick that replied.
+    /// Sends a request to one brick with a good copy, failing over to another if it disconnects. Returns the
+    /// reply with the replica index of the brick that sent it.
     pub async fn read_from<'r>(
         &self,
         inode: &Inode,

@@ -14,7 +14,8 @@ pub(crate) struct Replies {
     pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
     /// The bricks on which the transaction created its new inode.
     pub created: BrickSet,
-    /// The connections on which the transaction ran.
+    /// The brick connections that were current when the transaction ran, so that a later reconnect can be
+    /// detected.
     pub connected: Option<ConnectionSnapshot>,
 }
 

@@ -129,9 +129,9 @@ impl Replicate {
         concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
     }
 
-    /// Unlinks the old name where a rename left it behind. rename(2) does nothing on a stale brick that has
-    /// the file under both names; with the bricks that missed the rename, it would form a majority for the
-    /// old name.
+    /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
+    /// had the file under both names, where rename(2) does nothing. Together with the bricks that missed the
+    /// rename, such a brick would form a majority for the old name.
     async fn drop_old_name(
         &self,
         held: &HeldLocks<'_>,

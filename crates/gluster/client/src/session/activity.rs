@@ -17,22 +17,25 @@ impl LogicalTime {
     }
 }
 
-/// The latest events on all inodes whose gfids share a last byte. A call does not know all the inodes that it
-/// will access, so a table by gfid could never drop an entry. A collision only causes an occasional valid
-/// reply not to be cached.
+/// Records the latest changes and lease recalls for all inodes whose gfids end in the same byte, to detect
+/// replies that are outdated on arrival. Inodes are grouped because a call does not know in advance which
+/// ones it will access, so a table by gfid could never drop an entry. A collision only keeps an occasional
+/// valid reply from being cached.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slot {
-    /// The number of this client's changes in flight.
+    /// The number of this client's modifying calls in flight on this group of inodes.
     pub changing: u32,
-    /// When one of this client's changes last completed or was deferred.
+    /// When one of this client's changes to an inode of this group last completed or was deferred.
     pub changed: LogicalTime,
-    /// When a lease was last recalled or returned.
+    /// When a lease on any inode of this group was last recalled or returned.
     pub ended: LogicalTime,
-    /// When a reply last came without a lease, or with one that was not kept.
+    /// When a reply about an inode of this group last came without a lease, or with one that the client did
+    /// not keep.
     pub uncovered: LogicalTime,
 }
 
-/// Recent activity on inodes, in 256 slots selected by gfid.
+/// The recent changes and lease recalls on inodes, grouped into 256 slots by gfid. Used to detect replies
+/// that are outdated on arrival.
 #[derive(Debug)]
 pub(super) struct ActivityTable(Box<[Slot; 256]>);
 
@@ -57,7 +60,8 @@ impl std::ops::IndexMut<&Gfid> for ActivityTable {
 }
 
 impl Slot {
-    /// Whether nothing has changed since `sent`, so that the reply to a call from then is still current.
+    /// Whether no change or lease recall has affected this group of inodes since the time `sent`, so that the
+    /// reply to a call sent then is still current.
     pub fn is_quiet_since(&self, sent: LogicalTime) -> bool {
         self.changing == 0 && self.changed < sent && self.ended < sent
     }

@@ -23,7 +23,8 @@ use crate::replicate::DIRTY;
 const LEASE_BYTES: usize = 160;
 const DIRECTORY_BYTES: usize = 512;
 
-/// The lookup that misses for this many times in a directory also prefetches a first page of its entries.
+/// After this many lookups in a directory have missed the lease cache, the first page of its entries is
+/// prefetched.
 const MISSES_BEFORE_SURVEY: u32 = 4;
 const NAMES_PER_PREFETCH: u32 = 256;
 const NAMES_PER_PAGE: u32 = 2048;
@@ -40,11 +41,12 @@ pub struct CachedDirEntry {
     pub has_link: bool,
 }
 
-/// What is cached under the lease on one inode.
+/// The attributes and directory entries that are cached under the lease on one inode.
 #[derive(Debug, Default)]
 struct Lease {
     is_delegated: bool,
-    /// The inode's [`Facts`] in their XDR encoding, which is the most compact form.
+    /// The inode's cached attributes and xattrs ([`Facts`]), kept in their XDR encoding because that is the
+    /// most compact form.
     facts: Option<Box<[u8]>>,
     names: Option<Box<Names>>,
 }
@@ -116,8 +118,8 @@ impl Cache {
         self.stable_lease(gfid)?.facts()
     }
 
-    /// The cached facts, unless the brick might refuse this caller because of an ACL. The kernel has already
-    /// checked the mode bits.
+    /// The inode's cached attributes and xattrs, unless the brick might refuse this caller because of an ACL.
+    /// The kernel has already checked the mode bits.
     pub fn facts_for(&mut self, caller: &Caller<'_>, gfid: &Gfid) -> Option<Facts<'_>> {
         self.facts(gfid).filter(|facts| caller.uid == 0 || !facts.has_other_xattrs)
     }

@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 
 use crate::replicate::METADATA_START;
 
-/// What a lock covers.
+/// The byte range or directory entry that an INODELK or ENTRYLK covers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum Extent {
     /// The start and length of an INODELK.
@@ -19,7 +19,7 @@ enum Extent {
     Name(Vec<u8>),
 }
 
-/// The fields that match an unlock to its lock.
+/// The owner, domain and range or name of a lock, by which an unlock request is matched to it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Key {
     owner: Vec<u8>,
@@ -27,7 +27,7 @@ struct Key {
     extent: Extent,
 }
 
-/// A decoded lock or unlock request.
+/// A decoded INODELK or ENTRYLK request, which takes or releases a lock.
 #[derive(Clone, Debug)]
 pub(super) struct LockRequest {
     gfid: Gfid,
@@ -116,8 +116,8 @@ impl Locks {
         true
     }
 
-    /// Tracks a lock or unlock request that is sent to the brick. Before a lock request, the inode's locally
-    /// granted locks are added to `prelude`.
+    /// Tracks a lock or unlock request that is sent to the brick. For a lock request, the inode's locally
+    /// granted locks are first added to `prelude`, the requests sent ahead of it.
     pub fn note_request(
         &mut self,
         caller: &Caller<'_>,
@@ -141,7 +141,8 @@ impl Locks {
         }
     }
 
-    /// Adds the inode's locally granted locks to `prelude`, so that the brick takes them.
+    /// Queues the inode's locally granted locks in `prelude`, the requests sent ahead of the next call, so
+    /// that the brick takes these locks too.
     pub fn announce(&mut self, gfid: &Gfid, prelude: &mut Vec<Deferred<'static>>) {
         prelude.extend(self.0.get_mut(gfid).into_iter().flatten().filter_map(|lock| lock.unannounced.take()));
     }

@@ -19,7 +19,7 @@ pub(super) struct Names {
     surveyed: u64,
     /// All entries are cached, so a name that is not cached does not exist.
     is_complete: bool,
-    /// The number of lookups that had to go to the brick.
+    /// The number of lookups in this directory that missed the lease cache and went to the brick.
     pub misses: u32,
     pub bytes: usize,
 }

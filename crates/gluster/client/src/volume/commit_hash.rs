@@ -16,7 +16,8 @@ impl CommitHash {
         self.0.load(Relaxed)
     }
 
-    /// Takes the hash from the first subvolume whose lookup of the root has one.
+    /// Stores the volume's commit hash, taken from the first subvolume whose lookup of the root directory
+    /// returned one.
     pub fn update_from_root(&self, root: &[Result<LookupResult, Errno>]) {
         self.0.store(root.iter().flatten().find_map(|found| found.commit).unwrap_or(0), Relaxed);
     }

@@ -115,8 +115,8 @@ impl Volume {
         (0..self.subvolumes.len()).map(move |at| self.inode_on(at, gfid))
     }
 
-    /// Applies the rename on the subvolumes that are `behind`. If one refuses, all are rolled back to the old
-    /// name.
+    /// Renames a directory on the subvolumes listed in `behind`, which still have the old name. If one
+    /// refuses, all are rolled back to the old name.
     async fn rename_on(
         &self,
         caller: &Caller<'_>,

@@ -187,8 +187,9 @@ impl Volume {
         Ok((self.register_new_inode(at, &attributes, made), attributes))
     }
 
-    /// Creates a non-directory on the subvolume that the layout and free space select. If the request
-    /// `is_checked`, the brick refuses an outdated layout; the layout is then reread and the create retried.
+    /// Creates a non-directory on the subvolume that the layout and free space select. If `is_checked` is
+    /// true, the brick compares layouts and refuses an outdated one; the layout is then reread and the create
+    /// retried.
     async fn create_entry<'r>(
         &self,
         caller: &Caller<'_>,

@@ -10,7 +10,8 @@ impl Volume {
         unavailable.map(|subvolume| subvolume.name.as_str()).collect()
     }
 
-    /// Whether a subvolume would stay available without `brick`, which is a transport number.
+    /// Whether the subvolume that contains `brick` would stay available without it. `brick` is the number by
+    /// which the transport identifies the brick.
     pub fn can_spare(&self, brick: usize) -> bool {
         let is_left = |other| other != brick && self.transport.is_responsive(other);
         let mut own = self.subvolumes.iter().filter(|subvolume| subvolume.brick_numbers().contains(&brick));

@@ -167,9 +167,10 @@ impl Volume {
     }
 }
 
-/// Calls `apply` to copy a directory's attributes from `model` to other subvolumes, until the model stays
-/// unchanged. Repeating is needed because `apply` may overwrite a client's change, which always reaches the
-/// model first. Returns false if the model kept changing.
+/// Calls `apply` to copy a directory's attributes and xattrs from its authoritative copy, `model`, to other
+/// subvolumes, and repeats this until that copy stays unchanged. A repeat is needed because `apply` may
+/// overwrite a client's change, which always reaches the authoritative copy first. Returns false if that copy
+/// kept changing.
 pub(super) async fn replicate_from_mds(
     model: SubvolumeInode<'_>,
     apply: impl AsyncFn(&Iatt, &Xattrs) -> Result<(), Errno>,

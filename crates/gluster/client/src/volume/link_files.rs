@@ -99,8 +99,8 @@ impl Volume {
     }
 
     /// Runs `create`, which creates a name on subvolume `at`. If that is not the hashed subvolume, a link
-    /// file claims the name there first. Fails with EAGAIN if the name now hashes elsewhere; if the request
-    /// `is_checked`, the brick may detect that instead.
+    /// file is first created on the hashed one. Fails with EAGAIN if the name now hashes elsewhere.
+    /// `is_checked` means that the request carries the parent's layout, so the brick may detect that instead.
     pub(super) async fn create_at<T>(
         &self,
         (parent, name): (Gfid, &[u8]),

@@ -64,16 +64,16 @@ pub(super) struct Cursor {
     open: Option<(usize, i64)>,
     /// The READDIRP offset at which to continue on that replica.
     offset: u64,
-    /// The entry number of `batch[0]`.
+    /// The position in the directory listing, counted from 0, of the first entry in the buffered batch.
     first: u64,
     batch: Vec<DirEntry>,
     dedup: ListingDedup,
-    /// The last batch came from a lease cache and held all of its subvolume's entries.
+    /// The last batch of directory entries came from a lease cache, and held all of its subvolume's entries.
     was_whole: bool,
 }
 
 impl Cursor {
-    /// A cursor at the start of `subvolume`, for [`Volume::fetch`].
+    /// A directory listing position at the first entry on `subvolume`.
     pub fn on(subvolume: usize) -> Self {
         Self { subvolume, ..Self::default() }
     }
@@ -225,7 +225,8 @@ impl Volume {
         Ok(!cursor.batch.is_empty())
     }
 
-    /// Like [`Self::fetch`], but uses the lease cache if that has all of the subvolume's entries.
+    /// Reads the next batch of directory entries from the cursor's subvolume. Uses the lease cache if that
+    /// has all of the subvolume's entries, and READDIRP otherwise.
     async fn next_batch(
         &self,
         caller: &Caller<'_>,
@@ -306,9 +307,9 @@ impl Volume {
         Ok(Some(entries.into_iter().map(named).collect()))
     }
 
-    /// Whether an entry belongs in the listing. Link files do not. A directory is shown where it is first
-    /// seen, since a new subvolume may lack it; once names are no longer remembered, only on its hashed
-    /// subvolume.
+    /// Whether an entry belongs in a directory listing. Link files do not. A subdirectory is listed from the
+    /// first subvolume on which it is seen, since a new subvolume may lack it. Once the listing has too many
+    /// names to remember, a subdirectory is listed only from its hashed subvolume.
     fn is_shown(&self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
         if named.is_private() {
             return false;

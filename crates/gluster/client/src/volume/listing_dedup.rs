@@ -14,13 +14,15 @@ use crate::layout::Layout;
 /// The number of names to remember while no rebalance is known, in case one starts during the listing.
 const IDLE_NAMES_MAX: usize = 16 << 10;
 
-/// The names that one listing has returned, and whether it needs a second pass.
+/// Tracks the names that one directory listing has returned, so that files that migrate meanwhile are neither
+/// repeated nor missed. It also decides whether the subvolumes must be listed a second time.
 #[derive(Debug, Default)]
 pub(super) struct ListingDedup {
     names: BTreeSet<Box<[u8]>>,
     /// The names of link files whose data file has not been seen.
     unresolved: BTreeSet<Box<[u8]>>,
-    /// Some names were not remembered, so a second pass would return duplicates.
+    /// The listing had too many names to remember, so listing the subvolumes a second time would return
+    /// duplicates.
     has_overflowed: bool,
     first_layout: Option<Layout>,
     is_disturbed: bool,
@@ -28,13 +30,14 @@ pub(super) struct ListingDedup {
 }
 
 impl ListingDedup {
-    /// Records the directory's current layout. A changed or migrating layout calls for a second pass.
+    /// Records the directory's current layout during a listing. If the layout has changed or files are
+    /// migrating, the subvolumes must be listed a second time.
     pub fn observe(&mut self, layout: &Layout) {
         self.is_disturbed |=
             layout.is_migrating() || self.first_layout.get_or_insert_with(|| layout.clone()) != layout;
     }
 
-    /// Whether another name can be remembered.
+    /// Whether the directory listing can remember another name for duplicate detection.
     pub fn has_room(&self) -> bool {
         !self.has_overflowed && (self.is_disturbed || self.names.len() < IDLE_NAMES_MAX)
     }
@@ -53,12 +56,14 @@ impl ListingDedup {
         }
     }
 
-    /// After the last pass, takes a name that was seen only as a link file.
+    /// Removes and returns a name that a finished directory listing has seen only as a link file, never as a
+    /// data file.
     pub fn next_unresolved(&mut self) -> Option<Box<[u8]>> {
         self.unresolved.pop_first()
     }
 
-    /// After the last subvolume, whether to start a second pass. Returns true at most once.
+    /// Called when a directory listing has read the last subvolume. Returns whether to list all subvolumes
+    /// again because files may have migrated meanwhile. Returns true at most once.
     pub fn start_second_pass(&mut self) -> bool {
         self.is_disturbed && !self.has_overflowed && !std::mem::replace(&mut self.is_second_pass, true)
     }

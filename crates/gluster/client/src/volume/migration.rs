@@ -30,14 +30,16 @@ pub(super) const PHASE_ONE_BITS: u32 = 0o3000;
 const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
 const O_WRONLY: u32 = 1;
 const O_APPEND: u32 = 0o2000;
-/// The most migrations of one file that [`Volume::pin`] waits for.
+/// The most consecutive migrations of one file that a client waits for when it locks the file against
+/// migration.
 const PIN_ATTEMPTS: usize = 8;
 
 pub(super) const fn is_phase_one(attributes: &Iatt) -> bool {
     kind(attributes.mode) == FILE && attributes.mode & PHASE_ONE_BITS == PHASE_ONE_BITS
 }
 
-/// Extracts the attributes that [`Volume::attributes_xdata`] requested.
+/// Extracts the inode's attributes from the xdata of SETXATTR or REMOVEXATTR replies, if the bricks included
+/// them.
 pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
     replies.successes().find_map(|(_, answer)| {
         match answer.decode::<Reply<'_, ()>>().ok()?.0.xdata.get(WITH_ATTRIBUTES)? {
@@ -58,7 +60,8 @@ impl Volume {
         self.pin_on(inode, None).await
     }
 
-    /// Like [`Self::pin`], but fails with EAGAIN if the file is not on the `expected` subvolume.
+    /// Locks a file against migration, and returns its subvolume and the lock. Fails with EAGAIN if a
+    /// subvolume is `expected` and the file is on another one.
     pub(super) async fn pin_on(
         &self,
         inode: &Inode,
@@ -99,8 +102,9 @@ impl Volume {
         Err(Errno::STALE)
     }
 
-    /// The attributes of the copy on which a POSIX lock was just granted, for [`Self::on_cached_subvolume`].
-    /// A lock on a migrated source excludes no other client.
+    /// Fetches the attributes of the file on subvolume `at`, where a POSIX lock was just granted, so that the
+    /// caller can tell whether the file has migrated away. A lock on the obsolete copy would exclude no other
+    /// client.
     pub(super) async fn locked_file(&self, inode: &Inode, at: usize) -> Option<Iatt> {
         if !self.is_distributed() {
             return None;

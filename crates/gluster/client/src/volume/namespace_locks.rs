@@ -61,7 +61,8 @@ impl Volume {
         self.subvolumes[at].lock(locks).await
     }
 
-    /// Runs `work` while holding the locks of [`Self::protect_namespace`].
+    /// Runs `work` while the name is locked against concurrent create, remove and rename, and the parent's
+    /// layout against change.
     pub(super) async fn with_namespace_lock<T>(
         &self,
         at: usize,

@@ -178,7 +178,8 @@ fn subtract(locks: &[LockRange<'static>], range: &LockRange<'_>) -> Vec<LockRang
     locks.iter().flat_map(rest).flatten().collect()
 }
 
-/// The requests that undo `range` on a brick without releasing anything that was `held` before.
+/// The lock requests that undo the granting of `range` on a brick, and restore the locks in `held` that its
+/// owner had there before.
 fn rollback(held: &[LockRange<'static>], range: &LockRange<'static>) -> Vec<LockRange<'static>> {
     let own = held.iter().filter(|lock| lock.owner == range.owner);
     let before: Vec<_> = own.filter_map(|lock| clip(lock, range.start, end(range))).collect();

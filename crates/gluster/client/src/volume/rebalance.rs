@@ -39,26 +39,26 @@ pub struct RebalancePlan {
 /// The counters of a running rebalance, and the flag that stops it.
 #[derive(Debug, Default)]
 pub struct RebalanceProgress {
-    /// The number of files migrated.
+    /// The number of files that the rebalance has migrated.
     pub files: AtomicU64,
     /// The total size of the migrated files.
     pub bytes: AtomicU64,
-    /// The number of files examined.
+    /// The number of files that the rebalance has examined.
     pub scanned: AtomicU64,
-    /// The number of files and directories that failed.
+    /// The number of files and directories that the rebalance has failed to process.
     pub failures: AtomicU64,
-    /// The number of files deliberately left in place.
+    /// The number of files that the rebalance has deliberately left in place.
     pub skipped: AtomicU64,
     /// The work found by the layout pass, in bytes plus a fixed cost per file. 0 until that pass has
     /// finished.
     pub work_total: AtomicU64,
-    /// The part of `work_total` that is done.
+    /// The rebalance work completed so far, in bytes plus a fixed cost per file.
     pub work_done: AtomicU64,
     /// Set this to stop the rebalance. Files that are being copied stay on their source.
     pub stop: AtomicBool,
 }
 
-/// The result of rebalancing one file.
+/// What a rebalance did with one file: migrated it, skipped it, or found nothing to do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Outcome {
     Moved {

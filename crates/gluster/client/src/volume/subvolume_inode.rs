@@ -123,7 +123,8 @@ impl<'a> SubvolumeInode<'a> {
         self.replicas_on(self.members(), patterns).await
     }
 
-    /// Like [`Self::replicas`], but queries only the connected bricks, which must be a quorum.
+    /// The attributes, and the xattrs that match `patterns`, from each connected brick that has the inode.
+    /// The connected bricks must be a quorum.
     pub async fn reachable_replicas(self, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>, Errno> {
         let members: BrickSet = self.subvolume().snapshot_connections().still_connected();
         if !self.subvolume().has_quorum(members) {
@@ -199,8 +200,8 @@ impl<'a> SubvolumeInode<'a> {
         Ok(xattrs)
     }
 
-    /// Makes [`Self::xattrs`] equal to `wanted`. Checks every good brick, because an earlier attempt may have
-    /// reached only some without leaving a mark.
+    /// Makes the xattrs that move with a migrating file equal to `wanted`. Checks every good brick, because
+    /// an earlier attempt may have reached only some of them without setting a changelog.
     pub async fn replace_xattrs(self, wanted: &Xattrs) -> Result<(), Errno> {
         let current = self.lookup().await?.readable.metadata;
         if current.is_empty() {

@@ -209,8 +209,8 @@ impl Volume {
     }
 }
 
-/// Repeats a rename on the replicas that it has not reached. Self-heal would keep both names, or find a
-/// split-brain at the new one.
+/// Repeats an interrupted rename on the replicas that it has not reached. If it were left to self-heal, that
+/// would keep both names or find a split-brain at the new one.
 async fn rename_on_laggards(
     replicate: &Replicate,
     caller: &Caller<'_>,

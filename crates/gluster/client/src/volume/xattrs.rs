@@ -31,8 +31,8 @@ struct XattrChange<'a> {
     name: &'a [u8],
     value: Option<&'a [u8]>,
     flags: u32,
-    /// Another copy of the inode has accepted the change, so this copy's previous state must not make it
-    /// fail.
+    /// The xattr change has already succeeded on another subvolume's copy of the inode, so it must not fail
+    /// here because the xattr exists or is missing.
     is_repeated: bool,
 }
 

@@ -11,13 +11,13 @@ const O_TRUNC: u32 = 0o1000;
 /// How a request accesses its inodes and names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Effect {
-    /// Reads file data, or opens the file without truncating it.
+    /// The request reads file data, or opens the file without truncating it.
     Reads,
-    /// Looks up a name or reads attributes.
+    /// The request looks up a name or reads attributes.
     Inspects,
-    /// Requests an INODELK or ENTRYLK.
+    /// The request takes an INODELK or ENTRYLK.
     Locks,
-    /// May change the result of a later LOOKUP, STAT, GETXATTR or READ.
+    /// The request may change the result of a later LOOKUP, STAT, GETXATTR or READ.
     Changes,
 }
 

@@ -22,7 +22,7 @@ structures! {
     /// Removes the directory `name` from `parent` (`gfx_rmdir_req`).
     RmDir<'a> {
         parent: Gfid,
-        /// 1 removes the directory with all its contents.
+        /// Set to 1 to remove the directory with all its contents.
         flags: i32,
         name: Bytes<'a>, xdata: Dict<'a>,
     }

@@ -41,7 +41,7 @@ pub struct Connection {
     reactor: Arc<Reactor>,
     leasing: Option<Arc<Leasing>>,
     state: Mutex<State>,
-    /// Wakes the thread in [`Self::run_timers`].
+    /// Wakes the thread that runs this connection's timers for lease renewals, deferred requests and pings.
     wakeup: Condvar,
 }
 
@@ -175,7 +175,7 @@ impl Connection {
     }
 
     /// Marks the connection as failed and drops its leases, which the brick may have revoked already. Waiting
-    /// calls are cancelled later by [`Self::close`], after the epoch has changed.
+    /// calls are cancelled later by [`Self::close`], after the disconnect has been recorded.
     fn fail(&self, state: &mut State, why: io::Error) {
         state.session = None;
         state.failure.get_or_insert(why);

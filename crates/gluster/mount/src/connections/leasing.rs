@@ -26,7 +26,8 @@ pub struct Leasing {
 }
 
 impl Leasing {
-    /// Calls [`KernelCache::invalidate`], or just `then` if the volume is not mounted yet.
+    /// Invalidates the kernel's cache for one inode, or for all if `gfid` is `None`, and then calls `then`.
+    /// If the volume is not mounted yet, only calls `then`.
     pub(super) fn invalidate(&self, gfid: Option<Gfid>, then: impl FnOnce() + Send + 'static) {
         match self.kernel.get() {
             Some(kernel) => kernel.invalidate(gfid, then),
@@ -65,8 +66,8 @@ impl BrickConnections {
         }
     }
 
-    /// The [`super::uptime`] until which leases guarantee all results about an inode obtained since `since`,
-    /// unless they are recalled. `None` if a brick grants no leases.
+    /// The time, on the `CLOCK_BOOTTIME` clock, until which leases guarantee all results about an inode that
+    /// were obtained after `since`, unless they are recalled. `None` if a brick grants no leases.
     pub fn leased_until(&self, gfid: &Gfid, since: LogicalTime) -> Option<Duration> {
         let leasing = self.leasing.get()?;
         let mut earliest = None;

@@ -31,11 +31,14 @@ const PROBES_MAX: u32 = 127;
 /// so distant servers get longer; on a LAN the third is sent after 1.4 s.
 const DEAD_ATTEMPTS: u8 = 3;
 
-/// Silence after which an unacknowledged attempt is suspect: longer than `KEEPALIVE`, shorter than `DEAD_ATTEMPTS` take.
-/// When the client's own network fails, all servers are therefore suspect before the first is dead.
+/// A server is suspected to be dead when a retransmission or keepalive probe is unacknowledged and it has
+/// been silent for this long. This is longer than the keepalive interval, and shorter than it takes to
+/// declare a server dead. When the client's own network fails, all servers are therefore suspect before the
+/// first is dead.
 const SUSPECT_MS: u32 = 1250;
 
-/// Shorter than the time from suspect to dead.
+/// How often the brick connections are checked for dead servers. It is shorter than the time that a silent
+/// server takes to go from suspect to dead.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of a brick's server, judged from TCP's retransmission counters.
@@ -52,8 +55,9 @@ pub(super) struct Liveness {
     /// A duplicate of the connection's socket.
     socket: Mutex<Option<TcpStream>>,
     ping_timeout_s: AtomicU32,
-    /// The other replicas were unreachable too during this silence. When the network returns, connections recover one by
-    /// one as their backoff expires, and closing the later ones would make live bricks miss writes.
+    /// The other replicas were also unreachable while this server was silent, which suggests a network
+    /// outage. When the network returns, connections recover one by one as their backoff expires, and closing
+    /// the later ones would make live bricks miss writes.
     shares_outage: AtomicBool,
 }
 
@@ -71,7 +75,7 @@ impl Liveness {
         Some(Duration::from_secs(self.ping_timeout_s.load(Relaxed).into())).filter(|time| !time.is_zero())
     }
 
-    /// Monitors a new connection.
+    /// Starts watching a new brick connection for a dead server, and sets the socket's timeouts.
     pub fn attach(&self, stream: &TcpStream) -> io::Result<()> {
         self.set_timeouts(locked(&self.socket).insert(stream.try_clone()?))
     }
@@ -117,7 +121,8 @@ fn tcp_info(socket: &TcpStream) -> Option<libc::tcp_info> {
     }
 }
 
-/// Starts the thread that closes connections to dead servers. It ends with `links`.
+/// Starts the thread that closes connections to dead servers. The thread exits when `connections` has been
+/// dropped.
 pub(super) fn monitor(connections: Weak<BrickConnections>) -> io::Result<()> {
     let run = move || {
         while connections.upgrade().inspect(|connections| fail_over(connections)).is_some() {

@@ -8,7 +8,7 @@ use super::liveness::PeerState;
 use super::{BrickConnections, locked};
 
 impl BrickConnections {
-    /// Adds the state of the connections to a mount's subject. No brick is called.
+    /// Adds the state of the brick connections to the mount's entry in `lockstep status`. No brick is called.
     pub fn describe(&self, mut subject: Subject) -> Subject {
         let (mut links, mut connected) = (self.all(), 0);
         links.retain(|link| link.was_tried.load(Acquire) && !link.is_removed.load(Acquire));

@@ -17,10 +17,11 @@ const ATIME: u32 = 4;
 /// Which calls carry the client's timestamp.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TimestampMode {
-    /// No call does: `features.ctime` is off, or the pool's op-version is below 5.0.
+    /// No call carries the client's timestamp: `features.ctime` is off, or the pool's op-version is below
+    /// 5.0.
     None,
     OfChanges,
-    /// Changes and reads do: `ctime.noatime` is off.
+    /// Both modifying calls and reads carry the client's timestamp: `ctime.noatime` is off.
     OfChangesAndReads,
 }
 

@@ -46,8 +46,8 @@ impl Listing {
         }
     }
 
-    /// Reads a brick's indices and passes the entries to print to `show`. Returns the brick's status and the
-    /// values for [`Self::totals`].
+    /// Reads a brick's indices for `heal info`, and passes each entry that is to be printed to `show`.
+    /// Returns the brick's status and the counts to print after the entries.
     fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
         let mut counts = vec![0_u64; self.totals().len()];
         let outcome = block_on(volume.heal_info(brick.position, |entry| {

@@ -36,7 +36,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of past crawls kept per brick (`AFR_STATISTICS_HISTORY_SIZE`).
 const CRAWLS_MAX: usize = 50;
 
-/// What triggers the next crawl. A later variant overrides an earlier one.
+/// What triggers the self-heal daemon's next crawl. If several triggers are pending, the variant that is
+/// declared last wins.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 enum CrawlTrigger {
     #[default]

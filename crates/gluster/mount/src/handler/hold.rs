@@ -15,7 +15,7 @@ use crate::health;
 use crate::sync::locked;
 use crate::volfile::Findings;
 
-/// The unsupported settings of the current volfile, and whether they have put the mount on hold.
+/// The unsupported settings of the current volfile, and whether the mount refuses I/O because of them.
 #[derive(Default)]
 pub(super) struct Hold {
     findings: Mutex<Findings>,
@@ -23,7 +23,8 @@ pub(super) struct Hold {
 }
 
 impl Handler {
-    /// Records the current volfile's unsupported settings, which may start or end a hold.
+    /// Records the current volfile's unsupported settings. I/O on the mount is refused while any of them is
+    /// unsafe to ignore.
     pub fn set_findings(&self, findings: Findings) {
         let holds: bool = findings.objection().is_some();
         *locked(&self.hold.findings) = findings;
@@ -40,8 +41,8 @@ impl Handler {
         self.hold.is_held.load(Acquire)
     }
 
-    /// Whether a request must fail because of a hold. Requests that close, unlock, report health or unmount
-    /// are still served.
+    /// Whether a request must fail because the current volfile has settings that this client cannot serve.
+    /// Requests that close, unlock, report health or unmount are still served.
     pub(super) fn is_refused_by_hold(&self, request: &Request<'_>) -> bool {
         self.is_on_hold()
             && match request.operation {

@@ -20,7 +20,8 @@ const DOTS: [&str; 2] = [".", ".."];
 type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
 impl Handler {
-    /// The open directory `fh`. One inherited from a predecessor is reopened first.
+    /// The open directory for the FUSE handle `fh`. If the previous daemon process opened it, it is reopened
+    /// first.
     async fn directory(&self, volume: &Arc<Volume>, fh: u64) -> Result<Arc<Open<DirStream>>, Errno> {
         if let Some((node, _)) = self.directories.inherited(fh) {
             let handle = volume.open_dir(self.inode(volume, node).await?).map_err(to_fuse_errno)?;

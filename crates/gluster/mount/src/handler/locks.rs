@@ -22,9 +22,11 @@ const EARLY_INTERRUPTS_MAX: usize = 4096;
 /// The SETLKW requests that are blocked, by request number.
 #[derive(Default)]
 pub(super) struct Waiters {
-    /// Dropping a sender interrupts the wait.
+    /// One sender for each blocked SETLKW request, by request number. Dropping the sender interrupts that
+    /// request.
     waiting: FxHashMap<u64, oneshot::Sender<()>>,
-    /// Requests whose INTERRUPT arrived while they were still trying to lock without blocking.
+    /// The SETLKW requests whose FUSE INTERRUPT arrived while they were still trying to lock without
+    /// blocking.
     early: VecDeque<u64>,
 }
 
@@ -82,8 +84,9 @@ impl LockRecords {
         self.of_node(node).filter(|record| record[1] == fh).map(range).collect()
     }
 
-    /// Replaces the records of a file handle. Adds before it removes, so that a crash in between loses no
-    /// lock; the resent request completes the change.
+    /// Replaces the shared-memory records of the locks held through a file handle. New records are added
+    /// before old ones are removed, so a crash in between loses no lock; the request that the kernel then
+    /// resends completes the change.
     pub fn set(&mut self, node: u64, fh: u64, locks: &[LockRange<'_>]) {
         let record = |lock: &LockRange<'_>| {
             let owner = u64::from_be_bytes((*lock.owner).try_into().expect("lock owners are 8 bytes long"));
@@ -103,7 +106,8 @@ impl LockRecords {
 }
 
 impl Handler {
-    /// Updates the records after a request on `fh`, which may also have changed locks taken through the node's other handles.
+    /// Updates the shared-memory records of a file's POSIX locks after a request on `fh`. That request may
+    /// also have changed locks taken through the file's other handles.
     pub(super) fn record_locks(&self, node: u64, fh: u64) {
         let mut records = locked(&self.locks);
         let others: FxHashSet<_> = records.of_node(node).map(|record| record[1]).collect();
@@ -114,7 +118,7 @@ impl Handler {
         }
     }
 
-    /// Serves GETLK and SETLK.
+    /// Serves the FUSE requests GETLK and SETLK, which test, take or release a lock without blocking.
     pub(super) async fn lock(
         &self,
         caller: &Caller<'_>,

@@ -35,8 +35,8 @@ impl Handler {
         self.kernel.timeout(&self.connections, pending, node, None).unwrap_or(self.options.attribute_timeout)
     }
 
-    /// Sets the page-cache flags of an open reply, and drops unleased pages at the GETATTR that precedes a
-    /// read.
+    /// Keeps the page cache coherent for files without a lease. Sets the caching flags in an OPEN or CREATE
+    /// reply, and drops such a file's cached pages at the GETATTR that precedes a read.
     pub(super) async fn check_pages(
         &self,
         pending: &PendingReply,

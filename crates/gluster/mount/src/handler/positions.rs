@@ -9,30 +9,34 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use supervisor::{Slot, Table};
 use xxhash_rust::xxh64::xxh64;
 
-/// How entries of this process's listing map to the kernel's positions.
+/// How a directory listing continues after a daemon restart or a seek: the READDIR position at which it
+/// resumes, and the names that the kernel already has.
 #[derive(Default)]
 pub(super) struct Resumed {
-    /// The position of the listing's first entry.
+    /// The READDIR position that the kernel sees for the first entry of the resumed listing.
     pub base: u64,
     delivered: FxHashSet<u64>,
 }
 
 impl Resumed {
-    /// Whether the kernel got this name at a position below `base`.
+    /// Whether a resumed directory listing must omit this name, because the kernel received it before the
+    /// point of resumption.
     pub fn skips(&self, name: &[u8]) -> bool {
         !self.delivered.is_empty() && self.delivered.contains(&xxh64(name, 0))
     }
 }
 
-/// The listing state of one open directory.
+/// The names that the kernel has received through one open directory, kept so that the listing can resume
+/// after a restart of the daemon.
 #[derive(Default)]
 struct Stream {
-    /// The records of the delivered names, ordered by position.
+    /// The shared-memory records of the names that were returned to the kernel, ordered by position.
     slots: Vec<Slot>,
     resumed: Option<Arc<Resumed>>,
 }
 
-/// The names delivered through each open directory. A record is the file handle, the position, and a hash of the name.
+/// The names that READDIR has returned to the kernel through each open directory, kept for a restarted
+/// daemon. Each record holds the file handle, the position, and a hash of the name.
 pub(super) struct Positions {
     streams: FxHashMap<u64, Stream>,
     table: Table<3>,

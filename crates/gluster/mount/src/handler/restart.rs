@@ -16,8 +16,8 @@ pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handler {
-    /// The open file `fh`. One inherited from a predecessor is reopened first. The caller must not hold
-    /// `volume()`.
+    /// The open file for the FUSE handle `fh`. If the previous daemon process opened it, it is reopened
+    /// first. The caller must not hold the read lock from `volume()`.
     pub(super) async fn file(&self, fh: u64) -> Result<Arc<Open<Arc<Handle>>>, Errno> {
         match self.files.get(fh) {
             Err(_) => Box::pin(self.reclaim(fh)).await,
@@ -36,8 +36,8 @@ impl Handler {
         self.files.get(fh)
     }
 
-    /// Invalidates the kernel's caches and reopens the predecessor's files. Runs before any request is
-    /// served.
+    /// After a daemon restart, invalidates the kernel's caches and reopens the files that the previous
+    /// process had open. Runs before any request is served.
     pub async fn take_over(&self) {
         self.kernel.invalidate_all_inodes();
         for fh in self.files.handles() {

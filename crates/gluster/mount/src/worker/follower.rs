@@ -23,7 +23,8 @@ pub(super) struct VolfileFollower {
 }
 
 impl VolfileFollower {
-    /// `mounted` is the volfile with which the file system was mounted.
+    /// Prepares to apply volfile changes to a running mount. `mounted` is the volfile with which the file
+    /// system was mounted.
     pub(super) fn new(
         request: &MountRequest,
         mounted: &Volfile,
@@ -46,7 +47,8 @@ impl VolfileFollower {
         watch(servers, (*port, *family), volume, text, |text| self.apply(text));
     }
 
-    /// Switches to the graph that `text` describes, or puts the mount on hold if it cannot be served.
+    /// Switches the mount to the volfile `text`. If this client cannot serve that volfile, the mount refuses
+    /// I/O until a supported one arrives.
     pub(super) fn apply(&self, text: &str) -> Result<(), Findings> {
         let findings: Findings = self.switch(text).unwrap_or_else(|refusal| refusal);
         let is_refused: bool = findings.objection().is_some();

@@ -16,8 +16,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
 /// The dd(1) options for each way to flush.
 const FLUSHES: [&str; 4] = ["conv=fsync", "conv=fdatasync", "oflag=sync", "oflag=dsync"];
 
-/// Mounts a copy of the file behind a server's loop device, which holds what a power cut would leave, and
-/// prints the brick's files.
+/// A test script that prints the files that a brick would have after a power cut. It mounts a copy of the
+/// image file behind the brick's loop device.
 const AFTER_A_POWER_CUT: &str = "set -e
     disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
     cp $disk $disk.cut; mount -o loop $disk.cut /mnt; cd /mnt/b0; grep -a . *";

@@ -15,12 +15,14 @@ use super::super::gluster_servers::{GlusterContext, Pool, scenario};
 use crate::scenario::Scenario;
 use crate::{lockstep, subprocess};
 
-/// The implementation of the servers, and that of the client and healers.
+/// Which implementation (upstream's or ours) a test uses for the servers, and which for the client and
+/// healers.
 type Combination = (Implementation, Implementation);
 
 const ALL: &[Combination] = &[(GlusterFs, GlusterFs), (GlusterFs, Lockstep), (Lockstep, Lockstep)];
 
-/// The combinations for behaviour that upstream lacks. Such a script checks its own outcome.
+/// The pairs of server and client implementation for testing heal behaviour that only our client has. Such a
+/// test cannot be compared with upstream, so it checks its own outcome.
 const OUR_HEALERS: &[Combination] = &[(GlusterFs, Lockstep), (Lockstep, Lockstep)];
 
 /// The time limit for one script, generous enough for a busy machine.

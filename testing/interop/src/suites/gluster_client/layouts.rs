@@ -39,7 +39,8 @@ fn brick(number: usize) -> String {
     format!("gluster-00-servers:/srv/{number}/b")
 }
 
-/// Starts one server with four disks of these sizes, and a volume on the first three.
+/// Starts a test pool of one server with four disks of the given sizes, and a volume on the first three
+/// disks.
 fn site(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
     let site = Site(Pool::start(&[maker])?);
     for (n, size) in sizes_mib.iter().enumerate() {
@@ -50,7 +51,8 @@ fn site(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<Site> {
     Ok(site)
 }
 
-/// Returns the placement after each of `mkdir`, `fix-layout`, a rebalance and `remove-brick`.
+/// Runs `mkdir`, `fix-layout`, a rebalance and `remove-brick` on a test volume, and returns the bricks' names
+/// and hash ranges after each.
 fn layouts(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<String> {
     let site = site(maker, sizes_mib)?;
     site.0.mount("v", maker)?;
@@ -103,7 +105,8 @@ fn regexes(maker: Implementation) -> anyhow::Result<String> {
     site.0.run(0, PLACEMENT)
 }
 
-/// Fills the first brick, and checks that it then gets only link files and no range in new directories.
+/// Fills the first brick's disk, and tests that the brick then gets only link files, and no hash range in new
+/// directories.
 fn full(maker: Implementation, fill: &str) -> anyhow::Result<String> {
     let site = site(maker, [68; 4])?;
     site.0.run(0, fill)?;
@@ -116,7 +119,8 @@ fn full(maker: Implementation, fill: &str) -> anyhow::Result<String> {
         + &site.0.run(0, &format!("{PLACEMENT} | grep /b/[a-d]"))?)
 }
 
-/// A program reads one entry; a rebalance moves files in both directions; the program reads the rest.
+/// Tests that a directory listing returns each name exactly once, although a rebalance moves files in both
+/// directions after the first entry has been read.
 fn listed_once() -> anyhow::Result<()> {
     const FILES: usize = 120;
     let site = Site::new("replica 2", Implementation::Lockstep)?;

@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
 const MOUNTS: usize = 4;
 const THREADS: usize = 2;
 
-/// Mount commands, without the mount point.
+/// The test's command for mounting the volume with default options. The mount point must be appended.
 const DEFAULT: &str = "mount -t glusterfs gluster-00-servers:/v";
 const UNCACHED: &str = "mount -t glusterfs -o attribute-timeout=0,entry-timeout=0 gluster-00-servers:/v";
 const REAL: &str = "glusterfs -s gluster-00-servers --volfile-id v --attribute-timeout=0 --entry-timeout=0 --direct-io-mode=enable";
@@ -33,12 +33,14 @@ const REAL_CACHES: &str = "write-behind open-behind quick-read stat-prefetch";
 const KILL_BRICK: &str =
     "kill -9 $(gluster volume status v | awk '/^Brick gluster-00/ { print $NF }' | sort -u)";
 
-/// The kinds of workload. Each runs alone first, which gives the most contention, and then all run together.
+/// The workloads of the linearizability test. Each runs alone first, which gives the most contention, and
+/// then all run together.
 const KINDS: &str = "data,log,replace,listing,locks,owner";
 const ALONE_MS: u32 = 3000;
 const TOGETHER_MS: u32 = 6000;
 
-/// A round with fewer completed operations proves nothing, and fails.
+/// The fewest operations that a round of the linearizability test must complete. A round with fewer proves
+/// nothing, and fails.
 const OPERATIONS_MIN: usize = 20;
 
 fn run(servers: Implementation, mounts: [&str; MOUNTS], fault: Option<&str>) -> anyhow::Result<()> {

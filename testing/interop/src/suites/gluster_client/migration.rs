@@ -11,7 +11,8 @@ use super::pair;
 /// A Python program that keeps writing until the file named by its argument is removed.
 const WRITER: &str = include_str!("writer.py");
 
-/// The most `remove-brick` runs. Upstream skips a file that is being written, so one run may not be enough.
+/// How often the test repeats `remove-brick` at most. Upstream skips a file that is being written, so one run
+/// may not be enough.
 const ROUNDS: u32 = 10;
 
 /// Drains a replica pair while a program writes to its files, and checks that no write is lost.

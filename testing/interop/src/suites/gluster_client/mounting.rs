@@ -82,7 +82,7 @@ pub fn logs(pool: &Pool) -> String {
     pool.run_at_client("grep -E ' (WARN|ERROR|E) ' /var/log/glusterfs/*.log | tail").unwrap_or_default()
 }
 
-/// Runs one of the Python checks at the client.
+/// Runs the named test function of `checks.py` on the test pool's client machine.
 pub fn call(pool: &Pool, function: &str) -> anyhow::Result<()> {
     pool.run_at_client(&format!("python3 /run/checks.py {function}"))
         .map(|stdout| print!("{stdout}"))
@@ -111,7 +111,8 @@ fn allowed_subdirectory(servers: Implementation) -> anyhow::Result<()> {
     call(&pool, "subdirectory_taken_away")
 }
 
-/// The first volfile server is dead from the start, the second dies under the mount, and in the end all are dead.
+/// Tests volfile server failover: the first server is dead from the start, the second dies while the volume
+/// is mounted, and in the end all are dead.
 fn backup_servers(servers: Implementation) -> anyhow::Result<()> {
     let pool = start_pool(&[servers; 3])?;
     call(&pool, "backup_servers")?;

@@ -34,7 +34,7 @@ const DESCRIBE: &str = "find tree ! -type d | sort | xargs stat -c '%N %F %a %u:
     find tree -type f ! -perm 1000 | sort | xargs md5sum
     find tree -type f -o -type d | sort | xargs getfattr -d -e hex -m '^user|^system.posix'";
 
-/// Two servers with the started volume `v` on two pairs of bricks.
+/// A test pool of two servers, with the started volume `v` on two replica pairs of bricks.
 pub(super) struct Site(pub Pool);
 
 impl Site {
@@ -80,7 +80,8 @@ impl Site {
         self.0.run_at_client(&mount).map(drop)
     }
 
-    /// Waits until the task has completed. Returns the number of migrated files and of failures.
+    /// Waits until the test volume's rebalance or `remove-brick` task has completed. Returns the number of
+    /// migrated files and of failures.
     pub fn finish(&self, task: &str) -> anyhow::Result<(u32, u32)> {
         let wait = "while gluster volume status v tasks | grep -q 'in progress'; do sleep 0.3; done";
         self.0.finish(0, &format!("timeout 120 sh -c \"{wait}\""))?;
@@ -110,7 +111,7 @@ impl Site {
         self.on_both("tail -n 20 /var/log/glusterfs/v-rebalance.log || true")
     }
 
-    /// The locks on all bricks, from their statedumps, to diagnose a task that hangs.
+    /// The locks on all bricks of the test volume, from their statedumps, to diagnose a rebalance that hangs.
     fn locks(&self) -> anyhow::Result<String> {
         self.on_both(
             "kill -USR1 $(cat /run/gluster/vols/v/*-b?.pid); sleep 2
@@ -118,7 +119,7 @@ impl Site {
         )
     }
 
-    /// Rebalances the files over all pairs, then drains the first.
+    /// Rebalances the test volume over all replica pairs, then drains the first pair with `remove-brick`.
     fn spread_and_drain(&self) -> anyhow::Result<()> {
         self.volume("rebalance v start force")?;
         self.succeed("rebalance v")?;
@@ -126,7 +127,8 @@ impl Site {
         self.succeed(&removal())
     }
 
-    /// Commits the removal of the first pair, and checks that no brick has leftovers of a migration.
+    /// Runs `remove-brick commit` for the test volume's first replica pair, and checks that no brick has
+    /// leftovers of a migration.
     fn commit(&self) -> anyhow::Result<()> {
         self.volume(&format!("{} commit", removal()))?;
         let left = self.on_both(
@@ -136,8 +138,9 @@ impl Site {
         Ok(())
     }
 
-    /// Runs `work`, which drains the first pair, while `load.py` runs on each given mount with its arguments.
-    /// Then commits and compares the files.
+    /// Runs `work`, which drains the test volume's first replica pair, while the load generator `load.py`
+    /// runs on each mount in `loads` with the given arguments. Then commits the removal and verifies the
+    /// files.
     fn under_load(
         &self,
         loads: &[(&str, &str)],
@@ -245,8 +248,8 @@ fn beside_a_healer() -> anyhow::Result<()> {
     same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "tree")
 }
 
-/// Migrates files away and back while both clients keep them open and idle. Writes after that must reach the
-/// files.
+/// Tests that files can migrate away and back while both clients keep them open and idle: later writes must
+/// still reach the files.
 fn there_and_back() -> anyhow::Result<()> {
     use std::io::Write;
     let site = Site::new("replica 2", Implementation::Lockstep)?;
@@ -269,8 +272,8 @@ fn there_and_back() -> anyhow::Result<()> {
     site.run_on_upstream_mount("for n in $(seq 0 15); do grep -x $n $n; done").map(drop)
 }
 
-/// Drains a pair while upstream's client writes to sharded files, whose size is a counter in an xattr of the
-/// first shard.
+/// Tests `remove-brick` of a replica pair while upstream's client writes to sharded files, whose size is a
+/// counter in an xattr of the first shard.
 fn shards() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.volume("set v features.shard on")?;
@@ -282,8 +285,8 @@ fn shards() -> anyhow::Result<()> {
     })
 }
 
-/// A script that stops the first server's rebalance process while a file of the first pair is in phase 1, and
-/// sets `$mover` to its pid.
+/// A test script that suspends the first server's rebalance process while it is copying a file off the first
+/// replica pair (migration phase 1), and sets `$mover` to its pid.
 const STOP_REBALANCE_IN_PHASE_ONE: &str = "set -e
     is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
     while :; do
@@ -295,8 +298,8 @@ const STOP_REBALANCE_IN_PHASE_ONE: &str = "set -e
         sleep 0.02
     done";
 
-/// Kills the rebalance process, `glusterd`, a source brick and a destination brick in the middle of a file,
-/// while both clients write.
+/// Tests that a migration survives killing the rebalance process, `glusterd`, a source brick and a
+/// destination brick in the middle of a file, while both clients write.
 fn survives_kills() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.volume("set v cluster.rebal-throttle lazy")?;

@@ -36,7 +36,8 @@ fn kill_brick(pool: &Pool, path: &str) -> anyhow::Result<()> {
     pool.run(0, &format!("kill -9 $({row} | sed -n 's/^Pid *: //p')")).map(drop)
 }
 
-/// Switches sharding on under a live mount, which must go on hold, and off again.
+/// Tests that a live mount refuses I/O when sharding is switched on, and recovers when it is switched off
+/// again.
 fn unservable() -> anyhow::Result<()> {
     let pool = start_pool(&[GlusterFs; 2])?;
     let lockstep = lockstep::path();
@@ -67,7 +68,8 @@ fn tuning() -> anyhow::Result<()> {
     call(&pool, "tuned_volfile")
 }
 
-/// Below op-version 3.9.0 a volfile has neither `afr-pending-xattr` nor `features/utime`.
+/// Tests a volume with an op-version below 3.9.0, whose volfile has neither `afr-pending-xattr` nor
+/// `features/utime`.
 fn old_op_version() -> anyhow::Result<()> {
     let pool = Pool::start(&[GlusterFs])?;
     pool.run(0, "gluster system:: uuid get")?;
@@ -100,8 +102,8 @@ fn old_op_version() -> anyhow::Result<()> {
     pool.wait_for(0, "grep -x new /srv/a/f && grep -x new /srv/b/f")
 }
 
-/// With `strict-locks`, a lock that was interrupted by a brick restart is lost, even if no other client has
-/// taken it.
+/// Tests that with `strict-locks` a lock that was interrupted by a brick restart is lost, even if no other
+/// client has taken it.
 fn strict_locks() -> anyhow::Result<()> {
     let pool = Pool::start(&[GlusterFs])?;
     gluster(&pool, "create v gluster-00-servers:/srv/a force")?;
@@ -120,7 +122,8 @@ fn strict_locks() -> anyhow::Result<()> {
     })
 }
 
-/// [`same_figures`] for blocks and inodes.
+/// Waits until upstream's client and ours report the same block and inode counts for `path`, and returns the
+/// size in MiB.
 fn same_df(pool: &Pool, path: &str) -> anyhow::Result<u64> {
     same_figures(pool, "%S %b %f %a %c %d %l", path)
 }

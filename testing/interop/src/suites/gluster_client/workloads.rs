@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = workloads![
     "compile": include_str!("../gluster_servers/cases/compile.sh"), "650\n";
 ];
 
-/// Unpacks the kernel's headers, and compares them through a second mount.
+/// A test script that unpacks the kernel's headers on the volume, and compares them through a second mount.
 const UNTAR: &str = "set -e; tar -cf /run/linux.tar -C /usr/include linux; tar -xf /run/linux.tar
     mkdir /mnt/other; mount -t glusterfs gluster-01-servers:/v /mnt/other
     tar -df /run/linux.tar -C /mnt/other/work; diff -r /usr/include/linux /mnt/other/work/linux

@@ -4,7 +4,8 @@ use super::Replication::{self, Single, Three};
 use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
-/// A shape in which `add-brick` adds a second subvolume, to which the file `a` migrates.
+/// The configuration of a simulation in which `add-brick` adds a second subvolume, to which the file `a`
+/// migrates.
 pub fn growing(replication: Replication) -> Shape {
     Shape { rebalance: Some(Rebalance::AddBrick), ..volume(2, replication) }
 }

@@ -5,7 +5,8 @@ use super::distribution::growing;
 use super::{Shape, check, volume};
 use crate::gluster::shape::Rebalance;
 
-/// A shape in which `remove-brick` drains the second subvolume, which is the MDS of the directory `d`.
+/// The configuration of a simulation in which `remove-brick` drains the second subvolume, which is the
+/// metadata subvolume (MDS) of the directory `d`.
 fn shrinking() -> Shape {
     Shape { rebalance: Some(Rebalance::RemoveBrick), ..volume(2, Single) }
 }

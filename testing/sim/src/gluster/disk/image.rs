@@ -11,7 +11,7 @@ pub const ROOT: Ino = 0;
 /// A directory entry: the parent's inode number and the name.
 pub type Name = (Ino, Vec<u8>);
 
-/// The effect of one successful system call.
+/// The effect of one successful system call on a simulated disk.
 #[derive(Debug)]
 pub enum Change {
     /// Creates an inode with the next number. `data` is a symbolic link's target.
@@ -95,7 +95,8 @@ impl Node {
 #[derive(Debug)]
 pub struct Image {
     pub nodes: Vec<Node>,
-    /// Counts changes, and supplies timestamps and READDIR cookies.
+    /// A counter of the changes to the simulated file system, from which its timestamps and READDIR cookies
+    /// are taken.
     clock: u64,
 }
 

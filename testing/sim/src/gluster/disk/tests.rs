@@ -9,7 +9,8 @@ use rustix::io::Result;
 use super::Disk;
 use crate::rng::Rng;
 
-/// `s` is the only symbolic link, and no path leads through it.
+/// The paths on which the disk tests make random system calls. `s` is the only symbolic link, and no path
+/// leads through it.
 const PATHS: [&[u8]; 8] = [b"a", b"b", b"c", b"a/a", b"a/b", b"b/a", b"a/a/a", b"s"];
 
 const NEW: OFlags = OFlags::CREATE.union(OFlags::RDWR);

@@ -30,7 +30,7 @@ impl AnonymousInodeDir {
     }
 }
 
-/// The name of a parked inode in the anonymous inode directory: its gfid as text.
+/// The name under which self-heal keeps an inode in the anonymous inode directory: its gfid as text.
 pub(super) fn parked_name(inode: &BrickCopy) -> Vec<u8> {
     Uuid::from_bytes(inode.attributes.gfid).to_string().into_bytes()
 }

@@ -11,7 +11,8 @@ use crate::replicate::Replicate;
 
 /// Runs a mount's background heals on one replica set.
 pub(super) struct BackgroundHeals {
-    /// Upgraded by each heal task, which outlives the call that started it.
+    /// The replica set to heal. Each background heal takes a strong reference, because it outlives the call
+    /// that started it.
     replica_set: Weak<Replicate>,
     queue: Mutex<HealQueue>,
 }

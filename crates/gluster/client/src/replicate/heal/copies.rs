@@ -24,8 +24,8 @@ pub(super) struct BrickCopy {
     pub dirty: [i32; 3],
     /// The xattrs that should be identical on all bricks.
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// An INODELK is held in the writers' domain; `has_healer` covers the healers' domain. Only `heal info`
-    /// requests these.
+    /// A client holds an INODELK on the inode in the lock domain that writes use. Only `heal info` asks the
+    /// brick for this.
     pub has_writer: bool,
     pub has_healer: bool,
 }

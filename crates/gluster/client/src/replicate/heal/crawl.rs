@@ -15,14 +15,14 @@ use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
 use crate::replicate::{Loc, Replicate};
 
-/// The results of one self-heal crawl.
+/// The counts of healed, split-brain and failed inodes, and of bytes copied, in one self-heal crawl.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct CrawlStats {
     /// The number of inodes healed.
     pub healed: u64,
     /// The number of inodes or names found in split-brain.
     pub split: u64,
-    /// The number of heals that failed for another reason.
+    /// The number of heals that failed for a reason other than split-brain.
     pub failed: u64,
     /// Bytes of file data written to sinks.
     pub copied_bytes: u64,

@@ -12,20 +12,21 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::replicate::{METADATA_START, Replicate, TransactionType};
 
-/// The number of slots in the throttle's window that copying one block takes.
+/// How much copying one data block counts against self-heal's concurrency limit.
 const BLOCK_WEIGHT: usize = 8;
 
 /// Sinks are flushed after this many blocks, because a backlog of dirty pages would delay applications'
 /// fsync(2).
 const BLOCKS_PER_FLUSH: usize = 16;
 
-/// The source and sinks that were chosen for a data heal.
+/// The source brick and the sinks that were chosen for healing a file's data.
 struct DataHealPlan {
     /// The copies as they were at the start of the heal.
     copies: Vec<BrickCopy>,
     source: usize,
     sinks: BrickSet,
-    /// Sinks that were chosen only for their size, and that this heal has blamed itself.
+    /// The bricks that are sinks only because their copy is too short. No changelog blamed them until this
+    /// heal did.
     short: BrickSet,
 }
 
@@ -35,7 +36,7 @@ impl DataHealPlan {
     }
 }
 
-/// The result of copying file data to the sinks.
+/// The number of bytes that a data heal has written to the sinks, and the sinks on which it failed.
 #[derive(Default)]
 struct CopyResult {
     /// Bytes written, summed over all sinks.
@@ -151,7 +152,8 @@ impl Replicate {
         if replies.succeeded() == resized { Ok(Some(plan)) } else { Err(replies.error()) }
     }
 
-    /// Heals a small file in one step. The caller holds the lock on the whole file.
+    /// Heals a small file's data in a single copy operation, and its metadata too where possible. The caller
+    /// holds the lock on the whole file.
     async fn copy_small(
         &self,
         job: &HealJob,
@@ -172,8 +174,8 @@ impl Replicate {
         copied.outcome()
     }
 
-    /// Copies the missing tail to the `short` sinks and removes their blame, before writers are let in again.
-    /// The caller holds the lock on the whole file.
+    /// Copies the missing end of the file to the bricks that are sinks only because their copy is too short,
+    /// and removes their blame before writers are let in again. The caller holds the lock on the whole file.
     async fn fill_short(&self, job: &HealJob, plan: &mut DataHealPlan) -> Result<(), Errno> {
         let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
         let (length, mut copied) = (self.self_heal.options.block_bytes, CopyResult::default());

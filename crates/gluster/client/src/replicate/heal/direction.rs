@@ -16,19 +16,20 @@ pub(super) struct PendingMatrix {
 pub(super) struct Direction {
     /// The bricks to heal from. Empty means split-brain.
     pub sources: BrickSet,
-    /// The bricks whose accusers are too few to have acknowledged a change without them, although a client
-    /// may have started to blame them.
+    /// The bricks whose blame is disregarded, because the bricks that blame them are too few to have
+    /// acknowledged a change on their own.
     pub forgiven: BrickSet,
     /// The bricks that a source blames.
     pub sinks: BrickSet,
-    /// For each brick, the number of transactions that it has seen start but not finish.
+    /// For each brick, the number of transactions that it has seen start but not finish (AFR's witness
+    /// count).
     pub witness: Vec<i64>,
 }
 
 impl PendingMatrix {
-    /// Computes sources and sinks. Sources are the unblamed bricks. If there are none, they are the bricks
-    /// whose accusers `are_too_few` to have acknowledged a change without them. As a last resort, blame from
-    /// bricks that blame themselves is ignored.
+    /// Computes heal sources and sinks. Sources are the unblamed bricks. If there are none, a blamed brick is
+    /// a source if the bricks that blame it could not have acknowledged a change on their own, which the
+    /// `are_too_few` callback decides. As a last resort, blame from bricks that blame themselves is ignored.
     pub fn direction(&self, are_too_few: impl Fn(BrickSet) -> bool) -> Direction {
         let all = 0..self.pending.len();
         let blames = |accuser: usize, accused: usize| self.pending[accuser][accused] != 0;
@@ -83,7 +84,9 @@ mod tests {
         (found.sources, found.sinks)
     }
 
-    /// Otherwise all bricks would be sources, and no heal would clear the changelogs.
+    /// A brick whose blame is disregarded, because too few bricks blame it, must count as having an
+    /// interrupted transaction. Otherwise all bricks would be sources, and no heal would clear the
+    /// changelogs.
     #[test]
     fn a_forgiven_brick_counts_as_interrupted() {
         let blames =

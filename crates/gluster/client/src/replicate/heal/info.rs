@@ -14,7 +14,7 @@ use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::replicate::{Loc, Replicate, TransactionType};
 
-/// The number of inodes that are inspected concurrently.
+/// The number of inodes that `heal info` looks up concurrently.
 const CONCURRENT: usize = 16;
 
 /// Virtual xattrs that return an inode's path. Upstream answers `GFID_TO_PATH_KEY` from its inode table, and

@@ -13,12 +13,12 @@ use crate::replicate::{DIRTY, Loc, Lock, Replicate, TransactionType};
 /// One attempt to heal an inode, on the bricks that were connected when it started.
 pub(super) struct HealJob {
     pub gfid: Gfid,
-    /// The bricks that were connected at the start.
+    /// The bricks that take part in the heal: those that were connected when it started.
     pub members: BrickSet,
-    /// The bricks that were disconnected at the start. Their pending counts are never cleared.
+    /// The bricks that were disconnected when the heal started. Their pending counts are never cleared.
     pub absent: BrickSet,
-    /// The connections at the start. A brick that reconnects has dropped the job's locks, and may have lost
-    /// the data written to it.
+    /// Each brick's connection number when the heal started. A brick that reconnects has dropped the heal's
+    /// locks, and may have lost the data written to it.
     connections: Vec<Option<u32>>,
 }
 
@@ -27,7 +27,8 @@ impl HealJob {
         !self.absent.is_empty()
     }
 
-    /// The error for a heal without a source: EIO (split-brain) if all bricks took part, otherwise ENOTCONN.
+    /// The error for a heal that has no source: EIO (split-brain) if all bricks took part, otherwise
+    /// ENOTCONN.
     pub const fn no_source(&self) -> Errno {
         if self.is_partial() { Errno::NOTCONN } else { Errno::IO }
     }

@@ -50,8 +50,8 @@ impl Replicate {
         }
     }
 
-    /// The name under which a quorum of `others` has a directory. No acknowledged rename can have moved it
-    /// away from there.
+    /// The parent and name under which enough of the bricks in `others` to intersect every quorum have the
+    /// directory `gfid`. No acknowledged rename can have moved it away from there.
     pub(super) async fn entry_by_quorum(&self, others: BrickSet, gfid: Gfid) -> Option<Entry> {
         if !self.intersects_every_quorum(others) {
             return None;
@@ -80,8 +80,8 @@ impl Replicate {
         self.move_name(job, sink, gfid, (old.0, &old.1), (job.gfid, name), &old).await
     }
 
-    /// Renames an inode on one brick. The caller has locked one of the two names. The `other` is only
-    /// try-locked, because waiting could deadlock.
+    /// Renames an inode on one brick. The caller has locked one of the two names, and passes the remaining
+    /// one as `other`. That one is locked without blocking, because waiting could deadlock.
     pub(super) async fn move_name(
         &self,
         job: &HealJob,

@@ -105,7 +105,8 @@ impl Replicate {
         Ok(())
     }
 
-    /// The copies that may keep a name: normally those on the parent directory's sources.
+    /// The inodes that name heal considers keeping under a name, each with its brick. Normally these are the
+    /// ones on the bricks that are sources for the parent directory.
     fn claims<'a>(
         &self,
         job: &HealJob,
@@ -151,8 +152,9 @@ impl Replicate {
         Ok(copies)
     }
 
-    /// Undoes an interrupted rename that moved a directory here on too few bricks, since a directory cannot
-    /// have two names. Returns whether it moved one back. If the old name is taken, the copy loses its claim.
+    /// Moves a directory back to its old name if an interrupted rename gave it `name` on too few bricks,
+    /// since a directory cannot have two names. Returns whether it moved one back. If the old name is taken,
+    /// the directory is removed from `copies`, the candidates for `name`.
     async fn undo_partial_directory_rename(
         &self,
         job: &HealJob,
@@ -177,9 +179,10 @@ impl Replicate {
         Ok(false)
     }
 
-    /// Keeps an inode from losing all its names. After an interrupted rename, two bricks can have it under
-    /// different names, each of which a heal would remove. The name here is then kept. If another inode
-    /// claims it, the inode is renamed to its other name, and the result is true.
+    /// Keeps name heal from removing all names of an inode. After an interrupted rename, two bricks can have
+    /// the inode under different names, each of which a heal would remove. In that case `name` is kept. If
+    /// another inode is entitled to `name`, the first inode is instead renamed to its other name, and the
+    /// function returns true.
     async fn save_last_names<'a>(
         &self,
         job: &HealJob,
@@ -214,9 +217,10 @@ impl Replicate {
         Ok(false)
     }
 
-    /// The name under which exactly one of `others` has the inode, if a heal would remove that name. With
-    /// more than two bricks both holders may have missed a real removal, so one of them must be a source and
-    /// no source may have removed it. `sources` are those of the directory being healed.
+    /// Finds the name under which exactly one of the bricks in `others` has the inode, if a heal would remove
+    /// that name. With more than two bricks, both that brick and the one being healed may have missed a real
+    /// removal. One of the two must therefore be a source, and no source may have removed the inode.
+    /// `sources` are those of the directory being healed.
     async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<Entry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let named: BrickSet = others

@@ -6,7 +6,8 @@ use gluster_format::volfile::Volume;
 
 use super::split_brain::FavoriteChild;
 
-/// A block is copied by one READ and one WRITE, so larger windows are capped.
+/// The upper limit on `data-self-heal-window-size`, because self-heal copies each window with a single READ
+/// and a single WRITE.
 const WINDOW_UNITS_MAX: u64 = 8;
 
 /// The self-heal options of a replica set, with defaults applied.

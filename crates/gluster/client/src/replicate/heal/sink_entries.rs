@@ -22,15 +22,16 @@ use crate::replicate::{Loc, Replicate, TransactionType, is_link};
 pub(super) struct LinkLocks([Mutex<()>; 32]);
 
 impl LinkLocks {
-    /// Waits until this healer is not creating or removing another name of the inode.
+    /// Takes the in-process lock that keeps this healer from creating or removing two names of one inode at
+    /// the same time.
     async fn lock(&self, inode: &BrickCopy) -> MutexGuard<'_, ()> {
         self.0[usize::from(inode.attributes.gfid[15]) % self.0.len()].lock().await
     }
 }
 
 impl Replicate {
-    /// On a sink, removes the name from the `old` inode and gives it to the `new` one, which is given with
-    /// its source brick. Either may be absent.
+    /// Changes which inode `name` refers to on a sink. `old` is the inode that loses the name, if any. `new`
+    /// is the inode that gets it, if any, with the source brick that has it.
     pub(super) async fn replace_entry(
         &self,
         job: &HealJob,
@@ -76,7 +77,8 @@ impl Replicate {
         self.call_for_job(job, member, Request::Rename(request)).await.map(drop)
     }
 
-    /// Removes a name from a sink. The inode is parked if it may be needed under another name.
+    /// Removes a name from a sink. If the inode may be needed under another name, it is kept in the anonymous
+    /// inode directory.
     async fn remove_entry(
         &self,
         job: &HealJob,
@@ -109,8 +111,8 @@ impl Replicate {
         self.call_for_job(job, sink, request).await.map(drop)
     }
 
-    /// Prepares for creating an empty copy on a sink: the other `copies` blame the sink, and `xdata` gets the
-    /// new copy's initial changelog.
+    /// Prepares for creating an empty copy of an inode on a sink. Makes the bricks that have the inode blame
+    /// the sink, and adds the new copy's initial changelog to `xdata`.
     async fn blame_new_copy(
         &self,
         job: &HealJob,

@@ -34,10 +34,10 @@ pub enum ResolveError {
     /// The inode is not in split-brain.
     #[error("File not in split-brain")]
     NotSplit,
-    /// More than one copy has the largest size.
+    /// A split-brain cannot be resolved by size, because more than one copy has the largest.
     #[error("No bigger file")]
     SameSize,
-    /// More than one copy has the latest mtime.
+    /// A split-brain cannot be resolved by mtime, because more than one copy has the latest.
     #[error("No difference in mtime")]
     SameMtime,
     /// A metadata split-brain cannot be resolved by size or mtime.

@@ -31,7 +31,8 @@ struct Choices {
 }
 
 impl SplitBrainChoices {
-    /// Replaces the choice for `gfid`, and drops all expired choices.
+    /// Sets the replica from which an inode in split-brain is read, or clears the choice if `replica` is
+    /// `None`. Also drops all expired choices.
     fn choose(&self, gfid: Gfid, replica: Option<usize>, now: Duration) {
         let choices: &mut Choices = &mut locked(&self.0);
         let until: Duration = now + choices.timeout.unwrap_or(CHOICE_TIMEOUT);

@@ -15,22 +15,23 @@ use crate::replicate::Replicate;
 /// Queueing delay above which healing backs off.
 const TARGET_DELAY: Duration = Duration::from_millis(5);
 
-/// The number of small steps that may run even on busy bricks. They cost little, and the volume lacks
-/// redundancy until they finish.
+/// The lowest concurrency limit of self-heal: this many cheap operations may run even on busy bricks, because
+/// the volume lacks redundancy until they finish.
 const WINDOW_MIN: usize = 8;
 
-/// The longest pause before a block, so that healing progresses however busy the bricks are.
+/// The longest pause before self-heal copies a data block, so that healing progresses however busy the bricks
+/// are.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Adapts self-heal's concurrency to the bricks' queueing delay.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    /// The total weight of the steps that may run concurrently.
+    /// Self-heal's current concurrency limit, as the total weight of the operations that may run at once.
     window: usize,
     window_max: usize,
     /// The shortest round-trip time so far, taken as the time without queueing.
     base: Duration,
-    /// The delay to insert before each heavy step.
+    /// How long self-heal sleeps before an expensive operation, such as copying a data block.
     pause: Duration,
 }
 
@@ -54,8 +55,9 @@ impl Throttle {
 }
 
 impl Replicate {
-    /// Runs `steps` as concurrently as the throttle allows; each takes `weight` slots of the window. The
-    /// results are unordered. A step is never cancelled, because it may hold locks.
+    /// Runs the self-heal operations in `steps` with as much concurrency as the throttle allows. Each counts
+    /// as `weight` against the concurrency limit. The results are unordered. No operation is cancelled,
+    /// because it may hold locks.
     pub(super) async fn throttled<F: Future>(&self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
         let throttle = &self.self_heal.throttle;
         let mut results = Vec::with_capacity(steps.len());

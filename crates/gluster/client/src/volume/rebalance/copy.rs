@@ -16,7 +16,8 @@ use crate::brick_set::BrickSet;
 
 const BLOCK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = 4096;
-/// How often a block is rewritten before the file counts as too busy to migrate.
+/// How often a migration copies a block that clients keep changing before it treats the file as too busy to
+/// migrate.
 const ROUNDS_MAX: usize = 32;
 
 /// Copies the first `attributes.size` bytes into a destination that is one hole of that size. Clients mirror

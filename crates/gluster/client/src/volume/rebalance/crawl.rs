@@ -34,7 +34,7 @@ enum Pass {
     Files { is_first: bool },
 }
 
-/// The counters of one pass.
+/// The work, remaining files and failures that one rebalance pass over the directory tree has counted.
 #[derive(Default)]
 struct PassStats {
     work: u64,
@@ -43,7 +43,7 @@ struct PassStats {
     failures: u64,
 }
 
-/// The state of one process's walk over the directory tree.
+/// The state of one rebalance process's walk over the directory tree.
 struct Crawl<'a> {
     volume: &'a Volume,
     plan: &'a RebalancePlan,
@@ -194,8 +194,9 @@ impl Crawl<'_> {
         Ok(children)
     }
 
-    /// Sets the commit hash of one subvolume's range. If a client has changed the ranges since they were
-    /// `crawled`, marks it uncommitted instead.
+    /// Sets the commit hash of a directory's hash range on subvolume `at`. `crawled` is the layout that the
+    /// rebalance worked with; if a client has changed the ranges since, the range is marked uncommitted
+    /// instead.
     async fn set_commit(&self, gfid: Gfid, crawled: &Layout, at: usize, commit: u32) -> Result<(), Errno> {
         let update = |old: &Layout| {
             let mut new = old.clone();

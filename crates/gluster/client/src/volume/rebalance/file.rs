@@ -18,7 +18,7 @@ use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller, optional};
 use crate::{Errno, Volume};
 
-/// Consecutive attempts to migrate a file that applications keep changing.
+/// The most consecutive attempts to migrate a file that applications keep changing.
 const ATTEMPTS_MAX: usize = 3;
 
 /// A non-directory entry that the crawl found on subvolume `at`.
@@ -41,7 +41,8 @@ impl Candidate<'_> {
         (self.parent, self.entry.name.clone())
     }
 
-    /// Recovers an abandoned migration, migrates the file if it `moves`, and repairs its link files.
+    /// Rebalances one file: recovers any abandoned migration of it, migrates it if `moves` is true, and
+    /// repairs its link files.
     pub async fn process(self, moves: bool) -> Result<Outcome, Errno> {
         let Self { volume, entry, at, .. } = self;
         if self.progress.stop.load(Relaxed) {

@@ -102,8 +102,8 @@ impl Volume {
         if replicate_from_mds(self.inode_on(from, gfid), apply).await? { Ok(()) } else { Err(Errno::BUSY) }
     }
 
-    /// Rebalances a directory's hash ranges. Each range gets the commit hash `mark`, unless it already has
-    /// this rebalance's (`committed`).
+    /// Redistributes a directory's hash ranges over the current subvolumes. Each range gets `mark` as its
+    /// commit hash, unless it already has `committed`, the commit hash of this rebalance.
     pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout, Errno> {
         let shares = self.shares(gfid, &self.path(gfid, None), false).await;
         let fix = |old: &Layout| {

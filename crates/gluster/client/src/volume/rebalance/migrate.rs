@@ -20,8 +20,8 @@ use crate::volume::subvolume_inode::{
 };
 use crate::volume::xattrs::ACCESS_ACL;
 
-/// The pause between checks while the switch waits for clients to mirror appends and truncations to the
-/// destination.
+/// The pause between checks while a migration waits, before its commit, for clients to repeat their appends
+/// and truncations on the destination.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 const CATCH_UP_ROUNDS: usize = 50;
 
@@ -33,9 +33,9 @@ pub(super) struct Migration<'a> {
     pub names: &'a [Name],
 }
 
-/// The values that clients change by relative amounts: the size by appends, and a sharded file's total size
-/// by XATTROP. They must be equal on both sides when phase 1 begins. They cannot be corrected later, because
-/// a change may be in flight.
+/// The values of a migrating file that clients change by relative amounts: its size, by appends, and a
+/// sharded file's total size, by XATTROP. They must be equal on source and destination when the data copy
+/// (phase 1) begins. They cannot be corrected later, because a change may be in flight.
 #[derive(PartialEq)]
 struct RelativeState {
     size: u64,
@@ -101,7 +101,8 @@ impl<'a> Migration<'a> {
         self.source.check_connections().and(self.destination.check_connections())
     }
 
-    /// The source, marked as already locked, for use inside [`SubvolumeInode::frozen`].
+    /// The migration's source, for use while the caller holds its AFR data and metadata locks. Operations on
+    /// it do not take the metadata lock again.
     const fn frozen_source(&self) -> SubvolumeInode<'a> {
         SubvolumeInode { is_locked: true, ..self.source.file }
     }
@@ -132,7 +133,8 @@ impl<'a> Migration<'a> {
         switched
     }
 
-    /// Enters phase 1, and returns the source's previous attributes.
+    /// Starts phase 1 of a file migration, in which data is copied and clients repeat their writes on the
+    /// destination. Returns the source's previous attributes.
     async fn begin(&self) -> Result<Iatt, Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         let before = source.lookup().await?.attributes;
@@ -163,7 +165,8 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Checks that the destination is complete, and records that. Fails with EBUSY if it is not.
+    /// Checks that a migration's destination is a complete copy of the source, and records this in the
+    /// migration xattr. Fails with EBUSY if it is not.
     async fn verify(&self) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         for _ in 0..CATCH_UP_ROUNDS {
@@ -208,7 +211,8 @@ impl<'a> Migration<'a> {
         publish(destination, &attributes, acl).await
     }
 
-    /// Finishes an interrupted commit that has given these `attributes` to at least one brick.
+    /// Finishes a file migration whose commit was interrupted after at least one brick of the destination had
+    /// received the file's real `attributes`.
     pub async fn complete_commit(&self, attributes: &Iatt) -> Result<(), Errno> {
         let locked = SubvolumeInode { is_locked: true, ..self.destination.file };
         let complete = async {
@@ -221,8 +225,8 @@ impl<'a> Migration<'a> {
         self.destination.file.with_metadata_locked(complete).await
     }
 
-    /// Turns the source into a link file that still has its data (phase 2, the "trash"), checks the
-    /// destination, and then removes the source.
+    /// Ends a committed migration: turns the source into a link file that still has its data (upstream's
+    /// phase 2), checks the destination, and then removes the source.
     pub async fn retire(&self) -> Result<(), Errno> {
         let (source, destination) = (self.frozen_source(), self.destination.file);
         self.destination.sync().await?;
@@ -268,8 +272,8 @@ async fn publish(
     Ok(())
 }
 
-/// Unlinks a retired source. Requires that every brick of the destination has the file, or that none has
-/// because an application removed it.
+/// Unlinks a migration's source after it has been turned into a link file. Requires that every brick of the
+/// destination has the file, or that none has because an application removed it.
 pub(super) async fn remove_retired_source(
     source: SubvolumeInode<'_>,
     destination: SubvolumeInode<'_>,

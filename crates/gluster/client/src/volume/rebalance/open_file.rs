@@ -140,8 +140,8 @@ impl OpenFile<'_> {
         self.call(self.file.members(), &[], request).await.map(drop)
     }
 
-    /// Truncates an unlinked source, which clients may keep open for a long time. If this fails, the space is
-    /// freed when they close it.
+    /// Frees the disk space of a migration's unlinked source by truncating it, since clients may keep it open
+    /// for a long time. If this fails, the space is freed when they close it.
     pub async fn free_blocks(&self) {
         let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
         let _ = self.call(self.file.members(), &[], request).await;

@@ -17,14 +17,16 @@ pub(in crate::volume) const RECORD: &str = "trusted.glusterfs.dht.migration";
 /// A directory entry: the parent's gfid and the name.
 pub(super) type Name = (Gfid, Vec<u8>);
 
-/// The role and state of one side of a migration, as stored in the [`RECORD`] xattr.
+/// Whether a copy is the source or the destination of a file migration, and how far the migration has got. It
+/// is stored in the [`RECORD`] xattr.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum MigrationRecord {
-    /// This is the source. `mode` is its mode before the phase-1 bits were added.
+    /// This copy is the migration's source. `mode` is its mode before the bits that mark a migrating file
+    /// were added.
     Source { mode: u32 },
-    /// This is the destination, and the copy is incomplete.
+    /// This copy is the migration's destination, and its data is still incomplete.
     Partial,
-    /// This is the destination, equal to the source and durable.
+    /// This copy is the migration's destination, and has been verified to be durable and equal to the source.
     Verified,
 }
 
@@ -63,7 +65,8 @@ impl ReplicaState {
         self.has_link_to && is_link(&self.attributes)
     }
 
-    /// Whether the file is in phase 1, so that clients repeat their changes on the destination.
+    /// Whether the file is in phase 1 of a migration (data copy), in which clients repeat their changes on
+    /// the destination.
     pub fn is_mirrored(&self) -> bool {
         self.has_link_to && is_phase_one(&self.attributes)
     }

@@ -122,7 +122,8 @@ async fn roll_back(
     destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
 }
 
-/// Takes the source out of phase 1, and removes its migration xattrs.
+/// Clears the mode bits that mark a migration's source as being in phase 1 (data copy), and removes its
+/// migration xattrs.
 async fn leave_phase_one(source: SubvolumeInode<'_>, recorded_mode: u32) -> Result<(), Errno> {
     let locked = SubvolumeInode { is_locked: true, ..source };
     let unmark = async {

@@ -50,7 +50,8 @@ pub(super) async fn migrate(source: SubvolumeInode<'_>, to: usize, names: &[Name
     source.sync_names(names).await
 }
 
-/// Removes the destination's link files for `names`, and returns the names that it then lacks.
+/// Removes the link files that the migration's destination subvolume has under `names`. Returns those of the
+/// names that must still be created there.
 async fn remove_link_files<'n>(
     destination: SubvolumeInode<'_>,
     names: &'n [Name],

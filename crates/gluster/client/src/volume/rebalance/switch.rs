@@ -12,13 +12,13 @@ use crate::replicate::{HeldLocks, Loc, LookupResult};
 use crate::volume::subvolume_inode::optional;
 use crate::{Errno, Volume};
 
-/// The most switches that one operation finishes. Marks that survive these belong to two diverged copies,
-/// which must stay usable.
+/// How often one client operation tries to finish an abandoned migration of its file. If the file is still
+/// marked as migrating after that, source and destination have diverged, and must stay usable.
 const ATTEMPTS_MAX: usize = 4;
 
 impl Volume {
-    /// Takes a file's metadata lock, even on a single brick, at a time when no switch is in progress. Fails
-    /// with ESTALE if the file has left subvolume `at`.
+    /// Takes a file's metadata lock, even on a single brick, at a time when no migration is about to replace
+    /// the source with the destination. Fails with ESTALE if the file has left subvolume `at`.
     pub(in crate::volume) async fn lock_outside_switch(
         &self,
         inode: &Inode,
@@ -46,8 +46,9 @@ impl Volume {
         }
     }
 
-    /// Whether the file is the source or destination of a migration whose copy is verified. Asking a quorum
-    /// is enough, because the rebalance process records that on every brick before it continues.
+    /// Whether the file is in the last stage of a migration, in which the data copy has been verified and the
+    /// destination replaces the source. Asking a quorum is enough, because the rebalance process records this
+    /// stage on every brick before it continues.
     pub(in crate::volume) async fn is_switching(
         &self,
         inode: &Inode,
@@ -69,8 +70,8 @@ impl Volume {
         Ok(false)
     }
 
-    /// Waits for a switch, or finishes an abandoned one. Fails with ESTALE if the file is then on another
-    /// subvolume.
+    /// Waits until a file's migration has replaced the source with the destination, or recovers the migration
+    /// if it was abandoned. Fails with ESTALE if the file is then no longer on subvolume `at`.
     pub(in crate::volume) async fn finish_switch(&self, inode: &Inode, at: usize) -> Result<(), Errno> {
         match self.recover_migration(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
