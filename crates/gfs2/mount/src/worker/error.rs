@@ -1,0 +1,38 @@
+//! The errors that end a worker.
+
+use std::io;
+
+use gfs2_fs::OpenError;
+
+use crate::dlm;
+
+/// The reason why the worker cannot mount or keep serving the file system.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WorkerError {
+    #[error("{0}")]
+    Open(#[from] OpenError),
+    #[error(
+        "a mount with io_uring or lock_dlm cannot be resumed after its daemon has exited; unmount it and mount it again"
+    )]
+    NotRestartable,
+    #[error("{0}")]
+    Join(#[from] dlm::JoinError),
+    #[error(
+        "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
+    )]
+    NoIoUring,
+    #[error("the device is write-protected; mount it with `-o ro`")]
+    WriteProtected,
+    #[error("{0}")]
+    FileSystem(#[from] gfs2_fs::Error),
+    #[error("{step}: {source}")]
+    System { step: &'static str, source: io::Error },
+}
+
+pub(super) fn system(step: &'static str) -> impl FnOnce(io::Error) -> WorkerError {
+    move |source| WorkerError::System { step, source }
+}
+
+pub(super) fn supervisor_failed(source: io::Error) -> WorkerError {
+    system("cannot exchange state with the supervisor")(source)
+}

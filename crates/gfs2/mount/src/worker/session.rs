@@ -1,0 +1,81 @@
+//! Mounts the file system and starts a new FUSE session.
+
+use fuse::abi::InitFlags;
+use fuse::{InitOptions, Mount, Server};
+
+use super::error::{WorkerError, system};
+use crate::namespace;
+use crate::options::MountRequest;
+
+/// The maximum size of a READ request. Several parallel reads of this size finish sooner than one large read.
+const READ_BYTES_MAX: u32 = 128 << 10;
+
+/// Mounts in the namespace of process `caller` and negotiates the FUSE session. Unmounts again if that fails.
+pub(super) fn mount(
+    request: &MountRequest,
+    caller: &str,
+    block_bytes: u32,
+    is_shared: bool,
+) -> Result<Server, WorkerError> {
+    let source = request.device.to_string_lossy();
+    let mount = Mount {
+        source: &source,
+        subtype: "gfs2",
+        block_bytes: Some(block_bytes),
+        flags: request.flags,
+        root_mode: 0o040_000,
+        user: 0,
+        group: 0,
+        allow_other: true,
+        default_permissions: true,
+        max_read_bytes: Some(READ_BYTES_MAX),
+    };
+    let attach = || mount.attach_labelled(&request.directory, &request.labels);
+    let device =
+        namespace::run_in(caller, attach).and_then(|attached| attached).map_err(system("cannot mount"))?;
+    // With quotas, EDQUOT must reach the write(2) that causes it. With io_uring, requests deferred by
+    // `LowSpace` could occupy the queue that the writeback needs.
+    let has_writeback_cache = !request.options.quota.is_enforced() && !request.over_io_uring && !is_shared;
+    let mut options = init_options(has_writeback_cache);
+    if is_shared && !request.has_local_locks {
+        options.flags = options.flags.or(InitFlags::FLOCK_LOCKS).or(InitFlags::POSIX_LOCKS);
+    }
+    if request.over_io_uring {
+        options.flags = options.flags.or(InitFlags::OVER_IO_URING);
+    }
+    let started = Server::start(device, &options).map_err(system("cannot mount")).and_then(|server| {
+        let has_io_uring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
+        if request.over_io_uring && !has_io_uring { Err(WorkerError::NoIoUring) } else { Ok(server) }
+    });
+    let detach = || namespace::run_in(caller, || fuse::detach(&request.directory));
+    started.inspect_err(|_| drop(detach()))
+}
+
+/// The FUSE features to request. The writeback cache is safe only if no other node writes to the file system.
+fn init_options(has_writeback_cache: bool) -> InitOptions {
+    let write_back = if has_writeback_cache { InitFlags::WRITEBACK_CACHE } else { InitFlags::default() };
+    let flags = [
+        InitFlags::CACHE_SYMLINKS,
+        InitFlags::ASYNC_READ,
+        InitFlags::ASYNC_DIO,
+        InitFlags::PARALLEL_DIROPS,
+        InitFlags::DO_READDIRPLUS,
+        InitFlags::READDIRPLUS_AUTO,
+        InitFlags::HANDLE_KILLPRIV_V2,
+        InitFlags::POSIX_ACL,
+        InitFlags::DONT_MASK,
+        InitFlags::SETXATTR_EXT,
+        write_back,
+        InitFlags::HAS_IOCTL_DIR,
+        InitFlags::HAS_RESEND,
+        // Files that `LowSpace` opens with direct I/O must remain mappable.
+        InitFlags::DIRECT_IO_ALLOW_MMAP,
+    ];
+    InitOptions {
+        flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),
+        max_write_bytes: 1 << 20,
+        max_readahead_bytes: 1 << 20,
+        max_background: 64,
+        congestion_threshold: 48,
+    }
+}
