@@ -208,11 +208,11 @@ fn the_mount_table() {
 
 /// Files behave the same with each set of features, and the stateless mode sends no further OPEN requests.
 #[test]
-fn manners() {
+fn files_behave_the_same_with_each_feature_set() {
     let stateless = Features { stateless: true, writeback: false };
     let writeback = Features { stateless: false, writeback: true };
     for features in [Features::default(), stateless, writeback] {
-        let Some(fs) = Mounted::new("manners", features) else { return };
+        let Some(fs) = Mounted::new("features", features) else { return };
         for round in 0..3 {
             fs::write(fs.path("file"), format!("round {round}")).unwrap();
             assert_eq!(fs::read(fs.path("file")).unwrap(), format!("round {round}").as_bytes());

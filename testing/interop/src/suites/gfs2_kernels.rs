@@ -70,7 +70,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 /// A two-node Corosync cluster of kernel nodes with a shared disk.
 struct KernelCluster {
     nodes: Vec<Node>,
-    folder: TempDir,
+    directory: TempDir,
     khz: u64,
 }
 
@@ -127,7 +127,7 @@ impl KernelCluster {
         on_all(&mut nodes, |_| {
             "for try in $(seq 300); do [ $(corosync-quorumtool -l | grep -c drbd) = 2 ] && exit 0; sleep 0.1; done; exit 1".to_owned()
         })?;
-        Ok(Self { nodes, folder: directory, khz: counter::khz(CALIBRATION) })
+        Ok(Self { nodes, directory, khz: counter::khz(CALIBRATION) })
     }
 
     /// Runs one workload on both nodes and checks its history. `differs` describes a known violation, which
@@ -151,12 +151,12 @@ impl KernelCluster {
         on_all(&mut self.nodes, |_| "umount /clustered".to_owned())?;
         let mut events: Vec<Event> = Vec::new();
         for seat in Host::ALL {
-            let log = fs::read_to_string(self.folder.path().join(seat.name()).join(&name))?;
+            let log = fs::read_to_string(self.directory.path().join(seat.name()).join(&name))?;
             for line in log.lines() {
                 events.push(serde_json::from_str(line).with_context(|| line.to_owned())?);
             }
         }
-        output(std::process::Command::new("fsck.gfs2").arg("-n").arg(self.folder.path().join("disk")))?;
+        output(std::process::Command::new("fsck.gfs2").arg("-n").arg(self.directory.path().join("disk")))?;
         match (check(&events, &[]), differs) {
             (Ok(summary), _) => println!("    {} operations", summary.done),
             (Err(why), Some(known)) => {

@@ -55,49 +55,49 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
         name: "the-daemon-dies",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/daemon_dies.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/daemon_dies.sh")),
     },
     Scenario {
         name: "the-daemon-is-told-to-end",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/told_to_end.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/sigterm.sh")),
     },
     Scenario {
         name: "the-daemon-is-upgraded",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/upgrade.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/upgrade.sh")),
     },
     Scenario {
         name: "discard-and-fstrim",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/discard.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/discard.sh")),
     },
     Scenario {
         name: "the-disk-gets-full",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/disk_full.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/disk_full.sh")),
     },
     Scenario {
         name: "below-another-root",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/rescue.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/rescue.sh")),
     },
     Scenario {
         name: "over-io-uring",
         quick: true,
         needs: RINGS,
-        run: |folder| script(folder, include_str!("gfs2_tools/io_uring.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/io_uring.sh")),
     },
     Scenario {
         name: "the-namespace-ends",
         quick: true,
         needs: MOUNTS,
-        run: |folder| script(folder, include_str!("gfs2_tools/namespace_ends.sh")),
+        run: |scratch| script(scratch, include_str!("gfs2_tools/namespace_ends.sh")),
     },
 ];
 
@@ -224,21 +224,21 @@ const JADD_LINES: &[&str] = &[
 ];
 
 /// Creates the files `image`, `empty` and `link` in one implementation's working directory.
-fn create_files(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder)?;
+fn create_files(scratch: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(scratch)?;
     for (name, bytes) in [("image", 200 << 20), ("empty", 0)] {
-        File::create(folder.join(name))?.set_len(bytes)?;
+        File::create(scratch.join(name))?.set_len(bytes)?;
     }
-    if !folder.join("link").is_symlink() {
-        symlink("image", folder.join("link"))?;
+    if !scratch.join("link").is_symlink() {
+        symlink("image", scratch.join("link"))?;
     }
     Ok(())
 }
 
 /// Runs a command with the arguments `line` and the input `typed`, and returns its output and exit status as
 /// one text.
-fn transcript(mut command: Command, folder: &Path, line: &str, typed: &str) -> anyhow::Result<String> {
-    command.args(line.split_whitespace()).current_dir(folder);
+fn transcript(mut command: Command, scratch: &Path, line: &str, typed: &str) -> anyhow::Result<String> {
+    command.args(line.split_whitespace()).current_dir(scratch);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = command.spawn()?;
     // The program may exit without reading its input.
@@ -247,42 +247,42 @@ fn transcript(mut command: Command, folder: &Path, line: &str, typed: &str) -> a
     let [stdout, stderr] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
     let combined = format!("{stdout}-- stderr\n{stderr}-- {}\n", output.status);
-    Ok(combined.replace(&folder.display().to_string(), "FOLDER"))
+    Ok(combined.replace(&scratch.display().to_string(), "FOLDER"))
 }
 
 /// Runs the same command line with gfs2-utils and with Lockstep, and requires identical output and status.
-fn compare(folder: &TempDir, program: &str, line: &str, typed: &str) -> anyhow::Result<()> {
+fn compare(scratch: &TempDir, program: &str, line: &str, typed: &str) -> anyhow::Result<()> {
     let mut original = Command::new(format!("/usr/sbin/{program}"));
     original.arg0(program);
-    let theirs = transcript(original, &folder.path().join("theirs"), line, typed)?;
-    let ours = transcript(lockstep::personality(program), &folder.path().join("ours"), line, typed)?;
+    let theirs = transcript(original, &scratch.path().join("theirs"), line, typed)?;
+    let ours = transcript(lockstep::personality(program), &scratch.path().join("ours"), line, typed)?;
     ensure!(theirs == ours, "{program} {line}: the original says\n{theirs}\nand ours\n{ours}");
     Ok(())
 }
 
-fn mkfs_output(folder: &mut TempDir) -> anyhow::Result<()> {
+fn mkfs_output(scratch: &mut TempDir) -> anyhow::Result<()> {
     const UUID: &str = "-U 11111111-2222-3333-4444-555555555555";
     for (typed, line) in MKFS_LINES {
         for side in ["theirs", "ours"] {
-            create_files(&folder.path().join(side))?;
+            create_files(&scratch.path().join(side))?;
         }
-        compare(folder, MKFS, &format!("{UUID} {line}"), typed)?;
+        compare(scratch, MKFS, &format!("{UUID} {line}"), typed)?;
     }
-    compare(folder, MKFS, "-O -p lock_nolock -U nonsense image", "")
+    compare(scratch, MKFS, "-O -p lock_nolock -U nonsense image", "")
 }
 
-fn grow_and_jadd_output(folder: &mut TempDir) -> anyhow::Result<()> {
+fn grow_and_jadd_output(scratch: &mut TempDir) -> anyhow::Result<()> {
     for side in ["theirs", "ours"] {
-        create_files(&folder.path().join(side))?;
-        std::fs::create_dir(folder.path().join(side).join("folder"))?;
+        create_files(&scratch.path().join(side))?;
+        std::fs::create_dir(scratch.path().join(side).join("folder"))?;
     }
     let lines = GROW_LINES.iter().map(|line| ("gfs2_grow", line));
     let lines = lines.chain(JADD_LINES.iter().map(|line| ("gfs2_jadd", line)));
-    lines.into_iter().try_for_each(|(program, line)| compare(folder, program, line, ""))
+    lines.into_iter().try_for_each(|(program, line)| compare(scratch, program, line, ""))
 }
 
-fn mkfs_fsck(folder: &mut TempDir) -> anyhow::Result<()> {
-    let image = folder.path().join("checked");
+fn mkfs_fsck(scratch: &mut TempDir) -> anyhow::Result<()> {
+    let image = scratch.path().join("checked");
     for options in
         ["-p lock_nolock", "-t a:b -j 3 -b 1024", "-p lock_nolock -b 512", "-p lock_nolock -r 32 -J 16"]
     {
@@ -296,17 +296,17 @@ fn mkfs_fsck(folder: &mut TempDir) -> anyhow::Result<()> {
 
 /// Reads the superblock of `image`, zeroing the bytes after each name's NUL, where gfs2-utils leaves remnants
 /// of a longer name.
-fn superblock(folder: &Path) -> anyhow::Result<[u8; SUPERBLOCK_BYTES]> {
+fn superblock(scratch: &Path) -> anyhow::Result<[u8; SUPERBLOCK_BYTES]> {
     let mut bytes = [0; SUPERBLOCK_BYTES];
-    File::open(folder.join("image"))?.read_exact_at(&mut bytes, SUPERBLOCK_OFFSET)?;
+    File::open(scratch.join("image"))?.read_exact_at(&mut bytes, SUPERBLOCK_OFFSET)?;
     for name in [96..160, 160..224] {
         bytes[name].iter_mut().skip_while(|byte| **byte != 0).for_each(|byte| *byte = 0);
     }
     Ok(bytes)
 }
 
-fn tunegfs2_output(folder: &mut TempDir) -> anyhow::Result<()> {
-    let [theirs, ours] = ["theirs", "ours"].map(|side| folder.path().join(side));
+fn tunegfs2_output(scratch: &mut TempDir) -> anyhow::Result<()> {
+    let [theirs, ours] = ["theirs", "ours"].map(|side| scratch.path().join(side));
     create_files(&theirs)?;
     create_files(&ours)?;
     let image = theirs.join("image");
@@ -317,7 +317,7 @@ fn tunegfs2_output(folder: &mut TempDir) -> anyhow::Result<()> {
     )?;
     std::fs::copy(&image, ours.join("image"))?;
     for line in TUNE_LINES {
-        compare(folder, TUNE, line, "")?;
+        compare(scratch, TUNE, line, "")?;
         ensure!(
             superblock(&theirs)? == superblock(&ours)?,
             "tunegfs2 {line}: the superblocks are not the same"
@@ -335,8 +335,8 @@ struct Mounted {
 }
 
 impl Mounted {
-    fn new(folder: &Path, image: &Path, options: &str) -> anyhow::Result<Self> {
-        let (directory, run) = (folder.join("mounted"), folder.join("run"));
+    fn new(scratch: &Path, image: &Path, options: &str) -> anyhow::Result<Self> {
+        let (directory, run) = (scratch.join("mounted"), scratch.join("run"));
         std::fs::create_dir_all(&directory)?;
         let mounted = Self { directory, run, device: LoopDevice::bind(image)? };
         mounted.mount(options)?;
@@ -367,8 +367,8 @@ impl Drop for Mounted {
     }
 }
 
-fn image(folder: &TempDir) -> anyhow::Result<PathBuf> {
-    let image = folder.path().join("in-use");
+fn image(scratch: &TempDir) -> anyhow::Result<PathBuf> {
+    let image = scratch.path().join("in-use");
     File::create(&image)?.set_len(200 << 20)?;
     output(lockstep::personality(MKFS).args(["-O", "-q", "-p", "lock_nolock"]).arg(&image))?;
     Ok(image)
@@ -382,22 +382,22 @@ fn fsck(image: &Path, when: &str) -> anyhow::Result<()> {
 }
 
 /// Runs a bash script that mounts a new file system, then checks the result with fsck.gfs2.
-fn script(folder: &mut TempDir, script: &str) -> anyhow::Result<()> {
+fn script(scratch: &mut TempDir, script: &str) -> anyhow::Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(120);
-    let (image, directory) = (image(folder)?, folder.path().join("mounted"));
+    let (image, directory) = (image(scratch)?, scratch.path().join("mounted"));
     std::fs::create_dir_all(&directory)?;
     let device = LoopDevice::bind(&image)?;
     let mut bash = Command::new("bash");
     bash.args(["-euc", script, "script"]).arg(lockstep::path()).arg(device.path()).arg(directory);
-    let finished = finish(bash.env("LOCKSTEP_RUN", folder.path().join("run")), TIMEOUT)?;
+    let finished = finish(bash.env("LOCKSTEP_RUN", scratch.path().join("run")), TIMEOUT)?;
     ensure!(finished.status == Some(0), "{}{}", finished.stdout, finished.stderr);
     fsck(&image, "unmounted")
 }
 
-fn quota_and_freeze(folder: &mut TempDir) -> anyhow::Result<()> {
+fn quota_and_freeze(scratch: &mut TempDir) -> anyhow::Result<()> {
     const USER: u32 = 4711;
-    let image = image(folder)?;
-    let mounted = Mounted::new(folder.path(), &image, "quota=off")?;
+    let image = image(scratch)?;
+    let mounted = Mounted::new(scratch.path(), &image, "quota=off")?;
     let file = mounted.directory.join("file");
     File::create(&file)?;
     chown(&file, Some(USER), None)?;

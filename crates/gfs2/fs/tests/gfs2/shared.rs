@@ -1,47 +1,25 @@
 //! Tests of several nodes sharing one disk, as threads with an in-process lock manager.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+mod failing_device;
+mod lock_manager;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use self::failing_device::{DiskPath, FailingDevice};
+use self::lock_manager::{LockClient, LockManager, RECOVERS};
 use block::Device;
 use gfs2_fs::{
-    Attributes, Error, FileSystem, FileType, LockKind, LockMode, LockModule, LockName, NewInode, OpenError,
-    Options, QuotaId, QuotaMode, RenameMode, Stripe,
+    Attributes, Error, FileSystem, FileType, NewInode, OpenError, Options, QuotaId, QuotaMode, RenameMode,
+    Stripe,
 };
 use rustix::io::Errno;
 
 use crate::disk::{Disk, Event};
 use crate::fsck;
-
-/// An in-process lock manager shared by all test nodes.
-#[derive(Default)]
-struct LockManager {
-    state: Mutex<State>,
-    changed: Condvar,
-}
-
-#[derive(Default)]
-struct State {
-    holders: BTreeMap<LockName, BTreeMap<usize, LockMode>>,
-    /// The mounted nodes, which receive blocking callbacks.
-    nodes: BTreeMap<usize, Arc<FileSystem>>,
-    /// The nodes that have failed.
-    failed: BTreeSet<usize>,
-    /// A node that fails as soon as the recovering thread requests an inode glock.
-    fails_during_recovery: Option<usize>,
-    /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
-    pending: BTreeSet<(usize, LockName)>,
-}
-
-thread_local! {
-    /// This thread runs recovery, so it may take the locks of failed nodes.
-    static RECOVERS: Cell<bool> = const { Cell::new(false) };
-}
 
 /// Deletes an unlinked inode, retrying until no other node references it.
 fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
@@ -49,87 +27,6 @@ fn free(fs: &FileSystem, ino: u64) -> Result<(), Error> {
         std::thread::sleep(Duration::from_micros(100));
     }
     Ok(())
-}
-
-/// One node's connection to the in-process lock manager, with its node number.
-struct LockClient(Arc<LockManager>, usize);
-
-impl LockModule for LockClient {
-    fn journal_id(&self) -> u32 {
-        self.1 as u32 - 1
-    }
-
-    fn is_recovered(&self) -> bool {
-        true
-    }
-
-    fn wait_for_recovery(&self) {}
-
-    fn lock_async(&self, name: LockName) -> Result<(), Errno> {
-        let end = Self(Arc::clone(&self.0), self.1);
-        std::thread::spawn(move || {
-            if end.set_mode(name, Some(LockMode::Exclusive), true) == Ok(true) {
-                let node = end.0.state.lock().unwrap().nodes.get(&end.1).cloned();
-                node.into_iter().for_each(|node| node.lock_granted(name));
-            }
-        });
-        Ok(())
-    }
-
-    fn set_mode(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
-        let order = (self.1, name);
-        assert!(
-            self.0.state.lock().unwrap().pending.insert(order),
-            "{order:?} while another request for the lock is pending"
-        );
-        let done = self.execute(name, mode, waits);
-        self.0.state.lock().unwrap().pending.remove(&order);
-        done
-    }
-}
-
-impl LockClient {
-    fn execute(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
-        let Self(manager, node) = self;
-        let mut state = manager.state.lock().unwrap();
-        loop {
-            if state.failed.contains(node) {
-                return Err(Errno::SHUTDOWN);
-            }
-            if RECOVERS.get() && name.kind == LockKind::Inode {
-                let dead = state.fails_during_recovery.take();
-                state.failed.extend(dead);
-            }
-            let State { holders, nodes, failed, .. } = &mut *state;
-            let holders = holders.entry(name).or_default();
-            let conflicts = |(other, theirs): &(&usize, &LockMode)| {
-                *other != node
-                    && !(RECOVERS.get() && failed.contains(other))
-                    && mode.is_some_and(|mode| mode.max(**theirs) == LockMode::Exclusive)
-            };
-            let others: Vec<usize> = holders.iter().filter(conflicts).map(|(other, _)| *other).collect();
-            if others.is_empty() {
-                match mode {
-                    Some(mode) => drop(holders.insert(*node, mode)),
-                    None => drop(holders.remove(node)),
-                }
-                manager.changed.notify_all();
-                return Ok(true);
-            }
-            if !waits {
-                return Ok(false);
-            }
-            let mut blockers = Vec::new();
-            for other in others {
-                blockers.extend(nodes.get(&other).cloned());
-            }
-            drop(state);
-            blockers.iter().for_each(|node| node.request_demote(name, mode.unwrap()));
-            state = manager.state.lock().unwrap();
-            // Wait with a timeout, because a change while the mutex was released would be missed.
-            state = manager.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
-        }
-    }
 }
 
 struct Node {
@@ -272,69 +169,6 @@ fn recoveries_may_run_concurrently() {
         threads.into_iter().for_each(|thread| thread.join().unwrap().unwrap());
     });
     close_and_fsck(&disk, [node]);
-}
-
-/// A node's path to the shared disk, which fails after a set number of writes.
-struct DiskPath {
-    disk: Disk,
-    writes_left: AtomicI64,
-}
-
-impl DiskPath {
-    fn has_failed(&self) -> bool {
-        self.writes_left.load(Relaxed) < 0
-    }
-}
-
-struct FailingDevice(Arc<DiskPath>);
-
-impl Device for FailingDevice {
-    fn size_bytes(&self) -> u64 {
-        self.0.disk.size_bytes()
-    }
-
-    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        if self.0.has_failed() {
-            Err(io::ErrorKind::NotConnected.into())
-        } else {
-            self.0.disk.read_at(into, offset)
-        }
-    }
-
-    fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
-        if self.0.writes_left.fetch_sub(1, Relaxed) <= 0 {
-            self.0.writes_left.store(-1, Relaxed);
-            return Err(io::ErrorKind::NotConnected.into());
-        }
-        self.0.disk.write_at(from, offset)
-    }
-
-    fn flush(&self) -> io::Result<()> {
-        if self.0.has_failed() { Err(io::ErrorKind::NotConnected.into()) } else { self.0.disk.flush() }
-    }
-
-    fn discard(&self, _: u64, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl LockManager {
-    /// Fails the node `gone` and has `survivor` recover its journal before its locks are released.
-    fn fail_node(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
-        let mut state = self.state.lock().unwrap();
-        state.nodes.remove(&gone);
-        state.failed.insert(gone);
-        drop(state);
-        RECOVERS.set(true);
-        survivor.recover_journals().unwrap();
-        RECOVERS.set(false);
-        let mut state = self.state.lock().unwrap();
-        for holders in state.holders.values_mut() {
-            holders.remove(&gone);
-        }
-        drop(state);
-        self.changed.notify_all();
-    }
 }
 
 /// The second node fails after varying numbers of writes, while the first keeps working.

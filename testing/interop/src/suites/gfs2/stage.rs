@@ -115,7 +115,7 @@ pub struct Stage {
     kernel: Option<Node>,
     ours: Option<OurSide>,
     segment: Segment,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Stage {
@@ -124,7 +124,7 @@ impl Stage {
         let directory = tempfile::tempdir()?;
         // User Mode Linux needs a disk to boot. The disks under test are attached later as loop devices.
         File::create(directory.path().join("none.img"))?.set_len(1 << 20)?;
-        Ok(Self { kernel: None, ours: None, segment, folder: directory })
+        Ok(Self { kernel: None, ours: None, segment, directory })
     }
 
     /// The network segment to which kernel nodes are attached.
@@ -134,7 +134,7 @@ impl Stage {
 
     /// The directory that scripts on both sides see as `$shelf`.
     pub fn shelf(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// The path of the disk image under test.
@@ -211,7 +211,7 @@ impl Stage {
     fn kernel(&mut self) -> anyhow::Result<&mut Node> {
         if self.kernel.is_none() {
             let disk = self.shelf().join("none.img");
-            self.kernel = Some(Node::boot(&self.segment, Host::First, self.folder.path(), &disk)?);
+            self.kernel = Some(Node::boot(&self.segment, Host::First, self.directory.path(), &disk)?);
         }
         let kernel = self.kernel.as_mut().context("it was just booted")?;
         Ok(kernel)

@@ -1,0 +1,134 @@
+//! An in-process lock manager, which can fail a node.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use gfs2_fs::{FileSystem, LockKind, LockMode, LockModule, LockName};
+use rustix::io::Errno;
+
+/// An in-process lock manager shared by all test nodes.
+#[derive(Default)]
+pub struct LockManager {
+    pub state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+pub struct State {
+    holders: BTreeMap<LockName, BTreeMap<usize, LockMode>>,
+    /// The mounted nodes, which receive blocking callbacks.
+    pub nodes: BTreeMap<usize, Arc<FileSystem>>,
+    /// The nodes that have failed.
+    pub failed: BTreeSet<usize>,
+    /// A node that fails as soon as the recovering thread requests an inode glock.
+    pub fails_during_recovery: Option<usize>,
+    /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
+    pending: BTreeSet<(usize, LockName)>,
+}
+
+impl LockManager {
+    /// Fails the node `gone` and has `survivor` recover its journal before its locks are released.
+    pub fn fail_node(self: &Arc<Self>, gone: usize, survivor: &FileSystem) {
+        let mut state = self.state.lock().unwrap();
+        state.nodes.remove(&gone);
+        state.failed.insert(gone);
+        drop(state);
+        RECOVERS.set(true);
+        survivor.recover_journals().unwrap();
+        RECOVERS.set(false);
+        let mut state = self.state.lock().unwrap();
+        for holders in state.holders.values_mut() {
+            holders.remove(&gone);
+        }
+        drop(state);
+        self.changed.notify_all();
+    }
+}
+
+thread_local! {
+    /// This thread runs recovery, so it may take the locks of failed nodes.
+    pub static RECOVERS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// One node's connection to the in-process lock manager, with its node number.
+pub struct LockClient(pub Arc<LockManager>, pub usize);
+
+impl LockModule for LockClient {
+    fn journal_id(&self) -> u32 {
+        self.1 as u32 - 1
+    }
+
+    fn is_recovered(&self) -> bool {
+        true
+    }
+
+    fn wait_for_recovery(&self) {}
+
+    fn lock_async(&self, name: LockName) -> Result<(), Errno> {
+        let client = Self(Arc::clone(&self.0), self.1);
+        std::thread::spawn(move || {
+            if client.set_mode(name, Some(LockMode::Exclusive), true) == Ok(true) {
+                let node = client.0.state.lock().unwrap().nodes.get(&client.1).cloned();
+                node.into_iter().for_each(|node| node.lock_granted(name));
+            }
+        });
+        Ok(())
+    }
+
+    fn set_mode(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
+        let request = (self.1, name);
+        assert!(
+            self.0.state.lock().unwrap().pending.insert(request),
+            "{request:?} while another request for the lock is pending"
+        );
+        let done = self.execute(name, mode, waits);
+        self.0.state.lock().unwrap().pending.remove(&request);
+        done
+    }
+}
+
+impl LockClient {
+    fn execute(&self, name: LockName, mode: Option<LockMode>, waits: bool) -> Result<bool, Errno> {
+        let Self(manager, node) = self;
+        let mut state = manager.state.lock().unwrap();
+        loop {
+            if state.failed.contains(node) {
+                return Err(Errno::SHUTDOWN);
+            }
+            if RECOVERS.get() && name.kind == LockKind::Inode {
+                let dead = state.fails_during_recovery.take();
+                state.failed.extend(dead);
+            }
+            let State { holders, nodes, failed, .. } = &mut *state;
+            let holders = holders.entry(name).or_default();
+            let conflicts = |(other, theirs): &(&usize, &LockMode)| {
+                *other != node
+                    && !(RECOVERS.get() && failed.contains(other))
+                    && mode.is_some_and(|mode| mode.max(**theirs) == LockMode::Exclusive)
+            };
+            let others: Vec<usize> = holders.iter().filter(conflicts).map(|(other, _)| *other).collect();
+            if others.is_empty() {
+                match mode {
+                    Some(mode) => drop(holders.insert(*node, mode)),
+                    None => drop(holders.remove(node)),
+                }
+                manager.changed.notify_all();
+                return Ok(true);
+            }
+            if !waits {
+                return Ok(false);
+            }
+            let mut blockers = Vec::new();
+            for other in others {
+                blockers.extend(nodes.get(&other).cloned());
+            }
+            drop(state);
+            blockers.iter().for_each(|node| node.request_demote(name, mode.unwrap()));
+            state = manager.state.lock().unwrap();
+            // Wait with a timeout, because a change while the mutex was released would be missed.
+            state = manager.changed.wait_timeout(state, Duration::from_millis(1)).unwrap().0;
+        }
+    }
+}
