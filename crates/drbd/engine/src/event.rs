@@ -1,5 +1,6 @@
 //! The interface between the engine and its driver: [`Event`]s go in, [`Action`]s come out.
 
+use std::hash::Hash;
 use std::net::SocketAddr;
 
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal, ResizeParams, ResourceOptions};

@@ -1,24 +1,10 @@
-//! Runs the programs of the `handlers` section, and continues the work that depends on their exit status.
+//! The programs of the `handlers` section, as the engine asks the driver to run them.
 //!
-//! A handler may run for minutes, so the engine never blocks on one.
-//!
-//! Upstream: `drbd_khelper`, `conn_khelper` (drbd_nl.c). The kernel runs `drbdadm NAME minor-N` or `drbdadm
-//! NAME RESOURCE`, and drbdadm looks the program up in its configuration.
+//! Upstream: `drbd_khelper`, `conn_khelper` (drbd_nl.c). The kernel runs `drbdadm NAME minor-N` or
+//! `drbdadm NAME RESOURCE`, and drbdadm looks the program up in its configuration.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-
-use crate::event::{Action, Level};
-use crate::fencing::FenceReason;
-use crate::resource::Resource;
-
-/// The maximum number of running handlers. A flapping peer starts new ones each time, while old ones may
-/// hang.
-const RUNS_MAX: usize = 32;
-
-/// The kernel's default `usermode_helper`. Used only to reproduce its log messages.
-const HELPER: &str = "/sbin/drbdadm";
 
 /// The events for which the `handlers` section can name a program.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -100,87 +86,4 @@ pub struct HandlerCall {
     pub subject: Subject,
     /// The peer's address if one is configured, for `DRBD_PEER_AF` and `DRBD_PEER_ADDRESS`.
     pub peer: Option<IpAddr>,
-}
-
-/// The work that continues when a handler exits.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Continuation {
-    /// Nothing depends on the handler.
-    Nothing,
-    /// Start the volume's resync, unless its connection state has changed since.
-    Resync { volume: u16 },
-    /// Apply the result of `fence-peer`. `connect_count` detects whether the peer has reconnected since.
-    Fence { connect_count: u64, reason: FenceReason },
-}
-
-/// A handler that has not exited yet.
-#[derive(Debug)]
-struct Running {
-    handler: Handler,
-    subject: Subject,
-    after: Continuation,
-}
-
-/// The running handlers of a resource.
-#[derive(Debug, Default)]
-pub(crate) struct Handlers {
-    last_run: u64,
-    runs: BTreeMap<HandlerRun, Running>,
-}
-
-impl Resource {
-    /// Starts a handler for a volume and ignores its result.
-    pub(crate) fn call_handler(&mut self, handler: Handler, volume: u16) {
-        self.call_handler_then(handler, Some(volume), Continuation::Nothing);
-    }
-
-    /// Starts a handler for a volume, or for the resource if `volume` is `None`, and runs `after` when it
-    /// exits. Returns `None` if too many handlers are running.
-    pub(crate) fn call_handler_then(
-        &mut self,
-        handler: Handler,
-        volume: Option<u16>,
-        after: Continuation,
-    ) -> Option<HandlerRun> {
-        let subject = match volume {
-            Some(volume) => Subject::Minor(self.devices.get(&volume)?.minor),
-            None => Subject::Resource(self.name.clone()),
-        };
-        if self.handlers.runs.len() >= RUNS_MAX {
-            let name = handler.name();
-            self.turn.log(
-                Level::Error,
-                format_args!("{name} is not called for {subject}: {RUNS_MAX} handlers are still running"),
-            );
-            return None;
-        }
-        self.handlers.last_run += 1;
-        let run = HandlerRun(self.handlers.last_run);
-        self.turn.info(format_args!("helper command: {HELPER} {} {subject}", handler.name()));
-        let peer = self.link.configuration.as_ref().map(|c| c.peer.ip());
-        let call = HandlerCall { run, handler, subject: subject.clone(), peer };
-        self.handlers.runs.insert(run, Running { handler, subject, after });
-        self.turn.out.push(Action::RunHandler(call));
-        Some(run)
-    }
-
-    /// Logs a handler's exit and continues the work that waited for it.
-    pub(crate) fn handler_exited(&mut self, run: HandlerRun, status: u8) {
-        let Some(Running { handler, subject, after }) = self.handlers.runs.remove(&run) else { return };
-        let level = if status == 0 { Level::Info } else { Level::Warning };
-        let (name, raw) = (handler.name(), u32::from(status) << 8);
-        self.turn.log(
-            level,
-            format_args!("helper command: {HELPER} {name} {subject} exit code {status} ({raw:#x})"),
-        );
-        match after {
-            Continuation::Nothing => {}
-            Continuation::Fence { connect_count, reason } => {
-                self.fence_handler_exited(status, connect_count, reason)
-            }
-            Continuation::Resync { volume } => {
-                self.before_resync_handler_exited(volume, run, handler, status)
-            }
-        }
-    }
 }

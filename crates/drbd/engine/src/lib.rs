@@ -6,66 +6,35 @@
 //!
 //! Write ordering is explicit in the actions. A metadata job is a list of writes and flushes that the driver
 //! runs in order, and the engine starts dependent work only after the job has completed.
+//!
+//! # Layout
+//!
+//! The directories are subjects: `connection`, `request`, `resync`, `verify`, `metadata`, `state` and `admin`.
+//! Each has two kinds of module:
+//!
+//! - A *part* defines a piece of state, such as `Sockets`, `AppRequests` or `SuperblockSync`. Its fields are
+//!   private, its documentation states its invariants, and it does not know [`Resource`] or `Device`.
+//! - The other modules add methods to [`Resource`] and `Device`. They handle events by combining parts, and
+//!   may call each other across subjects, because a released lock or a state change can continue any work.
 
 #![forbid(unsafe_code)]
 
-mod application;
-mod bitmap_exchange;
-mod completion;
-mod conflicts;
-mod congestion;
-mod connect;
-mod detaching;
-pub mod device;
-mod disk_faults;
-mod dispatch;
-mod durability;
+mod admin;
+mod connection;
+mod context;
+mod device;
 pub mod event;
-mod fencing;
-mod generations;
 pub mod handlers;
-mod hot_extents;
-mod integrity;
-mod introduction;
-mod link;
-mod net_options;
-mod orders;
-mod outline;
-mod pace;
-mod parting;
-mod patience;
-mod peer_io;
-mod peer_reads;
-mod progress;
-mod protocol_version;
-mod ranges;
-mod read_balancing;
-mod remote_reads;
-mod replication;
-mod resize;
+mod metadata;
+mod request;
 mod resource;
 mod resync;
 pub mod resync_after;
-mod resync_savings;
-mod roles;
-mod sizes;
-mod split_brain;
 mod state;
-mod state_requests;
-mod status;
-mod suspension;
-mod sync_handshake;
-mod sync_orders;
 mod time;
-mod transfer_log;
-mod transition;
-mod turn;
 mod verify;
-mod verify_orders;
-mod verify_source;
-mod verify_target;
 
+pub use context::Entropy;
 pub use resource::Resource;
 pub use state::State;
 pub use time::Instant;
-pub use turn::Entropy;

@@ -1,21 +1,21 @@
 //! [`Resource`], the engine's entry point, and its event loop.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-use drbd_api::admin::{DiskOptions, Refusal, ResourceOptions};
-use drbd_api::status::{ResourceStatus, WriteOrdering};
+use drbd_api::admin::{Refusal, ResourceOptions};
 use drbd_format::names::{ConnectionState as C, Role};
 
+use crate::admin::role_change::{Demotion, Promotion};
+use crate::admin::running_handlers::Handlers;
+use crate::connection::Connection;
+use crate::connection::transfer_log::SentWrite;
+use crate::context::{Context, Entropy};
 use crate::device::Device;
 use crate::event::{Action, Actions, AdminCommand, CommandId, Event, IoRequestId, Tag};
-use crate::handlers::Handlers;
-use crate::link::Connection;
-use crate::roles::{Demotion, Promotion};
 use crate::state::State;
-use crate::suspension::{Suspended, SuspendedIoPolicy};
+use crate::state::suspended::{Suspended, SuspendedIoPolicy};
 use crate::time::Instant;
-use crate::transfer_log::SentWrite;
-use crate::turn::{Context, Entropy};
 
 /// The cluster's write lease. Application writes start and complete only while it is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -69,7 +69,7 @@ pub(crate) enum OnDurable {
 pub struct Resource {
     pub(crate) name: String,
     pub(crate) options: ResourceOptions,
-    pub(crate) link: Connection,
+    pub(crate) connection: Connection,
     pub(crate) devices: BTreeMap<u16, Device>,
     pub(crate) lease: WriteLease,
     pub(crate) durable_waiters: Vec<DurableWaiter>,
@@ -88,14 +88,14 @@ pub struct Resource {
     /// A promotion that was refused because the peer is Primary, and the time of its retry.
     pub(crate) promotion_retry: Option<(Instant, Promotion)>,
     pub(crate) handlers: Handlers,
-    pub(crate) turn: Context,
+    pub(crate) ctx: Context,
 }
 
 impl Resource {
     /// Whether completions must be withheld, because I/O is suspended or the write lease has expired. Once
     /// suspended I/O is being failed, the lease no longer delays it.
     pub(crate) fn is_completion_blocked(&self) -> bool {
-        let is_permitted = self.lease.allows(self.turn.now) || self.io_policy == SuspendedIoPolicy::Failed;
+        let is_permitted = self.lease.allows(self.ctx.now) || self.io_policy == SuspendedIoPolicy::Failed;
         !is_permitted || self.suspended.any()
     }
 
@@ -104,7 +104,7 @@ impl Resource {
         Self {
             name: name.to_owned(),
             options: ResourceOptions::default(),
-            link: Connection::new(),
+            connection: Connection::standalone(),
             devices: BTreeMap::new(),
             lease: WriteLease { until: None },
             durable_waiters: Vec::new(),
@@ -116,7 +116,7 @@ impl Resource {
             promoting: false,
             promotion_retry: None,
             handlers: Handlers::default(),
-            turn: Context::new(name, entropy),
+            ctx: Context::new(name, entropy),
         }
     }
 
@@ -126,7 +126,7 @@ impl Resource {
             return false;
         }
         let mut device = Device::new(volume, minor);
-        device.state.conn = self.link.state;
+        device.state.conn = self.connection.state;
         self.devices.insert(volume, device);
         true
     }
@@ -154,8 +154,8 @@ impl Resource {
 
     /// Processes one event and appends the resulting actions to `out`. Never blocks and never fails.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Actions) {
-        self.turn.now = now;
-        self.turn.out = std::mem::take(out);
+        self.ctx.now = now;
+        self.ctx.out = std::mem::take(out);
         match event {
             Event::Submit { volume, request, op, payload } => self.submit(volume, request, op, payload),
             Event::IoDone { tag, outcome } => self.io_done(tag, outcome),
@@ -180,7 +180,7 @@ impl Resource {
             Event::Timeout => {}
         }
         self.run_pending_work();
-        *out = std::mem::take(&mut self.turn.out);
+        *out = std::mem::take(&mut self.ctx.out);
     }
 
     /// Runs after every event: starts all work that the event has unblocked or whose time has come.
@@ -219,7 +219,8 @@ impl Resource {
 
     /// Whether the connection or any volume is still in the initial state exchange (`WFReportParams`).
     pub(crate) fn is_exchanging_state(&self) -> bool {
-        self.link.is_exchanging_state() || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
+        self.connection.is_exchanging_state()
+            || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
     }
 
     pub(crate) fn volumes(&self) -> Vec<u16> {
@@ -227,20 +228,7 @@ impl Resource {
     }
 
     pub(crate) fn reply(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>) {
-        self.turn.out.push(Action::Reply { ticket, outcome });
-    }
-
-    /// Returns the strongest write ordering method that the options of all disks allow
-    /// (`drbd_bump_write_ordering`).
-    fn write_ordering(&self) -> WriteOrdering {
-        let all = |has: fn(&DiskOptions) -> bool| {
-            self.devices.values().filter_map(|d| d.disk.as_ref()).all(|disk| has(&disk.options))
-        };
-        match (all(|options| options.disk_flushes), all(|options| options.disk_drain)) {
-            (true, _) => WriteOrdering::Flush,
-            (false, true) => WriteOrdering::Drain,
-            (false, false) => WriteOrdering::None,
-        }
+        self.ctx.out.push(Action::Reply { ticket, outcome });
     }
 
     /// Returns a volume's state, or `None` if the volume does not exist.
@@ -248,48 +236,49 @@ impl Resource {
         self.devices.get(&volume).map(|device| device.state)
     }
 
-    /// Returns a snapshot of the state and counters, for tools, metrics and tests.
-    pub fn status(&self) -> ResourceStatus {
-        let write_ordering = self.write_ordering();
-        ResourceStatus {
-            name: self.name.clone(),
-            role: self.role(),
-            peer_role: self.peer_role(),
-            connection: self.link.state,
-            protocol: self.link.configuration.as_ref().map(|c| c.options.protocol),
-            addresses: self.link.configuration.as_ref().map(|c| (c.local, c.peer)),
-            devices: self
-                .devices
-                .values()
-                .map(|d| {
-                    let mut status = d.status(&self.link, self.turn.now, self.lease, self.suspended);
-                    status.counters.write_ordering = write_ordering;
-                    status
-                })
-                .collect(),
-        }
-    }
-
     /// Describes a lock, socket or request that is still outstanding. Tests use it to check that an idle
     /// resource leaks nothing.
     pub fn leftovers(&self) -> Option<String> {
-        let link = (!self.link.unidentified.is_empty()).then(|| "an unidentified socket".to_owned());
-        let link =
-            link.or_else(|| (!self.link.transfer_log.is_empty()).then(|| "unconfirmed epochs".to_owned()));
-        let link = link.or_else(|| (!self.frozen.is_empty()).then(|| "frozen writes".to_owned()));
-        let waiting =
-            (!self.durable_waiters.is_empty()).then(|| "work that waits for a superblock write".to_owned());
-        link.or(waiting).or_else(|| {
-            self.devices
-                .values()
-                .find_map(|d| d.leftovers().map(|what| format!("volume {}: {what}", d.volume)))
-        })
+        let kinds: [(bool, &str); 4] = [
+            (self.connection.sockets.unidentified_since().is_some(), "an unidentified socket"),
+            (!self.connection.transfer_log.is_empty(), "unconfirmed epochs"),
+            (!self.frozen.is_empty(), "frozen writes"),
+            (!self.durable_waiters.is_empty(), "work that waits for a superblock write"),
+        ];
+        let of_device = |d: &Device| d.leftovers().map(|what| format!("volume {}: {what}", d.volume));
+        kinds
+            .into_iter()
+            .find_map(|(is_left, what)| is_left.then(|| what.to_owned()))
+            .or_else(|| self.devices.values().find_map(of_device))
     }
 
     /// Whether the resource may be removed: it is Secondary, StandAlone and has no disk.
     pub fn is_unconfigured(&self) -> bool {
         self.role() == Role::Secondary
-            && self.link.state == C::StandAlone
+            && self.connection.state == C::StandAlone
             && self.devices.values().all(|d| d.disk.is_none())
+    }
+
+    /// Returns the time at which the driver must send [`Event::Timeout`] if no other event arrives first.
+    pub fn deadline(&self) -> Option<Instant> {
+        let now: Instant = self.ctx.now;
+        let lease_expiry: Option<Instant> = self.lease.until.filter(|until| *until >= now);
+        let of_devices = self.devices.values().flat_map(|d| {
+            let cooling: Option<Instant> = d.disk.as_ref().and_then(|disk| disk.activity_log.next_cooling());
+            [
+                d.resync_deadline(now),
+                d.verify_deadline(now),
+                d.catch_up.deadline(),
+                d.disk_deadline(),
+                d.peer_reads.deadline(),
+                cooling,
+            ]
+        });
+        let of_resource: [Option<Instant>; 3] = [
+            self.connection_deadline(),
+            self.connection.idle_epoch_deadline(),
+            lease_expiry.map(|until| until + Duration::from_nanos(1)),
+        ];
+        of_resource.into_iter().chain(of_devices).flatten().min()
     }
 }

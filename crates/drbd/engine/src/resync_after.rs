@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use drbd_api::admin::Refusal;
 use drbd_api::code;
 
-use crate::state::refused;
+use crate::admin::refusal::refused;
 
 /// The highest valid minor number (`DRBD_MINOR_NUMBER_MAX`).
 const MINOR_MAX: u32 = (1 << 20) - 1;

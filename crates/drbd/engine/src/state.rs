@@ -3,17 +3,20 @@
 //! Upstream: `union drbd_state`, `sanitize_state`, `is_valid_state`, `is_valid_soft_transition`
 //! (drbd_state.c).
 
-use drbd_api::admin::Refusal;
+mod peer_state;
+pub mod pending_change;
+mod requests;
+pub mod split_brain;
+pub mod suspended;
+mod suspension;
+mod sync_handshake;
+mod transition;
+
 use drbd_api::code;
-use drbd_format::names::{ConnectionState, DiskState, Role};
+use drbd_format::names::{ConnectionState as C, ConnectionState, DiskState as D, DiskState, Role};
 use drbd_format::wire::StateWord;
 
 use crate::resync_after::ResyncActivity;
-
-/// Builds a refusal with an error code and no detail text.
-pub fn refused(code: i32) -> Refusal {
-    Refusal { code, detail: String::new() }
-}
 
 /// The resource-wide facts that a state check needs to detect two Primaries.
 #[derive(Clone, Copy, Debug)]
@@ -44,9 +47,6 @@ pub struct State {
     /// The disk has a fencing policy: a disconnected Primary requires the peer to be outdated.
     pub fences: bool,
 }
-
-use ConnectionState as C;
-use DiskState as D;
 
 impl State {
     /// The state of a newly created device.

@@ -1,0 +1,13 @@
+//! Administrative commands: attach and detach, roles, fencing, options, handlers and status.
+
+mod attach;
+mod commands;
+mod detach;
+pub mod fencing;
+mod handlers;
+pub mod net_options;
+pub mod refusal;
+pub mod role_change;
+mod roles;
+pub mod running_handlers;
+mod status;

@@ -1,0 +1,190 @@
+//! The `attach` command. Upstream: `drbd_adm_attach` (drbd_nl.c).
+
+use drbd_api::admin::{DiskOptions, Refusal};
+use drbd_api::code;
+use drbd_format::activity_log::CONTEXT_MAX;
+use drbd_format::meta::{AlSize, Magic, MetaFlags};
+use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
+use units::SectorRange;
+
+use crate::admin::fencing::DONT_CARE;
+use crate::admin::refusal::refused;
+use crate::device::Device;
+use crate::event::{CommandId, FoundDisk, MetaBlock, MetaStep};
+use crate::metadata::activity_log::ActivityLog;
+use crate::metadata::disk::Disk;
+use crate::metadata::generations::Generations;
+use crate::metadata::sizes::new_size;
+use crate::metadata::superblock_sync::SuperblockSync;
+use crate::request::disk_ops::DiskOpKind;
+use crate::resource::{OnDurable, Resource};
+use crate::state::State;
+
+/// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
+const AL_EXTENTS_MAX: u64 = 65534;
+
+/// The size of an activity log extent.
+const EXTENT_SECTORS: u64 = drbd_format::activity_log::EXTENT_SECTORS;
+
+/// Limits `al-extents` to what the contexts of all on-disk transactions but one can describe
+/// (`drbd_al_extents_max`).
+fn al_slots(requested: u32, al: AlSize) -> u16 {
+    let describable = (al.blocks() - 1).saturating_mul(CONTEXT_MAX as u64).min(AL_EXTENTS_MAX);
+    u64::from(requested).clamp(7, describable) as u16
+}
+
+/// Returns the device size for a disk that is being attached, or the reason to refuse it (`drbd_adm_attach`).
+fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Result<u64, Refusal> {
+    let (own, known) = (found.layout.usable_sectors, found.superblock.la_size_sectors);
+    if own < options.size_sectors || own < device.size_sectors {
+        return Err(refused(code::DISK_TOO_SMALL));
+    }
+    let size = new_size(own, device.peer_disk.sectors(), known, options.size_sectors);
+    let is_consistent = found.superblock.flags.has(MetaFlags::CONSISTENT);
+    if is_consistent && size < known && size != options.size_sectors {
+        let detail = format!(
+            "To-be-attached device has last effective > current size, and is consistent\n({known} > {size} sectors). \
+             Refusing to attach."
+        );
+        return Err(Refusal { code: code::IMPLICIT_SHRINK, detail });
+    }
+    if size == 0 {
+        return Err(refused(code::DISK_TOO_SMALL));
+    }
+    Ok(size)
+}
+
+impl Resource {
+    /// Attaches a disk whose metadata the driver has read.
+    pub(crate) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
+        let connected = self.connection.state >= C::Connected;
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if device.disk.is_some() || device.resize.is_active() {
+            return self.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
+        }
+        let flags = found.superblock.flags;
+        let size = match attach_size(&found, &options, device) {
+            Ok(size) => size,
+            Err(refusal) => return self.reply(ticket, Err(refusal)),
+        };
+        // The device may have grown while this disk was detached. Then the new space needs a resync.
+        let grew = found.superblock.la_size_sectors != 0 && size > found.superblock.la_size_sectors;
+        if grew {
+            device.resize.resync_after_negotiation();
+        }
+        let own_generation = found.superblock.uuids[0];
+        if device.state.role == Role::Primary
+            && device.state.pdsk != D::UpToDate
+            && !device.exposed.is_covered_by(own_generation)
+        {
+            return self.reply(ticket, Err(refused(code::DATA_NOT_CURRENT)));
+        }
+        // If the disk belonged to a Primary that did not shut down cleanly, its active extents may differ
+        // from the peer's.
+        let was_primary = flags.has(MetaFlags::PRIMARY_IND) || flags.has(MetaFlags::CRASHED_PRIMARY);
+        // This Primary did not crash: its I/O was suspended until the disk came back.
+        let was_suspended = device.state.role == Role::Primary && self.suspended.no_data;
+        let mut bitmap = found.bitmap.resized(size);
+        if flags.has(MetaFlags::FULL_SYNC) || (was_primary && flags.has(MetaFlags::AL_DISABLED)) {
+            bitmap.set_all();
+        }
+        let before = bitmap.count();
+        // The activity log matters only if the node was still Primary when it stopped (`need_to_apply_al`).
+        if flags.has(MetaFlags::PRIMARY_IND) {
+            for &extent in &found.hot_extents {
+                let start = u64::from(extent) * EXTENT_SECTORS;
+                if start < size {
+                    bitmap.set_range(SectorRange::new(start, EXTENT_SECTORS.min(size - start)));
+                }
+            }
+        }
+        let marked_kib = (bitmap.count() - before) * 4;
+        let consistent = flags.has(MetaFlags::CONSISTENT);
+        let mut decided = match (consistent, flags.has(MetaFlags::WAS_UP_TO_DATE)) {
+            (true, true) => D::Consistent,
+            (true, false) => D::Outdated,
+            (false, _) => D::Inconsistent,
+        };
+        let pdsk = if flags.has(MetaFlags::PEER_OUT_DATED) { D::Outdated } else { device.state.pdsk };
+        // Consistent data counts as UpToDate if the peer is outdated, or if there is no fencing policy.
+        if decided == D::Consistent && (pdsk == D::Outdated || options.fencing == DONT_CARE) {
+            decided = D::UpToDate;
+        }
+        let slots = al_slots(options.al_extents, found.layout.al_size());
+        let mut activity_log = ActivityLog::new(slots, found.next_transaction);
+        let mut superblock = found.superblock;
+        superblock.magic = Magic::V84_UNCLEAN;
+        superblock.al_extents = u32::from(slots);
+        superblock.flags = superblock.flags.without(MetaFlags::AL_CLEAN).without(MetaFlags::FULL_SYNC);
+        let ring = found.layout.al_size().blocks() as u32;
+        let fresh = activity_log.fresh_ring(ring);
+        device.counters.al_writes += u64::from(ring);
+        let uuids = Generations(superblock.uuids);
+        device.disk = Some(Disk {
+            uuids,
+            bitmap,
+            activity_log,
+            placement: found.placement,
+            layout: found.layout,
+            sizes: found.sizes,
+            known_bytes: found.sizes.data_bytes,
+            options,
+            logical_block_bytes: found.logical_block_bytes,
+            discard_granularity_bytes: found.discard_granularity_bytes,
+            has_unlogged_extents: false,
+            crashed_primary: was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY)),
+            negotiated: decided,
+            sync: SuperblockSync::dirty(),
+            superblock,
+        });
+        device.state.fences = device.fencing() != DONT_CARE;
+        let role = device.state.role;
+        if let Some(disk) = &mut device.disk {
+            let current = disk.uuids.current();
+            disk.uuids.set_current(current, role);
+        }
+        let minor = device.minor;
+        let state = device.state;
+        self.transition(volume, State { disk: D::Attaching, ..state });
+        if marked_kib != 0 {
+            self.ctx.info(format_args!(
+                "drbd{minor}: Marked additional {marked_kib} KB as out-of-sync based on AL."
+            ));
+        }
+        // The bits taken from the activity log must be durable before the log is reinitialized.
+        let Self { devices, ctx, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        device.write_bitmap(ctx, DiskOpKind::BitmapPages);
+        let blocks = fresh.into_iter().map(MetaBlock::ActivityLog).collect();
+        device.meta_job(
+            ctx,
+            DiskOpKind::FreshActivityLog,
+            vec![MetaStep::Flush, MetaStep::Write(blocks), MetaStep::Flush],
+        );
+        self.set_size(volume, size);
+        let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
+        if let Some(device) = self.devices.get_mut(&volume) {
+            device.uuid_exchange.disk_attached();
+        }
+        let next = if connected {
+            State { disk: D::Negotiating, ..state }
+        } else {
+            State { disk: decided, pdsk, ..state }
+        };
+        self.transition(volume, next);
+        self.new_uuid_if_disconnected(volume);
+        self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
+    }
+
+    /// Starts a new generation on a disconnected Primary that gets its disk back. The peer that served its
+    /// I/O meanwhile may have started a generation that this node never learned of.
+    fn new_uuid_if_disconnected(&mut self, volume: u16) {
+        let Some(device) = self.devices.get(&volume) else { return };
+        let state = device.state;
+        let needs_another = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
+        let alone = state.conn < C::Connected && state.disk == D::UpToDate;
+        if state.role == Role::Primary && alone && needs_another {
+            self.new_current_generation(volume);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The `detach` command.
+//!
+//! While connected, the node asks the peer first. This keeps both nodes from detaching at the same time, and
+//! tells the peer to stop relying on this disk.
+//!
+//! Upstream: `adm_detach` (drbd_nl.c), `request_detach`, `drbd_req_state` (drbd_state.c).
+
+use drbd_api::code;
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::{Packet, StateWord};
+
+use crate::admin::refusal::refused;
+use crate::event::CommandId;
+use crate::request::disk_ops::DiskOpKind;
+use crate::resource::{OnDurable, Resource};
+use crate::state::State;
+use crate::state::pending_change::PendingStateChange;
+
+/// The bit position of the local disk state in a state word.
+const DISK_SHIFT: u32 = 9;
+
+/// The mask of a disk state, before shifting.
+const DISK_MASK: u32 = 15;
+
+impl Resource {
+    pub(crate) fn detach(&mut self, ticket: CommandId, volume: u16) {
+        let Some(device) = self.devices.get(&volume) else { return };
+        if device.disk.is_none() {
+            return self.reply(ticket, Ok(Vec::new()));
+        }
+        let is_connected = self.connection.is_open() && device.state.conn >= C::Connected;
+        if let Err(error_code) = self.check_detach(volume) {
+            return self.reply(ticket, Err(refused(error_code)));
+        }
+        if !is_connected {
+            return self.sync_and_detach(ticket, volume);
+        }
+        if self.connection.pending_change.is_some() {
+            return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
+        }
+        self.connection.pending_change = Some(PendingStateChange::Detach { ticket, volume });
+        let mask = StateWord(DISK_MASK << DISK_SHIFT);
+        let val = StateWord(u32::from(D::Failed.0) << DISK_SHIFT);
+        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+    }
+
+    /// Whether a detach is in progress. Application I/O waits meanwhile (`drbd_suspend_io`): a peer that has
+    /// agreed no longer replicates to this disk, so a local read could be stale.
+    pub(crate) fn is_detaching(&self, volume: u16) -> bool {
+        matches!(self.connection.pending_change, Some(PendingStateChange::Detach { volume: asked, .. }) if asked == volume)
+            || self
+                .durable_waiters
+                .iter()
+                .any(|w| w.volume == volume && matches!(w.then, OnDurable::Detach { .. }))
+    }
+
+    fn check_detach(&self, volume: u16) -> Result<(), i32> {
+        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return Ok(()) };
+        let next = State::sanitized(State { disk: D::Diskless, ..os });
+        os.check(next, self.primaries(), self.connection.is_exchanging_state())
+    }
+
+    /// Continues a detach after the peer's reply. A lost connection counts as consent.
+    pub(crate) fn detach_reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
+        let outcome = if reply < code::SUCCESS { Err(reply) } else { self.check_detach(volume) };
+        let Err(error_code) = outcome else { return self.sync_and_detach(ticket, volume) };
+        if reply >= code::SUCCESS && self.connection.is_open() {
+            // The peer already considers the disk failed. Send it the real state.
+            let Self { devices, ctx, connection, .. } = self;
+            if let Some(device) = devices.get(&volume) {
+                device.send_state(ctx, connection);
+            }
+        }
+        self.reply(ticket, Err(refused(error_code)));
+    }
+
+    /// Writes the bitmap and the superblock before the disk is detached, so that the next attach reads
+    /// current metadata.
+    fn sync_and_detach(&mut self, ticket: CommandId, volume: u16) {
+        let Self { devices, ctx, .. } = self;
+        if let Some(device) = devices.get_mut(&volume) {
+            device.write_bitmap(ctx, DiskOpKind::BitmapPages);
+            if let Some(disk) = &mut device.disk {
+                disk.mark_dirty();
+            }
+        }
+        self.when_durable(volume, OnDurable::Detach { ticket });
+    }
+
+    /// Detaches the disk, once its final metadata is durable.
+    pub(crate) fn finish_detach(&mut self, ticket: CommandId, volume: u16) {
+        self.drop_disk(volume);
+        self.reply(ticket, Ok(Vec::new()));
+    }
+
+    /// `detach --force`: detaches at once, even the last UpToDate disk, and fails the operations that are
+    /// pending on it.
+    pub(crate) fn force_detach(&mut self, ticket: CommandId, volume: u16) {
+        self.drop_disk(volume);
+        self.abort_disk_io(volume);
+        self.reply(ticket, Ok(Vec::new()));
+    }
+}

@@ -1,0 +1,53 @@
+//! [`Handlers`]: the handlers that are running, and the work that waits for each.
+
+use std::collections::BTreeMap;
+
+use crate::admin::role_change::FenceReason;
+use crate::handlers::{Handler, HandlerRun, Subject};
+
+/// The maximum number of running handlers. A flapping peer starts new ones each time, while old ones may
+/// hang.
+pub const RUNS_MAX: usize = 32;
+
+/// The work that continues when a handler exits.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Continuation {
+    /// Nothing depends on the handler.
+    Nothing,
+    /// Start the volume's resync, unless its connection state has changed since.
+    Resync { volume: u16 },
+    /// Apply the result of `fence-peer`. `connect_count` detects whether the peer has reconnected since.
+    Fence { connect_count: u64, reason: FenceReason },
+}
+
+/// A handler that has not exited yet.
+#[derive(Debug)]
+pub struct Running {
+    pub handler: Handler,
+    pub subject: Subject,
+    pub after: Continuation,
+}
+
+/// The running handlers of a resource.
+#[derive(Debug, Default)]
+pub(crate) struct Handlers {
+    last_run: u64,
+    runs: BTreeMap<HandlerRun, Running>,
+}
+
+impl Handlers {
+    /// Registers a handler that is about to start. Returns `None` if [`RUNS_MAX`] are running.
+    pub fn start(&mut self, running: Running) -> Option<HandlerRun> {
+        if self.runs.len() >= RUNS_MAX {
+            return None;
+        }
+        self.last_run += 1;
+        let run: HandlerRun = HandlerRun(self.last_run);
+        self.runs.insert(run, running);
+        Some(run)
+    }
+
+    pub fn finish(&mut self, run: HandlerRun) -> Option<Running> {
+        self.runs.remove(&run)
+    }
+}

@@ -1,0 +1,164 @@
+//! [`PeerEpochs`]: the epochs of the writes received from the peer, until they are confirmed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use drbd_format::wire::Packet;
+
+use crate::time::Instant;
+
+/// How long the flush for a full epoch may wait for further epochs. Up to this much of the latest writes is
+/// resynced needlessly if the connection is lost.
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
+
+/// The maximum number of epochs that wait for one flush.
+const FLUSH_EPOCHS_MAX: usize = 64;
+
+/// The writes that the peer sent between two barriers.
+#[derive(Debug, Default)]
+struct PeerEpoch {
+    /// The number of the barrier that closed the epoch, or `None` while it is open.
+    barrier: Option<u32>,
+    /// The number of writes received.
+    count: u32,
+    /// The number of writes that have not completed on the disk.
+    active: u32,
+}
+
+/// The peer's epochs that this node has not confirmed with `P_BARRIER_ACK`.
+///
+/// Invariants: epochs are confirmed in order, and only after a flush that was issued when all their writes had
+/// completed. Epoch numbers are never reused, so a write from a lost connection matches no epoch.
+#[derive(Debug)]
+pub struct PeerEpochs {
+    /// The local number of the first entry in `epochs`.
+    first: u64,
+    /// Oldest first. The last one is open, so the list is never empty.
+    epochs: VecDeque<PeerEpoch>,
+    /// The flush in flight covers the epochs below this number.
+    flushing: Option<u64>,
+    /// The number of volumes whose flush has not completed.
+    flushes_left: u32,
+    /// The peer is waiting for the epochs below this number, so their flush must not be delayed.
+    urged_below: u64,
+    /// When the pending flush was first delayed.
+    delayed_since: Option<Instant>,
+}
+
+impl Default for PeerEpochs {
+    fn default() -> Self {
+        Self {
+            first: 0,
+            epochs: VecDeque::from([PeerEpoch::default()]),
+            flushing: None,
+            flushes_left: 0,
+            urged_below: 0,
+            delayed_since: None,
+        }
+    }
+}
+
+impl PeerEpochs {
+    /// Drops all epochs, because the connection was lost or is new.
+    pub fn restart(&mut self) {
+        *self = Self { first: self.open() + 1, ..Self::default() };
+    }
+
+    fn open(&self) -> u64 {
+        self.first + self.epochs.len() as u64 - 1
+    }
+
+    /// Returns the number of unconfirmed epochs, including the open one.
+    pub fn count(&self) -> usize {
+        self.epochs.len()
+    }
+
+    /// Whether the epoch `number` belongs to this connection and is not confirmed.
+    pub fn contains(&self, number: u64) -> bool {
+        (self.first..=self.open()).contains(&number)
+    }
+
+    /// Whether any received write has not been confirmed to the peer as durable.
+    pub fn has_unconfirmed_writes(&self) -> bool {
+        self.epochs.iter().any(|epoch| epoch.count > 0)
+    }
+
+    /// Adds a write to the open epoch, and returns the epoch's number.
+    pub fn write_received(&mut self) -> u64 {
+        if let Some(open) = self.epochs.back_mut() {
+            open.count += 1;
+            open.active += 1;
+        }
+        self.open()
+    }
+
+    /// Records that a write of epoch `number` has left the disk. Returns false if its connection is lost.
+    pub fn write_finished(&mut self, number: u64) -> bool {
+        let is_known: bool = self.contains(number);
+        if is_known {
+            self.epochs[(number - self.first) as usize].active -= 1;
+        }
+        is_known
+    }
+
+    /// Closes the open epoch with the peer's barrier number.
+    pub fn barrier_received(&mut self, barrier: u32) {
+        if let Some(open) = self.epochs.back_mut() {
+            open.barrier = Some(barrier);
+        }
+        self.epochs.push_back(PeerEpoch::default());
+    }
+
+    /// Records that the peer is waiting for all closed epochs (`P_UNPLUG_REMOTE`).
+    pub fn urge(&mut self) {
+        self.urged_below = self.open();
+    }
+
+    /// Returns true if the disks should be flushed now for the closed epochs whose writes have completed.
+    ///
+    /// The flush is delayed, so that it covers more epochs, while each was closed for reaching
+    /// `epoch_writes_max` and the peer waits for none of them.
+    pub fn begin_flush(&mut self, now: Instant, epoch_writes_max: usize) -> bool {
+        if self.flushing.is_some() {
+            return false;
+        }
+        let complete: usize = self.epochs.iter().take_while(|e| e.barrier.is_some() && e.active == 0).count();
+        if complete == 0 {
+            return false;
+        }
+        let may_wait: bool = self.urged_below <= self.first
+            && complete < FLUSH_EPOCHS_MAX
+            && self.epochs.iter().take(complete).all(|epoch| epoch.count as usize >= epoch_writes_max);
+        if may_wait && now.since(*self.delayed_since.get_or_insert(now)) < FLUSH_DELAY {
+            return false;
+        }
+        self.delayed_since = None;
+        self.flushing = Some(self.first + complete as u64);
+        self.flushes_left = 0;
+        true
+    }
+
+    /// Returns when a delayed flush must be issued.
+    pub fn flush_due(&self) -> Option<Instant> {
+        self.delayed_since.map(|since| since + FLUSH_DELAY)
+    }
+
+    pub fn volume_flush_issued(&mut self) {
+        self.flushes_left += 1;
+    }
+
+    pub fn volume_flush_done(&mut self) {
+        self.flushes_left = self.flushes_left.saturating_sub(1);
+    }
+
+    /// Once all volumes are flushed, removes the flushed epochs and returns their `P_BARRIER_ACK`s.
+    pub fn take_confirmations(&mut self) -> Vec<Packet> {
+        let Some(below) = self.flushing.take_if(|_| self.flushes_left == 0) else { return Vec::new() };
+        let flushed: usize = (below - self.first) as usize;
+        self.first = below;
+        self.epochs
+            .drain(..flushed)
+            .filter_map(|epoch| Some(Packet::BarrierAck { barrier: epoch.barrier?, set_size: epoch.count }))
+            .collect()
+    }
+}

@@ -1,0 +1,156 @@
+//! [`Sockets`]: assigns TCP connections as the data and the meta socket.
+
+use std::time::Duration;
+
+use crate::event::SocketId;
+use crate::time::Instant;
+
+/// The maximum number of accepted sockets that have not sent their initial packet yet.
+const UNIDENTIFIED_SOCKETS_MAX: usize = 4;
+
+/// The two sockets of a DRBD connection.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SocketRole {
+    /// Carries writes, requests and state.
+    Data,
+    /// Carries acknowledgements and pings.
+    Meta,
+}
+
+/// The result of [`Sockets::identify`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Identified {
+    /// The role was vacant, and the socket has it now.
+    Adopted,
+    /// The socket has replaced this one, which the caller must close.
+    Replaced(SocketId),
+    /// The existing socket keeps the role, and the caller must close the new one.
+    Rejected,
+}
+
+/// The open sockets of a connection.
+///
+/// Invariants: both nodes end up with the same pair of sockets, even if they connect at the same time. Exactly
+/// one of them has accepted the meta socket, and is the conflict resolver.
+#[derive(Debug, Default)]
+pub struct Sockets {
+    data: Option<SocketId>,
+    meta: Option<SocketId>,
+    /// Accepted sockets that have not sent their initial packet, with the time of acceptance, oldest first.
+    unidentified: Vec<(SocketId, Instant)>,
+    /// The sockets that this node initiated.
+    dialled: Vec<SocketId>,
+    resolves_conflicts: bool,
+}
+
+impl Sockets {
+    pub fn data(&self) -> Option<SocketId> {
+        self.data
+    }
+
+    pub fn meta(&self) -> Option<SocketId> {
+        self.meta
+    }
+
+    pub fn is_data(&self, socket: SocketId) -> bool {
+        self.data == Some(socket)
+    }
+
+    pub fn is_meta(&self, socket: SocketId) -> bool {
+        self.meta == Some(socket)
+    }
+
+    /// Whether `socket` is the data or the meta socket.
+    pub fn has_role(&self, socket: SocketId) -> bool {
+        self.is_data(socket) || self.is_meta(socket)
+    }
+
+    /// Whether both the data and the meta socket exist.
+    pub fn is_complete(&self) -> bool {
+        self.data.is_some() && self.meta.is_some()
+    }
+
+    /// Whether this node resolves write conflicts and breaks ties (`RESOLVE_CONFLICTS`).
+    pub fn resolves_conflicts(&self) -> bool {
+        self.resolves_conflicts
+    }
+
+    /// Gives a socket that this node initiated the first vacant role. Returns `None` if both are taken.
+    pub fn adopt_outgoing(&mut self, socket: SocketId) -> Option<SocketRole> {
+        self.dialled.retain(|&own| self.data == Some(own) || self.meta == Some(own));
+        self.dialled.push(socket);
+        if self.data.is_none() {
+            self.data = Some(socket);
+            Some(SocketRole::Data)
+        } else if self.meta.is_none() {
+            self.meta = Some(socket);
+            self.resolves_conflicts = false;
+            Some(SocketRole::Meta)
+        } else {
+            None
+        }
+    }
+
+    /// Adds an accepted socket. If too many are unidentified, returns the oldest for the caller to close.
+    pub fn accept(&mut self, socket: SocketId, now: Instant) -> Option<SocketId> {
+        self.unidentified.push((socket, now));
+        (self.unidentified.len() > UNIDENTIFIED_SOCKETS_MAX).then(|| self.unidentified.remove(0).0)
+    }
+
+    /// Gives an accepted socket the role that its initial packet names.
+    ///
+    /// If both nodes connected at the same time, both apply the same rule: the node with the greater address
+    /// keeps its outgoing socket. A socket that was accepted earlier is left over from an abandoned attempt.
+    pub fn identify(&mut self, socket: SocketId, role: SocketRole, has_greater_address: bool) -> Identified {
+        let slot: &mut Option<SocketId> = match role {
+            SocketRole::Data => &mut self.data,
+            SocketRole::Meta => &mut self.meta,
+        };
+        if slot.is_some_and(|own| has_greater_address && self.dialled.contains(&own)) {
+            return Identified::Rejected;
+        }
+        self.resolves_conflicts |= role == SocketRole::Meta;
+        slot.replace(socket).map_or(Identified::Adopted, Identified::Replaced)
+    }
+
+    /// Whether `socket` was accepted and has not sent its initial packet.
+    pub fn is_unidentified(&self, socket: SocketId) -> bool {
+        self.unidentified.iter().any(|&(other, _)| other == socket)
+    }
+
+    /// Removes `socket` from the unidentified sockets. Returns false if it was not among them.
+    pub fn remove_unidentified(&mut self, socket: SocketId) -> bool {
+        let before: usize = self.unidentified.len();
+        self.unidentified.retain(|&(other, _)| other != socket);
+        self.unidentified.len() < before
+    }
+
+    /// Returns when the oldest unidentified socket was accepted.
+    pub fn unidentified_since(&self) -> Option<Instant> {
+        self.unidentified.first().map(|&(_, since)| since)
+    }
+
+    /// Removes the oldest unidentified socket if it has been silent for `timeout`.
+    pub fn take_silent(&mut self, now: Instant, timeout: Duration) -> Option<SocketId> {
+        (now.since(self.unidentified_since()?) >= timeout).then(|| self.unidentified.remove(0).0)
+    }
+
+    /// Vacates the role of a socket that was closed.
+    pub fn vacate(&mut self, socket: SocketId) {
+        if self.is_data(socket) {
+            self.data = None;
+        } else if self.is_meta(socket) {
+            self.meta = None;
+        }
+    }
+
+    /// Removes all sockets, and returns them for the caller to close.
+    pub fn take_all(&mut self) -> Vec<SocketId> {
+        self.unidentified
+            .drain(..)
+            .map(|(socket, _)| socket)
+            .chain(self.data.take())
+            .chain(self.meta.take())
+            .collect()
+    }
+}

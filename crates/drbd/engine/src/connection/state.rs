@@ -1,0 +1,331 @@
+//! [`Connection`]: the parts of a resource's connection, and sending on it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use drbd_api::admin::{ConnectParams, NetOptions};
+use drbd_format::names::ConnectionState as C;
+use drbd_format::wire::{Agreed, BlockAck, Packet};
+
+use crate::connection::barriers::Barriers;
+use crate::connection::codec::CodecSettings;
+use crate::connection::dialer::Dialer;
+use crate::connection::handshake::{Handshake, HandshakeStage};
+use crate::connection::keepalive::Keepalive;
+use crate::connection::peer_epochs::PeerEpochs;
+use crate::connection::send_queues::SendQueues;
+use crate::connection::sockets::Sockets;
+use crate::connection::transfer_log::TransferLog;
+use crate::context::Context;
+use crate::event::{Action, Payload, Slice, SocketId};
+use crate::state::pending_change::PendingStateChange;
+use crate::time::{Instant, tenths};
+
+/// The network configuration from the `Connect` command.
+#[derive(Clone, Debug)]
+pub struct NetConfig {
+    pub local: SocketAddr,
+    pub peer: SocketAddr,
+    pub options: NetOptions,
+    /// Applies to the next handshake only.
+    pub params: ConnectParams,
+}
+
+/// A received packet whose processing waits for a resize.
+#[derive(Debug)]
+pub struct DeferredPacket {
+    /// The volume number from the packet header.
+    pub volume: u16,
+    pub packet: Packet,
+    /// The packet's data and its length. The payload must be released eventually.
+    pub payload: Option<(Payload, u32)>,
+}
+
+/// The size of one of the buffers that `max-buffers` counts.
+const PAGE_BYTES: u64 = 4096;
+
+/// The connection of a resource to its peer (`struct drbd_connection`).
+///
+/// Each part keeps its own invariants. [`Self::reset`] ends all of them together when the sockets are closed.
+#[derive(Debug)]
+pub struct Connection {
+    /// The state of the connection as a whole. Never above `Connected`: resync states are per device.
+    pub state: C,
+    pub sockets: Sockets,
+    pub dialer: Dialer,
+    pub handshake: Handshake,
+    pub codec: CodecSettings,
+    pub keepalive: Keepalive,
+    pub send_queues: SendQueues,
+    /// The writes sent to the peer and not confirmed as durable.
+    pub transfer_log: TransferLog,
+    pub barriers: Barriers,
+    pub peer_epochs: PeerEpochs,
+    /// The state change that waits for the peer's consent.
+    pub pending_change: Option<PendingStateChange>,
+    /// `None` while the resource is StandAlone.
+    configuration: Option<NetConfig>,
+    /// The options that apply without a configuration.
+    defaults: NetOptions,
+    connect_count: u64,
+    incarnation: u64,
+    /// The last sequence number used for writes and acknowledgements, per volume (`packet_seq`).
+    sequences: BTreeMap<u16, u32>,
+    /// Packets from the data socket that wait until a resize caused by the peer has finished.
+    deferred: VecDeque<DeferredPacket>,
+}
+
+impl Connection {
+    /// Creates an unconfigured connection in state StandAlone.
+    pub fn standalone() -> Self {
+        Self {
+            state: C::StandAlone,
+            sockets: Sockets::default(),
+            dialer: Dialer::default(),
+            handshake: Handshake::IDLE,
+            codec: CodecSettings::default(),
+            keepalive: Keepalive::default(),
+            send_queues: SendQueues::default(),
+            transfer_log: TransferLog::new(),
+            barriers: Barriers::default(),
+            peer_epochs: PeerEpochs::default(),
+            pending_change: None,
+            configuration: None,
+            defaults: NetOptions::default(),
+            connect_count: 0,
+            incarnation: 0,
+            sequences: BTreeMap::new(),
+            deferred: VecDeque::new(),
+        }
+    }
+
+    /// Returns the network configuration, or `None` while the resource is StandAlone.
+    pub fn configuration(&self) -> Option<&NetConfig> {
+        self.configuration.as_ref()
+    }
+
+    /// Applies a `connect` command, which also lifts the fencing of the peer.
+    pub fn configure(&mut self, configuration: NetConfig) {
+        self.dialer.unfence_peer();
+        self.configuration = Some(configuration);
+    }
+
+    /// Drops the network configuration and stops listening.
+    pub fn unconfigure(&mut self, ctx: &mut Context) {
+        self.configuration = None;
+        ctx.out.push(Action::StopListening);
+    }
+
+    /// Returns the configured net options, or the defaults while StandAlone.
+    pub fn options(&self) -> &NetOptions {
+        self.configuration.as_ref().map_or(&self.defaults, |c| &c.options)
+    }
+
+    /// Changes the net options. Does nothing while StandAlone.
+    pub fn change_options(&mut self, change: impl FnOnce(&mut NetOptions)) {
+        if let Some(configuration) = &mut self.configuration {
+            change(&mut configuration.options);
+        }
+    }
+
+    /// Returns the flags of the `connect` command, as long as no handshake has used them.
+    pub fn connect_params(&self) -> ConnectParams {
+        self.configuration.as_ref().map(|c| c.params).unwrap_or_default()
+    }
+
+    /// Clears the flags of the `connect` command, which apply to one handshake only.
+    pub fn clear_connect_params(&mut self) {
+        if let Some(configuration) = &mut self.configuration {
+            configuration.params = ConnectParams::default();
+        }
+    }
+
+    /// Withdraws `--discard-my-data`, because this node has been promoted.
+    pub fn keep_my_data(&mut self) {
+        if let Some(configuration) = &mut self.configuration {
+            configuration.params.discard_my_data = false;
+        }
+    }
+
+    /// Whether `allow-two-primaries` is set. True without a network configuration.
+    pub fn two_primaries(&self) -> bool {
+        self.configuration.as_ref().is_none_or(|c| c.options.allow_two_primaries)
+    }
+
+    /// Returns the negotiated protocol version and features.
+    pub fn agreed(&self) -> Agreed {
+        self.codec.agreed()
+    }
+
+    /// Returns the timeout for each handshake packet: four times `ping-timeout`, as upstream.
+    pub fn handshake_timeout(&self) -> Duration {
+        tenths(self.options().ping_timeout_ds) * 4
+    }
+
+    /// Returns how long the peer may take for a request (`timeout` times `ko-count`), or `None` if there is no
+    /// limit.
+    pub fn request_timeout(&self) -> Option<Duration> {
+        let options: &NetOptions = &self.configuration.as_ref()?.options;
+        (options.ko_count != 0).then(|| tenths(options.timeout_ds) * options.ko_count)
+    }
+
+    /// Returns `max-buffers` in bytes: the memory that the peer's requests may occupy.
+    pub fn buffers_bytes(&self) -> u64 {
+        u64::from(self.options().max_buffers) * PAGE_BYTES
+    }
+
+    /// Returns `max-epoch-size`.
+    pub fn epoch_writes_max(&self) -> usize {
+        self.options().max_epoch_size as usize
+    }
+
+    /// Whether the handshake is complete, so that device packets may be sent.
+    pub fn is_open(&self) -> bool {
+        self.handshake.stage() == HandshakeStage::Open && self.sockets.is_complete()
+    }
+
+    /// Whether the initial state exchange is in progress (`WFReportParams`). Roles and disk states must not
+    /// change meanwhile.
+    pub fn is_exchanging_state(&self) -> bool {
+        self.state == C::WFReportParams
+    }
+
+    /// Restarts the sequence numbers and the peer's epochs, after a successful handshake.
+    pub fn opened(&mut self) {
+        self.sequences.clear();
+        self.peer_epochs.restart();
+    }
+
+    /// Enters `Connected`, after a device has accepted the peer's state.
+    pub fn established(&mut self) {
+        self.state = C::Connected;
+        self.connect_count += 1;
+    }
+
+    /// Returns a number that grows whenever the peer reconnects (`connect_cnt`).
+    pub fn connect_count(&self) -> u64 {
+        self.connect_count
+    }
+
+    /// Returns a number that grows whenever the sockets are closed. It identifies the connection that a request
+    /// arrived on.
+    pub fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    /// Closes all sockets, and drops the state that belongs to them. Returns whether there were any. The caller
+    /// must empty the transfer log, and resolve the pending state change and the deferred packets.
+    pub fn reset(&mut self, ctx: &mut Context, drain: bool) -> bool {
+        let sockets: Vec<SocketId> = self.sockets.take_all();
+        ctx.out.extend(sockets.iter().map(|&socket| Action::Close { socket, drain }));
+        self.send_queues = SendQueues::default();
+        self.handshake = Handshake::IDLE;
+        self.dialer.cancel_retry();
+        self.keepalive.end_ping();
+        self.barriers.connection_lost();
+        self.peer_epochs.restart();
+        self.incarnation += 1;
+        !sockets.is_empty()
+    }
+
+    /// Sends a packet on the data socket, if there is one.
+    pub fn send(&self, ctx: &mut Context, volume: u16, packet: Packet, data: Option<Slice>) {
+        if let Some(socket) = self.sockets.data() {
+            ctx.out.push(Action::Send { socket, volume, packet, data });
+        }
+    }
+
+    /// Sends a packet on the meta socket. An acknowledgement gets the volume's next sequence number.
+    pub fn send_meta(&mut self, ctx: &mut Context, volume: u16, mut packet: Packet) {
+        if let Some(ack) = sequenced_ack_mut(&mut packet) {
+            ack.seq_num = self.next_sequence(volume);
+        }
+        if let Some(socket) = self.sockets.meta() {
+            ctx.out.push(Action::Send { socket, volume, packet, data: None });
+        }
+    }
+
+    /// Allocates the volume's next sequence number. Writes and acknowledgements share the sequence, so that the
+    /// peer can order them although they use different sockets.
+    pub fn next_sequence(&mut self, volume: u16) -> u32 {
+        let sequence: &mut u32 = self.sequences.entry(volume).or_default();
+        *sequence = sequence.wrapping_add(1);
+        *sequence
+    }
+
+    /// Builds an acknowledgement. `send_meta` fills in its sequence number.
+    pub fn ack(&self, sector: u64, blksize: u32, block_id: u64) -> BlockAck {
+        BlockAck { sector, block_id, blksize, seq_num: 0 }
+    }
+
+    /// Whether the data socket's send queue is blocked.
+    pub fn is_full(&self) -> bool {
+        self.send_queues.is_blocked(self.sockets.data())
+    }
+
+    /// Accounts for a reply with `bytes` of data, if it has to wait in the send queue.
+    pub fn account_reply(&mut self, bytes: u64) {
+        self.send_queues.account_reply(&self.sockets, bytes);
+    }
+
+    /// Starts a new epoch if the write that is about to be sent needs one.
+    pub fn begin_write(&mut self, ctx: &mut Context) {
+        let epoch_writes_max: usize = self.epoch_writes_max();
+        if self.barriers.begin_write(ctx.now, &self.transfer_log, epoch_writes_max) {
+            self.send_barrier(ctx);
+        }
+    }
+
+    /// Closes the open epoch, unless it is empty, and makes sure that the peer confirms it without delay.
+    pub fn flush_epoch(&mut self, ctx: &mut Context) {
+        self.send_barrier(ctx);
+        let epoch_writes_max: usize = self.epoch_writes_max();
+        if self.barriers.must_urge(&self.transfer_log, epoch_writes_max) {
+            self.send(ctx, 0, Packet::UnplugRemote, None);
+        }
+    }
+
+    fn send_barrier(&mut self, ctx: &mut Context) {
+        if let Some(barrier) = self.barriers.close_epoch(ctx.now, &mut self.transfer_log) {
+            self.send(ctx, 0, Packet::Barrier { barrier }, None);
+        }
+    }
+
+    /// Returns when the open epoch is closed for being idle.
+    pub fn idle_epoch_deadline(&self) -> Option<Instant> {
+        self.barriers.idle_deadline(&self.transfer_log).filter(|_| self.is_open())
+    }
+
+    /// Queues a received packet behind a resize.
+    pub fn defer(&mut self, packet: DeferredPacket) {
+        self.deferred.push_back(packet);
+    }
+
+    pub fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    pub fn next_deferred(&mut self) -> Option<DeferredPacket> {
+        self.deferred.pop_front()
+    }
+}
+
+/// Returns the body of an acknowledgement that carries a sequence number (those for which upstream calls
+/// `update_peer_seq`).
+pub fn sequenced_ack_mut(packet: &mut Packet) -> Option<&mut BlockAck> {
+    match packet {
+        Packet::RecvAck(ack)
+        | Packet::WriteAck(ack)
+        | Packet::RsWriteAck(ack)
+        | Packet::Superseded(ack)
+        | Packet::RetryWrite(ack)
+        | Packet::NegAck(ack)
+        | Packet::NegDreply(ack)
+        | Packet::NegRsDreply(ack)
+        | Packet::RsCancel(ack)
+        | Packet::RsIsInSync(ack)
+        | Packet::OvResult(ack) => Some(ack),
+        _ => None,
+    }
+}

@@ -1,0 +1,13 @@
+//! The on-disk metadata and its in-memory state: superblock, UUIDs, activity log and device size.
+
+pub mod activity_log;
+pub mod disk;
+pub mod exposed;
+pub mod generations;
+pub mod md_sync;
+pub mod peer_disk;
+mod resize;
+pub mod resize_state;
+pub mod sizes;
+pub mod superblock_sync;
+pub mod uuid_exchange;

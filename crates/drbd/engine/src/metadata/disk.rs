@@ -1,0 +1,69 @@
+//! [`Disk`]: an attached backing device and its metadata.
+
+use drbd_api::admin::DiskOptions;
+use drbd_format::bitmap::Bitmap;
+use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
+use drbd_format::names::DiskState as D;
+
+use crate::event::Tag;
+use crate::metadata::activity_log::ActivityLog;
+use crate::metadata::generations::Generations;
+use crate::metadata::superblock_sync::SuperblockSync;
+
+/// The number of sectors that one bitmap bit covers.
+pub const BLOCK_SECTORS: u64 = 8;
+
+/// An attached backing device and the in-memory copy of its metadata.
+#[derive(Debug)]
+pub struct Disk {
+    /// The superblock as last read or written. Its UUIDs, flags and size are refreshed only before a write.
+    pub superblock: SuperBlock,
+    /// The local data generation UUIDs.
+    pub uuids: Generations,
+    /// The blocks that differ, or may differ, from the peer's.
+    pub bitmap: Bitmap,
+    /// The extents that may differ from the peer's after a crash.
+    pub activity_log: ActivityLog<Tag>,
+    pub placement: Placement,
+    pub layout: Layout,
+    /// The sizes of the data and metadata devices when they were last measured.
+    pub sizes: DiskSizes,
+    /// The size of the data device when it was last reported to the peer (`known_size`).
+    pub known_bytes: u64,
+    pub options: DiskOptions,
+    pub logical_block_bytes: u32,
+    /// The backing device's discard granularity, or 0 if it does not support discards.
+    pub discard_granularity_bytes: u32,
+    /// Some active extents are missing from the on-disk activity log, because of `al-updates no`.
+    pub has_unlogged_extents: bool,
+    /// This node crashed as Primary and has not been in sync with the peer since.
+    pub crashed_primary: bool,
+    /// The disk state to enter when the Negotiating state ends (`new_state_tmp`).
+    pub negotiated: D,
+    pub sync: SuperblockSync,
+}
+
+impl Disk {
+    /// Marks the superblock as dirty (`drbd_md_mark_dirty`).
+    pub(crate) fn mark_dirty(&mut self) {
+        self.sync.mark_dirty();
+    }
+
+    /// Whether activity log writes may be skipped: `al-updates no` is set and durable in the superblock, so a
+    /// crash causes a full resync.
+    pub(crate) fn is_al_disabled(&self) -> bool {
+        let is_recorded = self.superblock.flags.has(MetaFlags::AL_DISABLED) && self.sync.is_clean();
+        !self.options.al_updates && is_recorded
+    }
+
+    /// Returns the usable size of the backing device, as reported to the peer (`drbd_get_max_capacity`).
+    pub fn capacity_sectors(&self) -> u64 {
+        self.layout.usable_sectors
+    }
+
+    /// Returns the metadata layout for the disks' latest measured sizes, or the current layout if they are
+    /// too small for one.
+    pub(crate) fn present_layout(&self) -> Layout {
+        Layout::of(self.placement, self.sizes, self.layout.al_size()).unwrap_or(self.layout)
+    }
+}

@@ -1,0 +1,100 @@
+//! [`ExposedData`]: the data generation that applications on this node have seen.
+
+/// Whether two UUIDs name the same generation. The lowest bit only records the Primary role.
+fn is_same_generation(a: u64, b: u64) -> bool {
+    a & !1 == b & !1
+}
+
+/// The generation that applications have seen. It outlives the disk.
+///
+/// Invariant: a Primary accepts a disk or a peer only if that holds everything that applications have seen.
+#[derive(Debug, Default)]
+pub struct ExposedData {
+    /// The UUID of the data that applications saw last, or 0 (`ed_uuid`).
+    uuid: u64,
+    /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
+    /// yet. A local disk would lack those writes even if it had the exposed UUID.
+    is_overtaken: bool,
+    /// A new UUID whose disk failed before the UUID was durable, and the exposed UUID before it. A disk with
+    /// the new UUID still holds everything that applications saw, unless another UUID was exposed or the
+    /// peer took writes since.
+    unexposed: Option<(u64, u64)>,
+    /// The peer's disk was lost while I/O is suspended. A new UUID is generated if I/O resumes without the
+    /// peer (`NEW_CUR_UUID`).
+    is_new_uuid_due: bool,
+}
+
+impl ExposedData {
+    pub fn uuid(&self) -> u64 {
+        self.uuid
+    }
+
+    /// Whether applications have seen a generation other than `current`.
+    pub fn differs_from(&self, current: u64) -> bool {
+        self.uuid != 0 && !is_same_generation(self.uuid, current)
+    }
+
+    /// Whether a local disk with the current UUID `current` holds all data that applications have seen.
+    pub fn is_covered_by(&self, current: u64) -> bool {
+        let is_unexposed: bool = self.unexposed.is_some_and(|(new, previous)| {
+            is_same_generation(new, current) && is_same_generation(previous, self.uuid)
+        });
+        !self.is_overtaken && (!self.differs_from(current) || is_unexposed)
+    }
+
+    /// Exposes the generation of a local disk that has become Consistent or better.
+    pub fn disk_became_consistent(&mut self, current: u64) {
+        self.uuid = current;
+        self.is_overtaken = false;
+    }
+
+    /// Exposes a new generation. It replaces a postponed one: after a second rotation the bitmap UUID would no
+    /// longer match the peer's data.
+    pub fn new_generation(&mut self, current: u64) {
+        self.uuid = current;
+        self.is_new_uuid_due = false;
+    }
+
+    /// Returns to `fallback`, because the disk failed before its new UUID `lost` was durable. Applications
+    /// never saw that generation, so a peer with the previous one may serve them.
+    pub fn roll_back(&mut self, lost: u64, fallback: u64) {
+        self.uuid = fallback;
+        self.unexposed = Some((lost, fallback));
+    }
+
+    /// Exposes the peer's generation when a Primary loses its disk. The peer may have generated a new UUID
+    /// when it agreed to the detach, and sent it while the local disk was still attached.
+    pub fn switch_to_peer(&mut self, peer_current: u64) {
+        self.uuid = peer_current;
+    }
+
+    /// Records that the peer's disk serves this diskless node, so that no failed local disk is current.
+    pub fn peer_serves_io(&mut self) {
+        self.unexposed = None;
+    }
+
+    /// Records that a write has completed on the peer's disk only.
+    pub fn diskless_write_completed(&mut self) {
+        self.is_overtaken = true;
+    }
+
+    /// Follows the UUID that the peer of a diskless Primary has generated for the writes it receives.
+    pub fn follow_peer(&mut self, peer_current: u64) {
+        self.is_overtaken &= is_same_generation(self.uuid, peer_current);
+        self.uuid = peer_current;
+    }
+
+    /// Postpones a new UUID until suspended I/O resumes.
+    pub fn postpone_new_uuid(&mut self) {
+        self.is_new_uuid_due = true;
+    }
+
+    pub fn is_new_uuid_postponed(&self) -> bool {
+        self.is_new_uuid_due
+    }
+
+    /// Drops the postponed new UUID, and returns whether there was one.
+    pub fn take_postponed_uuid(&mut self) -> bool {
+        std::mem::take(&mut self.is_new_uuid_due)
+    }
+}

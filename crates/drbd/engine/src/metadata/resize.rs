@@ -1,0 +1,267 @@
+//! Online resize, caused by the `resize` command or by a new size from the peer.
+//!
+//! While the metadata is rewritten, the superblock marks everything as out of sync. The old metadata is not
+//! valid for the new size or location, so a crash in between costs a full resync but no data.
+//!
+//! Upstream: `drbd_adm_resize`, `drbd_determine_dev_size` (drbd_nl.c).
+
+use drbd_api::admin::ResizeParams;
+use drbd_api::code;
+use drbd_format::meta::{AlSize, Layout, MetaFlags};
+use drbd_format::names::{ConnectionState as C, Role};
+
+use crate::admin::refusal::refused;
+use crate::connection::state::DeferredPacket;
+use crate::device::Device;
+use crate::event::{Action, CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
+use crate::metadata::md_sync::take_dirty_pages;
+use crate::metadata::resize_state::{ResizeCause, ResizePlan, Resizing, flags};
+use crate::metadata::sizes::new_size;
+use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
+
+/// The first protocol version that supports `--assume-clean`.
+const PROTOCOL_ASSUME_CLEAN: u32 = 93;
+
+impl Device {
+    /// Checks the preconditions of `resize`, in upstream's order.
+    fn check_resize(&self, params: &ResizeParams, protocol: u32) -> Result<(), i32> {
+        let Some(disk) = &self.disk else { return Err(code::NO_DISK) };
+        if self.state.conn > C::Connected {
+            return Err(code::RESIZE_RESYNC);
+        }
+        if self.state.role == Role::Secondary && self.state.peer == Role::Secondary {
+            return Err(code::NO_PRIMARY);
+        }
+        if params.assume_clean && protocol < PROTOCOL_ASSUME_CLEAN {
+            return Err(code::NEED_APV_93);
+        }
+        if let Some(al) = params.new_al_size(disk.layout.al_size()) {
+            if al.is_too_large() {
+                return Err(code::MD_LAYOUT_TOO_BIG);
+            }
+            if al.is_too_small() {
+                return Err(code::MD_LAYOUT_TOO_SMALL);
+            }
+            if self.state.conn != C::Connected && !params.assume_peer_has_space {
+                return Err(code::MD_LAYOUT_CONNECTED);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the new size and layout in memory, and returns the metadata job that makes them durable.
+    /// Returns `None` without a disk.
+    fn apply_resize(&mut self, plan: ResizePlan) -> Option<Vec<MetaStep>> {
+        self.disk.as_ref()?;
+        self.size_sectors = plan.size;
+        let flags = self.meta_flags();
+        let disk = self.disk.as_mut()?;
+        disk.bitmap = if plan.marks_new {
+            disk.bitmap.resized(plan.size)
+        } else {
+            disk.bitmap.resized_clean(plan.size)
+        };
+        let moved = disk.layout != plan.layout;
+        disk.layout = plan.layout;
+        let block = &mut disk.superblock;
+        block.la_size_sectors = plan.size;
+        block.md_size_sectors = plan.layout.md_size_sectors;
+        block.al_offset_sectors = plan.layout.al_offset_sectors();
+        block.bm_offset_sectors = plan.layout.bm_offset_sectors();
+        block.al_stripes = plan.layout.al_stripes;
+        block.al_stripe_size_4k = plan.layout.al_stripe_size_4k;
+        block.uuids = disk.uuids.0;
+        block.flags = flags;
+        let final_superblock = MetaBlock::SuperBlock(block.clone());
+        let unreliable = flags.with(MetaFlags::FULL_SYNC).with(MetaFlags::AL_DISABLED);
+        let mut interim_superblock = block.clone();
+        interim_superblock.flags = unreliable;
+        let ring = disk.activity_log.fresh_ring(plan.layout.al_size().blocks() as u32);
+        self.counters.al_writes += ring.len() as u64;
+        let ring = ring.into_iter().map(MetaBlock::ActivityLog).collect();
+        let pages = take_dirty_pages(&mut disk.bitmap);
+        self.counters.bm_writes += pages.len() as u64;
+        disk.mark_dirty();
+        let mut steps = vec![MetaStep::Flush];
+        steps.extend(moved.then_some(MetaStep::Move(plan.layout)));
+        steps.extend([
+            MetaStep::Write(vec![MetaBlock::SuperBlock(interim_superblock)]),
+            MetaStep::Flush,
+            MetaStep::Write(ring),
+            MetaStep::Write(pages),
+            MetaStep::Flush,
+            MetaStep::Write(vec![final_superblock]),
+            MetaStep::Flush,
+        ]);
+        Some(steps)
+    }
+}
+
+impl Resource {
+    /// Handles the `resize` command.
+    pub(crate) fn resize(&mut self, ticket: CommandId, volume: u16, params: ResizeParams) {
+        let protocol = self.connection.agreed().protocol;
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if device.resize.is_active() {
+            return device.resize.queue_command(ticket, params);
+        }
+        if let Err(error_code) = device.check_resize(&params, protocol) {
+            return self.reply(ticket, Err(refused(error_code)));
+        }
+        let Some(disk) = &mut device.disk else { return };
+        disk.known_bytes = disk.sizes.data_bytes;
+        let previous_size = std::mem::replace(&mut disk.options.size_sectors, params.size_sectors);
+        let al = params.new_al_size(disk.layout.al_size());
+        let flags = if params.assume_peer_has_space { flags::FORCED } else { 0 }
+            | if params.assume_clean { flags::NO_RESYNC } else { 0 };
+        match self.determine_size(volume, flags, al) {
+            Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Command { ticket, flags }),
+            Ok(None) => self.finish_resize_command(volume, ticket, flags, false),
+            Err(error_code) => {
+                if let Some(disk) = self.devices.get_mut(&volume).and_then(|d| d.disk.as_mut()) {
+                    disk.options.size_sectors = previous_size;
+                }
+                self.reply(ticket, Err(refused(error_code)));
+            }
+        }
+    }
+
+    /// Computes the size and layout that both disks and the configured size allow. Returns `None` if nothing
+    /// changes.
+    pub(crate) fn determine_size(
+        &mut self,
+        volume: u16,
+        flags: u16,
+        al: Option<AlSize>,
+    ) -> Result<Option<ResizePlan>, i32> {
+        let Self { devices, ctx, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return Ok(None) };
+        let (state, known) = (device.state, device.size_sectors);
+        let Some(disk) = &device.disk else { return Ok(None) };
+        let layout = match al {
+            Some(al) => Layout::of(disk.placement, disk.sizes, al).map_err(|_| code::MD_LAYOUT_NO_FIT)?,
+            None => disk.present_layout(),
+        };
+        let own = layout.usable_sectors;
+        let mut peer = device.peer_disk.sectors();
+        if state.conn < C::Connected && flags & flags::FORCED != 0 {
+            ctx.log(Level::Warning, "Resize while not connected was forced by the user!");
+            peer = own;
+        }
+        let requested = disk.options.size_sectors;
+        let size = new_size(own, peer, known, requested);
+        if size < known && al.is_some() && requested == 0 {
+            let text = format!("Implicit shrink not allowed. Use --size={size}s for explicit shrink.");
+            ctx.log(Level::Warning, text);
+            return Err(code::IMPLICIT_SHRINK);
+        }
+        if requested > size {
+            let (requested, size) = (requested / 2, size / 2);
+            ctx.log(Level::Error, format_args!("Requested disk size is too big ({requested} > {size})"));
+        }
+        if size < known && requested > size {
+            return Err(code::MD_LAYOUT_NO_FIT);
+        }
+        let plan = ResizePlan { size, layout, marks_new: flags & flags::NO_RESYNC == 0 };
+        Ok((size != 0 && device.needs_resize(size, &layout)).then_some(plan))
+    }
+
+    pub(crate) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let before = device.size_sectors;
+        device.resize.begin(Resizing { plan, cause, before });
+        self.resize_if_drained(volume);
+    }
+
+    /// Writes the metadata for the new size. A shrinking device first waits until no request is in flight.
+    pub(crate) fn resize_if_drained(&mut self, volume: u16) {
+        let Self { devices, ctx, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        let Some(plan) = device.resize.unwritten_plan() else { return };
+        let is_drained: bool = !device.requests.has_fragments()
+            && !device.requests.has_reads()
+            && device.peer_writes.count() == 0
+            && device.peer_reads.count() == 0;
+        if device.resize.is_shrinking() && !is_drained {
+            return;
+        }
+        let Some(steps) = device.apply_resize(plan) else { return self.finish_resize(volume, false) };
+        let job = device.meta_job(ctx, DiskOpKind::Resize, steps);
+        device.resize.await_job(job);
+        ctx.info(format_args!("Writing the whole bitmap, size changed or md moved ({} sectors)", plan.size));
+    }
+
+    /// Handles the completion of a resize's metadata job.
+    pub(crate) fn resize_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        if outcome.is_err() {
+            self.disk_failed(volume);
+        }
+        if self.devices.get(&volume).is_some_and(|d| d.resize.awaits_job(tag)) {
+            self.finish_resize(volume, outcome.is_ok());
+        }
+    }
+
+    fn finish_resize(&mut self, volume: u16, is_written: bool) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(Resizing { plan, cause, before }) = device.resize.finish() else { return };
+        let is_written = is_written && device.disk.is_some();
+        if is_written && before != plan.size {
+            self.report_size(volume);
+        }
+        let grew = is_written && before != 0 && plan.size > before;
+        match cause {
+            ResizeCause::Command { ticket, flags } if is_written => {
+                self.finish_resize_command(volume, ticket, flags, grew)
+            }
+            ResizeCause::Command { ticket, .. } => self.reply(ticket, Err(refused(code::IO_MD_DISK))),
+            ResizeCause::Peer(peer_sizes) => self.peer_size_applied(volume, peer_sizes, grew),
+        }
+        let next = self.devices.get_mut(&volume).and_then(|d| d.resize.next_command());
+        if let Some((ticket, params)) = next {
+            self.resize(ticket, volume, params);
+        }
+    }
+
+    /// Finishes a `resize` command and sends the new size to the peer, which replies with its own.
+    fn finish_resize_command(&mut self, volume: u16, ticket: CommandId, flags: u16, grew: bool) {
+        let Self { devices, ctx, connection, .. } = self;
+        if let Some(device) = devices.get_mut(&volume).filter(|d| d.state.conn == C::Connected) {
+            if grew {
+                device.resize.resync_after_peer_size();
+            }
+            device.send_uuids(ctx, connection);
+            let mut sizes = device.sizes(&connection.agreed(), flags);
+            // A current size of 0 makes the peer reply with its own size.
+            sizes.c_size = 0;
+            connection.send(ctx, volume, drbd_format::wire::Packet::Sizes(sizes), None);
+        }
+        self.reply(ticket, Ok(Vec::new()));
+    }
+
+    /// Whether packets from the data socket must be queued, behind a resize that the peer caused or behind
+    /// other queued packets.
+    pub(crate) fn is_deferring_packets(&self) -> bool {
+        self.connection.has_deferred() || self.devices.values().any(|d| d.resize.is_caused_by_peer())
+    }
+
+    /// Processes the packets that were queued during a resize.
+    pub(crate) fn process_deferred_packets(&mut self) {
+        while !self.devices.values().any(|d| d.resize.is_caused_by_peer()) {
+            let Some(DeferredPacket { volume, packet, payload }) = self.connection.next_deferred() else {
+                return;
+            };
+            self.on_data_socket(volume, packet, payload);
+        }
+    }
+
+    /// Discards the queued packets and pending resize notifications of a lost connection.
+    pub(crate) fn drop_deferred_packets(&mut self) {
+        while let Some(deferred) = self.connection.next_deferred() {
+            self.ctx.out.extend(deferred.payload.map(|(payload, _)| Action::Release { payload }));
+        }
+        for device in self.devices.values_mut() {
+            device.resize.take_resync_after_peer_size();
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! [`UuidExchange`]: what the two nodes have told each other about their data generations.
+
+use drbd_format::wire::Uuids;
+
+use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, compare};
+
+/// The peer's UUIDs, and the figures that this node sent with its own.
+///
+/// Invariant: both nodes decide a resync from the same inputs, namely what was sent, not what has changed since.
+#[derive(Debug, Default)]
+pub struct UuidExchange {
+    /// The UUIDs that the peer sent last on this connection (`p_uuid`).
+    peer: Option<Uuids>,
+    /// The peer's UUIDs arrived after the local disk was attached.
+    is_since_attach: bool,
+    /// The out-of-sync block count last sent to the peer (`comm_bm_set`).
+    bits_sent: u64,
+    /// The current UUID that the target of the last resync had before it started, or 0.
+    last_target: u64,
+}
+
+impl UuidExchange {
+    /// Discards the UUIDs of the previous connection.
+    pub fn connection_opened(&mut self) {
+        self.peer = None;
+    }
+
+    /// Records that the peer's known UUIDs predate the local disk.
+    pub fn disk_attached(&mut self) {
+        self.is_since_attach = false;
+    }
+
+    pub fn received(&mut self, uuids: Uuids) {
+        self.peer = Some(uuids);
+        self.is_since_attach = true;
+    }
+
+    pub fn sent(&mut self, uuids: &Uuids) {
+        self.bits_sent = uuids.dirty_bits;
+    }
+
+    /// Returns the peer's UUIDs, if it has sent them on this connection.
+    pub fn peer(&self) -> Option<Uuids> {
+        self.peer
+    }
+
+    /// Whether the peer has sent UUIDs since the local attach. Then its next state is a reply to the attach,
+    /// not an older packet.
+    pub fn has_reply_to_attach(&self) -> bool {
+        self.is_since_attach
+    }
+
+    /// Returns the number of out-of-sync blocks that the peer knows of, for split-brain recovery.
+    pub fn bits_sent(&self) -> u64 {
+        self.bits_sent
+    }
+
+    /// Compares `own` with the peer's UUIDs, and corrects either set as [`compare`] does. Returns the verdict,
+    /// the number of the rule and the peer's corrected UUIDs.
+    pub fn compare_with(
+        &mut self,
+        own: &mut Generations,
+        input: UuidCompareInput,
+    ) -> Option<(Verdict, u32, Uuids)> {
+        let peer: &mut Uuids = self.peer.as_mut()?;
+        let (verdict, rule): (Verdict, u32) = compare(own, peer, input);
+        Some((verdict, rule, *peer))
+    }
+
+    /// Records that the peer has switched to `uuids` without sending them, as it does after a resync.
+    pub fn assume_peer_has(&mut self, uuids: Generations) {
+        let Generations([current, bitmap, h0, h1]) = uuids;
+        self.peer = self.peer.map(|peer| Uuids { current, bitmap, history: [h0, h1], ..peer });
+    }
+
+    /// Records that a resync to the peer starts, and returns the peer's current UUID, or 0.
+    pub fn begin_sync(&mut self) -> u64 {
+        self.last_target = self.peer.map_or(0, |peer| peer.current);
+        self.last_target
+    }
+
+    /// Returns the current UUID that the target of the last resync had before it started, or 0.
+    pub fn last_target(&self) -> u64 {
+        self.last_target
+    }
+}

@@ -1,0 +1,20 @@
+//! Block I/O: the requests of applications and of the peer, their locks, and the operations on the disk.
+
+pub mod app_requests;
+mod completion;
+mod conflicts;
+pub mod disk_ops;
+mod flush;
+pub mod fragment;
+mod io_error;
+mod locking;
+mod peer_read;
+pub mod peer_requests;
+pub mod peer_write;
+pub mod range_locks;
+mod read;
+pub mod read_balancing;
+pub mod remote_read;
+mod submit;
+mod write;
+pub mod write_packets;

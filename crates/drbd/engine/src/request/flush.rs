@@ -1,0 +1,76 @@
+//! Application flushes, and the closing of idle epochs.
+
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+
+use crate::event::{Action, IoFault, IoRequestId, RequestError, Tag};
+use crate::request::app_requests::AppFlush;
+use crate::request::disk_ops::DiskOpKind;
+use crate::request::fragment::IoState;
+use crate::resource::Resource;
+
+impl Resource {
+    /// Makes all completed writes durable on both nodes. `request` is `None` for the engine's own flush
+    /// before a demotion.
+    pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<IoRequestId>) {
+        let Self { devices, ctx, connection, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        let tag = ctx.tag();
+        let local = if device.has_usable_disk() {
+            device.disk_ops.start(tag, DiskOpKind::Flush);
+            ctx.out.push(Action::Flush { tag, volume });
+            IoState::Pending
+        } else {
+            IoState::None
+        };
+        connection.flush_epoch(ctx);
+        device.requests.begin_flush(
+            tag,
+            AppFlush { request, local, epoch: connection.transfer_log.newest_closed(), started_at: ctx.now },
+        );
+        self.finish_flush_if_done(volume, tag);
+    }
+
+    /// Handles the local disk's completion of an application flush.
+    pub(crate) fn local_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        if let Some(device) = self.devices.get_mut(&volume) {
+            device.requests.local_flush_done(tag, outcome);
+        }
+        if outcome.is_err() {
+            self.disk_failed(volume);
+        }
+        self.finish_flush_if_done(volume, tag);
+    }
+
+    fn finish_flush_if_done(&mut self, volume: u16, tag: Tag) {
+        if self.suspended.fencing {
+            return;
+        }
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let is_settled =
+            |epoch: u32| device.state.conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
+        let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
+        let Some(request) = flush.request else { return };
+        // A failed local flush is harmless only if the peer is UpToDate.
+        let is_durable = flush.local != IoState::Failed || device.state.pdsk == D::UpToDate;
+        let outcome = if is_durable { Ok(None) } else { Err(RequestError::Io) };
+        self.ctx.out.push(Action::Complete { volume, request, outcome });
+    }
+
+    /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
+    pub(crate) fn finish_settled_flushes(&mut self) {
+        for volume in self.volumes() {
+            let tags: Vec<Tag> =
+                self.devices.get(&volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
+            for tag in tags {
+                self.finish_flush_if_done(volume, tag);
+            }
+        }
+    }
+
+    /// Closes the open epoch if it has had no write for a while.
+    pub(crate) fn close_idle_epoch(&mut self) {
+        if self.connection.idle_epoch_deadline().is_some_and(|at| at <= self.ctx.now) {
+            self.connection.flush_epoch(&mut self.ctx);
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! [`WriteFragment`]: the progress of an application write on both nodes.
+
+use drbd_api::admin::ReplicationProtocol;
+use drbd_format::activity_log::EXTENT_SECTORS;
+use drbd_format::names::DiskState as D;
+use units::SectorRange;
+
+use crate::event::{Action, IoFault, IoRequestId, Slice, Tag};
+use crate::state::State;
+use crate::time::Instant;
+
+/// The progress of a write on one of the two nodes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum IoState {
+    /// The write does not go to this node.
+    None,
+    /// Submitted or sent, and not completed yet.
+    Pending,
+    /// Protocol A: waits in the send queue, and completes when the socket has accepted it.
+    Queued,
+    Done,
+    /// The write failed, or the connection was lost.
+    Failed,
+}
+
+impl IoState {
+    /// Whether the write is pending or queued.
+    pub fn is_in_flight(self) -> bool {
+        matches!(self, Self::Pending | Self::Queued)
+    }
+}
+
+/// The kind of a request that modifies data.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum WriteKind {
+    /// Writes the request's payload.
+    Write {
+        /// Force unit access: the data must be durable before the write completes.
+        fua: bool,
+    },
+    Discard,
+    /// Fills the range with zeroes.
+    Zeroes {
+        /// The device may deallocate the range.
+        may_unmap: bool,
+    },
+}
+
+impl WriteKind {
+    /// Returns the action that applies a write of this kind to the disk. A discard becomes a zeroing, because the
+    /// range must read the same on both nodes; `may_unmap` tells whether the disk may deallocate it.
+    pub fn disk_action(
+        self,
+        tag: Tag,
+        volume: u16,
+        range: SectorRange,
+        data: Option<Slice>,
+        may_unmap: bool,
+    ) -> Action {
+        match (self, data) {
+            (Self::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
+            (Self::Zeroes { may_unmap: false }, _) => {
+                Action::WriteZeroes { tag, volume, range, may_unmap: false }
+            }
+            _ => Action::WriteZeroes { tag, volume, range, may_unmap },
+        }
+    }
+}
+
+/// Returns the activity log extents that `range` touches.
+pub(crate) fn extents_of(range: SectorRange) -> Vec<u32> {
+    let extent = |sector: u64| (sector / EXTENT_SECTORS) as u32;
+    (extent(range.start)..=extent(range.end() - 1)).collect()
+}
+
+/// Whether `inner` is non-empty and lies within `outer`.
+fn encloses(outer: SectorRange, inner: SectorRange) -> bool {
+    let end = inner.start.checked_add(inner.count);
+    inner.count != 0 && inner.start >= outer.start && end.is_some_and(|end| end <= outer.end())
+}
+
+/// Returns the parts of `range` that none of `others` covers.
+pub(crate) fn subtract_ranges(range: SectorRange, others: &[SectorRange]) -> Vec<SectorRange> {
+    let mut left = vec![range];
+    for other in others {
+        left = left
+            .into_iter()
+            .flat_map(|piece| {
+                let before = (piece.start, piece.end().min(other.start));
+                let after = (piece.start.max(other.end()), piece.end());
+                [before, after]
+            })
+            .filter(|(start, end)| start < end)
+            .map(|(start, end)| SectorRange::new(start, end - start))
+            .collect();
+    }
+    left
+}
+
+/// A piece of an application write. Discards and zeroing requests are split at extent boundaries; other
+/// writes have one fragment.
+///
+/// Invariant: each activity log reference is released exactly once. The fragment owns its references until it
+/// is sent; from then on they belong to its epoch in the transfer log.
+#[derive(Debug)]
+pub struct WriteFragment {
+    request: IoRequestId,
+    range: SectorRange,
+    kind: WriteKind,
+    /// The activity log extents that the fragment references.
+    extents: Vec<u32>,
+    /// The fragment has its extents and its range lock, and was submitted.
+    started: bool,
+    started_at: Instant,
+    local: IoState,
+    remote: IoState,
+    /// The epoch in which the fragment was sent.
+    epoch: Option<u32>,
+    /// The fragment must be resubmitted once the local disk is done with it, for example after a conflict.
+    needs_restart: bool,
+    /// The fragment failed while I/O is suspended. It is completed or resubmitted when I/O resumes
+    /// (`RQ_COMPLETION_SUSP`).
+    frozen: bool,
+    /// The number of this fragment's packets that the peer has not acknowledged.
+    acks_left: u32,
+    /// The ranges acknowledged so far, if the fragment was sent in several packets.
+    acked: Vec<SectorRange>,
+    has_neg_ack: bool,
+}
+
+impl WriteFragment {
+    pub fn new(request: IoRequestId, range: SectorRange, kind: WriteKind, now: Instant) -> Self {
+        Self {
+            request,
+            range,
+            kind,
+            extents: Vec::new(),
+            started: false,
+            started_at: now,
+            local: IoState::None,
+            remote: IoState::None,
+            epoch: None,
+            needs_restart: false,
+            frozen: false,
+            acks_left: 0,
+            acked: Vec::new(),
+            has_neg_ack: false,
+        }
+    }
+
+    pub fn request(&self) -> IoRequestId {
+        self.request
+    }
+
+    pub fn range(&self) -> SectorRange {
+        self.range
+    }
+
+    pub fn kind(&self) -> WriteKind {
+        self.kind
+    }
+
+    /// Returns the epoch in which the fragment was sent, or `None` if it was not sent.
+    pub fn epoch(&self) -> Option<u32> {
+        self.epoch
+    }
+
+    /// Returns the fragment's extents, which the caller must acquire in the activity log.
+    pub fn claim_extents(&mut self) -> &[u32] {
+        self.extents = extents_of(self.range);
+        &self.extents
+    }
+
+    /// Returns the extents that must be released with the fragment. There are none once it was sent.
+    pub fn owned_extents(&self) -> &[u32] {
+        if self.epoch.is_some() { &[] } else { &self.extents }
+    }
+
+    /// Returns the extents to record in the transfer log with the packet for `piece`. The last packet gets
+    /// all of them.
+    pub fn extents_for_packet(&self, piece: SectorRange) -> Vec<u32> {
+        if piece.end() == self.range.end() { self.extents.clone() } else { Vec::new() }
+    }
+
+    /// Drops the extent references, because the disk and its activity log are gone.
+    pub fn clear_extents(&mut self) {
+        self.extents.clear();
+    }
+
+    /// Starts the fragment, and returns whether it goes to the local disk.
+    ///
+    /// It holds extents only if there was a disk when it passed the gate. A disk that was attached since
+    /// then, or is still Negotiating, misses this write and must get it by resync.
+    pub fn start(&mut self, now: Instant, has_usable_disk: bool) -> bool {
+        self.started = true;
+        self.started_at = now;
+        let is_local: bool = has_usable_disk && !self.extents.is_empty();
+        if is_local {
+            self.local = IoState::Pending;
+        }
+        is_local
+    }
+
+    /// Starts the peer's half. With protocol A it is done at once, unless the data socket is blocked.
+    pub fn start_remote(&mut self, protocol: ReplicationProtocol, is_socket_blocked: bool) {
+        self.remote = match protocol {
+            ReplicationProtocol::A if is_socket_blocked => IoState::Queued,
+            ReplicationProtocol::A => IoState::Done,
+            _ => IoState::Pending,
+        };
+    }
+
+    /// Records that one more packet of the fragment was sent, in `epoch`.
+    pub fn packet_sent(&mut self, epoch: u32) {
+        self.acks_left += 1;
+        self.epoch = Some(epoch);
+    }
+
+    /// Completes the peer's half if it only waited for the send queue. Returns whether it did.
+    pub fn send_queue_drained(&mut self) -> bool {
+        let was_queued: bool = self.remote == IoState::Queued;
+        if was_queued {
+            self.remote = IoState::Done;
+        }
+        was_queued
+    }
+
+    pub fn local_done(&mut self, outcome: Result<(), IoFault>) {
+        self.local = if outcome.is_ok() { IoState::Done } else { IoState::Failed };
+    }
+
+    /// Records the peer's acknowledgement of `range`. Returns false if no such acknowledgement was expected.
+    pub fn record_ack(&mut self, range: SectorRange, is_negative: bool) -> bool {
+        self.has_neg_ack |= is_negative;
+        let acked_sectors: u64 = self.acked.iter().map(|other| other.count).sum();
+        let is_due: bool = match self.acks_left {
+            // With protocol B, a NegAck for a failed disk write can follow the RecvAck.
+            0 => true,
+            1 => acked_sectors + range.count == self.range.count,
+            _ => acked_sectors + range.count < self.range.count,
+        };
+        let is_new: bool = self.acks_left == 0 || !self.acked.iter().any(|other| other.overlaps(range));
+        if !(self.started && is_due && is_new && encloses(self.range, range)) {
+            return false;
+        }
+        self.acks_left = self.acks_left.saturating_sub(1);
+        if self.acks_left == 0 {
+            self.remote = if self.has_neg_ack { IoState::Failed } else { IoState::Done };
+        } else {
+            self.acked.push(range);
+        }
+        true
+    }
+
+    /// Fails the peer's half, because there is no connection. With `freeze`, the outcome of the fragment is
+    /// decided only when I/O resumes.
+    pub fn fail_remote(&mut self, freeze: bool) {
+        self.remote = IoState::Failed;
+        self.frozen = freeze;
+    }
+
+    /// Whether the peer's half is queued or waits for an acknowledgement.
+    pub fn is_in_flight_to_peer(&self) -> bool {
+        self.remote.is_in_flight()
+    }
+
+    /// Returns when the fragment was sent, if it still waits for the peer's acknowledgement.
+    pub fn awaits_ack_since(&self) -> Option<Instant> {
+        (self.remote == IoState::Pending).then_some(self.started_at)
+    }
+
+    /// Returns when the fragment was submitted, if the local disk has not completed it.
+    pub fn awaits_disk_since(&self) -> Option<Instant> {
+        (self.local == IoState::Pending).then_some(self.started_at)
+    }
+
+    /// Returns the parts of the range for which the peer's acknowledgement is outstanding.
+    pub fn unacked_ranges(&self) -> Vec<SectorRange> {
+        let is_pending: bool = self.started && self.remote == IoState::Pending;
+        if is_pending { subtract_ranges(self.range, &self.acked) } else { Vec::new() }
+    }
+
+    /// Whether the fragment was started, and neither node is still working on it.
+    pub fn is_finished(&self) -> bool {
+        self.started && !self.local.is_in_flight() && !self.remote.is_in_flight()
+    }
+
+    /// Whether the local disk has the data and will keep it. An Inconsistent disk does not count, because a
+    /// resync will overwrite it.
+    pub fn is_safe_locally(&self, state: State) -> bool {
+        self.local == IoState::Done && state.disk == D::UpToDate
+    }
+
+    /// Whether the peer's half has succeeded.
+    pub fn reached_peer(&self) -> bool {
+        self.remote == IoState::Done
+    }
+
+    /// Freezes the fragment unless it reached an UpToDate disk. A peer that is not UpToDate will be
+    /// overwritten by a resync from whichever disk returns.
+    pub fn freeze_if_lost(&mut self, state: State) {
+        let is_safe: bool = self.is_safe_locally(state) || (self.reached_peer() && state.pdsk == D::UpToDate);
+        self.frozen |= !is_safe;
+    }
+
+    /// Whether the fragment's outcome waits for I/O to resume.
+    pub fn is_frozen(&self) -> bool {
+        self.frozen
+    }
+
+    /// Lets a frozen fragment finish.
+    pub fn thaw(&mut self) {
+        self.frozen = false;
+    }
+
+    /// Has the fragment resubmitted to both disks when it finishes.
+    pub fn schedule_restart(&mut self) {
+        self.needs_restart = true;
+    }
+
+    /// Resets the fragment to its state before the activity log, if a restart was scheduled. Returns whether
+    /// it did. The extents of the first attempt stay with that attempt's epoch.
+    pub fn restart_if_scheduled(&mut self) -> bool {
+        let restarts: bool = self.needs_restart;
+        if restarts {
+            *self = Self {
+                frozen: self.frozen,
+                ..Self::new(self.request, self.range, self.kind, self.started_at)
+            };
+        }
+        restarts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn r(start: u64, end: u64) -> SectorRange {
+        SectorRange::new(start, end - start)
+    }
+
+    #[test]
+    fn subtracting_ranges_leaves_the_uncovered_parts() {
+        assert_eq!(subtract_ranges(r(8, 16), &[]), vec![r(8, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 8), r(16, 20)]), vec![r(8, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(10, 12)]), vec![r(8, 10), r(12, 16)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 9), r(12, 13), r(15, 90)]), vec![r(9, 12), r(13, 15)]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(8, 16)]), vec![]);
+        assert_eq!(subtract_ranges(r(8, 16), &[r(0, 10), r(9, 30)]), vec![]);
+    }
+}

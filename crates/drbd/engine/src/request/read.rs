@@ -1,0 +1,171 @@
+//! Application reads. The peer serves one if the local disk cannot, or because of `read-balancing`.
+
+use drbd_api::admin::ReplicationProtocol;
+use drbd_format::names::DiskState as D;
+use drbd_format::wire::{BlockAck, BlockRequest, Data, Packet};
+use units::SectorRange;
+
+use crate::device::Device;
+use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
+use crate::request::app_requests::AppRead;
+use crate::request::disk_ops::DiskOpKind;
+use crate::request::remote_read::{PieceState, RemoteRead};
+use crate::request::write_packets::pieces;
+use crate::resource::Resource;
+
+impl Device {
+    /// Whether the policy sends this read to the peer.
+    pub(crate) fn prefers_peer(&mut self, range: SectorRange) -> bool {
+        let setting: u32 = self.disk.as_ref().map_or(0, |disk| disk.options.read_balancing);
+        let is_disk_busier =
+            || self.disk_ops.count() > self.requests.unacked_fragments() + self.requests.remote_reads();
+        self.read_balancer.prefers_peer(setting, range, is_disk_busier)
+    }
+}
+
+impl Resource {
+    pub(crate) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
+        let Self { devices, ctx, connection, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        let state = device.state;
+        let can_read_locally = match &device.disk {
+            Some(_) if state.disk == D::UpToDate => true,
+            // An Inconsistent disk still holds current data where its bitmap is clear.
+            Some(disk) if state.disk == D::Inconsistent && state.conn.is_connected() => {
+                !disk.bitmap.any_set(range)
+            }
+            _ => false,
+        };
+        let can_read_remotely =
+            connection.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
+        if !can_read_locally && !can_read_remotely && self.suspended.any() {
+            // The read was in flight when the last UpToDate disk was lost. Retry it when I/O resumes.
+            device.requests.requeue_read(request, range);
+            return;
+        }
+        if !can_read_locally && !can_read_remotely {
+            self.fail_request(volume, request, None, RequestError::Io);
+            return;
+        }
+        let tag = ctx.tag();
+        // Only protocol C guarantees that every completed write is on the peer's disk.
+        let is_equal = can_read_remotely && connection.options().protocol == ReplicationProtocol::C;
+        if !can_read_locally || (is_equal && device.prefers_peer(range)) {
+            return self.read_remotely(volume, tag, request, range);
+        }
+        self.read_locally(volume, tag, request, range);
+    }
+
+    /// Submits an application read to the local disk.
+    pub(crate) fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
+        let Self { devices, ctx, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        device.requests.begin_read(tag, AppRead { request, range, remote: None, started_at: ctx.now });
+        device.disk_ops.start(tag, DiskOpKind::Read);
+        device.counters.disk_read_kib += range.bytes() / 1024;
+        device.load.record(range);
+        ctx.out.push(Action::Read { tag, volume, range });
+    }
+
+    /// Handles the local disk's completion of an application read.
+    pub(crate) fn local_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        let Some(read) = self.devices.get_mut(&volume).and_then(|d| d.requests.finish_read(tag)) else {
+            return;
+        };
+        if outcome.is_err() {
+            self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
+            self.data_io_failed(volume, read.range);
+            // Retry: the peer may still have the data.
+            self.begin_read(volume, read.request, read.range);
+            return;
+        }
+        self.complete_read(volume, &read, Payload(tag.0));
+    }
+
+    pub(crate) fn complete_read(&mut self, volume: u16, read: &AppRead, payload: Payload) {
+        let data = Slice { payload, offset: 0, len: read.range.bytes() as u32 };
+        self.ctx.out.push(Action::Complete { volume, request: read.request, outcome: Ok(Some(data)) });
+        self.ctx.out.push(Action::Release { payload });
+    }
+
+    /// Sends an application read to the peer.
+    pub(crate) fn read_remotely(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
+        let Self { devices, ctx, connection, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        let sectors_max = u64::from(connection.agreed().bio_bytes_max()) / 512;
+        let pieces: Vec<SectorRange> = pieces(range, sectors_max).collect();
+        for piece in &pieces {
+            let packet = BlockRequest { sector: piece.start, block_id: tag.0, blksize: piece.bytes() as u32 };
+            connection.send(ctx, volume, Packet::DataRequest(packet), None);
+        }
+        device.requests.begin_read(
+            tag,
+            AppRead { request, range, remote: Some(RemoteRead::new(&pieces)), started_at: ctx.now },
+        );
+    }
+
+    /// Handles `P_DATA_REPLY`.
+    pub(crate) fn data_reply_received(&mut self, volume: u16, reply: Data, payload: Option<(Payload, u32)>) {
+        let Some((payload, len)) = payload else { return self.protocol_error("DataReply without data") };
+        let tag = Tag(reply.block_id);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        device.counters.received_kib += u64::from(len) / 1024;
+        if device.requests.record_read_reply(tag, reply.sector, u64::from(len), PieceState::Received(payload))
+        {
+            return self.finish_remote_read(volume, tag);
+        }
+        self.ctx.out.push(Action::Release { payload });
+        self.protocol_error("DataReply to a request that was not made");
+    }
+
+    /// Handles `P_NEG_DREPLY`: the peer could not read the data.
+    pub(crate) fn neg_data_reply_received(&mut self, volume: u16, ack: BlockAck) {
+        let tag = Tag(ack.block_id);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if device.requests.record_read_reply(tag, ack.sector, u64::from(ack.blksize), PieceState::Refused) {
+            self.finish_remote_read(volume, tag);
+        }
+    }
+
+    fn finish_remote_read(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(read) = device.requests.finish_remote_read(tag) else { return };
+        let Some(answers) = &read.remote else { return };
+        let slices: Vec<Slice> = answers.slices().collect();
+        match slices.as_slice() {
+            _ if answers.is_refused() && device.state.disk == D::UpToDate => {
+                // The read went to the peer only because of `read-balancing`, so the local disk can serve it.
+                self.release(&slices);
+                let tag = self.ctx.tag();
+                self.read_locally(volume, tag, read.request, read.range);
+            }
+            _ if answers.is_refused() => {
+                self.release(&slices);
+                self.fail_request(volume, read.request, None, RequestError::Io);
+            }
+            [only] => self.complete_read(volume, &read, only.payload),
+            _ => {
+                let whole = Payload(self.ctx.tag().0);
+                let len = read.range.bytes() as u32;
+                self.ctx.out.push(Action::Gather { payload: whole, len, slices: slices.clone() });
+                self.release(&slices);
+                self.complete_read(volume, &read, whole);
+            }
+        }
+    }
+
+    fn release(&mut self, slices: &[Slice]) {
+        let payloads = slices.iter().map(|slice| slice.payload);
+        self.ctx.out.extend(payloads.map(|payload| Action::Release { payload }));
+    }
+
+    /// Restarts the reads that were pending on the peer when the connection was lost.
+    pub(crate) fn retry_remote_reads(&mut self, volume: u16) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        for read in device.requests.take_remote_reads() {
+            let received: Vec<Slice> = read.remote.iter().flat_map(RemoteRead::slices).collect();
+            self.release(&received);
+            self.begin_read(volume, read.request, read.range);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Accepts application requests, and starts them in order when the state allows it. Upstream: drbd_req.c.
+
+use drbd_format::names::Role;
+
+use crate::event::{Action, IoRequest, IoRequestId, Payload, RequestError};
+use crate::request::app_requests::QueuedRequest;
+use crate::request::fragment::WriteKind;
+use crate::request::write::split_at_extents;
+use crate::resource::Resource;
+use crate::state::suspended::SuspendedIoPolicy;
+
+impl Resource {
+    pub(crate) fn submit(
+        &mut self,
+        volume: u16,
+        request: IoRequestId,
+        op: IoRequest,
+        payload: Option<Payload>,
+    ) {
+        if self.io_policy == SuspendedIoPolicy::Failed {
+            return self.fail_request(volume, request, payload, RequestError::Io);
+        }
+        match self.devices.get_mut(&volume).filter(|device| device.state.role == Role::Primary) {
+            Some(device) => device.requests.enqueue(QueuedRequest { request, op, payload }),
+            None => self.fail_request(volume, request, payload, RequestError::NotPrimary),
+        }
+    }
+
+    /// Starts the queued requests, unless the state is transient, I/O is suspended or the write lease has
+    /// expired.
+    pub(crate) fn start_queued_requests(&mut self, volume: u16) {
+        let permitted = self.lease.allows(self.ctx.now);
+        let waits = self.suspended.any() || self.is_detaching(volume);
+        while let Some(device) = self.devices.get_mut(&volume) {
+            if !device.is_stable() || waits {
+                return;
+            }
+            let Some(queued) = device.requests.next_queued(permitted) else { return };
+            self.begin_request(volume, queued);
+        }
+    }
+
+    fn begin_request(&mut self, volume: u16, QueuedRequest { request, op, payload }: QueuedRequest) {
+        let range = match op {
+            IoRequest::Flush => None,
+            IoRequest::Read(range)
+            | IoRequest::Write { range, .. }
+            | IoRequest::Discard(range)
+            | IoRequest::WriteZeroes { range, .. } => Some(range),
+        };
+        // The request may have been submitted before the device shrank.
+        let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors);
+        if range.is_some_and(|range| range.end() > size) {
+            return self.fail_request(volume, request, payload, RequestError::Io);
+        }
+        match op {
+            IoRequest::Read(range) => self.begin_read(volume, request, range),
+            IoRequest::Write { range, fua } => {
+                self.begin_write(volume, request, payload, WriteKind::Write { fua }, [range].into_iter());
+            }
+            IoRequest::Flush => self.begin_flush(volume, Some(request)),
+            IoRequest::Discard(range) => {
+                self.begin_write(volume, request, None, WriteKind::Discard, split_at_extents(range));
+            }
+            IoRequest::WriteZeroes { range, may_unmap } => {
+                self.begin_write(
+                    volume,
+                    request,
+                    None,
+                    WriteKind::Zeroes { may_unmap },
+                    split_at_extents(range),
+                );
+            }
+        }
+    }
+
+    pub(crate) fn fail_request(
+        &mut self,
+        volume: u16,
+        request: IoRequestId,
+        payload: Option<Payload>,
+        fault: RequestError,
+    ) {
+        self.ctx.out.push(Action::Complete { volume, request, outcome: Err(fault) });
+        if let Some(payload) = payload {
+            self.ctx.out.push(Action::Release { payload });
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Application writes, from their start through the local disk and the peer to completion.
+//!
+//! A write passes three stages before it starts: the resync gate, the activity log, and the range lock on the
+//! disk.
+
+use drbd_api::admin::ReplicationProtocol;
+use drbd_format::activity_log::EXTENT_SECTORS;
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::{Agreed, BlockAck, Packet};
+use units::SectorRange;
+
+use crate::connection::protocol_version::ID_SYNCER;
+use crate::connection::transfer_log::SentWrite;
+use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
+use crate::request::disk_ops::DiskOpKind;
+use crate::request::fragment::{IoState, WriteFragment, WriteKind};
+use crate::request::range_locks::LockOwner;
+use crate::request::write_packets::WritePackets;
+use crate::resource::{DurableWaiter, OnDurable, Resource};
+use crate::state::State;
+
+/// Splits a range at extent boundaries, so that a long discard never needs more activity log slots than
+/// exist.
+pub(crate) fn split_at_extents(range: SectorRange) -> impl Iterator<Item = SectorRange> {
+    let mut start = range.start;
+    std::iter::from_fn(move || {
+        (start < range.end()).then(|| {
+            let border = (start / EXTENT_SECTORS + 1) * EXTENT_SECTORS;
+            let piece = SectorRange::new(start, border.min(range.end()) - start);
+            start = piece.end();
+            piece
+        })
+    })
+}
+
+impl Resource {
+    pub(crate) fn begin_write(
+        &mut self,
+        volume: u16,
+        request: IoRequestId,
+        payload: Option<Payload>,
+        kind: WriteKind,
+        ranges: impl Iterator<Item = SectorRange>,
+    ) {
+        self.check_congestion(volume);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if !device.state.has_current_data() {
+            self.fail_request(volume, request, payload, RequestError::Io);
+            return;
+        }
+        let mut begun: Vec<(Tag, SectorRange)> = Vec::new();
+        for range in ranges {
+            assert!(range.end() <= device.size_sectors, "the range was checked against the device size");
+            begun.push((self.ctx.tag(), range));
+        }
+        let fragments =
+            begun.iter().map(|&(tag, range)| (tag, WriteFragment::new(request, range, kind, self.ctx.now)));
+        device.requests.begin_write(request, payload, fragments);
+        for (tag, range) in begun {
+            if self.devices.get_mut(&volume).is_some_and(|d| d.gate.lock(range, tag).is_some()) {
+                self.gate_acquired(volume, tag);
+            }
+        }
+    }
+
+    /// Continues a write that has acquired the resync gate, so that no resync reply can overwrite it.
+    ///
+    /// The write takes its activity log extents first and the range lock second. That way a peer write never
+    /// waits for the local activity log.
+    pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let usable: bool = device.has_usable_disk();
+        let Some(fragment) = device.requests.fragment_mut(tag) else {
+            return self.verify_gate_acquired(volume, tag);
+        };
+        if usable
+            && let Some(disk) = &mut device.disk
+            && disk.activity_log.acquire(fragment.claim_extents(), tag).is_none()
+        {
+            return;
+        }
+        self.lock_fragment(volume, tag);
+    }
+
+    fn lock_fragment(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(range) = device.requests.fragment(tag).map(WriteFragment::range) else { return };
+        if device.locks.lock(range, LockOwner::Fragment(tag)).is_some() {
+            self.lock_acquired(volume, LockOwner::Fragment(tag));
+        }
+    }
+
+    /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
+    pub(crate) fn extents_acquired(&mut self, volume: u16, tag: Tag) {
+        if self.devices.get(&volume).is_some_and(|d| d.requests.fragment(tag).is_some()) {
+            self.lock_fragment(volume, tag);
+        } else {
+            self.lock_peer_write(volume, tag);
+        }
+    }
+
+    /// Submits a write fragment to the local disk and sends it to the peer.
+    pub(crate) fn start_fragment(&mut self, volume: u16, tag: Tag) {
+        let is_fencing: bool = self.waits_for_peer();
+        let Self { devices, ctx, connection, frozen, .. } = self;
+        let Some(device) = devices.get_mut(&volume) else { return };
+        let replicates: bool = device.state.replicates() && connection.is_open();
+        let freezes: bool = is_fencing && !replicates;
+        let usable: bool = device.has_usable_disk();
+        let may_unmap: bool = device.discards_zero();
+        let payload: Option<Payload> = device.requests.payload_of(tag);
+        let Some(fragment) = device.requests.fragment_mut(tag) else { return };
+        let range: SectorRange = fragment.range();
+        let data: Option<Slice> =
+            payload.map(|payload| Slice { payload, offset: 0, len: range.bytes() as u32 });
+        let is_local: bool = fragment.start(ctx.now, usable);
+        if is_local {
+            device.disk_ops.start(tag, DiskOpKind::Fragment);
+            device.counters.disk_written_kib += range.bytes() / 1024;
+            device.load.record(range);
+            if !replicates
+                && !freezes
+                && let Some(disk) = &mut device.disk
+                && disk.bitmap.set_range(range) > 0
+                && device.state.conn == C::Ahead
+            {
+                let missed: Packet = Packet::OutOfSync { sector: range.start, blksize: range.bytes() as u32 };
+                connection.send(ctx, volume, missed, None);
+            }
+            ctx.out.push(fragment.kind().disk_action(tag, volume, range, data, may_unmap));
+        } else if let Some(disk) = &mut device.disk {
+            disk.bitmap.set_range(range);
+        }
+        if replicates {
+            let protocol: ReplicationProtocol = connection.options().protocol;
+            let agreed: Agreed = connection.codec.agreed_for_writes();
+            let packets: WritePackets =
+                WritePackets::for_fragment(fragment, tag, protocol, &agreed, device.state.conn.is_syncing());
+            fragment.start_remote(protocol, connection.is_full());
+            packets.send(ctx, connection, volume, fragment, data);
+            device.counters.sent_kib += range.bytes() / 1024;
+        } else if freezes {
+            // Treat the write as if it had been in flight when the peer was lost.
+            fragment.fail_remote(true);
+            frozen.push(SentWrite { volume, range, extents: Vec::new() });
+        }
+        if !is_local {
+            // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with a
+            // write of the peer to the same range.
+            self.unlock(volume, range);
+        }
+        self.finish_fragment_if_done(volume, tag);
+    }
+
+    /// Handles the local disk's completion of a write fragment.
+    pub(crate) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(fragment) = device.requests.fragment_mut(tag) else { return };
+        fragment.local_done(outcome);
+        let range: SectorRange = fragment.range();
+        if outcome.is_err() {
+            self.data_io_failed(volume, range);
+        }
+        self.unlock(volume, range);
+        self.finish_fragment_if_done(volume, tag);
+    }
+
+    /// Handles the peer's acknowledgement of a write fragment: received (protocol B), written (protocol C) or
+    /// failed.
+    pub(crate) fn fragment_acked(&mut self, volume: u16, ack: BlockAck, outcome: IoState) {
+        let tag = Tag(ack.block_id);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(fragment) = device.requests.fragment_mut(tag) else {
+            // With protocols A and B the write may have completed before it failed on the peer's disk.
+            let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
+            let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
+            if outcome == IoState::Failed && inside {
+                device.set_out_of_sync(range);
+                if ack.block_id == ID_SYNCER {
+                    self.resync_block_failed(volume, range);
+                }
+            }
+            return;
+        };
+        let acked = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
+        if !fragment.record_ack(acked, outcome == IoState::Failed) {
+            return self.protocol_error("an acknowledgement does not match the range of its write");
+        }
+        if outcome == IoState::Failed {
+            device.set_out_of_sync(acked);
+        }
+        self.finish_fragment_if_done(volume, tag);
+    }
+
+    /// Fails the remote half of every write in flight, after the connection was lost.
+    pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
+        let freezes: bool = self.waits_for_peer();
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        for tag in device.requests.fail_remote_writes(freezes) {
+            self.finish_fragment_if_done(volume, tag);
+        }
+    }
+
+    /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
+    pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let state: State = device.state;
+        let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
+        if self.suspended.no_data {
+            fragment.freeze_if_lost(state);
+        }
+        if fragment.is_frozen() {
+            return;
+        }
+        if fragment.restart_if_scheduled() {
+            // The fragment still holds the resync gate.
+            return self.gate_acquired(volume, tag);
+        }
+        let Some((fragment, is_last)) = device.requests.finish_fragment(tag, state) else { return };
+        if fragment.epoch().is_some() {
+            let protocol: ReplicationProtocol = self.connection.options().protocol;
+            self.connection.barriers.write_finished(protocol);
+        }
+        device.release_extents(fragment.owned_extents(), self.ctx.now);
+        self.release_gate(volume, fragment.range());
+        if is_last {
+            self.complete_write(volume, fragment.request());
+        }
+    }
+
+    /// Completes a write to the application, or defers that while a new UUID is not durable, I/O is suspended
+    /// or the write lease has expired.
+    ///
+    /// A write that only this node has must not complete before the metadata records the new data generation.
+    pub(crate) fn complete_write(&mut self, volume: u16, request: IoRequestId) {
+        let is_held = self.is_completion_blocked();
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if let Some(version) = device.disk.as_ref().and_then(|disk| disk.sync.blocking_version()) {
+            self.durable_waiters.push(DurableWaiter {
+                volume,
+                version,
+                then: OnDurable::Complete { request },
+            });
+            return;
+        }
+        if is_held {
+            device.requests.withhold(request);
+            return;
+        }
+        let Some(write) = device.requests.finish_write(request) else { return };
+        // The write may have waited for a new UUID that never became durable, because the disk failed.
+        let is_lost = write.is_local_only && device.disk.is_none();
+        let outcome = if write.failed || is_lost { Err(RequestError::Io) } else { Ok(None) };
+        let is_elsewhere = device.disk.is_none() && device.state.pdsk == D::UpToDate;
+        if is_elsewhere && outcome.is_ok() {
+            device.exposed.diskless_write_completed();
+        }
+        self.ctx.out.push(Action::Complete { volume, request, outcome });
+        if let Some(payload) = write.payload {
+            self.ctx.out.push(Action::Release { payload });
+        }
+    }
+
+    /// Completes the writes that were withheld, once I/O is no longer suspended and the write lease is valid.
+    pub(crate) fn complete_withheld(&mut self, volume: u16) {
+        if self.is_completion_blocked() {
+            return;
+        }
+        let withheld = self.devices.get_mut(&volume).map(|d| d.requests.take_withheld()).unwrap_or_default();
+        for request in withheld {
+            self.complete_write(volume, request);
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! [`Resync`]: the state of a running resync.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drbd_api::admin::DiskOptions;
+use drbd_format::names::ConnectionState as C;
+use units::SectorRange;
+
+use crate::context::Context;
+use crate::event::{Payload, Tag};
+use crate::metadata::disk::{BLOCK_SECTORS, Disk};
+use crate::metadata::superblock_sync::SuperblockSync;
+use crate::request::range_locks::RangeLocks;
+use crate::resync::controller::{ResyncController, longest_blocks};
+use crate::resync::progress::Progress;
+use crate::resync::savings::Savings;
+use crate::time::Instant;
+
+/// The maximum length of a resync request, 512 KiB.
+const REQUEST_BLOCKS_MAX: u64 = 128;
+
+/// The maximum amount of resync data in flight, 8 MiB.
+const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
+
+/// How often the target writes its bitmap during a resync.
+const BITMAP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A resync request that the target has not finished. It holds the resync gate for its range.
+#[derive(Debug)]
+pub struct ResyncRequest {
+    pub range: SectorRange,
+    /// The source's data, once it has arrived.
+    pub payload: Option<Payload>,
+    /// The disk write of the reply, once it is submitted.
+    pub writing: Option<Tag>,
+    /// The source replied that the range holds only zeroes.
+    is_zero: bool,
+    /// The local read or the digest computation in progress, for checksum-based resync.
+    checksum: Option<Tag>,
+}
+
+impl ResyncRequest {
+    /// Whether the source has answered with data or zeroes.
+    pub fn has_reply(&self) -> bool {
+        self.payload.is_some() || self.is_zero
+    }
+}
+
+/// How a `P_RS_DATA_REPLY` relates to the requests in flight.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DataReply {
+    /// The reply answers the request for this range.
+    Accepted(SectorRange),
+    /// The reply has the wrong length, is a duplicate, or cannot be written.
+    Invalid,
+    /// There is no request for the sector.
+    Unknown,
+}
+
+/// A running resync, on the source or the target. Only the target has requests.
+///
+/// Invariants: the requests do not overlap, and `in_flight_sectors` is their total length. The controller is told
+/// of each request once when it is sent and once when it is answered. No request is sent before the bitmap and
+/// the Inconsistent state are durable.
+#[derive(Debug)]
+pub struct Resync {
+    savings: Savings,
+    progress: Progress,
+    /// The number of blocks that could not be resynced (`rs_failed`).
+    failed: u64,
+    /// Source: the target has reported the end. Its last acknowledgements may still follow on the meta socket.
+    target_is_done: bool,
+    /// Target: the bitmap write that precedes the first request.
+    preparing: Option<Tag>,
+    /// Target: set once the bitmap is durable. Requests may start when this superblock version is durable too.
+    ready_at: Option<u64>,
+    /// Target: the next bitmap bit to examine.
+    position: u64,
+    /// Target: the requests, by their first sector.
+    in_flight: BTreeMap<u64, ResyncRequest>,
+    in_flight_sectors: u64,
+    controller: ResyncController,
+    bitmap_written: Instant,
+    /// Target: the metadata job that makes the finished resync durable.
+    ending: Option<Tag>,
+}
+
+impl Resync {
+    /// Starts a resync of `total` blocks.
+    pub fn new(now: Instant, total: u64, savings: Savings) -> Self {
+        Self {
+            savings,
+            progress: Progress::new(now, total),
+            failed: 0,
+            target_is_done: false,
+            preparing: None,
+            ready_at: None,
+            position: 0,
+            in_flight: BTreeMap::new(),
+            in_flight_sectors: 0,
+            controller: ResyncController::new(now),
+            bitmap_written: now,
+            ending: None,
+        }
+    }
+
+    pub fn savings(&self) -> Savings {
+        self.savings
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub fn controller(&self) -> &ResyncController {
+        &self.controller
+    }
+
+    /// Samples the progress, with `left` blocks still out of sync.
+    pub fn record_progress(&mut self, now: Instant, left: u64) {
+        self.progress.mark(now, left);
+    }
+
+    /// Starts or ends a pause according to the new connection state.
+    pub fn connection_changed(&mut self, now: Instant, conn: C) {
+        self.progress.paused(now, matches!(conn, C::PausedSyncS | C::PausedSyncT));
+    }
+
+    /// Counts `range` as in sync because of equal checksums.
+    pub fn record_equal_checksum(&mut self, range: SectorRange) {
+        self.savings.checksums = true;
+        self.savings.equal += range.count / BLOCK_SECTORS;
+    }
+
+    /// Counts `range` as failed. The resync skips it, and the target stays Inconsistent (`drbd_rs_failed_io`).
+    pub fn record_failure(&mut self, range: SectorRange) {
+        self.failed += range.count.div_ceil(BLOCK_SECTORS);
+    }
+
+    pub fn failed_blocks(&self) -> u64 {
+        self.failed
+    }
+
+    /// Target: makes the first request wait for the bitmap write `job`.
+    pub fn await_initial_bitmap(&mut self, job: Option<Tag>) {
+        self.preparing = job;
+    }
+
+    /// Target: if `job` is the awaited bitmap write, makes the first request wait for superblock `version`.
+    pub fn initial_bitmap_written(&mut self, job: Tag, version: u64) {
+        if self.preparing == Some(job) {
+            self.ready_at = Some(version);
+        }
+    }
+
+    /// Target: whether the initial bitmap write has completed.
+    pub fn is_prepared(&self) -> bool {
+        self.ready_at.is_some()
+    }
+
+    /// Target: whether the metadata allows requests, and the resync is not ending.
+    pub fn may_request(&self, sync: &SuperblockSync) -> bool {
+        self.ready_at.is_some_and(|version| sync.is_durable(version)) && self.ending.is_none()
+    }
+
+    /// Target: runs one step of the rate controller.
+    pub fn step_controller(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
+        self.controller.step(now, options, buffers, throttled);
+    }
+
+    /// Target: picks the next out-of-sync ranges, as many as the rate and the in-flight limit allow, and takes
+    /// the gate for each. The caller must request them. `packet_bytes_max` limits the length of a range.
+    pub fn next_requests(
+        &mut self,
+        now: Instant,
+        disk: &Disk,
+        size_sectors: u64,
+        packet_bytes_max: u32,
+        gate: &mut RangeLocks<Tag>,
+    ) -> Vec<SectorRange> {
+        let mut allowed: u64 = self.controller.allowance(now, &disk.options);
+        let mut wrapped: bool = false;
+        let mut ranges: Vec<SectorRange> = Vec::new();
+        while self.in_flight_sectors < IN_FLIGHT_SECTORS_MAX && allowed >= BLOCK_SECTORS {
+            let Some(first) = disk.bitmap.next_set(self.position) else {
+                if wrapped || !self.in_flight.is_empty() {
+                    break;
+                }
+                wrapped = true;
+                self.position = 0;
+                continue;
+            };
+            // A thin request always covers a whole discard granule, even beyond the allowance.
+            let longest: u64 = REQUEST_BLOCKS_MAX
+                .min(longest_blocks(allowed, &disk.options))
+                .max(self.savings.thin_blocks)
+                .min(u64::from(packet_bytes_max) / 512 / BLOCK_SECTORS)
+                .min(self.savings.longest(first));
+            let mut end: u64 = first + 1;
+            while end < disk.bitmap.bits() && end - first < longest && disk.bitmap.is_set(end) {
+                end += 1;
+            }
+            self.position = end;
+            let start: u64 = first * BLOCK_SECTORS;
+            let range: SectorRange = SectorRange::new(start, (end * BLOCK_SECTORS).min(size_sectors) - start);
+            if self.in_flight.values().any(|request| request.range.overlaps(range)) || !gate.try_lock(range) {
+                continue;
+            }
+            self.in_flight.insert(
+                start,
+                ResyncRequest { range, payload: None, writing: None, is_zero: false, checksum: None },
+            );
+            self.in_flight_sectors += range.count;
+            self.controller.record_request(range.count);
+            allowed = allowed.saturating_sub(range.count);
+            ranges.push(range);
+        }
+        ranges
+    }
+
+    /// Target: returns true once per [`BITMAP_INTERVAL`], when the cleared bits should be written.
+    pub fn take_bitmap_write_due(&mut self, now: Instant) -> bool {
+        let is_due: bool = now.since(self.bitmap_written) >= BITMAP_INTERVAL;
+        if is_due {
+            self.bitmap_written = now;
+        }
+        is_due
+    }
+
+    /// Returns the number of requests that the source has not answered.
+    pub fn pending_requests(&self) -> usize {
+        self.in_flight.values().filter(|request| !request.has_reply()).count()
+    }
+
+    /// Records `tag` as the current checksum step, read or digest, of the request at `sector`.
+    pub fn await_checksum(&mut self, sector: u64, tag: Tag) {
+        if let Some(request) = self.in_flight.get_mut(&sector) {
+            request.checksum = Some(tag);
+        }
+    }
+
+    /// Whether `tag` is the current checksum step of the request at `sector`, not one of an aborted resync.
+    pub fn awaits_checksum(&self, sector: u64, tag: Tag) -> bool {
+        self.in_flight.get(&sector).is_some_and(|request| request.checksum == Some(tag))
+    }
+
+    /// Returns the unanswered request at `sector`, if it has the length `bytes`.
+    fn pending(&mut self, sector: u64, bytes: u32) -> Option<&mut ResyncRequest> {
+        self.in_flight.get_mut(&sector).filter(|r| !r.has_reply() && r.range.bytes() == u64::from(bytes))
+    }
+
+    fn remove(&mut self, sector: u64) -> Option<ResyncRequest> {
+        let request: ResyncRequest = self.in_flight.remove(&sector)?;
+        self.in_flight_sectors -= request.range.count;
+        Some(request)
+    }
+
+    /// Attaches the source's data to the request at `sector`.
+    pub fn data_received(
+        &mut self,
+        sector: u64,
+        payload: Payload,
+        bytes: u32,
+        has_usable_disk: bool,
+    ) -> DataReply {
+        if !self.in_flight.contains_key(&sector) {
+            return DataReply::Unknown;
+        }
+        let Some(request) = self.pending(sector, bytes).filter(|_| has_usable_disk) else {
+            return DataReply::Invalid;
+        };
+        request.payload = Some(payload);
+        let range: SectorRange = request.range;
+        self.controller.record_reply(range.count);
+        DataReply::Accepted(range)
+    }
+
+    /// Records that a pending request was answered with zeroes, and returns its range.
+    pub fn zeroes_received(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
+        let request: &mut ResyncRequest = self.pending(sector, bytes)?;
+        request.is_zero = true;
+        let range: SectorRange = request.range;
+        self.controller.record_reply(range.count);
+        Some(range)
+    }
+
+    /// Removes a pending request whose checksum matched, and returns its range.
+    pub fn in_sync_received(&mut self, sector: u64, bytes: u32) -> Option<SectorRange> {
+        self.pending(sector, bytes)?;
+        self.refusal_received(sector)
+    }
+
+    /// Removes a pending request for which no data will arrive, and returns its range.
+    pub fn refusal_received(&mut self, sector: u64) -> Option<SectorRange> {
+        self.in_flight.get(&sector).filter(|request| !request.has_reply())?;
+        let range: SectorRange = self.remove(sector)?.range;
+        self.controller.record_reply(range.count);
+        Some(range)
+    }
+
+    /// Allocates the disk write for the answered request at `sector`. Returns its tag and the request.
+    pub fn begin_write(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, &ResyncRequest)> {
+        let request: &mut ResyncRequest = self.in_flight.get_mut(&sector).filter(|r| r.has_reply())?;
+        let tag: Tag = ctx.tag();
+        request.writing = Some(tag);
+        Some((tag, request))
+    }
+
+    /// Removes the request at `sector` if `tag` is its disk write.
+    pub fn finish_write(&mut self, sector: u64, tag: Tag) -> Option<ResyncRequest> {
+        self.in_flight.get(&sector).filter(|request| request.writing == Some(tag))?;
+        self.remove(sector)
+    }
+
+    /// Whether only failed blocks are among the `left` out-of-sync ones, and nothing is in flight.
+    pub fn has_copied_all(&self, left: u64) -> bool {
+        self.ending.is_none() && self.in_flight.is_empty() && left <= self.failed
+    }
+
+    /// Source: records that the target has reported the end of the resync.
+    pub fn target_reported_end(&mut self) {
+        self.target_is_done = true;
+    }
+
+    /// Source: whether the target's report of the end is still needed. A failed resync does not wait for it.
+    pub fn awaits_target(&self) -> bool {
+        self.failed == 0 && !self.target_is_done
+    }
+
+    /// Target: waits for `job` to make the resync's data and bitmap durable.
+    pub fn await_end(&mut self, job: Option<Tag>) {
+        self.ending = job;
+    }
+
+    /// Target: returns true if the resync was waiting for `job` to end.
+    pub fn end_written(&mut self, job: Tag) -> bool {
+        self.ending.take_if(|awaited| *awaited == job).is_some()
+    }
+
+    /// Ends the resync early, and returns its unfinished requests in sector order.
+    pub fn abort(self) -> impl Iterator<Item = ResyncRequest> {
+        self.in_flight.into_values()
+    }
+}

@@ -1,0 +1,168 @@
+//! [`ResyncSetup`]: the steps between the decision to resync and the start of the resync.
+
+use drbd_format::Malformed;
+use drbd_format::bitmap::{Bitmap, BitmapReceiver};
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::{Agreed, Packet};
+
+use crate::event::Tag;
+use crate::handlers::HandlerRun;
+use crate::state::State;
+
+/// What must finish before the sync source writes and sends its bitmap: everything that could still set a bit.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum BitmapDue {
+    /// The application writes in flight.
+    AfterWrites,
+    /// The confirmation of this epoch. With protocols A and B, a completed write can get a NegAck until then.
+    AfterEpoch(u32),
+    Now,
+}
+
+/// The asynchronous steps that prepare a resync: bitmap writes, the bitmap exchange, the `before-resync-*`
+/// handler and the sync UUID.
+///
+/// Invariant: the completion of a step that belongs to an earlier attempt never advances the current one. Each
+/// step is therefore awaited by its tag, and a change of the connection state cancels it.
+#[derive(Debug, Default)]
+pub struct ResyncSetup {
+    /// The peer's next state must trigger a UUID comparison (`CONSIDER_RESYNC`).
+    must_compare: bool,
+    /// Set while the sync source waits to send its bitmap.
+    bitmap_due: Option<BitmapDue>,
+    bitmap_job: Option<Tag>,
+    bitmap_receiver: BitmapReceiver,
+    /// A sync UUID that arrived before the local bitmap of a full resync was durable.
+    early_sync_uuid: Option<u64>,
+    /// The `before-resync-*` handler that the resync waits for.
+    handler: Option<HandlerRun>,
+    /// The attempt that starts once its sync UUID is durable.
+    attempt: Option<Tag>,
+    /// This node has agreed to become the target of a full resync that has not started yet.
+    is_invalidated: bool,
+}
+
+impl ResyncSetup {
+    /// Resets the steps that a state change from `os` to `ns` makes obsolete, and arms those that it starts.
+    pub fn state_changed(&mut self, os: State, ns: State) {
+        if os.conn != C::WFBitMapS && ns.conn == C::WFBitMapS {
+            self.bitmap_receiver = BitmapReceiver::new();
+            self.bitmap_due = Some(BitmapDue::AfterWrites);
+            // A bitmap write from an aborted exchange lacks the changes made since.
+            self.bitmap_job = None;
+        }
+        if os.conn != C::WFBitMapT && ns.conn == C::WFBitMapT {
+            self.bitmap_receiver = BitmapReceiver::new();
+        }
+        if os.conn != ns.conn {
+            self.cancel_start();
+        }
+        if !matches!(ns.conn, C::StartingSyncS | C::StartingSyncT) {
+            self.early_sync_uuid = None;
+        }
+    }
+
+    /// Cancels a resync that waits for its handler or its sync UUID.
+    pub fn cancel_start(&mut self) {
+        self.handler = None;
+        self.attempt = None;
+    }
+
+    /// Returns `next`, with an Inconsistent disk if the connection is lost between agreeing to a full resync
+    /// and starting it. The next handshake would otherwise find equal UUIDs and skip the resync.
+    pub fn resolve_aborted_full_sync(&mut self, next: State) -> State {
+        self.is_invalidated &= !matches!(next.conn, C::Connected | C::SyncTarget | C::PausedSyncT);
+        if self.is_invalidated && next.conn < C::Connected {
+            self.is_invalidated = false;
+            return State { disk: next.disk.min(D::Inconsistent), ..next };
+        }
+        self.is_invalidated |= next.conn == C::StartingSyncT;
+        next
+    }
+
+    /// Has the UUIDs compared at the peer's next state, because it was forced to Primary while both disks were
+    /// Inconsistent.
+    pub fn request_comparison(&mut self) {
+        self.must_compare = true;
+    }
+
+    pub fn take_comparison_request(&mut self) -> bool {
+        std::mem::take(&mut self.must_compare)
+    }
+
+    /// Whether the source's bitmap exchange waits for the application writes in flight.
+    pub fn awaits_writes(&self, conn: C) -> bool {
+        conn == C::WFBitMapS && self.bitmap_due == Some(BitmapDue::AfterWrites)
+    }
+
+    /// Records that no write is in flight. `epoch` is the newest one that the peer has not confirmed.
+    pub fn writes_drained(&mut self, epoch: Option<u32>) {
+        self.bitmap_due = Some(epoch.map_or(BitmapDue::Now, BitmapDue::AfterEpoch));
+    }
+
+    /// Returns true, only once, when nothing can set a bit any more, so that the bitmap can be written and sent.
+    pub fn take_bitmap_ready(&mut self, conn: C, is_settled: impl FnOnce(u32) -> bool) -> bool {
+        if conn != C::WFBitMapS {
+            self.bitmap_due = None;
+        }
+        let is_ready: bool = match self.bitmap_due {
+            Some(BitmapDue::Now) => true,
+            Some(BitmapDue::AfterEpoch(epoch)) => is_settled(epoch),
+            Some(BitmapDue::AfterWrites) | None => false,
+        };
+        if is_ready {
+            self.bitmap_due = None;
+        }
+        is_ready
+    }
+
+    /// Waits for the bitmap write `job` instead of any earlier one.
+    pub fn await_bitmap_write(&mut self, job: Option<Tag>) {
+        self.bitmap_job = job;
+    }
+
+    pub fn awaits_bitmap_write(&self, job: Tag) -> bool {
+        self.bitmap_job == Some(job)
+    }
+
+    /// Merges one packet of the peer's bitmap into `bitmap`. Returns true if it was the last one.
+    pub fn receive_bitmap(
+        &mut self,
+        bitmap: &mut Bitmap,
+        packet: &Packet,
+        agreed: &Agreed,
+    ) -> Result<bool, Malformed> {
+        self.bitmap_receiver.receive(bitmap, packet, agreed)
+    }
+
+    /// Keeps a sync UUID until the local bitmap of the full resync is durable.
+    pub fn postpone_sync_uuid(&mut self, uuid: u64) {
+        self.early_sync_uuid = Some(uuid);
+    }
+
+    pub fn take_postponed_sync_uuid(&mut self) -> Option<u64> {
+        self.early_sync_uuid.take()
+    }
+
+    pub fn await_handler(&mut self, run: HandlerRun) {
+        self.handler = Some(run);
+    }
+
+    pub fn awaits_handler(&self) -> bool {
+        self.handler.is_some()
+    }
+
+    /// Returns true if the resync was waiting for the handler `run`.
+    pub fn handler_exited(&mut self, run: HandlerRun) -> bool {
+        self.handler.take_if(|awaited| *awaited == run).is_some()
+    }
+
+    pub fn await_sync_uuid(&mut self, attempt: Tag) {
+        self.attempt = Some(attempt);
+    }
+
+    /// Returns true if the resync was waiting for the sync UUID of `attempt`.
+    pub fn sync_uuid_durable(&mut self, attempt: Tag) -> bool {
+        self.attempt.take_if(|awaited| *awaited == attempt).is_some()
+    }
+}

@@ -1,0 +1,133 @@
+//! Starts a resync: the `before-resync-*` handlers, the sync UUID and the first metadata writes.
+
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+
+use crate::admin::running_handlers::Continuation;
+use crate::event::{IoFault, Tag};
+use crate::handlers::{Handler, HandlerRun};
+use crate::metadata::disk::Disk;
+use crate::request::disk_ops::DiskOpKind;
+use crate::resource::{OnDurable, Resource};
+use crate::resync::savings::Savings;
+use crate::resync::session::Resync;
+use crate::state::State;
+
+impl Resource {
+    /// Runs the `before-resync-source` or `before-resync-target` handler. The resync starts if the handler
+    /// allows it.
+    pub(crate) fn begin_resync(&mut self, volume: u16, side: C) {
+        let handler = match side {
+            C::SyncTarget => Handler::BeforeResyncTarget,
+            _ => Handler::BeforeResyncSource,
+        };
+        let request = self.call_handler_then(handler, Some(volume), Continuation::Resync { volume });
+        match (self.devices.get_mut(&volume), request) {
+            (Some(device), Some(run)) => device.resync_setup.await_handler(run),
+            _ => self.lose_connection(C::ProtocolError),
+        }
+    }
+
+    /// Starts the resync or drops the connection, according to the exit status of the `before-resync-*`
+    /// handler (`drbd_start_resync`).
+    pub(crate) fn before_resync_handler_exited(
+        &mut self,
+        volume: u16,
+        run: HandlerRun,
+        handler: Handler,
+        status: u8,
+    ) {
+        if !self.devices.get_mut(&volume).is_some_and(|d| d.resync_setup.handler_exited(run)) {
+            return;
+        }
+        let name = handler.name();
+        match (handler, status) {
+            (_, 0) => {}
+            (Handler::BeforeResyncSource, 3) => {
+                let text = format!("{name} handler returned 3, ignoring. Old userland tools?");
+                self.ctx.info(text);
+            }
+            _ => {
+                let text = format!("{name} handler returned {status}, dropping connection.");
+                self.ctx.info(text);
+                return self.go_standalone();
+            }
+        }
+        if handler == Handler::BeforeResyncTarget {
+            self.enter_resync(volume, C::SyncTarget);
+        } else {
+            self.generate_sync_uuid(volume);
+        }
+    }
+
+    /// Generates the sync UUID on the source, and makes it durable before the target gets it
+    /// (`drbd_gen_and_send_sync_uuid`). A source that lost the UUID in a crash would otherwise see a split
+    /// brain.
+    fn generate_sync_uuid(&mut self, volume: u16) {
+        let random = self.ctx.random_u64();
+        let attempt = self.ctx.tag();
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let Some(disk) = &mut device.disk else { return };
+        disk.uuids.begin_sync(random, device.uuid_exchange.begin_sync());
+        disk.mark_dirty();
+        device.resync_setup.await_sync_uuid(attempt);
+        self.when_durable(volume, OnDurable::BeginResync { attempt });
+    }
+
+    /// Starts the resync now that its sync UUID is durable, unless the connection state has changed since.
+    pub(crate) fn sync_uuid_durable(&mut self, volume: u16, attempt: Tag) {
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        if device.resync_setup.sync_uuid_durable(attempt) && device.disk.is_some() {
+            self.enter_resync(volume, C::SyncSource);
+            self.write_superblock(volume);
+        }
+    }
+
+    fn enter_resync(&mut self, volume: u16, side: C) {
+        // An earlier resync may be left over from before the source pulled ahead.
+        self.abort_resync(volume);
+        let now = self.ctx.now;
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let left = device.dirty_blocks();
+        let target_disk: Option<&Disk> = device.disk.as_ref().filter(|_| side == C::SyncTarget);
+        let savings: Option<Savings> =
+            target_disk.map(|disk| Savings::of(disk, self.connection.options(), self.connection.agreed()));
+        device.resync = Some(Resync::new(now, left, savings.unwrap_or_default()));
+        let mut next = State { conn: side, ..device.state };
+        match side {
+            C::SyncTarget => next.disk = D::Inconsistent,
+            _ => next.pdsk = D::Inconsistent,
+        }
+        self.transition(volume, next);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let conn = device.state.conn;
+        let kib = left * 4;
+        self.ctx.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
+        if matches!(conn, C::SyncTarget | C::PausedSyncT) {
+            let Some(device) = self.devices.get_mut(&volume) else { return };
+            let job = device.write_bitmap(&mut self.ctx, DiskOpKind::BitmapBeforeResync);
+            if let Some(resync) = &mut device.resync {
+                resync.await_initial_bitmap(job);
+            }
+        }
+    }
+
+    /// Handles the completion of the target's initial bitmap write. Requests may start once the superblock
+    /// says Inconsistent.
+    pub(crate) fn bitmap_written_before_resync(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        outcome: Result<(), IoFault>,
+    ) {
+        if outcome.is_err() {
+            return self.disk_failed(volume);
+        }
+        // This superblock version includes the change to Inconsistent.
+        self.write_superblock(volume);
+        let Some(device) = self.devices.get_mut(&volume) else { return };
+        let version = device.disk.as_ref().map_or(0, |disk| disk.sync.version());
+        if let Some(resync) = &mut device.resync {
+            resync.initial_bitmap_written(tag, version);
+        }
+    }
+}

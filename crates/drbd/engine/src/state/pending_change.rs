@@ -1,0 +1,46 @@
+//! [`PendingStateChange`]: a state change that waits for the peer's consent.
+
+use drbd_format::names::ConnectionState;
+
+use crate::admin::role_change::Promotion;
+use crate::event::CommandId;
+
+/// The disk that a clean disconnect marks as Outdated.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Outdates {
+    Neither,
+    /// The peer's disk, because this node is Primary and has a fencing policy.
+    Peer,
+    /// The local disk, because the peer refused to disconnect otherwise.
+    Local,
+}
+
+/// A state change that waits for the peer's consent (`P_STATE_CHG_REQ`, `P_CONN_ST_CHG_REQ`).
+#[derive(Clone, Debug)]
+pub enum PendingStateChange {
+    /// A promotion to Primary.
+    Primary(Promotion),
+    /// The start of a full resync or of an online verify.
+    Resync {
+        ticket: CommandId,
+        volume: u16,
+        /// The requested local state: `StartingSyncS`, `StartingSyncT`, or `VerifyS` for a verify.
+        side: ConnectionState,
+    },
+    /// A detach of the local disk.
+    Detach { ticket: CommandId, volume: u16 },
+    /// A clean disconnect.
+    Disconnect { ticket: CommandId, outdates: Outdates },
+}
+
+impl PendingStateChange {
+    /// Whether this change conflicts with a concurrent request from the peer for `volume`.
+    pub fn conflicts_with(&self, volume: u16) -> bool {
+        match self {
+            Self::Primary(Promotion { volume: requested, .. })
+            | Self::Resync { volume: requested, .. }
+            | Self::Detach { volume: requested, .. } => *requested == volume,
+            Self::Disconnect { .. } => true,
+        }
+    }
+}

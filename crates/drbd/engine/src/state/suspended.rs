@@ -1,0 +1,30 @@
+//! The reasons why application I/O is suspended, and the policy for suspended requests.
+
+/// The reasons why application I/O is suspended. Several may apply at once.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Suspended {
+    /// The administrator ran `suspend-io`.
+    pub user: bool,
+    /// No UpToDate data is reachable, and `on-no-data-accessible` is `suspend-io`.
+    pub no_data: bool,
+    /// The peer is lost and has not been fenced yet.
+    pub fencing: bool,
+}
+
+/// What happens to application requests while I/O is suspended.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum SuspendedIoPolicy {
+    /// Requests wait until I/O resumes.
+    #[default]
+    Wait,
+    /// Requests fail as soon as they would have to wait.
+    Fail,
+    /// Requests have been failed, so all later ones fail too.
+    Failed,
+}
+
+impl Suspended {
+    pub(crate) fn any(self) -> bool {
+        self.user || self.no_data || self.fencing
+    }
+}

@@ -1,0 +1,198 @@
+//! Decides the direction of the resync when two disks connect (`drbd_sync_handshake`).
+
+use drbd_api::admin::NetOptions;
+use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
+use drbd_format::wire::{UuidFlags, Uuids};
+
+use crate::context::Context;
+use crate::event::Level;
+use crate::handlers::Handler;
+use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
+use crate::resource::Resource;
+use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
+
+/// Returns `options` with all `after-sb` policies set to `disconnect`.
+fn without_policies(options: &NetOptions) -> NetOptions {
+    NetOptions { after_sb_0pri: 0, after_sb_1pri: 0, after_sb_2pri: 0, ..options.clone() }
+}
+
+/// Resolves a split brain by policy, or by `--discard-my-data` (`discards` is local, peer). Returns `None` if
+/// it stays unresolved. If the bitmaps track different generations they are incomplete, so the resync is a
+/// full one.
+fn resolve_split_brain(
+    ctx: &mut Context,
+    options: &NetOptions,
+    verdict: Verdict,
+    sides: SplitBrainInput,
+    discards: (bool, bool),
+) -> Option<Verdict> {
+    let is_distant = verdict == Verdict::SplitBrainDistant;
+    let policies_apply = !is_distant || options.always_asbp;
+    let automatic = if policies_apply { recover(options, sides) } else { Verdict::SplitBrain };
+    let (by, solved) = match (automatic, discards) {
+        (Verdict::Source | Verdict::Target, _) => ("automatically", automatic),
+        (_, (true, false)) => ("manually", Verdict::Target),
+        (_, (false, true)) => ("manually", Verdict::Source),
+        _ => {
+            ctx.log(Level::Error, "Split-Brain detected but unresolved, dropping connection!");
+            return None;
+        }
+    };
+    let which = if solved == Verdict::Target { "peer" } else { "this" };
+    let primaries = [sides.role, sides.peer_role].iter().filter(|&&role| role == Role::Primary).count();
+    let how = if by == "automatically" { format!("{primaries} primaries, {by}") } else { by.to_owned() };
+    ctx.log(Level::Warning, format_args!("Split-Brain detected, {how} solved. Sync from {which} node"));
+    Some(match solved {
+        Verdict::Target if is_distant => Verdict::TargetFull,
+        Verdict::Source if is_distant => Verdict::SourceFull,
+        other => other,
+    })
+}
+
+impl Resource {
+    /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state,
+    /// or `None` if the nodes must not connect.
+    pub(crate) fn sync_handshake(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Option<C> {
+        let mut calls = Vec::new();
+        let conn = self.compare_data(volume, peer_role, peer_disk, &mut calls);
+        for handler in calls {
+            self.call_handler(handler, volume);
+        }
+        conn
+    }
+
+    /// Makes the decision for [`Self::sync_handshake`], and appends the handlers to run to `calls`.
+    fn compare_data(
+        &mut self,
+        volume: u16,
+        peer_role: Role,
+        peer_disk: D,
+        calls: &mut Vec<Handler>,
+    ) -> Option<C> {
+        let Self { devices, ctx, connection, .. } = self;
+        let device = devices.get_mut(&volume)?;
+        let disk = device.disk.as_mut()?;
+
+        let own_disk = if device.state.disk == D::Negotiating { disk.negotiated } else { device.state.disk };
+        let discard = connection.connect_params().discard_my_data;
+        let input = UuidCompareInput {
+            protocol: connection.agreed().protocol,
+            features: connection.agreed().features,
+            role: device.state.role,
+            peer_role,
+            crashed_primary: disk.crashed_primary,
+            resolves_conflicts: connection.sockets.resolves_conflicts(),
+        };
+        let before = disk.uuids;
+        let (mut verdict, rule, peer): (Verdict, u32, Uuids) =
+            device.uuid_exchange.compare_with(&mut disk.uuids, input)?;
+        if disk.uuids != before {
+            disk.mark_dirty();
+        }
+        let Generations([c, b, h0, h1]) = disk.uuids;
+        ctx.info("drbd_sync_handshake:");
+        ctx.info(format_args!("self {c:016X}:{b:016X}:{h0:016X}:{h1:016X} bits:{}", disk.bitmap.count()));
+        ctx.info(format_args!(
+            "peer {:016X}:{:016X}:{:016X}:{:016X} bits:{} flags:{}",
+            peer.current, peer.bitmap, peer.history[0], peer.history[1], peer.dirty_bits, peer.flags.0
+        ));
+        ctx.info(format_args!("uuid_compare()={verdict:?} by rule {rule}"));
+        if matches!(verdict, Verdict::Unrelated) {
+            ctx.log(Level::Error, "Unrelated data, aborting!");
+            return None;
+        }
+        if let Verdict::NeedsNewerPeer { protocol, features } = verdict {
+            let features =
+                if features == 0 { String::new() } else { format!(" and feature flags 0x{features:x}") };
+            ctx.log(
+                Level::Error,
+                format_args!(
+                    "To resolve this both sides have to support at least protocol {protocol}{features}"
+                ),
+            );
+            return None;
+        }
+        let one_inconsistent = (own_disk == D::Inconsistent && peer_disk > D::Inconsistent)
+            || (peer_disk == D::Inconsistent && own_disk > D::Inconsistent);
+        if one_inconsistent {
+            let full =
+                matches!(verdict, Verdict::SplitBrainDistant | Verdict::SourceFull | Verdict::TargetFull);
+            verdict = match (own_disk > D::Inconsistent, full) {
+                (true, true) => Verdict::SourceFull,
+                (true, false) => Verdict::Source,
+                (false, true) => Verdict::TargetFull,
+                (false, false) => Verdict::Target,
+            };
+        }
+        if matches!(verdict, Verdict::SplitBrain | Verdict::SplitBrainDistant) {
+            let sides = SplitBrainInput {
+                role: device.state.role,
+                peer_role,
+                bitmap: disk.uuids.bitmap(),
+                peer_bitmap: peer.bitmap,
+                changes: device.uuid_exchange.bits_sent(),
+                peer_changes: peer.dirty_bits,
+                resolves_conflicts: connection.sockets.resolves_conflicts(),
+            };
+            // The policies apply only to a new connection. A disk that is attached while the other one serves
+            // I/O must not win, because it lacks the latest writes.
+            let options = connection.options();
+            let is_new_connection = device.state.conn < C::Connected;
+            let options = if is_new_connection { options } else { &without_policies(options) };
+            let peer_discards = peer.flags.0 & UuidFlags::DISCARD_MY_DATA != 0;
+            calls.push(Handler::InitialSplitBrain);
+            let is_distant = verdict == Verdict::SplitBrainDistant;
+            if (!is_distant || options.always_asbp) && is_primary_victim(options, sides) {
+                calls.push(Handler::PriLostAfterSb);
+            }
+            let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, (discard, peer_discards))
+            else {
+                calls.push(Handler::SplitBrain);
+                return None;
+            };
+            verdict = solution;
+        }
+        let source = matches!(verdict, Verdict::Source | Verdict::SourceFull);
+        let target = matches!(verdict, Verdict::Target | Verdict::TargetFull);
+        if source && own_disk <= D::Inconsistent {
+            ctx.log(Level::Error, "I shall become SyncSource, but I am inconsistent!");
+            return None;
+        }
+        if target && device.state.role == Role::Primary && device.state.disk >= D::Consistent {
+            if connection.options().rr_conflict == policy::CALL_HELPER {
+                calls.push(Handler::PriLost);
+            }
+            if connection.options().rr_conflict != policy::VIOLENTLY {
+                ctx.log(Level::Error, "I shall become SyncTarget, but I am primary!");
+                return None;
+            }
+            ctx.log(Level::Warning, "Becoming SyncTarget, violating the stable-data assumption");
+        }
+        let is_full = matches!(verdict, Verdict::SourceFull | Verdict::TargetFull);
+        if connection.handshake.is_peer_tentative() || connection.connect_params().tentative {
+            let (side, extent) = (
+                if source { C::SyncSource } else { C::SyncTarget },
+                if is_full { "full" } else { "bit-map based" },
+            );
+            if source || target {
+                ctx.info(format_args!("dry-run connect: Would become {side}, doing a {extent} resync."));
+            } else {
+                ctx.info("dry-run connect: No resync, would become Connected immediately.");
+            }
+            return None;
+        }
+        if is_full {
+            ctx.info("Writing the whole bitmap, full sync required after drbd_sync_handshake.");
+            disk.bitmap.set_all();
+        }
+        if !source && !target && disk.bitmap.count() != 0 {
+            let bits = disk.bitmap.count();
+            ctx.info(format_args!("No resync, but {bits} bits in bitmap!"));
+        }
+        Some(match (source, target) {
+            (true, _) => C::WFBitMapS,
+            (_, true) => C::WFBitMapT,
+            _ => C::Connected,
+        })
+    }
+}

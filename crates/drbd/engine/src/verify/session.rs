@@ -1,0 +1,335 @@
+//! [`Verify`] and [`VerifyRange`]: the state of a running online verify, and the range of the next one.
+
+use std::collections::BTreeMap;
+
+use drbd_api::admin::DiskOptions;
+use units::SectorRange;
+
+use crate::context::Context;
+use crate::event::{Payload, Tag};
+use crate::metadata::disk::BLOCK_SECTORS;
+use crate::request::range_locks::RangeLocks;
+use crate::resync::controller::ResyncController;
+use crate::resync::progress::Progress;
+use crate::time::Instant;
+
+/// The maximum amount of data under comparison at a time, 8 MiB.
+const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
+
+/// The part of the device that a verify started on this node covers. It outlives the verify, so that an
+/// interrupted one can be continued.
+#[derive(Debug)]
+pub struct VerifyRange {
+    /// The first sector (`ov_start_sector`).
+    start: u64,
+    /// The sector before which the verify stops (`ov_stop_sector`).
+    stop: u64,
+}
+
+impl VerifyRange {
+    pub const WHOLE_DEVICE: Self = Self { start: 0, stop: u64::MAX };
+
+    /// Applies the arguments of a `verify` command. Without `start`, the last verify is continued.
+    pub fn request(&mut self, start: Option<u64>, stop: Option<u64>) {
+        self.start = start.unwrap_or(self.start) / BLOCK_SECTORS * BLOCK_SECTORS;
+        self.stop = stop.unwrap_or(u64::MAX);
+    }
+
+    pub fn start(&self) -> u64 {
+        self.start
+    }
+
+    /// Returns the sector at which the source stops. `may_stop` tells whether the peer supports a stop sector.
+    pub fn end(&self, size_sectors: u64, may_stop: bool) -> u64 {
+        if may_stop { self.stop.min(size_sectors) } else { size_sectors }
+    }
+
+    /// Makes the next verify continue after `verify`, or start at 0 if that covered all `blocks`. Returns the
+    /// sector that an incomplete verify has reached.
+    pub fn continue_after(&mut self, verify: &Verify, blocks: u64) -> Option<u64> {
+        let counted: u64 = (blocks - verify.left.min(blocks)) * BLOCK_SECTORS;
+        let reached: u64 = verify.requests.keys().next().map_or(counted, |&first| first.min(counted));
+        let reached: Option<u64> = (verify.left != 0).then_some(reached);
+        self.start = reached.unwrap_or(0);
+        reached
+    }
+}
+
+/// A block whose digest the source has requested.
+#[derive(Debug)]
+struct VerifyRequest {
+    range: SectorRange,
+    /// The target's digest, once it has arrived.
+    digest: Option<Payload>,
+    /// The local read or comparison in progress. Completions from an aborted verify are ignored.
+    step: Option<Tag>,
+}
+
+/// The source's steps at the end of a verify. A ping ensures that the target has all results before the new
+/// state arrives on the data socket.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Ending {
+    NotYet,
+    /// All blocks are compared. A new ping is needed, because an older one does not cover the last results.
+    Due,
+    Pinged,
+}
+
+/// What the source must do to end a verify.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum EndStep {
+    Wait,
+    Ping,
+    Finish,
+}
+
+/// The resources that an ended verify still holds, for the caller to release.
+#[derive(Debug)]
+pub struct VerifyRemains {
+    /// The ranges whose gate is held.
+    pub gates: Vec<SectorRange>,
+    /// The waiter at the gate, if there is one.
+    pub waiter: Option<Tag>,
+    /// The first sectors of the source's requests, which may wait for a range lock.
+    pub requested: Vec<u64>,
+    pub digests: Vec<Payload>,
+}
+
+/// A running online verify, on the source or the target.
+///
+/// Invariant: the resync gate is held for exactly the blocks in `requests` and `answered`. A block is added only
+/// after its gate was acquired, so that an unsolicited packet cannot release a gate that is not held.
+#[derive(Debug)]
+pub struct Verify {
+    progress: Progress,
+    /// The number of blocks still to compare (`ov_left`).
+    left: u64,
+    /// No request has been sent or received yet.
+    is_fresh: bool,
+    /// The latest run of differing blocks, which has not been logged yet.
+    differs: Option<SectorRange>,
+    /// Source: the first sector of the next request.
+    position: u64,
+    /// Source: the blocks in flight, by their first sector.
+    requests: BTreeMap<u64, VerifyRequest>,
+    /// Source: the next block, while it waits at the resync gate for local writes.
+    waiting: Option<(Tag, SectorRange)>,
+    controller: ResyncController,
+    ending: Ending,
+    /// Target: the blocks whose digest was sent and whose result has not arrived.
+    answered: BTreeMap<u64, SectorRange>,
+}
+
+impl Verify {
+    /// Starts a verify at sector `from` of a device that has `blocks` blocks.
+    pub fn new(now: Instant, from: u64, blocks: u64) -> Self {
+        let total: u64 = blocks - from / BLOCK_SECTORS;
+        Self {
+            progress: Progress::new(now, total),
+            left: total,
+            is_fresh: true,
+            differs: None,
+            position: from,
+            requests: BTreeMap::new(),
+            waiting: None,
+            controller: ResyncController::new(now),
+            ending: Ending::NotYet,
+            answered: BTreeMap::new(),
+        }
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub fn controller(&self) -> &ResyncController {
+        &self.controller
+    }
+
+    pub fn blocks_left(&self) -> u64 {
+        self.left
+    }
+
+    /// Source: returns the number of blocks in flight.
+    pub fn pending_requests(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Target: returns the number of blocks whose result has not arrived.
+    pub fn pending_results(&self) -> usize {
+        self.answered.len()
+    }
+
+    /// Counts one block as compared.
+    pub fn count_compared(&mut self, now: Instant) {
+        self.left = self.left.saturating_sub(1);
+        self.progress.mark(now, self.left);
+    }
+
+    /// Merges adjacent differing blocks into a run. Returns the previous run if this result has ended it.
+    pub fn record_result(&mut self, range: SectorRange, is_equal: bool) -> Option<SectorRange> {
+        if let Some(run) = self.differs.filter(|run| !is_equal && run.end() == range.start) {
+            self.differs = Some(SectorRange::new(run.start, run.count + range.count));
+            return None;
+        }
+        std::mem::replace(&mut self.differs, (!is_equal).then_some(range))
+    }
+
+    /// Takes the run of differing blocks that has not been reported yet.
+    pub fn take_differing_run(&mut self) -> Option<SectorRange> {
+        self.differs.take()
+    }
+
+    /// Source: whether all blocks are compared, and only the final ping is left.
+    pub fn is_ending(&self) -> bool {
+        self.ending != Ending::NotYet
+    }
+
+    /// Source: whether the next request depends only on the rate.
+    pub fn awaits_timer(&self) -> bool {
+        !self.is_ending() && self.waiting.is_none()
+    }
+
+    /// Source: runs one step of the rate controller.
+    pub fn step_controller(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
+        self.controller.step(now, options, buffers, throttled);
+    }
+
+    /// Source: takes the gate for the next blocks before `end`, as many as the rate and the in-flight limit
+    /// allow, and returns them. Stops at the first block that has to wait for the gate.
+    pub fn next_blocks(
+        &mut self,
+        ctx: &mut Context,
+        options: &DiskOptions,
+        end: u64,
+        size_sectors: u64,
+        gate: &mut RangeLocks<Tag>,
+    ) -> Vec<SectorRange> {
+        let mut allowed: u64 = self.controller.allowance(ctx.now, options);
+        let mut ranges: Vec<SectorRange> = Vec::new();
+        while allowed >= BLOCK_SECTORS
+            && self.waiting.is_none()
+            && (self.position < end || self.is_fresh)
+            && self.requests.len() as u64 * BLOCK_SECTORS < IN_FLIGHT_SECTORS_MAX
+        {
+            let range: SectorRange =
+                SectorRange::new(self.position, BLOCK_SECTORS.min(size_sectors - self.position));
+            self.is_fresh = false;
+            self.position += BLOCK_SECTORS;
+            self.controller.record_request(range.count);
+            allowed -= BLOCK_SECTORS;
+            let tag: Tag = ctx.tag();
+            if gate.lock(range, tag).is_some() {
+                ranges.push(range);
+            } else {
+                self.waiting = Some((tag, range));
+            }
+        }
+        ranges
+    }
+
+    /// Source: returns the block that waited for the gate as `tag`, if there is one.
+    pub fn gate_acquired(&mut self, tag: Tag) -> Option<SectorRange> {
+        self.waiting.take_if(|(waiting, _)| *waiting == tag).map(|(_, range)| range)
+    }
+
+    /// Source: registers the request for a block whose gate is held.
+    pub fn request_sent(&mut self, range: SectorRange) {
+        self.requests.insert(range.start, VerifyRequest { range, digest: None, step: None });
+    }
+
+    /// Source: attaches the target's digest to its request, and returns the range. Returns `None` if no such
+    /// request is pending.
+    pub fn digest_received(&mut self, sector: u64, bytes: u32, digest: Payload) -> Option<SectorRange> {
+        let request: &mut VerifyRequest = self.requests.get_mut(&sector)?;
+        if request.digest.is_some() || request.range.bytes() != u64::from(bytes) {
+            return None;
+        }
+        request.digest = Some(digest);
+        self.controller.record_reply(request.range.count);
+        Some(request.range)
+    }
+
+    /// Source: removes a pending request that the target could not serve, and returns its range.
+    pub fn refusal_received(&mut self, sector: u64) -> Option<SectorRange> {
+        self.requests.get(&sector).filter(|request| request.digest.is_none())?;
+        let range: SectorRange = self.requests.remove(&sector)?.range;
+        self.controller.record_reply(range.count);
+        Some(range)
+    }
+
+    /// Source: allocates the local read for the request at `sector`. Returns its tag and range.
+    pub fn begin_read(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, SectorRange)> {
+        let request: &mut VerifyRequest = self.requests.get_mut(&sector)?;
+        let tag: Tag = ctx.tag();
+        request.step = Some(tag);
+        Some((tag, request.range))
+    }
+
+    /// Source: advances the request at `sector` from its `read` to its `comparison`, and hands out the
+    /// target's digest. Returns `None` if the read belongs to an aborted verify.
+    pub fn begin_comparison(&mut self, sector: u64, read: Tag, comparison: Tag) -> Option<Payload> {
+        let request: &mut VerifyRequest = self.requests.get_mut(&sector).filter(|r| r.step == Some(read))?;
+        request.step = Some(comparison);
+        request.digest.take()
+    }
+
+    /// Source: whether `tag` is the current step of the request at `sector`.
+    pub fn awaits_step(&self, sector: u64, tag: Tag) -> bool {
+        self.requests.get(&sector).is_some_and(|request| request.step == Some(tag))
+    }
+
+    /// Source: removes a request whose result was sent. The caller must release its gate.
+    pub fn result_sent(&mut self, sector: u64) {
+        self.requests.remove(&sector);
+    }
+
+    /// Source: advances the end of a verify that stops at sector `end`.
+    pub fn poll_end(&mut self, end: u64, is_ping_pending: bool) -> EndStep {
+        let is_idle: bool = self.requests.is_empty() && self.waiting.is_none();
+        if self.ending == Ending::NotYet && !self.is_fresh && self.position >= end && is_idle {
+            self.ending = Ending::Due;
+        }
+        match self.ending {
+            Ending::Due if !is_ping_pending => {
+                self.ending = Ending::Pinged;
+                EndStep::Ping
+            }
+            Ending::Pinged if !is_ping_pending => EndStep::Finish,
+            _ => EndStep::Wait,
+        }
+    }
+
+    /// Target: restarts the verify at sector `start` if this is the source's first request. Returns whether it did.
+    pub fn adopt_start(&mut self, now: Instant, start: u64, blocks: u64) -> bool {
+        let is_first: bool = self.is_fresh && self.answered.is_empty() && start / BLOCK_SECTORS < blocks;
+        if is_first {
+            *self = Self { is_fresh: false, ..Self::new(now, start, blocks) };
+        }
+        is_first
+    }
+
+    /// Target: keeps the gate for `range` until its result arrives.
+    pub fn digest_sent(&mut self, range: SectorRange) {
+        self.answered.insert(range.start, range);
+    }
+
+    /// Target: returns the range whose result was awaited at `sector`. The caller must release its gate.
+    pub fn result_received(&mut self, sector: u64) -> Option<SectorRange> {
+        self.answered.remove(&sector)
+    }
+
+    pub fn into_remains(self) -> VerifyRemains {
+        VerifyRemains {
+            gates: self
+                .requests
+                .values()
+                .map(|request| request.range)
+                .chain(self.answered.into_values())
+                .collect(),
+            waiter: self.waiting.map(|(tag, _)| tag),
+            requested: self.requests.keys().copied().collect(),
+            digests: self.requests.values().filter_map(|request| request.digest).collect(),
+        }
+    }
+}
