@@ -27,7 +27,7 @@ pub struct Mount {
 /// # Errors
 /// If the process no longer exists.
 pub fn of(pid: i32) -> io::Result<Vec<Mount>> {
-    Ok(fs::read_to_string(format!("/proc/{pid}/mountinfo"))?.lines().filter_map(parse).collect())
+    Ok(parse_table(&fs::read(format!("/proc/{pid}/mountinfo"))?))
 }
 
 /// The mounts that this process sees, in mount order.
@@ -35,7 +35,12 @@ pub fn of(pid: i32) -> io::Result<Vec<Mount>> {
 /// # Errors
 /// If /proc is not mounted.
 pub fn own() -> io::Result<Vec<Mount>> {
-    Ok(fs::read_to_string("/proc/self/mountinfo")?.lines().filter_map(parse).collect())
+    Ok(parse_table(&fs::read("/proc/self/mountinfo")?))
+}
+
+/// Parses a whole mountinfo file. A path that is not UTF-8 is converted lossily, so that it hides no other mount.
+fn parse_table(table: &[u8]) -> Vec<Mount> {
+    String::from_utf8_lossy(table).lines().filter_map(parse).collect()
 }
 
 /// Parses a line such as `36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue`.
@@ -64,7 +69,14 @@ pub fn unescape(field: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Mount, parse};
+    use super::{Mount, parse, parse_table};
+
+    #[test]
+    fn a_path_in_another_encoding_hides_no_mount() {
+        let table = b"1 0 8:1 /caf\xe9 /a rw - ext4 /dev/sda1 rw\n2 0 8:2 / /b rw - ext4 /dev/sda2 rw\n";
+        let points: Vec<String> = parse_table(table).into_iter().map(|mount| mount.point).collect();
+        assert_eq!(points, ["/a", "/b"]);
+    }
 
     #[test]
     fn parses_the_manual_pages_example() {
