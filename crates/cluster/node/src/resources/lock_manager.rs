@@ -10,7 +10,9 @@ pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
     if let Reply::Status(status) = &mut reply {
         let has_it =
             |cib: Element| unpack(&cib).configuration.primitives.iter().any(Primitive::is_lock_manager);
-        status.has_lock_manager = Some(Element::parse(&status.cib).is_ok_and(has_it));
+        // `crm` polls the status, so the CIB is unpacked only if it can name the agent.
+        status.has_lock_manager =
+            Some(status.cib.contains("controld") && Element::parse(&status.cib).is_ok_and(has_it));
     }
     reply
 }
