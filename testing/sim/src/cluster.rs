@@ -11,10 +11,11 @@ pub(crate) mod world;
 use crate::Outcome;
 use world::World;
 
-/// The node counts to choose from. Small clusters are more likely.
+/// The node counts from which a simulation run draws its cluster size. Small clusters are more likely.
 const SIZES: [u32; 8] = [2, 2, 2, 3, 3, 4, 5, 7];
 
-/// The maximum clock drift in thousandths, which is within the engine's assumption.
+/// The maximum drift of the simulated clocks in thousandths, which is within what the membership protocol
+/// tolerates.
 pub(crate) const DRIFT_PERMILLE: u64 = 5;
 
 /// Runs the simulation for one seed. With `tracing`, it prints every event.
@@ -22,7 +23,8 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
     run_with_drift(seed, tracing, DRIFT_PERMILLE)
 }
 
-/// Runs one seed with clocks that drift by up to `drift_permille`, which may exceed the engine's assumption.
+/// Runs the membership simulation for one seed, with clocks that drift by up to `drift_permille`. This may
+/// exceed the drift that the protocol is designed for.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
     let mut world = World::new(seed, tracing, drift_permille, &SIZES, |_| ());
     let fault = crate::catch_panic(|| scenario::run(&mut world)).or(world.fault.take());

@@ -17,10 +17,10 @@ use stack::Stack;
 
 type World = world::World<Stack>;
 
-/// The node counts to choose from. Small clusters are more likely.
+/// The node counts from which a simulation run draws its cluster size. Small clusters are more likely.
 const SIZES: [u32; 12] = [2, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5];
 
-/// One seed in this many uses one of these larger node counts instead.
+/// Occasional large clusters: one seed in as many as the first value draws its node count from the array.
 const LARGE: (u64, [u32; 4]) = (100, [6, 8, 12, 16]);
 
 /// Runs the simulation for one seed. With `tracing`, it prints every event.
@@ -28,7 +28,8 @@ pub fn run(seed: u64, tracing: bool) -> Outcome {
     run_with_drift(seed, tracing, DRIFT_PERMILLE)
 }
 
-/// Runs one seed with clocks that drift by up to `drift_permille`, which may exceed the engine's assumption.
+/// Runs the GFS2 simulation for one seed, with clocks that drift by up to `drift_permille`. This may exceed
+/// the drift that the membership protocol is designed for.
 pub fn run_with_drift(seed: u64, tracing: bool, drift_permille: u64) -> Outcome {
     let build = |machines| Stack::new(machines, Rng::new(seed, 30));
     let sizes = if seed % LARGE.0 == LARGE.0 - 1 { &LARGE.1[..] } else { &SIZES };

@@ -16,7 +16,6 @@ pub enum Request {
 pub enum Reply {
     /// Answers [`Request::Status`].
     Status(Status),
-    /// The request was carried out.
     Done,
     /// The request was rejected, with a reason for the user.
     Refused(String),
@@ -89,12 +88,14 @@ pub struct NodeStatus {
 /// not occurred since the daemon started.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeTimes {
-    /// When the node last joined the view.
+    /// When the node last joined the cluster, in seconds of `CLOCK_BOOTTIME`. 0 means never.
     pub joined_s: u64,
-    /// When the node last dropped out of the view, cleanly or not.
+    /// When the node last dropped out of the cluster, cleanly or not, in seconds of `CLOCK_BOOTTIME`. 0 means
+    /// never.
     pub gone_s: u64,
-    /// When the node last dropped out of the view without announcing it.
+    /// When the node last dropped out of the cluster without announcing it, in seconds of `CLOCK_BOOTTIME`. 0
+    /// means never.
     pub lost_s: u64,
-    /// When the node was last confirmed to be fenced.
+    /// When the node was last confirmed to be fenced, in seconds of `CLOCK_BOOTTIME`. 0 means never.
     pub fenced_s: u64,
 }

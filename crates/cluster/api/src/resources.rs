@@ -13,7 +13,7 @@ pub enum Request {
 #[derive(Clone, Debug, Deserialize)]
 pub enum Reply {
     Status(Status),
-    /// The coordinator did not answer.
+    /// The status is unavailable, because the resource manager's coordinator did not answer.
     Refused(String),
 }
 
@@ -21,13 +21,15 @@ pub enum Reply {
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
     cib: String,
-    /// `None` from daemons of the first release.
+    /// Whether the CIB has a lock manager (`controld`) resource. `None` if the daemon is from Lockstep's
+    /// first release, which does not report this.
     #[serde(default)]
     has_lock_manager: Option<bool>,
 }
 
 impl Reply {
-    /// Whether the cluster's configuration has a lock manager resource, or may turn out to have one.
+    /// Whether the CIB has a lock manager (`controld`) resource. Also `true` while the cluster is still
+    /// forming and the CIB is unknown.
     pub fn expects_lock_manager(&self) -> bool {
         match self {
             Self::Status(Status { cib, has_lock_manager }) if !cib.is_empty() => {
@@ -39,8 +41,8 @@ impl Reply {
     }
 }
 
-/// Searches the CIB text from a daemon of the first release for a `controld` primitive. That daemon prints one
-/// element on each line, drops comments and escapes quotes in values, so no other text can match.
+/// Whether the CIB text has a `controld` primitive. It is used for daemons of Lockstep's first release, which
+/// print one element on each line, drop comments and escape quotes in values, so no other text can match.
 fn mentions_controld(cib: &str) -> bool {
     cib.lines().map(str::trim_start).any(|line| {
         line.starts_with("<primitive ")

@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// Which address family to use when a node name is resolved (`totem.ip_version`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum IpVersion {
-    /// The resolver's first answer.
+    /// Uses the first address that the resolver returns, of either family.
     #[default]
     Any,
     /// `ipv4`: only IPv4 addresses.

@@ -18,7 +18,7 @@ pub struct Cman {
     pub key_file: Option<PathBuf>,
     /// Set by `<totem secauth="on">`.
     pub is_secured: bool,
-    /// This attribute of `<cman>` and the next come with their locations, for diagnostics.
+    /// The `expected_votes` attribute of `<cman>`, with its location for diagnostics.
     pub expected_votes: Option<(u32, Span)>,
     pub port: Option<(u32, Span)>,
     pub unsupported: Vec<Finding>,

@@ -53,10 +53,9 @@ pub const CMAN_KEYS: &[Keys] = &[
     no_effect("cluster.rm", ANY, "it configures rgmanager, and starts nothing without a service"),
 ];
 
-/// Looks up every attribute of `element` and of the elements below it; `parent` is the path of its parent.
-///
-/// cman validates the file, so a name that the table lacks is one that cman acts on. Findings show no values, which
-/// can be passwords.
+/// Checks the attributes of a cluster.conf element and its descendants, and appends the unsupported ones to
+/// `findings`. `parent` is the path of the element's parent. cman validates the file, so a name that Lockstep
+/// does not know is one that cman acts on. Findings omit the values, which can be passwords.
 pub fn review(
     parent: &str,
     element: Element<'_, '_>,
@@ -89,5 +88,5 @@ pub fn review(
     }
 }
 
-/// How many levels below `<cluster>` are checked.
+/// How many levels of XML elements below `<cluster>` are checked for unsupported settings.
 const DEPTH_MAX: usize = 8;

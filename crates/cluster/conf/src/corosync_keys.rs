@@ -98,7 +98,8 @@ pub struct Review {
     pub unsupported: Vec<Finding>,
 }
 
-/// Looks up every key and section of a corosync.conf in the table.
+/// Checks every key and section of a corosync.conf against the table of supported settings, and collects the
+/// unknown and unsupported ones.
 pub fn review(file: &Section) -> Review {
     let mut review = Review::default();
     review.section("", file);

@@ -22,7 +22,7 @@ pub struct Section {
 struct Setting {
     key: String,
     value: String,
-    /// The location of the value.
+    /// The location of the value in corosync.conf, for diagnostics.
     span: Span,
 }
 

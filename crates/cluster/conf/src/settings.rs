@@ -68,9 +68,9 @@ pub struct Witness {
 /// Where the witness is: on a machine outside the cluster, or on a small disk that all nodes share.
 #[derive(Clone, Debug)]
 pub enum WitnessLocation {
-    /// The address or host name from `net { host: … }`.
+    /// A witness daemon at this address or host name (`net { host: … }` in corosync.conf).
     Machine(String),
-    /// The block device from `disk { device: … }`.
+    /// A witness disk on this block device (`disk { device: … }` in corosync.conf).
     Disk(PathBuf),
 }
 
@@ -83,7 +83,7 @@ pub struct Settings {
     pub nodes: Vec<Node>,
     /// The quorum device, if one is configured.
     pub witness: Option<Witness>,
-    /// `token`: a node that is silent for so long is lost.
+    /// The `token` timeout: a node that is silent for this long is declared lost.
     pub token: Duration,
     /// `consensus`: how long to wait for a peer that proposes a view without this node.
     pub consensus: Duration,

@@ -3,25 +3,27 @@
 use conf::Span;
 use support::{Risk, Support, Unsupported};
 
-/// Stands for every name in a section, and for every section below it.
+/// The wildcard in the table of supported settings. It matches every key of a section, and every section
+/// below it.
 pub const ANY: &str = "*";
 
-/// A table row: keys of one section that have the same level of support.
+/// A row of the table of supported settings: configuration keys of one section that Lockstep supports to the
+/// same degree.
 #[derive(Debug)]
 pub struct Keys {
     section: &'static str,
     names: &'static str,
     support: Support,
-    /// The effect of an implemented key.
+    /// The manual page's description of what the keys do. Empty for unsupported keys.
     help: &'static str,
-    /// Values with which an unsupported key asks for nothing that Lockstep lacks.
+    /// Values of an unsupported key that cause no warning, because they ask for nothing that Lockstep lacks.
     accepted: &'static [&'static str],
 }
 
 /// An unsupported setting and its location in the file.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// The setting, and what Lockstep lacks.
+    /// The name of the unsupported setting, and the reason why Lockstep does not support it.
     pub unsupported: Unsupported,
     /// The location of the setting in its file.
     pub span: Span,
@@ -35,8 +37,9 @@ pub const fn no_effect(section: &'static str, names: &'static str, reason: &'sta
     Keys { section, names, support: Support::NoEffect(reason), help: "", accepted: &[] }
 }
 
-/// Builds a row for unsupported keys. None is [`Risk::Unsafe`]: without it, Lockstep still needs quorum or
-/// fencing, and every request for authentication is implemented.
+/// Builds a row of the support table for keys that Lockstep does not implement. None of them is
+/// [`Risk::Unsafe`] to ignore, because Lockstep still requires quorum or fencing, and implements every
+/// setting that asks for authentication.
 pub const fn unsupported(
     section: &'static str,
     names: &'static str,
@@ -47,17 +50,18 @@ pub const fn unsupported(
 }
 
 impl Keys {
-    /// The section's path, with dots between its levels; empty for the top level.
+    /// The path of the configuration section, with dots between its levels; empty for the top level.
     pub fn section(&self) -> &'static str {
         self.section
     }
 
-    /// The keys' names. `*` stands for all that the section has.
+    /// The names of the configuration keys in this row. `*` stands for all keys of the section.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<> {
         self.names.split_whitespace()
     }
 
-    /// The level of support with its reason or effect, as sentences for the manual page.
+    /// Text for the manual page: how far these keys are supported, and what they do or why they are
+    /// unsupported.
     pub fn description(&self) -> String {
         match (self.support, self.accepted) {
             (Support::Implemented, _) => format!("{}.", self.help),
@@ -66,7 +70,8 @@ impl Keys {
         }
     }
 
-    /// A finding, unless the key is supported with this value. `setting` names the key for the administrator.
+    /// Returns a finding if the key is unsupported with this value, and `None` otherwise. `setting` is the
+    /// key's name as shown to the administrator.
     pub(crate) fn check(&self, setting: String, value: &str, span: Span) -> Option<Finding> {
         let unsupported = self.support.check(setting).filter(|_| !self.accepted.contains(&value))?;
         Some(Finding { unsupported, span })
@@ -78,18 +83,19 @@ impl Keys {
     }
 }
 
-/// Finds the row for a key: the one that names it, or else the first that covers its whole section.
+/// Finds the row of the support table for a configuration key: the row that names it, or else the first that
+/// covers its whole section.
 pub fn find(table: &'static [Keys], section: &str, key: &str) -> Option<&'static Keys> {
     let named = table.iter().find(|keys| keys.section == section && keys.names().any(|name| name == key));
     named.or_else(|| covering(table, section))
 }
 
-/// The row that classifies a section as a whole.
+/// Finds the row of the support table that applies to all keys of `section`, if there is one.
 pub fn covering(table: &'static [Keys], section: &str) -> Option<&'static Keys> {
     table.iter().find(|keys| keys.covers(section))
 }
 
-/// The names of the sections that the table has directly below `section`.
+/// The names of the configuration sections that the support table lists directly below `section`.
 pub fn subsections(table: &'static [Keys], section: &str) -> Vec<&'static str> {
     let below = table.iter().filter_map(|keys| match section {
         "" => Some(keys.section),
@@ -98,7 +104,7 @@ pub fn subsections(table: &'static [Keys], section: &str) -> Vec<&'static str> {
     below.filter_map(|path| path.split('.').next()).filter(|name| !name.is_empty()).collect()
 }
 
-/// The path of `name` in `section`.
+/// Appends `name` to the dotted path of a configuration section. The empty path is the top level.
 pub fn join(section: &str, name: &str) -> String {
     if section.is_empty() { name.to_owned() } else { format!("{section}.{name}") }
 }

@@ -198,7 +198,8 @@ fn files_as_people_save_them_read_like_clean_ones() {
     assert!(why.contains("not UTF-8"), "{why}");
 }
 
-/// Checks the keys in the installed manual pages: tagged paragraphs, and votequorum(5)'s `key: value` lines.
+/// Every key in Corosync's installed manual pages must be in the support table. The keys are taken from
+/// tagged paragraphs, and from the `key: value` lines of votequorum(5).
 #[test]
 fn every_documented_key_has_a_class() {
     let mut keys = Vec::new();

@@ -25,7 +25,7 @@ pub enum CorosyncEvent {
     },
     /// A member's report of the nodes that it knows to be fenced.
     Heartbeat(Heartbeat),
-    /// The result of a fresh quorum query for this partition.
+    /// Corosync's answer to a fresh query of whether this node's partition has quorum.
     Quorate(bool),
     /// A node is confirmed to be fenced.
     Fenced(NodeId),
@@ -45,13 +45,13 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Starts in a view that contains only `me`, without quorum.
+    /// Creates the membership state with a view that contains only this node and has no quorum.
     pub fn new(config: Config, me: Member) -> Self {
         let view = View { id: ViewId { number: 0, coordinator: me }, members: vec![me] };
         Self { config, me, view, is_quorate: false, fenced: BTreeSet::new(), reports: BTreeMap::new() }
     }
 
-    /// The currently installed view.
+    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         &self.view
     }
@@ -149,7 +149,7 @@ mod tests {
         Member { node, incarnation: 100 + u64::from(node) }
     }
 
-    /// Some nodes of a three-node cluster, which all receive the same events.
+    /// A test fixture: some nodes of a three-node cluster, which all receive the same Corosync events.
     struct Group(BTreeMap<NodeId, Membership>);
 
     impl Group {
@@ -166,8 +166,8 @@ mod tests {
             Self(nodes.iter().map(|&node| (node, Membership::new(config.clone(), member(node)))).collect())
         }
 
-        /// Delivers an event and all resulting heartbeats to every node. Returns the nodes that got a write
-        /// lease.
+        /// Delivers a Corosync event and all resulting heartbeats to every test node. Returns the nodes that
+        /// got a write lease.
         fn deliver(&mut self, event: &CorosyncEvent) -> Vec<NodeId> {
             let mut pending = vec![event.clone(), CorosyncEvent::Quorate(true)];
             let mut may_write = BTreeSet::new();

@@ -25,32 +25,33 @@ pub struct DiskLease {
     config: Config,
     me: Member,
     last_read: Option<LastRead>,
-    /// The views that held the lease before this node claimed it.
+    /// The membership views that held the witness disk's lease before this node claimed it.
     former_holders: ViewHistory,
     state: LeaseState,
 }
 
-/// The result of the latest read of the lease record.
+/// The result of the latest read of the witness disk's lease record.
 #[derive(Clone, Copy, Debug)]
 struct LastRead {
     record: LeaseRecord,
-    /// When this record was first seen.
+    /// When the witness disk was first seen to contain this lease record.
     since: Instant,
-    /// When the latest read was started.
+    /// When the latest read of the witness disk was started.
     began: Instant,
 }
 
 #[derive(Debug)]
 enum LeaseState {
     Idle,
-    /// This claim record was on the disk by the given time, and must stay unchanged for a lease period.
+    /// This node is claiming the lease: its record was on the witness disk by the given time, and must stay
+    /// unchanged for one lease period.
     Claiming(LeaseRecord, Instant),
-    /// This node holds the lease until the given time.
+    /// This node holds the witness disk's lease until the given time.
     Holding(Instant),
 }
 
 impl DiskLease {
-    /// Creates the state of a node that has not read the disk yet.
+    /// Creates the lease state machine of a node that has not read the witness disk yet.
     pub fn new(config: Config, me: Member) -> Self {
         Self { config, me, last_read: None, former_holders: ViewHistory::default(), state: LeaseState::Idle }
     }
@@ -135,7 +136,7 @@ impl DiskLease {
         None
     }
 
-    /// Whether the view has quorum with the disk's votes but not without them.
+    /// Whether the view has quorum with the witness disk's votes but not without them.
     fn needs_disk_vote(&self, view: &View) -> bool {
         let (own, quorum) = (self.config.votes_of_all(&view.members), self.config.quorum());
         own < quorum && own + self.config.witness_votes >= quorum
@@ -147,7 +148,8 @@ impl DiskLease {
         idle + self.config.heartbeat_interval * rank
     }
 
-    /// Builds the heartbeat that a network witness would send for this vote.
+    /// Builds the heartbeat that a network witness would send to vote for `view`, so that membership can
+    /// treat the witness disk alike.
     fn vote(&self, view: &View, granted: Instant, write_history: ViewHistory) -> Heartbeat {
         let row = PeerEntry {
             member: self.me,
@@ -167,7 +169,8 @@ impl DiskLease {
     }
 }
 
-/// A view id that no node knows. In a history, it makes every node assume that it may have been evicted.
+/// Makes up a view id that no node knows. Any node that finds it among the lease's former holders assumes
+/// that it may have been evicted.
 fn unknown_view(view: &View, now: Instant) -> ViewId {
     ViewId { number: view.id.number, coordinator: Member { node: WITNESS, incarnation: now.0 } }
 }

@@ -12,8 +12,8 @@ use crate::vote_leases::VoteLeases;
 /// The number of view ids that a node remembers: enough for any that a peer may still mention.
 const KNOWN_VIEWS_MAX: usize = 1000;
 
-/// A peer that was given up on is tried again in one of this many `consensus` periods. Otherwise two nodes
-/// that gave up on each other would never merge.
+/// The number of `consensus` timeouts after which this node again proposes a view with a peer that it had
+/// given up on. Without this retry, two nodes that gave up on each other would never merge.
 const RETRY_CONSENSUS_PERIODS: u32 = 8;
 
 /// An input to [`Membership::handle`].
@@ -27,7 +27,7 @@ pub enum Event {
     Leave,
     /// This value of [`Membership::last_write_view`] is now durable, so it will survive a restart.
     Persisted(ViewId),
-    /// The time from [`Membership::deadline`] has come.
+    /// The time that [`Membership::deadline`] returned has been reached.
     Timeout,
 }
 
@@ -67,9 +67,10 @@ pub struct WriteLease {
 struct Peer {
     received_at: Instant,
     heartbeat: Heartbeat,
-    /// Since when the peer, although it receives our heartbeats, has proposed a view without this node.
+    /// The time since which the peer has been proposing a view without this node, although it receives this
+    /// node's heartbeats.
     refuses_since: Option<Instant>,
-    /// The `sent_ns` of the peer's latest heartbeat that this node answered with a vote.
+    /// The send time of the peer's latest heartbeat that this node answered with a vote.
     granted_ns: Option<u64>,
 }
 
@@ -83,38 +84,41 @@ pub struct Membership {
     config: Config,
     me: Member,
     weight: u32,
-    /// The node stays silent until then, because its previous incarnation may have given votes that it cannot
-    /// recall.
+    /// The node sends no heartbeats before this time, because it may have given votes before its restart that
+    /// it cannot recall.
     silent_until: Instant,
     is_admitted: bool,
     is_leaving: bool,
     peers: BTreeMap<NodeId, Peer>,
-    /// For each node that was fenced or left cleanly, the incarnation concerned.
+    /// The nodes that were fenced or left cleanly, each with the incarnation (daemon run) that ended.
     gone: BTreeMap<NodeId, Member>,
     /// The latest incarnation of each node that was ever seen.
     last_incarnations: BTreeMap<NodeId, Member>,
     view: View,
     proposed: Vec<Member>,
     accepted: Option<ViewId>,
-    /// The highest view number that this node has proposed, or has seen in a write history.
+    /// The highest view number that this node has proposed, or has seen among the views reported to have held
+    /// a write lease.
     highest_view_number: u64,
     vote_leases: VoteLeases,
     /// When each voter's vote for this node expires.
     votes: BTreeMap<NodeId, Instant>,
     write_lease: WriteLease,
-    /// The latest view of this node in which a member is known to have held a write lease.
+    /// The latest membership view that included this node and in which a member is known to have held a write
+    /// lease.
     last_write_view: ViewId,
-    /// The write history sent in heartbeats: this node's own views once they are durable, and views that
-    /// excluded it.
+    /// The views with a write lease that this node lists in its heartbeats: its own views once they are saved
+    /// to disk, and views that excluded it.
     write_history: ViewHistory,
-    /// The view whose members have all reported that it has held a write lease.
+    /// The membership view whose members have all reported that they know of a write lease in it.
     agreed: Option<ViewId>,
-    /// The latest views that this node was in or has learned of.
+    /// The ids of the latest membership views that this node was in or has learned of.
     known_views: VecDeque<ViewId>,
-    /// Other nodes held a write lease in a view that this node did not know.
+    /// This node has learned that it was evicted: other nodes held a write lease in a view that it did not
+    /// know.
     was_evicted: bool,
-    /// After an eviction, the coordinator must install a new view before it writes again. Nodes that already
-    /// know the old id would not notice the new writes.
+    /// This node is the coordinator and was evicted, so it must install a view with a new id before it writes
+    /// again. Nodes that already know the old id would not notice the new writes.
     needs_new_view: bool,
     /// The last heartbeat sent, without the timestamps that change every time.
     last_sent: Option<Heartbeat>,
@@ -123,8 +127,9 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Starts a node in a view of its own. `incarnation` is random, and the last argument is the
-    /// [`last_write_view`](Self::last_write_view) that the previous incarnation persisted.
+    /// Creates the membership state of a node that is alone in its view. `incarnation` must be random, and
+    /// `last_write_view` is the [`last_write_view`](Self::last_write_view) that the node saved before it
+    /// restarted.
     pub fn new(
         config: Config,
         node: NodeId,
@@ -164,20 +169,21 @@ impl Membership {
         }
     }
 
-    /// The currently installed view.
+    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The latest view of this node in which a member held a write lease. The caller must persist it before
-    /// acting on the lease: this node, even after a restart, may be the only source from which an excluded
-    /// node learns of its eviction.
+    /// The latest membership view that included this node and in which a member held a write lease. The
+    /// caller must save it to disk before using the lease, because this node, even after a restart, may be
+    /// the only one that can tell an excluded node of its eviction.
     pub fn last_write_view(&self) -> ViewId {
         self.last_write_view
     }
 
-    /// Whether all members have durably recorded a write lease in the current view. Until then, nothing may
-    /// be taken over from an absent node, which could form a view with a member that does not know.
+    /// Whether all members have saved to disk that the current view has held a write lease. Until then,
+    /// nothing may be taken over from a node outside the view, because that node could still form a view with
+    /// a member that is unaware of the lease.
     pub fn is_agreed(&self) -> bool {
         self.agreed == Some(self.view.id)
     }
@@ -340,8 +346,9 @@ impl Membership {
         self.gone.insert(member.node, member);
     }
 
-    /// Learns of views that held a write lease. An unknown view means that this node was evicted, unless its
-    /// own lease is still valid: then the view is either long past or includes this node.
+    /// Processes the ids of views that are reported to have held a write lease. An unknown view means that
+    /// this node was evicted, unless its own lease is still valid: in that case the view is either long past
+    /// or includes this node.
     fn learn_write_views(&mut self, now: Instant, write_views: impl IntoIterator<Item = ViewId>) {
         for view in write_views {
             if view == self.view.id {
@@ -368,8 +375,8 @@ impl Membership {
         self.known_views.push_back(view);
     }
 
-    /// Accepts the vote in a heartbeat from the current view. It lasts one `token` from when this node sent
-    /// the heartbeat that it answers.
+    /// Accepts the vote in a heartbeat from the current view. The vote lasts one token timeout, counted from
+    /// when this node sent the heartbeat that the vote answers.
     fn take_vote(&mut self, heartbeat: &Heartbeat) {
         let granted = heartbeat.entry(self.me).and_then(|entry| entry.granted_ns).map(Instant);
         if let Some(sent) = granted.filter(|_| heartbeat.view == self.view.id) {
@@ -382,8 +389,8 @@ impl Membership {
         self.is_admitted && now >= self.silent_until && self.vote_leases.are_within(now, &self.view.members)
     }
 
-    /// Chooses the members to propose: nodes that all reach each other, except those that keep excluding this
-    /// node.
+    /// Chooses the members to propose for the next view: nodes that all reach each other, except those that
+    /// keep proposing views without this node.
     fn propose_members(&mut self, now: Instant) {
         let me = self.me;
         for peer in self.peers.values_mut() {
@@ -428,13 +435,14 @@ impl Membership {
         }
     }
 
-    /// The latest heartbeats of the other proposed members.
+    /// The latest heartbeats of the other nodes that this node proposes as members of the next view.
     fn proposed_peers(&self) -> impl Iterator<Item = &Heartbeat> {
         let others = self.proposed.iter().filter(|member| **member != self.me);
         others.filter_map(|member| self.peers.get(&member.node)).map(|peer| &peer.heartbeat)
     }
 
-    /// Runs the view change: the lowest node proposes an id, all accept it, and then each installs it.
+    /// Negotiates a new membership view: the node with the lowest id proposes a view id, all nodes accept it,
+    /// and then each installs the view.
     fn negotiate_view(&mut self, now: Instant, out: &mut Vec<Action>) {
         let (view, wanted) = (self.view.id, &self.proposed);
         let is_in = |heartbeat: &Heartbeat, view| heartbeat.view == view || heartbeat.accepted == Some(view);
@@ -509,8 +517,9 @@ impl Membership {
         out.push(Action::Install { view: self.view.clone(), was_evicted });
     }
 
-    /// Allows this node to vote once it has seen all nodes, or admitted peers with no votes outside the view.
-    /// Only then can no node that its previous incarnation knew still be writing elsewhere.
+    /// Applies `wait_for_all`: lets this node vote once its view contains all nodes, or contains peers that
+    /// may already vote and whose votes all lie within the view. Only then is it certain that no node known
+    /// before this node's restart still writes in another view.
     fn admit(&mut self) {
         let is_complete = self.view.members.len() == self.config.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);
@@ -545,8 +554,8 @@ impl Membership {
         enough.map(|(until, _)| until).unwrap_or_default()
     }
 
-    /// The lease deadline of the survivor of a two-node cluster whose peer was fenced or left cleanly. Zero
-    /// in all other cases.
+    /// The write lease deadline for a node that is alone in a two-node cluster because its peer was fenced or
+    /// left cleanly. Zero in all other cases.
     fn alone_until(&self) -> Instant {
         let is_alone = self.config.is_pair() && self.view.members == [self.me];
         let other = self.config.votes.keys().find(|node| **node != self.me.node);
@@ -586,7 +595,7 @@ impl Membership {
     }
 }
 
-/// Builds the entries of a heartbeat: one for each member, sorted.
+/// Builds the list of peer entries for a heartbeat, with one entry for each member, in sorted order.
 #[derive(Default)]
 struct PeerEntries(Vec<PeerEntry>);
 

@@ -2,9 +2,9 @@
 
 use cluster_format::{Config, Member};
 
-/// The partition that contains `me`: members that are all `linked` to each other. Partitions with more votes
-/// are chosen first, so nodes with the same link information compute the same result. `all` must be sorted
-/// and contain `me`; the result is sorted too.
+/// Divides `all` into partitions in which every pair of members is `linked`, and returns the one that
+/// contains `me`. Partitions with more votes are chosen first, so nodes with the same link information
+/// compute the same result. `all` must be sorted and contain `me`; the result is sorted too.
 pub(crate) fn partition_of(
     me: Member,
     all: &[Member],

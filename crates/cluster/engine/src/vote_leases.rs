@@ -14,7 +14,7 @@ pub(crate) struct VoteLeases {
 }
 
 impl VoteLeases {
-    /// Whether every unexpired vote is held by one of `members`.
+    /// Whether every unexpired vote that this voter has given went to one of `members`.
     pub fn are_within(&self, now: Instant, members: &[Member]) -> bool {
         self.until.iter().all(|(holder, until)| *until <= now || members.contains(holder))
     }

@@ -9,15 +9,15 @@ use units::Instant;
 
 use crate::vote_leases::VoteLeases;
 
-/// The latest heartbeat from one node.
+/// The latest heartbeat that the witness received from one node, with its arrival time.
 #[derive(Debug)]
 struct Report {
     received_at: Instant,
     heartbeat: Heartbeat,
 }
 
-/// The witness of one cluster. It has no timers: it only answers heartbeats, and votes for one view at a
-/// time.
+/// The quorum witness: a tie-breaking voter outside the cluster. It has no timers: it only answers
+/// heartbeats, and votes for one membership view at a time.
 #[derive(Debug)]
 pub struct Witness {
     config: Config,
@@ -32,8 +32,8 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Starts a witness with the history that it persisted earlier. It cannot recall its earlier votes, so it
-    /// stays silent until they have expired.
+    /// Starts a witness with the view history that it saved before its restart. It cannot recall its earlier
+    /// votes, so it stays silent until they have expired.
     pub fn new(config: Config, incarnation: u64, now: Instant, write_history: ViewHistory) -> Self {
         Self {
             silent_until: now + config.vote_lease_duration(),
@@ -101,8 +101,9 @@ impl Witness {
         })
     }
 
-    /// Keeps the supported view while any node is in it. Otherwise picks the view with the most votes, then
-    /// the highest weight, then the lowest node id.
+    /// Chooses the membership view that the witness votes for. The current choice stays while any node is in
+    /// that view. Otherwise the view with the most votes wins, then the highest weight, then the lowest node
+    /// id.
     fn choose_view(&mut self, now: Instant) {
         self.reports.retain(|_, report| now.since(report.received_at) < self.config.token);
         let views = || self.reports.values().map(|report| &report.heartbeat);

@@ -26,9 +26,9 @@ pub enum Malformed {
     /// The length of the datagram does not match the entry count in its header.
     #[error("the heartbeat announces {rows} entries but is {bytes} bytes long")]
     Size {
-        /// The entry count in the header.
+        /// The number of peer entries that the heartbeat's header announces.
         rows: u16,
-        /// The length of the datagram.
+        /// The actual length of the datagram.
         bytes: usize,
     },
     /// The entries are not sorted by member, or a member appears twice.

@@ -48,8 +48,8 @@ impl Config {
         self.expected_votes() / 2 + 1
     }
 
-    /// How long a vote binds the voter: `token` plus a drift margin, so that it outlasts `token` on any other
-    /// clock.
+    /// How long a voter must honour a vote that it gave: the token timeout plus a margin for clock drift, so
+    /// that it outlasts the token timeout on any other clock.
     pub fn vote_lease_duration(&self) -> Duration {
         self.token + self.token * (2 * DRIFT_PERMILLE) / 1000
     }

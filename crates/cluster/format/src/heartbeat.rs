@@ -11,8 +11,8 @@ pub struct Heartbeat {
     pub sent_ns: u64,
     /// The view that the sender has installed.
     pub view: ViewId,
-    /// A proposed view that the sender has accepted. Accepting a view ends the sender's part in the previous
-    /// one.
+    /// The id of a proposed view that the sender has accepted. A node that accepts a view no longer takes
+    /// part in the previous one.
     pub accepted: Option<ViewId>,
     /// The latest views in which, to the sender's knowledge, a member held a write lease.
     pub write_history: ViewHistory,
@@ -20,7 +20,7 @@ pub struct Heartbeat {
     pub is_leaving: bool,
     /// The sender may vote: it has met the `wait_for_all` condition, or that option is off.
     pub is_admitted: bool,
-    /// No unexpired vote lease binds the sender to a node outside its view.
+    /// Every unexpired vote that the sender has given went to a node in its current view.
     pub is_unbound: bool,
     /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
     /// preferred.
@@ -36,14 +36,14 @@ pub struct PeerEntry {
     pub member: Member,
     /// The sender receives this member's heartbeats.
     pub is_reachable: bool,
-    /// The sender wants this member in the next view.
+    /// The heartbeat's sender wants this member in the next membership view.
     pub is_proposed: bool,
     /// The member belongs to the sender's installed view.
     pub is_in_view: bool,
     /// The member was fenced or left cleanly, so it no longer writes.
     pub is_gone: bool,
-    /// Set if the sender votes for this member: the `sent_ns` of the member's latest heartbeat that the vote
-    /// answers.
+    /// Set if the sender votes for this member. The value is the send time of the member's latest heartbeat,
+    /// from which the vote's validity is counted.
     pub granted_ns: Option<u64>,
 }
 

@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::codec::{HistoryBytes, ViewBytes};
 use crate::{ViewHistory, ViewId};
 
-/// The size of each read and write of the record: the largest sector size of any disk.
+/// The size of each read and write of the witness disk's lease record: the largest sector size of any disk.
 pub const LEASE_BYTES: usize = 4096;
 
 const MAGIC: [u8; 8] = *b"LSLEASE2";
@@ -15,13 +15,13 @@ const IS_HELD: u32 = 1;
 /// Records which view holds, or is claiming, the witness disk's vote.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LeaseRecord {
-    /// The view that holds or claims the lease.
+    /// The membership view that holds or claims the witness disk's lease.
     pub view: ViewId,
-    /// Increases with every write, so that readers can see renewals.
+    /// Increases with every write of the lease record, so that other nodes can see renewals.
     pub count: u64,
-    /// `true` once the lease is held, `false` while it is only claimed.
+    /// `true` once the witness disk's lease is held, `false` while it is only claimed.
     pub is_held: bool,
-    /// The latest views that held the lease earlier.
+    /// The most recent membership views that held the witness disk's lease before the current holder.
     pub former_holders: ViewHistory,
 }
 

@@ -21,16 +21,17 @@ pub struct ViewId {
     pub coordinator: Member,
 }
 
-/// The latest views in which a member held a write lease, oldest first. Unused places hold the default id. A
-/// node that finds an unknown view here knows that it was evicted.
+/// The ids of the latest membership views in which a member held a write lease, oldest first. Unused entries
+/// hold the default id. A node that finds an unknown view here knows that it was evicted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ViewHistory(pub [ViewId; ViewHistory::LEN]);
 
 impl ViewHistory {
-    /// The number of views kept. One would not be enough, because a view may win a vote and yet never write.
+    /// The number of view ids kept. One would not be enough, because a view may get the witness's vote and
+    /// yet never hold a write lease.
     pub const LEN: usize = 4;
 
-    /// The recorded views, oldest first, without the unused places.
+    /// The recorded view ids, oldest first, without the unused entries.
     pub fn views(&self) -> impl Iterator<Item = ViewId> {
         self.0.into_iter().filter(|view| *view != ViewId::default())
     }

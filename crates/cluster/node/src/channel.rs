@@ -31,7 +31,8 @@ const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 pub struct ChannelHalf {
     clone_stream: TcpStream,
     codec: Arc<Codec>,
-    /// The fixed part of each message's associated data: both greetings and the direction.
+    /// The fixed part of the data that is authenticated with each message: both handshake greetings and the
+    /// direction of travel.
     associated_data: Vec<u8>,
     count: u64,
 }
@@ -89,8 +90,8 @@ fn handshake(mut stream: TcpStream, codec: &Arc<Codec>, is_initiator: bool) -> i
     Ok((half(is_initiator)?, half(!is_initiator)?))
 }
 
-/// Enables keepalives, so that the connection closes when the peer is silent. One of several links can fail
-/// without a view change.
+/// Enables TCP keepalives, so that the connection closes when the peer is silent. Membership would not notice
+/// this if only one of several network links has failed.
 pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;

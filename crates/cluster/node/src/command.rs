@@ -43,13 +43,13 @@ enum Command {
     MakeWitness {
         /// The shared block device; its first 4096 bytes are used
         device: PathBuf,
-        /// Overwrite existing data
+        /// Format the device even if its first sector is not blank
         #[arg(long)]
         force: bool,
     },
     /// Generate the cluster's key; copy it to all nodes and the witness
     Keygen {
-        /// The file to write
+        /// The key file to create, which must not exist yet
         #[arg(default_value = AUTHKEY)]
         file: PathBuf,
     },

@@ -58,7 +58,7 @@ pub enum DaemonError {
     Io(#[from] io::Error),
 }
 
-/// Runs the witness daemon with the configuration below `root`, until SIGTERM or SIGINT.
+/// Runs the witness daemon until SIGTERM or SIGINT. Its configuration and state paths are relative to `root`.
 pub fn run_witness(root: &Path) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Witness);
     start_log("lockstep-witness");
@@ -170,7 +170,7 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
     Ok(ran?)
 }
 
-/// Makes the daemon visible to `lockstep status`.
+/// Registers the daemon as a source of `lockstep status` output.
 fn register_status(
     node: &Arc<Node>,
     executor: &Arc<Executor>,
@@ -199,7 +199,8 @@ fn start_log(identifier: &'static str) {
     }
 }
 
-/// Reads the configuration and the key below `root`, and builds the codec for cluster traffic.
+/// Reads the configuration and the cluster key, with their paths relative to `root`, and builds the codec for
+/// cluster traffic.
 pub fn load_settings(root: &Path) -> Result<(Settings, Codec), DaemonError> {
     let mut sources = Sources::new();
     let settings = Settings::read(&mut sources, &FileSystem, root)

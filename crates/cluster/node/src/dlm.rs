@@ -58,7 +58,7 @@ pub struct DlmService {
 
 struct State {
     manager: Manager,
-    /// `None` while the lock manager is stopped.
+    /// The lock manager's listening sockets, or `None` while it is stopped.
     run: Option<Running>,
     runs: u64,
     /// A random id that changes whenever all lock state is discarded.
@@ -84,7 +84,7 @@ struct State {
     events: VecDeque<String>,
 }
 
-/// The listening sockets of one period from start to stop.
+/// The sockets on which the lock manager listens from the time it is started until it is stopped.
 struct Running {
     number: u64,
     listeners: Vec<Arc<TcpListener>>,
@@ -143,7 +143,8 @@ impl DlmService {
         clients.for_each(|client| client.send(&lease));
     }
 
-    /// Calls the engine, first pausing it if there is no write lease, and performs its outputs.
+    /// Applies `act` to the lock manager's state machine and performs the resulting outputs. If the node has
+    /// no write lease, locking is paused first.
     fn drive(self: &Arc<Self>, state: &mut State, act: impl FnOnce(&mut Manager, &mut Vec<Output>)) {
         if !self.may_lock(state) {
             state.manager.pause();
@@ -290,7 +291,7 @@ impl DlmService {
 }
 
 impl State {
-    /// Drops the session and connections with a node that has left or restarted.
+    /// Drops the DLM session and the connections with a node that has left or restarted.
     fn remove_node(&mut self, node: NodeId) {
         self.manager.remove_node(node);
         self.send_connections.remove(&node);

@@ -11,14 +11,15 @@ use drbd_api::status::ResourceStatus;
 
 use crate::node::Node;
 
-/// The DRBD daemon replies at once or not at all, so a short timeout suffices.
+/// The timeout for the DRBD daemon's reply. It is short, because the daemon replies at once or not at all.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Attempts to lift the limit at shutdown. The DRBD daemon's worker may be restarting.
+/// How often the daemon tries at shutdown to tell DRBD to write without a lease. One attempt is not enough,
+/// because the DRBD daemon's worker may be restarting.
 const LAST_ATTEMPTS: usize = 5;
 
-/// Sends the write lease to the DRBD daemon at every heartbeat interval. After a clean shutdown it lifts the
-/// limit, so that DRBD can be used without the cluster.
+/// Sends the write lease to the DRBD daemon at every heartbeat interval. After a clean shutdown, it tells
+/// DRBD to write without a lease, so that DRBD can be used without the cluster.
 pub fn renew(node: &Node, shutdown: &AtomicBool) {
     let (mut daemon, mut is_limited) = (None, false);
     while !shutdown.load(Relaxed) {
@@ -36,7 +37,8 @@ pub fn renew(node: &Node, shutdown: &AtomicBool) {
     }
 }
 
-/// Sends a lease deadline, or `None` to lift the limit. Returns whether the DRBD daemon replied.
+/// Sends the write lease's deadline to the DRBD daemon, or `None` to let DRBD write without a lease. Returns
+/// whether the daemon replied.
 fn send_lease(daemon: &mut Option<Client>, until_ns: Option<u64>) -> bool {
     call(daemon, &Command::Permit { until_ns }).is_some()
 }

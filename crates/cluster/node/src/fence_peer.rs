@@ -17,30 +17,35 @@ use crate::drbd_lease;
 /// The exit status for "peer was fenced". With `fencing resource-and-stonith`, DRBD then resumes I/O.
 const FENCED: u8 = 7;
 
-/// An exit status that is not one of DRBD's verdicts, so it can never outdate the peer.
+/// The fence-peer handler's exit status when it cannot decide. DRBD gives it no meaning, so it can never mark
+/// the peer as outdated.
 const NO_VERDICT: u8 = 1;
 
 /// A peer that is still a cluster member has this long to reconnect to a suspended Primary before it is
 /// fenced.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The node with the higher id waits this much longer, so that two Primaries do not fence each other.
+/// The node with the higher id waits this much longer before fencing its DRBD peer, so that two Primaries do
+/// not fence each other.
 const FENCE_RACE_DELAY: Duration = Duration::from_secs(15);
 
-/// Pauses after a fence request that was accepted without effect, and after one that was refused.
+/// How long to wait before repeating a fence request that was accepted but had no effect. The next constant
+/// applies to a refused request.
 const RETRY_AFTER_ACCEPTED: Duration = Duration::from_secs(120);
 const RETRY_AFTER_REFUSED: Duration = Duration::from_secs(1);
 
-/// Without a verdict by then, the DRBD resource stays suspended until the peer reconnects.
+/// How long the fence-peer handler waits for proof that the peer cannot write. Without that proof, the DRBD
+/// resource stays suspended until the peer reconnects.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The polling interval, which bounds the extra time that DRBD's I/O stays suspended.
+/// How often the fence-peer handler checks the cluster status. This bounds the extra time that DRBD's I/O
+/// stays suspended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An absolute path, because Lockstep's own `cibadmin` may come first in `PATH`.
 const PACEMAKERS_CIBADMIN: &str = "/usr/sbin/cibadmin";
 
-/// Why the handler cannot tell whether the peer may still write.
+/// Why DRBD's fence-peer handler cannot tell whether the peer may still write.
 #[derive(Debug, thiserror::Error)]
 pub enum FencePeerError {
     #[error("DRBD_PEER is not set: this command is meant to be run as drbd.conf's fence-peer handler")]
@@ -55,11 +60,12 @@ pub enum FencePeerError {
     Call(#[from] CallError),
 }
 
-/// Waits until the peer that DRBD names in the environment is outside the view while this node holds a write
-/// lease, which proves that the peer cannot write. Exits without a verdict if DRBD reconnects first.
+/// Runs DRBD's fence-peer handler. It waits until the peer that DRBD names in the environment is outside the
+/// cluster while this node holds a write lease, which proves that the peer cannot write. It exits undecided
+/// if DRBD reconnects first.
 ///
 /// # Errors
-/// If the peer is unknown, no cluster manager answers, or there is no verdict within the timeout.
+/// If the peer is unknown, no cluster manager answers, or nothing is decided within the timeout.
 pub fn run() -> Result<ExitCode, FencePeerError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let (name, address) = (variable("DRBD_PEER"), variable("DRBD_PEER_ADDRESS"));
@@ -112,13 +118,14 @@ fn is_connected(drbd: &ResourceStatus) -> bool {
     drbd.connection.is_connected() && drbd.devices.iter().all(|device| device.connection.is_connected())
 }
 
-/// Whether I/O is suspended for fencing. Only a Primary's is: a node that merely wants promotion must not
-/// fence a healthy peer.
+/// Whether DRBD has suspended I/O until the peer is fenced. Only a Primary does so: a node that merely wants
+/// promotion must not fence a healthy peer.
 fn waits_for_fencing(drbd: &ResourceStatus) -> bool {
     drbd.devices.iter().any(|device| device.flags.suspended_fencing)
 }
 
-/// Whether `peer` is a member that has had its time to reconnect. The cluster fences a lost node by itself.
+/// Whether the DRBD peer is still a cluster member but has not reconnected in time, and so must be fenced. A
+/// lost node does not count, because the cluster fences it anyway.
 fn is_overdue(status: &Status, peer: &NodeStatus, waited: Duration) -> bool {
     let delay: Duration = if status.node > peer.id { FENCE_RACE_DELAY } else { Duration::ZERO };
     peer.is_member && status.write_lease_ms.is_some() && waited >= RECONNECT_TIMEOUT + delay

@@ -13,7 +13,8 @@ const KEY_BYTES: usize = 256;
 /// The smallest key file that is accepted, as in Corosync.
 const KEY_BYTES_MIN: usize = 128;
 
-/// Hashed together with the file, so that other users of the same file derive a different key.
+/// A label that is hashed together with the key file, so that other programs that use the same file derive a
+/// different key.
 const KDF_CONTEXT: &[u8] = b"lockstep heartbeat 1";
 
 /// Why the key file cannot be used.

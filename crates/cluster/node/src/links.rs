@@ -23,7 +23,7 @@ pub enum StartError {
     /// A configured host name cannot be resolved.
     #[error("cannot resolve `{name}`: {source}")]
     Resolve {
-        /// The name as it appears in the configuration.
+        /// The host name that could not be resolved, as it appears in the configuration.
         name: String,
         source: io::Error,
     },
@@ -83,8 +83,8 @@ fn open(
 }
 
 impl Links {
-    /// Finds out from the local addresses which node this is, and opens its links. Returns the node id with
-    /// them. `sends_heartbeats` is false if Corosync owns the port.
+    /// Identifies this node by its local addresses, opens its heartbeat sockets, and returns them with the
+    /// node id. `sends_heartbeats` is false if Corosync owns the port.
     ///
     /// # Errors
     /// If a name cannot be resolved, a port cannot be bound, or no configured address is local.
@@ -168,8 +168,8 @@ impl Links {
         Ok(None)
     }
 
-    /// For each link of `node`, whether a heartbeat arrived on it `within` that time. For this node, whether
-    /// the link is open.
+    /// For each network link of `node`, whether a heartbeat arrived on it during the last `within`. For the
+    /// local node, whether the link's socket is open.
     pub fn link_states(&self, node: u32, within: Duration) -> Vec<bool> {
         let state = self.receive_state();
         let is_heard = |address: &SocketAddr| {

@@ -13,7 +13,7 @@ pub enum MembershipBackend {
 }
 
 impl MembershipBackend {
-    /// The currently installed view.
+    /// The current membership view: the set of nodes with which this node forms the cluster.
     pub fn view(&self) -> &View {
         match self {
             Self::Builtin(builtin) => builtin.view(),
@@ -21,8 +21,8 @@ impl MembershipBackend {
         }
     }
 
-    /// The view that must be saved before its write lease takes effect. `None` with Corosync, which needs no
-    /// saved views.
+    /// The id of the membership view that must be saved to disk before its write lease takes effect. `None`
+    /// with Corosync, which needs no saved views.
     pub fn last_write_view(&self) -> Option<ViewId> {
         match self {
             Self::Builtin(builtin) => Some(builtin.last_write_view()),
@@ -87,7 +87,8 @@ impl MembershipBackend {
         }
     }
 
-    /// Whether the other nodes may continue without this one, given its current write lease.
+    /// Whether this node has lost quorum, so that the other nodes may continue without it. With built-in
+    /// membership, this means that `lease` is not valid, except in a two-node cluster without a witness.
     pub fn is_cut_off(&self, now: Instant, lease: &WriteLease) -> bool {
         match self {
             Self::Builtin(builtin) => !builtin.is_pair() && !is_lease_valid(builtin.view(), now, lease),

@@ -52,7 +52,8 @@ pub struct Node {
     id: u32,
     links: Links,
     state: Mutex<State>,
-    /// Signalled when the view, the write lease's view or the knowledge of absent nodes changes.
+    /// Signalled when the membership view, the view of the write lease, or the state of a node outside the
+    /// cluster changes.
     changed: Condvar,
     /// The daemon will exit without announcing a clean leave, because a local resource may still write.
     is_silent: AtomicBool,
@@ -91,7 +92,7 @@ struct State {
     write_lease: WriteLease,
     /// The latest view with a write lease that has been saved to disk.
     persisted_view: ViewId,
-    /// A lease that takes effect once its view has been saved.
+    /// A write lease that takes effect once the id of its membership view has been saved to disk.
     pending_lease: Option<WriteLease>,
     /// Sends lost members to the fencing thread. `None` after shutdown.
     lost: Option<Sender<Member>>,
@@ -218,7 +219,7 @@ impl Node {
         });
     }
 
-    /// Runs one step of the membership backend and performs the resulting actions.
+    /// Applies `step` to the membership state machine, and performs the resulting actions.
     fn drive(&self, step: impl FnOnce(&mut MembershipBackend, Instant, &mut Vec<Action>)) {
         let mut actions = Vec::new();
         let mut state = self.state();
@@ -302,8 +303,8 @@ impl Node {
         }
     }
 
-    /// Saves each view that gets a write lease, and only then activates the lease. After a restart, this node
-    /// may be the only one that can tell others about that view.
+    /// Saves the id of each membership view that gets a write lease to disk, and only then activates the
+    /// lease. After a restart, this node may be the only one that can tell others about that view.
     pub fn persist_views(&self, store: &ViewStore, shutdown: &AtomicBool) {
         while !shutdown.load(Relaxed) {
             let is_persisted = |state: &mut State| {
@@ -404,7 +405,8 @@ impl Node {
         (state.backend.view().clone(), state.backend.weight())
     }
 
-    /// Passes the witness disk's vote to the membership protocol.
+    /// Passes the witness disk's vote, which has the form of a witness's heartbeat, to the membership
+    /// protocol.
     pub fn take_vote(&self, vote: Heartbeat) {
         self.handle(Event::Heartbeat(vote));
     }
@@ -469,7 +471,8 @@ impl Node {
 }
 
 impl State {
-    /// Activates the pending write lease, once its view is durable or if Corosync provides membership.
+    /// Activates the pending write lease once the membership view that granted it has been saved to disk.
+    /// With Corosync no view is saved, so the lease is activated at once.
     fn activate_pending_lease(&mut self) {
         let (own, remembered) = (self.backend.last_write_view().is_some(), self.persisted_view);
         if let Some(lease) = self.pending_lease.take_if(|lease| !own || lease.view == remembered) {

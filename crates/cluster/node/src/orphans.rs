@@ -13,7 +13,8 @@ use crate::clock::now;
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// The directory with an empty file `PID-START-DEADLINE` for each running agent.
+/// The directory that holds an empty marker file for each running agent, named after the agent's process id,
+/// start time and deadline.
 pub fn directory() -> PathBuf {
     control::run_directory().join("agents")
 }
@@ -26,12 +27,13 @@ fn start_ticks(pid: Pid) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// A marker file from which a restarted daemon learns of a running agent. Dropping it removes the file.
+/// A marker file from which a restarted daemon learns that a resource agent is still running. Dropping this
+/// value removes the file.
 pub struct Record(PathBuf);
 
 impl Record {
-    /// Creates the marker. Returns `None` if the agent has already exited or the file cannot be created; the
-    /// agent runs regardless.
+    /// Creates the marker file for a running agent. Returns `None` if the agent has already exited or the
+    /// file cannot be created; the agent runs regardless.
     pub fn new(directory: &Path, pid: Pid, timeout: Duration) -> Option<Self> {
         let deadline_ns: u64 = now().0.saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
         let path: PathBuf =
@@ -64,7 +66,8 @@ impl Drop for Record {
 pub struct Orphans(Mutex<Vec<PathBuf>>);
 
 impl Orphans {
-    /// Lists the markers in `directory`. Call it before this daemon runs any agent.
+    /// Finds the agents that a previous daemon left running, from their marker files in `directory`. Call it
+    /// before this daemon runs any agent.
     ///
     /// # Errors
     /// If the directory cannot be created or read.

@@ -4,7 +4,7 @@ use cluster_cib::{Element, redact, unpack};
 use cluster_resources::admin::Reply;
 use control::{Access, Role};
 
-/// The role needed for a request on `cluster.sock`.
+/// The access role that a client needs for a request on the membership socket, `cluster.sock`.
 pub fn membership(request: &cluster_api::membership::Request) -> Role {
     use cluster_api::membership::Request::*;
     match request {
@@ -14,7 +14,7 @@ pub fn membership(request: &cluster_api::membership::Request) -> Role {
     }
 }
 
-/// The role needed for a request on `locks.sock`.
+/// The access role that a client needs for a request on the DLM administration socket, `locks.sock`.
 pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
     use cluster_api::dlm::admin::Request::*;
     match request {
@@ -23,7 +23,7 @@ pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
     }
 }
 
-/// The role needed for a request on `resources.sock`.
+/// The access role that a client needs for a request on the resource manager's socket, `resources.sock`.
 pub fn resources(request: &cluster_resources::admin::Request) -> Access {
     use cluster_resources::admin::Request::*;
     let role = match request {

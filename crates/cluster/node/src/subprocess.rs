@@ -21,14 +21,15 @@ const SECRET_NAMES: [&str; 6] = ["pass", "secret", "token", "key", "credential",
 
 /// The exit status and output of an agent.
 pub struct ProcessResult {
-    /// `None` if the agent timed out and was killed with its process group.
+    /// The agent's exit status, or `None` if it timed out and was killed with its process group.
     pub status: Option<ExitStatus>,
     /// The end of standard output and standard error, interleaved.
     output: String,
 }
 
 impl ProcessResult {
-    /// The end of the output, for logs, with the values of `parameters` whose names suggest a secret hidden.
+    /// The end of the agent's output, for logs. Values of `parameters` are hidden in it if their names
+    /// suggest a secret.
     pub fn redacted_output(&self, parameters: &BTreeMap<String, String>) -> String {
         let is_secret = |name: &str| SECRET_NAMES.iter().any(|part| name.to_lowercase().contains(part));
         let secrets = parameters.iter().filter(|(name, value)| is_secret(name) && !value.is_empty());

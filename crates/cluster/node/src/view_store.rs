@@ -19,16 +19,18 @@ pub enum ViewStoreError {
     Malformed { path: PathBuf, count: usize },
 }
 
-/// A text file with one line for each view: its number, and its coordinator's node id and incarnation.
+/// A text file that preserves membership view ids across restarts. Each line holds one view's number, and its
+/// coordinator's node id and incarnation.
 pub struct ViewStore(PathBuf);
 
 impl ViewStore {
-    /// The store in /var/lib/corosync below `root`. `role` is `node` or `witness`.
+    /// Refers to the file of saved views in `root`/var/lib/corosync. `role` is `node` or `witness`, and
+    /// selects the file name.
     pub fn new(root: &Path, role: &str) -> Self {
         Self(root.join("var/lib/corosync").join(format!("lockstep-{role}")))
     }
 
-    /// Reads exactly `COUNT` views. If the file does not exist yet, they are all the default id.
+    /// Reads exactly `COUNT` saved view ids. If the file does not exist yet, they are all the default id.
     ///
     /// # Errors
     /// If the file cannot be read or has another format.

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: u32 = opcode::read_write::<i32>(b'W', 6);
 
-/// Writing this before closing disarms the watchdog on most drivers.
+/// The byte that disarms the watchdog on most drivers, if it is written before the device is closed.
 const MAGIC_CLOSE: &[u8] = b"V";
 
 /// The watchdog device cannot be opened.

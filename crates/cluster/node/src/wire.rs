@@ -48,7 +48,8 @@ pub enum DecodeError {
 
 /// Decodes received datagrams, and logs each kind of failure once for each configured sender.
 pub struct HeartbeatReceiver {
-    /// Failures are tracked only for these addresses, so that other hosts cannot fill the log or memory.
+    /// The configured senders. Decoding failures are tracked only for these, so that other hosts cannot fill
+    /// the log or memory.
     known: Vec<IpAddr>,
     refused: BTreeMap<IpAddr, DecodeError>,
 }

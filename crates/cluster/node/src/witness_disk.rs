@@ -28,7 +28,7 @@ pub enum WitnessDiskError {
     NotBlank(PathBuf),
 }
 
-/// Why an access to the lease record failed.
+/// Why reading or writing the witness disk's lease record failed.
 #[derive(Debug, thiserror::Error)]
 enum RecordError {
     #[error(transparent)]
@@ -93,8 +93,8 @@ impl WitnessDisk {
     }
 }
 
-/// Polls the disk for ever, claiming or renewing its vote whenever this node needs it. A disk that fails or
-/// hangs gives no vote.
+/// Polls the witness disk for ever, claiming or renewing its vote whenever this node needs it. A disk that
+/// fails or hangs gives no vote.
 pub fn poll(disk: &WitnessDisk, node: &Node) {
     let Some(mut lease) = node.disk_lease() else { return };
     let mut last_error = String::new();

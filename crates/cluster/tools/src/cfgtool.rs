@@ -21,7 +21,6 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Runs `corosync-cfgtool` with the given arguments.
 pub fn corosync_cfgtool(args: Vec<OsString>) -> ExitCode {
     if !cli::parse::<CommandLine>(args, 1).status {
         print!("{}", command_line().render_help());

@@ -34,7 +34,6 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Runs `cibadmin` with the given arguments.
 pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
     crate::pacemaker_exit_status(

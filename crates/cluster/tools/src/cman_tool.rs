@@ -23,7 +23,6 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Runs `cman_tool` with the given arguments.
 pub fn cman_tool(args: Vec<OsString>) -> ExitCode {
     let show = match cli::parse(args, 1) {
         CommandLine::Status => show_status,

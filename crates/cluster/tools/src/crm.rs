@@ -30,7 +30,6 @@ pub fn crm_mon_command_line() -> clap::Command {
     CrmMon::command()
 }
 
-/// Runs `crm` with the given arguments.
 pub fn crm(args: Vec<OsString>) -> ExitCode {
     let line: Crm = cli::parse(args, 2);
     let done = match &line.level {
@@ -42,7 +41,6 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
     crate::exit_status("crm", if line.wait { done.and_then(|()| settle()) } else { done })
 }
 
-/// Runs `crm_mon` with the given arguments.
 pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
     crate::pacemaker_exit_status("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
 }

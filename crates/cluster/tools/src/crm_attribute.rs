@@ -13,7 +13,7 @@ use crate::{CommandResult, manager};
 #[derive(Debug, Parser)]
 #[command(name = "crm_master", no_binary_name = true)]
 struct CommandLine {
-    /// Set the score; the node with the highest is promoted
+    /// Set the promotion score; the node with the highest score is promoted
     #[arg(short = 'v', long, allow_hyphen_values = true, required_unless_present = "delete")]
     update: Option<String>,
     /// Delete the score, which prevents promotion

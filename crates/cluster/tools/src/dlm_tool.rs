@@ -83,7 +83,6 @@ pub fn command_line() -> clap::Command {
     CommandLine::command()
 }
 
-/// Runs `dlm_tool` with the given arguments.
 pub fn dlm_tool(args: Vec<OsString>) -> ExitCode {
     let line: CommandLine = cli::parse(args, 2);
     crate::exit_status("dlm_tool", run(line.command))

@@ -253,8 +253,8 @@ mod tests {
     const TOKENS: &str = include_str!("../tests/openstack/tokens.json");
     const SERVERS: &str = include_str!("../tests/openstack/servers.json");
 
-    /// Starts a mock API that sends these responses (status, body) in turn. Its thread returns each request's
-    /// method, path and body.
+    /// Starts a mock OpenStack API that sends these responses (status, body) in order. Its thread returns
+    /// each request's method, path and body.
     fn cloud(responses: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let host = format!("http://{}", listener.local_addr().unwrap());

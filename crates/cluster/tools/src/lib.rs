@@ -33,7 +33,7 @@ pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
 pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};
 
-/// The result of a command. Its error is only printed.
+/// The result of a command-line tool's action. Its error is only printed, so it needs no specific type.
 type CommandResult<T = ()> = Result<T, Box<dyn Error>>;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -56,7 +56,8 @@ pub fn change(change: impl FnOnce(&mut Element) -> Result<(), EditError>) -> Res
     call(&Request::Configure { epoch, cib: changed.to_string() }).map(drop)
 }
 
-/// A sentence for each unsupported or invalid setting, with the resources that it holds.
+/// One message for each unsupported or invalid CIB setting, naming any resources that are left untouched
+/// because of it.
 pub fn findings(unpacked: &UnpackedCib) -> impl Iterator<Item = String> {
     unpacked.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
         held if held.is_empty() => finding.to_string(),

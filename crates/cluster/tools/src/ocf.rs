@@ -44,7 +44,7 @@ enum AgentError {
 }
 
 impl AgentError {
-    /// A system call failed for `subject`, which is a path or a program.
+    /// Builds the error for a system call that failed on `subject`, which is a path or a program.
     fn system(subject: impl Display, source: io::Error) -> Self {
         Self::System { subject: subject.to_string(), source }
     }
@@ -54,11 +54,11 @@ impl AgentError {
 struct Agent {
     name: &'static str,
     description: &'static str,
-    /// Each parameter's name, whether it is required, and its description.
+    /// The resource agent's parameters, each as its name, whether it is required, and its description.
     parameters: &'static [(&'static str, bool, &'static str)],
     start: fn() -> Result<(), AgentError>,
     stop: fn() -> Result<(), AgentError>,
-    /// Returns whether the resource is running.
+    /// The agent's `monitor` action, which returns whether the resource is running.
     monitor: fn() -> Result<bool, AgentError>,
 }
 

@@ -33,7 +33,6 @@ pub fn command_line() -> clap::Command {
 /// The exit status when the partition has no quorum.
 const NOT_QUORATE: u8 = 2;
 
-/// Runs `corosync-quorumtool` with the given arguments.
 pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
     let options: CommandLine = cli::parse(args, 1);
     let Some(status) = status() else {

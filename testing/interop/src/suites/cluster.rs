@@ -19,7 +19,7 @@ const NEEDS: &[Need] = &[
 const COROSYNC: &[Need] = &[Need::All(NEEDS), Need::Program("corosync")];
 const PACEMAKER: &[Need] = &[Need::All(COROSYNC), Need::Program("pacemakerd")];
 
-/// The site that the previous scenario left running, and its cluster stack.
+/// The lab's test cluster that the previous scenario left running, and the cluster software that it runs.
 type CachedSite = Option<(Stack, Site)>;
 
 macro_rules! breaks {
@@ -31,7 +31,7 @@ macro_rules! breaks {
     };
 }
 
-/// The scenario names match those in [`FAULTS`].
+/// The cluster interop scenarios. One that injects a fault selects it from [`FAULTS`] by name.
 const SCENARIOS: &[Scenario<CachedSite>] = &[
     breaks!("power-cut", true),
     breaks!("killed-server", false),
@@ -80,7 +80,7 @@ const SCENARIOS: &[Scenario<CachedSite>] = &[
     breaks!("pacemaker-mirror-killed", false, "mirror-killed", Stack::Pacemaker, PACEMAKER),
 ];
 
-/// Runs the selected cluster scenarios, and returns whether all passed.
+/// Runs the selected interop scenarios for the cluster manager, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(None))
 }
@@ -92,8 +92,9 @@ fn breaks(cached: &mut CachedSite, stack: Stack, name: &str) -> anyhow::Result<(
     Ok(())
 }
 
-/// Runs `act` on a site with the given stack, reusing the cached one if possible. A site on which a scenario
-/// failed is discarded.
+/// Runs `act` on the lab's test cluster (a `Site`), set up with the membership layer and resource manager
+/// that `stack` selects. The cached cluster is reused if it has the same software, and is discarded if `act`
+/// panics.
 fn with_site<T>(cached: &mut CachedSite, stack: Stack, act: impl FnOnce(&Site) -> T) -> anyhow::Result<T> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let left = cached.take().filter(|(theirs, _)| *theirs == stack);

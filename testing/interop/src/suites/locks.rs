@@ -68,7 +68,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(Fixture { segment, directory, kernels_booted: 0 }))
 }
 
-/// The network segment and scratch directory that all scenarios share.
+/// The network segment and scratch directory that all DLM interop scenarios share.
 struct Fixture {
     segment: Segment,
     directory: TempDir,
@@ -80,7 +80,7 @@ struct Kernel {
     node: Node,
     id: u32,
     output: PathBuf,
-    /// The indexes of the output lines that have already been matched.
+    /// The indexes of the kernel node's output lines that a test has already matched.
     consumed: BTreeSet<usize>,
 }
 
@@ -88,7 +88,7 @@ struct Kernel {
 struct Ours {
     dlm: Arc<DlmService>,
     client: Option<(UnixStream, BufReader<UnixStream>)>,
-    /// The nodes that count as alive.
+    /// The ids of the nodes that the test reports to Lockstep's lock manager as cluster members.
     nodes: Vec<u32>,
 }
 
@@ -155,7 +155,7 @@ impl Kernel {
 }
 
 impl Ours {
-    /// Starts the lock manager, and connects a client that joins the lockspace.
+    /// Starts Lockstep's lock manager, and connects a test client that joins the lockspace.
     fn join(&mut self) -> anyhow::Result<()> {
         match self.dlm.handle_request(Request::Start) {
             Reply::Done => {}
@@ -233,7 +233,8 @@ fn value(state: &Lksb) -> String {
     state.lvb.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect()
 }
 
-/// Starts the lockspace on all given nodes, with them as its members.
+/// Starts the test lockspace on the given kernel nodes and, optionally, on Lockstep's node, with all of them
+/// as its members.
 fn start(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<()> {
     let mut members: Vec<u32> = kernels.iter().map(|kernel| kernel.id).collect();
     members.extend(ours.as_ref().map(|_| OURS.0));
@@ -257,7 +258,7 @@ fn stop(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<
     Ok(())
 }
 
-/// Sets up one kernel node and Lockstep as the members of a running lockspace.
+/// Sets up one node with the kernel's DLM and one with Lockstep's as the members of a running lockspace.
 fn pair(fixture: &mut Fixture) -> anyhow::Result<(Kernel, Ours)> {
     let (mut kernel, mut ours) = (fixture.kernel(Host::First)?, fixture.ours()?);
     start(&mut [&mut kernel], Some(&mut ours))?;
@@ -266,7 +267,8 @@ fn pair(fixture: &mut Fixture) -> anyhow::Result<(Kernel, Ours)> {
     Ok((kernel, ours))
 }
 
-/// Enough resource names that each side is the directory node of some.
+/// The DLM resource names for the tests. There are enough that the kernel and Lockstep are each the directory
+/// node for some.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 fn blocking_callbacks(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -274,7 +276,8 @@ fn blocking_callbacks(fixture: &mut Fixture) -> anyhow::Result<()> {
     take_turns(&mut kernel, &mut ours)
 }
 
-/// Each side in turn blocks the other's request, gets a callback, and passes a value block on.
+/// The kernel DLM and Lockstep take turns: each blocks the other's lock request, gets a blocking callback,
+/// and passes on a lock value block.
 fn take_turns(kernel: &mut Kernel, ours: &mut Ours) -> anyhow::Result<()> {
     for (name, lock) in NAMES.into_iter().zip(1..) {
         kernel.send(&format!("lock {name} EX"))?;

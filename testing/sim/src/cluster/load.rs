@@ -18,8 +18,8 @@ pub trait Workload: Sized {
     /// Called when the daemon on machine `at` has died. With `is_off`, the whole machine has.
     fn daemon_stopped(world: &mut World<Self>, at: usize, is_off: bool);
 
-    /// Called when a node has installed a view, has its first write lease in one, or has learned that it was
-    /// evicted.
+    /// Called when the simulated node on machine `at` has installed a membership view, has got its first
+    /// write lease in a view, or has learned that it was evicted.
     fn membership_changed(world: &mut World<Self>, at: usize, was_lost: bool);
 }
 

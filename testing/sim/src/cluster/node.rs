@@ -6,10 +6,10 @@ use units::Instant;
 
 use crate::clock::Clock;
 
-/// The cluster software that runs on a machine.
+/// The cluster software that runs on a simulated machine.
 #[derive(Debug)]
 pub enum Daemon {
-    /// The machine is off, or its daemon is dead.
+    /// The simulated machine is off, or its cluster daemon is dead.
     Stopped,
     /// A cluster node's membership state machine.
     Node(Box<Membership>),
@@ -31,11 +31,11 @@ pub struct Machine {
     pub write_lease: (WriteLease, View),
     /// A view without this node has held a write lease, and the node has not learned of that yet.
     pub is_evicted: bool,
-    /// The node has held a write lease since it last started or learned of an eviction.
+    /// The simulated node has held a write lease since it last started or learned of an eviction.
     pub has_written: bool,
-    /// The witness's persistent state, which survives a restart.
+    /// The views that the simulated witness has saved, which survive a restart.
     pub witness_history: ViewHistory,
-    /// The node's persistent state, which survives a restart.
+    /// The id of the view that the simulated node has saved, which survives a restart.
     pub persisted_view: ViewId,
     /// The node's state machine for the witness disk, if the cluster has one.
     pub disk_lease: Option<DiskLease>,

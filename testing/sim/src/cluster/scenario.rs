@@ -5,7 +5,7 @@ use super::load::Workload;
 use super::world::{World, WorldEvent, format_view};
 use crate::world::S;
 
-/// Injects one fault.
+/// A function that injects one fault into the simulated cluster.
 type Step = fn(&mut World<()>);
 
 const STEPS: [Step; 10] = [
@@ -21,7 +21,8 @@ const STEPS: [Step; 10] = [
     packet_loss,
 ];
 
-/// Runs the scenario. Any violation is left in `world.fault`.
+/// Boots the simulated cluster and injects random faults to test membership. Any invariant violation is left
+/// in `world.fault`.
 pub fn run(world: &mut World<()>) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 10 * S) };
@@ -48,7 +49,8 @@ pub fn run(world: &mut World<()>) {
     }
 }
 
-/// The token timeouts allowed for convergence. Two nodes that gave up on each other retry after about ten.
+/// How many token timeouts the simulated cluster may take to converge after all faults have ended. Two nodes
+/// that gave up on each other retry after about ten.
 const SETTLE_TOKENS: u64 = 20;
 
 /// Ends all faults: heals the network, disables fencing and boots all machines. Frozen machines resume by
@@ -62,7 +64,8 @@ pub fn heal_all<L: Workload>(world: &mut World<L>) {
     }
 }
 
-/// Ends all faults, then checks that all nodes reach one view with write leases and stay in it.
+/// Ends all simulated faults, then checks that all nodes reach one membership view with write leases and stay
+/// in it.
 fn settle(world: &mut World<()>) {
     heal_all(world);
     let token = world.config.token.as_nanos() as u64;

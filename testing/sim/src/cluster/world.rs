@@ -47,7 +47,7 @@ pub enum WorldEvent<E> {
     Fences { by: (usize, u64), target: Member },
     /// The fence agent reports success to the node that ran it.
     Fenced { by: (usize, u64), target: Member },
-    /// An event of the workload.
+    /// An event of the workload that runs on the simulated cluster.
     Workload(E),
 }
 
@@ -55,16 +55,17 @@ pub enum WorldEvent<E> {
 pub struct World<L: Workload> {
     now: Rc<Cell<u64>>,
     queue: Queue<WorldEvent<L::Event>>,
-    /// The state of the workload on top of membership.
+    /// The state of the workload that runs on the simulated cluster's membership layer.
     pub workload: L,
-    /// The witness's machine, followed by those of the nodes.
+    /// The simulated machines: first that of the witness, then those of the nodes.
     pub machines: Vec<Machine>,
     pub network: Network,
     /// The record on the witness disk, or `None` if the witness is a machine or absent.
     pub disk: Option<LeaseRecord>,
     /// The membership configuration that all nodes share.
     pub config: Config,
-    /// The range of a fence agent's latency in nanoseconds, or `None` without fencing.
+    /// The minimum and maximum run time of the simulated fence agent in nanoseconds, or `None` without
+    /// fencing.
     pub fencing_ns: Option<(u64, u64)>,
     /// The percentage of fencing attempts that fail.
     fencing_fails_percent: u64,
@@ -86,8 +87,8 @@ pub struct World<L: Workload> {
 }
 
 impl<L: Workload> World<L> {
-    /// Builds a cluster from `seed`, with all machines off. The node count is drawn from `sizes`, and clocks
-    /// drift by up to `drift_permille`. The last argument builds the workload for a number of machines.
+    /// Builds a simulated cluster from `seed`, with all machines off. The node count is drawn from `sizes`,
+    /// and clocks drift by up to `drift_permille`. `load` builds the workload for a given number of machines.
     pub fn new(
         seed: u64,
         tracing: bool,
@@ -470,8 +471,8 @@ impl<L: Workload> World<L> {
         }
     }
 
-    /// Marks the nodes outside `view` as evicted, once all its members know of a write lease in it. Those
-    /// nodes must learn of the eviction before they write again.
+    /// Marks the simulated nodes outside `view` as evicted, once all members of `view` know of a write lease
+    /// in it. The marked nodes must learn of their eviction before they write again.
     fn mark_evicted(&mut self, view: &View) {
         let is_known = |member: &Member| {
             let machine = &self.machines[member.node as usize];
@@ -489,7 +490,8 @@ impl<L: Workload> World<L> {
         }
     }
 
-    /// Checks the central invariant: of two nodes with write leases, the later view contains both.
+    /// Checks the simulation's central invariant: if two nodes hold write leases at once, the later of their
+    /// two views contains both nodes.
     fn check_write_leases(&mut self, at: usize) {
         let Some(mine) = self.machines[at].writes_in() else { return };
         for other in self.nodes().filter(|other| *other != at) {

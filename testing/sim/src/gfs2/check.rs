@@ -7,8 +7,8 @@ use super::World;
 use super::disk::Content;
 
 impl World {
-    /// Whether a node's mount has a write lease. Without one it may have been evicted, so its locks do not
-    /// count.
+    /// Whether the simulated mount on machine `at` has a write lease. Without one it may have been evicted,
+    /// so the invariant checks ignore its locks.
     fn may_write(&self, at: usize) -> bool {
         let clock_ns = self.machines[at].now().0;
         self.workload.mounts[at].as_ref().is_some_and(|mount| mount.may_write(clock_ns))

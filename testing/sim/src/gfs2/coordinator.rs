@@ -17,7 +17,7 @@ use crate::world::MS;
 /// The pause between attempts to connect to a member.
 const RECONNECT_INTERVAL: u64 = 50 * MS;
 
-/// The coordinator's state for one view.
+/// The state of the simulated lockspace coordinator for one membership view.
 #[derive(Debug)]
 pub struct Coordinator {
     view: ViewId,
@@ -30,7 +30,8 @@ impl World {
         self.workload.daemons[at].as_mut()?.coordinator.as_mut()
     }
 
-    /// Starts or ends this node's role as coordinator, according to its current view.
+    /// Starts or ends a simulated node's role as lockspace coordinator, according to its current membership
+    /// view.
     pub fn update_coordinator(&mut self, at: usize) {
         let Some(view) = self.machines[at].node().map(|node| node.view().clone()) else { return };
         if self.coordinator(at).is_some_and(|coordinator| coordinator.view == view.id) {
@@ -56,7 +57,8 @@ impl World {
         }
     }
 
-    /// Connects to a member of `view`, and retries later if it is unreachable.
+    /// Connects the simulated lockspace coordinator to a member of `view`, and retries later if that member
+    /// is unreachable.
     pub fn connect_member(&mut self, at: usize, node: NodeId, view: ViewId) {
         if self.coordinator(at).is_none_or(|coordinator| coordinator.view != view) {
             return;
@@ -79,7 +81,8 @@ impl World {
         );
     }
 
-    /// If a closed connection led to a member, discards that member's reports and reconnects.
+    /// Handles a closed connection at the simulated lockspace coordinator. If it led to a member, that
+    /// member's reports are discarded and a reconnect is scheduled.
     pub fn lose_follower(&mut self, at: usize, connection: &Rc<Connection>) {
         let Some(coordinator) = self.coordinator(at) else { return };
         let lost = coordinator.followers.iter().find(|(_, other)| Rc::ptr_eq(other, connection));
@@ -109,7 +112,8 @@ impl World {
         }
     }
 
-    /// Sends the pending lockspace updates, provided that the view has an agreed write lease.
+    /// Makes the simulated coordinator send its pending lockspace updates, provided that it holds a write
+    /// lease that all members have recorded.
     pub fn coordinate(&mut self, at: usize) {
         let machine = &self.machines[at];
         let (now, lease) = (machine.now(), machine.write_lease.0);

@@ -18,13 +18,13 @@ use super::stack::{Event, Message, Stack};
 use crate::cluster::world::WorldEvent;
 use crate::world::{MS, US};
 
-/// The interval of the daemon's retry timer.
+/// The interval of the simulated daemon's retry timer, in nanoseconds.
 const TIMER_INTERVAL: u64 = 100 * MS;
 
 /// Unused resources are dropped once in this many timer ticks.
 const SCAN_TICKS: u64 = 100;
 
-/// The DLM state of one node's daemon.
+/// The DLM state of one simulated node's cluster daemon.
 #[derive(Debug)]
 pub struct Daemon {
     /// The incarnation of the daemon process.
@@ -39,13 +39,14 @@ pub struct Daemon {
     /// All open connections to other lock managers.
     pub connections: Vec<Rc<Connection>>,
     connecting: BTreeSet<NodeId>,
-    /// The connection to the coordinator, and the view that it is for.
+    /// The simulated daemon's connection to the lockspace coordinator, and the membership view that it was
+    /// opened for.
     session: Option<(Rc<Connection>, ViewId)>,
     /// Connections from coordinators of views that this node has not installed yet.
     early: Vec<(Rc<Connection>, ViewId)>,
-    /// The number of the latest update from the coordinator.
+    /// The sequence number of the latest lockspace update from the coordinator.
     last_update: u64,
-    /// The node was evicted and has not discarded its locks yet.
+    /// The simulated node was evicted from the cluster and has not discarded its DLM locks yet.
     is_evicted: bool,
     pub coordinator: Option<Coordinator>,
     ticks: u64,
@@ -72,7 +73,7 @@ impl Daemon {
     }
 }
 
-/// Borrows the daemon of a machine on which it is known to run.
+/// Borrows the simulated daemon of a machine. The caller must know that the daemon is running.
 macro_rules! daemon {
     ($world:expr, $at:expr) => {
         $world.workload.daemons[$at].as_mut().expect("the daemon is running")
@@ -80,7 +81,8 @@ macro_rules! daemon {
 }
 
 impl World {
-    /// Calls a node's lock manager, first pausing it if there is no write lease, and performs its outputs.
+    /// Applies `act` to a simulated node's lock manager and performs the resulting outputs. If the node has
+    /// no write lease, locking is paused first.
     pub fn drive_dlm(&mut self, at: usize, act: impl FnOnce(&mut Manager, &mut Vec<Output>)) {
         let may_lock = self.lease_deadline(at) > self.machines[at].now();
         let daemon = daemon!(self, at);
@@ -102,7 +104,8 @@ impl World {
         }
     }
 
-    /// Until when clients may write. After an eviction they may not, until the old locks are discarded.
+    /// The time until which a simulated node's DLM clients may write. After an eviction it is zero, until the
+    /// old locks are discarded.
     fn lease_deadline(&self, at: usize) -> Instant {
         let is_evicted = self.workload.daemons[at].as_ref().is_some_and(|daemon| daemon.is_evicted);
         if is_evicted { Instant::default() } else { self.machines[at].write_lease.0.until }
@@ -141,7 +144,7 @@ impl World {
         }
     }
 
-    /// Reports the node's lockspaces to the coordinator, if they have changed.
+    /// Sends a simulated node's lockspace reports to the coordinator, if they have changed.
     fn report_if_changed(&mut self, at: usize) {
         let daemon = daemon!(self, at);
         let reports = daemon.manager.reports();
@@ -160,7 +163,7 @@ impl World {
         self.send_message(at, &session, Message::Report { number, incarnation, reports, is_evicted });
     }
 
-    /// Runs one tick of the daemon's timer, and schedules the next.
+    /// Runs one tick of a simulated daemon's periodic timer, and schedules the next.
     pub fn run_timer(&mut self, at: usize, incarnation: u64) {
         self.send_write_lease(at);
         let daemon = daemon!(self, at);
@@ -193,7 +196,7 @@ impl World {
         }
     }
 
-    /// Completes a connection attempt to another lock manager, if that node is reachable.
+    /// Completes a simulated lock manager's attempt to connect to `node`, if that node is reachable.
     pub fn finish_connecting(&mut self, at: usize, node: NodeId) {
         daemon!(self, at).connecting.remove(&node);
         if let Some(connection) = self.connect(at, node as usize) {
@@ -202,7 +205,8 @@ impl World {
         }
     }
 
-    /// Adds a connection. If it is the first to that node, unacknowledged packets are retransmitted on it.
+    /// Registers a connection between simulated lock managers. If it is the first to that peer,
+    /// unacknowledged packets are retransmitted on it.
     pub fn register_connection(&mut self, at: usize, connection: Rc<Connection>) {
         let node = connection.other(at) as NodeId;
         let daemon = daemon!(self, at);
@@ -216,7 +220,7 @@ impl World {
         }
     }
 
-    /// Removes a connection after the daemon has noticed that it is closed.
+    /// Removes a connection after the simulated daemon has noticed that it is closed.
     pub fn handle_disconnect(&mut self, at: usize, connection: &Rc<Connection>) {
         let daemon = daemon!(self, at);
         daemon.send_connections.retain(|_, wire| !Rc::ptr_eq(wire, connection));
@@ -227,7 +231,8 @@ impl World {
         self.lose_follower(at, connection);
     }
 
-    /// Accepts a coordinator's connection, or parks it until this node has installed its view.
+    /// Makes a simulated daemon accept the lockspace coordinator's connection. If the node has not installed
+    /// that coordinator's view yet, the connection is queued until it has.
     pub fn accept_coordinator(&mut self, at: usize, connection: Rc<Connection>, view: ViewId) {
         let own = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -239,8 +244,8 @@ impl World {
         }
     }
 
-    /// Applies the coordinator's update and reports back. An update from a stale session closes the
-    /// connection.
+    /// Makes a simulated daemon apply the coordinator's lockspace update and report back. If the connection
+    /// is not that of the current view's coordinator, it is closed instead.
     pub fn apply_update(&mut self, at: usize, connection: &Rc<Connection>, update: LockspaceUpdate) {
         let own = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -268,7 +273,8 @@ impl World {
         self.report(at);
     }
 
-    /// Reacts to a new view, a new write lease or an eviction.
+    /// Makes the simulated daemon on machine `at` react to a new membership view, a new write lease or an
+    /// eviction.
     pub fn handle_membership_change(&mut self, at: usize, was_evicted: bool) {
         let view = self.machines[at].node().map(|node| node.view().id);
         let daemon = daemon!(self, at);
@@ -308,7 +314,7 @@ impl World {
 }
 
 impl Stack {
-    /// Whether this incarnation of the daemon is running on machine `at`.
+    /// Whether this incarnation of the simulated daemon is running on machine `at`.
     pub fn runs(&self, at: usize, incarnation: u64) -> bool {
         self.daemons[at].as_ref().is_some_and(|daemon| daemon.incarnation == incarnation)
     }

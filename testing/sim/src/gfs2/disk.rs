@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-/// The contents of a block. Every change writes a unique number, and 0 means never written.
+/// The contents of a simulated block. Every change writes a unique number, and 0 means never written.
 pub type Content = u64;
 
-/// One transaction's change to a block.
+/// One transaction's change to a block of the simulated disk.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Change {
-    /// The contents that the writer saw before the change.
+    /// The contents of the simulated block that the writer saw before the change.
     pub before: Content,
-    /// The contents after the change.
+    /// The contents of the simulated block after the change.
     pub after: Content,
 }
 
@@ -27,7 +27,7 @@ pub struct Journal {
     pub is_dirty: bool,
 }
 
-/// A request from a mount to the disk.
+/// A request from a simulated mount to the shared disk.
 #[derive(Clone, Debug)]
 pub enum Io {
     /// Reads the block with this number.
@@ -38,14 +38,15 @@ pub enum Io {
     ReadJournal(u64),
     /// Appends a transaction to a journal.
     Commit(u64, Transaction),
-    /// Empties a journal after a checkpoint, and sets whether it stays dirty (still mounted).
+    /// Empties the journal with this number after a checkpoint. The flag tells whether the journal stays
+    /// dirty, that is, its node is still mounted.
     ResetJournal(u64, bool),
 }
 
-/// The result of a disk request.
+/// The result of a read or write on the simulated shared disk.
 #[derive(Clone, Debug)]
 pub enum IoResult {
-    /// A write has completed.
+    /// A write to the simulated disk has completed.
     Written,
     /// The contents of the block that was read.
     Block(Content),
@@ -53,7 +54,7 @@ pub enum IoResult {
     Journal(Journal),
 }
 
-/// The blocks and journals that all nodes share.
+/// The simulated shared disk, with the blocks and journals that all nodes use.
 #[derive(Debug)]
 pub struct Disk {
     blocks: Vec<Content>,
@@ -71,7 +72,7 @@ impl Io {
 }
 
 impl Disk {
-    /// Creates a disk with zeroed blocks and clean journals.
+    /// Creates a simulated disk with zeroed blocks and clean journals.
     pub fn new(blocks: usize, journals: usize) -> Self {
         Self {
             blocks: vec![0; blocks],

@@ -26,22 +26,23 @@ use locks::Glock;
 /// The block with the statfs counters, which every journal replay changes.
 const STATFS_BLOCK: u64 = 0;
 
-/// A request from a mount to the simulation, or an observation for the invariant checks.
+/// A simulated mount's request to the simulation, or an observation that it reports for the invariant checks.
 #[derive(Debug)]
 pub enum Out {
     /// Sends a request to the lock manager.
     Request(ClientRequest),
     /// Submits a disk request with this id.
     Io(u64, Io),
-    /// Asks to be polled again at this simulation time.
+    /// The mount asks to be polled again at this simulation time.
     Wake(u64),
-    /// The mount now relies on holding this lock in this mode.
+    /// The simulated mount now believes that it holds this lock in this mode.
     Acquired(LockName, Mode),
-    /// A valid lock value block claims these contents for the block.
+    /// The mount received a valid lock value block, according to which the disk block with this number has
+    /// these contents.
     Lvb(u64, Content),
     /// The mount read these contents from a block that has no local changes.
     Saw(u64, Content),
-    /// A file system operation has completed.
+    /// A simulated file system operation has completed.
     Done,
     /// The mount has unmounted cleanly.
     Unmounted,
@@ -49,7 +50,7 @@ pub enum Out {
 
 type Thread = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The state that all threads of a mount share.
+/// The state that all threads of a simulated GFS2 mount share.
 #[derive(Debug)]
 struct State {
     /// The simulation time in nanoseconds.
@@ -60,7 +61,7 @@ struct State {
     blocks: u64,
     journals: u64,
     out: Vec<Out>,
-    /// A thread made progress, so all must be polled again.
+    /// A simulated thread made progress, so all of the mount's threads must be polled again.
     is_busy: bool,
     spawned: Vec<ThreadKind>,
 
@@ -73,7 +74,7 @@ struct State {
     completions: BTreeMap<u64, (LockResult, Option<dlm::Lksb>)>,
     /// The number of `NodeFailed` events received, each of which needs journal recovery.
     failures: u32,
-    /// How many of those failures have been recovered.
+    /// How many node failures this mount has completed journal recovery for.
     recovered: u32,
 
     held: BTreeMap<LockName, Glock>,
@@ -95,20 +96,20 @@ struct State {
     latest_content: Content,
     /// The number of worker threads that are still running.
     operations: u32,
-    /// The workers are to finish, and the last one unmounts.
+    /// An unmount was requested: the simulated worker threads finish, and the last one unmounts.
     should_unmount: bool,
-    /// The unmount has begun, so no locks are used any more.
+    /// The simulated mount has begun to unmount, so it no longer uses any locks.
     is_unmounting: bool,
 }
 
-/// The kind of a thread that is to be spawned.
+/// The kind of thread that a simulated mount is about to start.
 #[derive(Debug)]
 enum ThreadKind {
     Worker,
     Demoter,
 }
 
-/// One mount of the file system on one node, with its threads.
+/// One simulated GFS2 mount on one node, with its threads.
 pub struct Mount {
     /// A unique id, which is also the mount's client id at the lock manager.
     pub number: u64,
@@ -124,12 +125,12 @@ impl Debug for Mount {
     }
 }
 
-/// A thread's handle to the mount's shared state.
+/// A simulated thread's handle to the state of its mount.
 #[derive(Clone)]
 struct Fs(Rc<RefCell<State>>);
 
 impl Fs {
-    /// Suspends the thread until `until` returns a value.
+    /// Suspends a thread of the simulated mount until `until` returns a value.
     async fn wait<T>(&self, until: impl Fn(&mut State) -> Option<T>) -> T {
         poll_fn(|_| {
             let state = &mut *self.0.borrow_mut();
@@ -153,7 +154,8 @@ impl Fs {
         self.wait(|state| (state.now >= until).then_some(())).await;
     }
 
-    /// Performs a disk request. A write first waits for a write lease.
+    /// Submits a request to the simulated disk and waits for the result. A write first waits for a write
+    /// lease.
     async fn io(&self, io: Io) -> IoResult {
         if io.writes() {
             self.wait(|state| (state.lease_until_ns > state.clock_ns).then_some(())).await;
@@ -168,7 +170,7 @@ impl Fs {
 }
 
 impl Mount {
-    /// Starts mounting a disk with the given numbers of blocks and journals.
+    /// Creates a simulated mount, which starts mounting a disk with the given numbers of blocks and journals.
     pub fn new(number: u64, daemon: u64, blocks: u64, journals: u64, rng: Rng) -> Self {
         let state = State {
             now: 0,
@@ -211,7 +213,7 @@ impl Mount {
         Self { number, daemon, threads, fs }
     }
 
-    /// Records an event from the lock manager for the mount's threads.
+    /// Records an event from the lock manager, for the simulated mount's threads to process.
     pub fn handle_event(&mut self, event: ClientEvent) {
         self.fs.with(|state| match event {
             ClientEvent::Joined { .. } => state.has_joined = true,
@@ -241,17 +243,17 @@ impl Mount {
         self.fs.with(|state| state.should_unmount = true);
     }
 
-    /// Whether the mount's write lease is still valid at `clock_ns`.
+    /// Whether the simulated mount's write lease is still valid at `clock_ns` on its machine's clock.
     pub fn may_write(&self, clock_ns: u64) -> bool {
         self.fs.0.borrow().lease_until_ns > clock_ns
     }
 
-    /// The mode in which the mount relies on a lock, if any.
+    /// The mode in which the simulated mount believes that it holds a lock, or `None` if it does not hold it.
     pub fn mode(&self, name: LockName) -> Option<Mode> {
         self.fs.0.borrow().locks.get(&name).and_then(|(_, mode)| *mode)
     }
 
-    /// Polls all threads until none can make progress, and returns their outputs.
+    /// Polls all threads of the simulated mount until none can make progress, and returns their outputs.
     pub fn run(&mut self, now: u64, clock_ns: u64) -> Vec<Out> {
         self.fs.with(|state| (state.now, state.clock_ns) = (now, clock_ns));
         loop {

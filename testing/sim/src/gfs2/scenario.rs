@@ -10,7 +10,7 @@ use crate::cluster::scenario::heal_all;
 use crate::cluster::world::WorldEvent;
 use crate::world::{MS, S};
 
-/// Injects one fault.
+/// A function that injects one fault into the simulated cluster.
 type Step = fn(&mut World);
 
 const STEPS: [Step; 15] = [
@@ -31,11 +31,12 @@ const STEPS: [Step; 15] = [
     break_connections,
 ];
 
-/// The token timeouts allowed for converging, finishing all work and unmounting. It applies for each node,
-/// because journals are recovered one after another.
+/// How many token timeouts the simulated cluster may take to converge, finish all work and unmount. It is
+/// multiplied by the node count, because journals are recovered one after another.
 const SETTLE_TOKENS: u64 = 60;
 
-/// Runs the scenario. Any violation is left in `world.fault`.
+/// Boots the simulated GFS2 cluster and injects random faults. Any invariant violation is left in
+/// `world.fault`.
 pub fn run(world: &mut World) {
     for at in 0..world.machines.len() {
         let delay = if world.rng.chance(70) { 0 } else { world.rng.within(0, 3 * S) };
@@ -91,7 +92,8 @@ fn break_connections(world: &mut World) {
     connections.into_iter().flatten().for_each(|connection| world.disconnect(&connection));
 }
 
-/// Ends all faults, then checks that every node gets every lock and unmounts, leaving a consistent disk.
+/// Ends all simulated faults, then checks that every node gets every lock and unmounts, leaving a consistent
+/// disk.
 fn settle(world: &mut World, token: u64) {
     heal_all(world);
     world.workload.is_finishing = true;
@@ -116,7 +118,7 @@ fn settle(world: &mut World, token: u64) {
     world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
 }
 
-/// Describes a node that has not unmounted or still has DLM state, if there is one.
+/// Describes a simulated node that has not unmounted or still has DLM state, if there is one.
 fn unsettled(world: &World) -> Option<String> {
     let busy = world.nodes().find(|at| !world.workload.has_finished[*at]);
     if let Some(at) = busy {

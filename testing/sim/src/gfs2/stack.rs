@@ -36,33 +36,33 @@ pub enum Message {
 /// An event of the GFS2 workload in the simulation's queue.
 #[derive(Debug)]
 pub enum Event {
-    /// A message arrives at a daemon.
+    /// A message arrives at a simulated daemon.
     Arrives { to: usize, connection: Rc<Connection>, message: Message },
-    /// A daemon notices that a connection is closed.
+    /// A simulated daemon notices that a connection is closed.
     Disconnected { at: usize, connection: Rc<Connection> },
     /// A lock manager's attempt to connect to `node` completes.
     Connect { at: usize, incarnation: u64, node: NodeId },
-    /// The coordinator connects to a member.
+    /// The simulated lockspace coordinator on machine `at` connects to the member `node`.
     ConnectMember { at: usize, incarnation: u64, node: NodeId, view: ViewId },
-    /// A daemon's periodic timer fires.
+    /// A simulated daemon's periodic timer fires.
     Timer { at: usize, incarnation: u64 },
-    /// An evicted daemon discards its locks.
+    /// A simulated daemon that was evicted discards its locks.
     Abandons { at: usize, incarnation: u64 },
     /// A mount's request reaches its lock manager. `None` stands for the mount's disconnect.
     ClientRequest { at: usize, incarnation: u64, mount: u64, request: Option<ClientRequest> },
     /// A lock manager's event reaches a mount. `None` means that the connection was closed.
     ToClient { at: usize, mount: u64, event: Option<ClientEvent> },
-    /// The disk performs a mount's request.
+    /// The simulated shared disk performs a mount's request.
     Io { at: usize, mount: u64, number: u64, io: Io },
     /// The result of a disk request reaches the mount.
     IoDone { at: usize, mount: u64, number: u64, found: IoResult },
-    /// A mount's sleep ends.
+    /// A simulated mount's sleep ends.
     Wakes { at: usize, mount: u64 },
-    /// The file system is mounted on a node.
+    /// The simulated node on machine `at` mounts the file system.
     Mounts { at: usize },
 }
 
-/// The state of everything that runs on top of membership.
+/// The state of the simulated GFS2 workload: each node's lock manager and mount, and the shared disk.
 #[derive(Debug)]
 pub struct Stack {
     pub daemons: Vec<Option<Daemon>>,
@@ -72,7 +72,7 @@ pub struct Stack {
     pub socket_ns: u64,
     /// The id of the latest mount.
     last_mount: u64,
-    /// The run is finishing: a node that has unmounted cleanly does not mount again.
+    /// The simulation run is finishing: a node that has unmounted cleanly does not mount again.
     pub is_finishing: bool,
     pub has_finished: Vec<bool>,
     /// The number of file system operations completed so far.
@@ -190,7 +190,7 @@ impl World {
         self.workload.rng.within(low, high)
     }
 
-    /// Opens a connection between two daemons, if both run and the network allows it.
+    /// Opens a connection between two simulated daemons, if both run and the network allows it.
     pub fn connect(&mut self, from: usize, to: usize) -> Option<Rc<Connection>> {
         if self.network.is_cut(from, to) {
             return None;
@@ -265,7 +265,7 @@ impl World {
         });
     }
 
-    /// Removes a mount, cleanly unmounted or not, and schedules the next mount on that node.
+    /// Removes a simulated mount, cleanly unmounted or not, and schedules the next mount on that node.
     pub fn unmount(&mut self, at: usize, number: u64) {
         let Some(mount) = self.workload.mounts[at].take_if(|mount| mount.number == number) else { return };
         self.trace(|| format!("{at} is unmounted"));
@@ -275,7 +275,8 @@ impl World {
         self.schedule(delay, WorldEvent::Workload(Event::Mounts { at }));
     }
 
-    /// Applies `happens` to a mount, runs its threads, and performs their outputs.
+    /// Applies the closure `happens` to a simulated mount, runs the mount's threads, and performs their
+    /// outputs.
     pub fn mount(&mut self, at: usize, number: u64, happens: impl FnOnce(&mut Mount)) {
         let (now, clock_ns) = (self.time(), self.machines[at].now().0);
         let Some(mount) = self.workload.mounts[at].as_mut().filter(|mount| mount.number == number) else {

@@ -31,7 +31,6 @@ pub enum Request {
 /// The lock manager's reply to a [`Request`].
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Reply {
-    /// The request was carried out.
     Done,
     /// All lockspaces of this node, or `None` if the lock manager is not running.
     Status(Option<Vec<LockspaceStatus>>),
@@ -73,19 +72,19 @@ pub struct LockspaceReport {
     pub is_wanted: bool,
     /// The lockspace was started with [`members`](Self::members) and has not been stopped since.
     pub is_started: bool,
-    /// The members of the latest start, or empty if it was never started.
+    /// The members with which the lockspace was last started, or empty if it was never started.
     pub members: Vec<NodeId>,
-    /// The members with which the lockspace last completed recovery.
+    /// The members with which the lockspace last completed recovery, and so last granted locks.
     #[serde(rename = "ran_with")]
     pub last_running_members: Vec<NodeId>,
-    /// The slot generation of that last completed recovery. Later recoveries have higher values.
+    /// The slot generation of the lockspace's last completed recovery. Later recoveries have higher values.
     pub generation: u32,
     /// How many times the lockspace has been stopped.
     #[serde(rename = "changes")]
     pub stop_count: u64,
 }
 
-/// The counts of one lockspace membership change.
+/// How many nodes joined, left and failed in one change of a lockspace's membership.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MembersChange {
     /// The number of new members.

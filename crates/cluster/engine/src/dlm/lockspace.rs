@@ -127,7 +127,8 @@ struct Rsb {
 #[derive(Clone, Debug)]
 enum Master {
     At(NodeId),
-    /// The lock `first` is looking up the master, and the `others` wait for the result.
+    /// The master is being looked up on behalf of the lock with id `first`. The locks in `others` wait for
+    /// the result.
     LookupPending {
         first: u32,
         others: Vec<u32>,
@@ -174,7 +175,7 @@ impl Lockspace {
         &self.members
     }
 
-    /// Increases with each membership change that reached slot assignment (`ls_generation`).
+    /// A counter that increases each time a recovery assigns the members' slot numbers (`ls_generation`).
     pub fn generation(&self) -> u32 {
         self.slots.generation
     }

@@ -16,10 +16,11 @@ pub enum LockspaceCommand {
     /// Recovers with a new member list, then resumes locking.
     Start {
         members: Vec<NodeId>,
-        /// The members whose earlier state, if any, the others must discard.
+        /// The nodes that join the lockspace afresh. The other members must discard any earlier state about
+        /// them.
         new: Vec<NodeId>,
-        /// The first midcomms sequence number for sessions with new members. It differs from those of stale
-        /// packets in flight.
+        /// The first packet sequence number for DLM sessions with new members. It differs from the numbers of
+        /// stale packets that are still in flight.
         #[serde(rename = "first")]
         initial_sequence: u32,
     },
@@ -40,12 +41,12 @@ pub struct LockspaceUpdate {
 }
 
 impl LockspaceUpdate {
-    /// Evaluates the update for the lock manager of `me` in the given incarnation, and replaces its map of
-    /// known incarnations.
+    /// Processes the update on node `me`, whose lock manager has the given `incarnation`, and replaces
+    /// `incarnations` with the update's list. Returns the peers whose sessions must be dropped, and the
+    /// lockspace commands to apply.
     ///
-    /// Returns the nodes whose sessions must be dropped, and the commands to apply. A session is dropped when
-    /// the peer has joined, left or restarted: such a peer has lost its state, and may have sent packets
-    /// before noticing its eviction.
+    /// A session is dropped when the peer has joined, left or restarted: such a peer has lost its state, and
+    /// may have sent packets before noticing its eviction.
     pub fn apply(
         self,
         me: NodeId,
@@ -75,14 +76,14 @@ pub struct LockspaceCoordinator {
 
 #[derive(Clone, Debug, Default)]
 struct MemberState {
-    /// The node was evicted and has not noticed yet, so its reports are ignored.
+    /// The node was evicted and has not discarded its locks yet, so its lockspace reports are ignored.
     is_evicted: bool,
     /// The lock manager's incarnation and lockspace reports, or `None` until it has answered the latest
     /// update.
     reports: Option<(u64, BTreeMap<String, LockspaceReport>)>,
-    /// How many updates were sent to the node on the current connection.
+    /// How many lockspace updates the coordinator has sent to the node on the current connection.
     updates_sent: u64,
-    /// The incarnations that the latest update carried.
+    /// The lock managers' incarnations as they were listed in the latest update to this member.
     incarnations: BTreeMap<NodeId, u64>,
 }
 
@@ -92,7 +93,8 @@ impl LockspaceCoordinator {
         Self { members: members.into_iter().map(|node| (node, MemberState::default())).collect() }
     }
 
-    /// Discards what is known about a member, because its connection was closed or replaced.
+    /// Discards a member's lockspace reports and update count, because the coordinator's connection to it was
+    /// closed or replaced.
     pub fn reset_member(&mut self, node: NodeId) {
         self.members.insert(node, MemberState::default());
     }
@@ -104,7 +106,8 @@ impl LockspaceCoordinator {
         }
     }
 
-    /// Stores a member's lockspace reports, unless they predate the latest update (`number` is older).
+    /// Stores a member's lockspace reports. They are ignored unless `number` is that of the latest update
+    /// sent to the member.
     pub fn receive_report(
         &mut self,
         node: NodeId,
@@ -117,8 +120,8 @@ impl LockspaceCoordinator {
         }
     }
 
-    /// Computes the updates to send now. There are none until all members have reported. Every member is sent
-    /// each change of incarnations.
+    /// Computes the lockspace updates to send to the members now. There are none until all members have
+    /// reported. When a lock manager joins, leaves or restarts, every member gets an update.
     pub fn decide(&mut self) -> BTreeMap<NodeId, LockspaceUpdate> {
         let (mut incarnations, mut lockspaces) =
             (BTreeMap::new(), BTreeMap::<&str, BTreeMap<NodeId, LockspaceReport>>::new());

@@ -53,10 +53,10 @@ struct LockspaceEntry {
     /// The lockspace has been started at least once, so its member list is meaningful.
     was_started: bool,
     last_change: MembersChange,
-    /// The members with which the lockspace last completed recovery. `generation` belongs to that recovery.
+    /// The members with which the lockspace last completed recovery.
     last_running_members: Vec<NodeId>,
     generation: u32,
-    /// Members that failed instead of leaving cleanly.
+    /// Lockspace members that failed instead of leaving cleanly.
     lost: BTreeSet<NodeId>,
     /// A client died while it needed recovery. This node leaves the lockspace, and the other members drop its
     /// locks when they recover.

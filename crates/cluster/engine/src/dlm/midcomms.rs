@@ -6,11 +6,12 @@ use std::collections::VecDeque;
 use cluster_format::NodeId;
 use cluster_format::dlm::{Body, Packet};
 
-/// Packets are retransmitted after [`MidcommsNode::poll_retransmit`] has found them unacknowledged this many
-/// times.
+/// The number of retransmission timer ticks for which a packet may stay unacknowledged before it is sent
+/// again.
 const RETRANSMIT_AFTER_POLLS: u32 = 20;
 
-/// How many polls a node waits for the peer's FIN after its own was acknowledged.
+/// How many ticks of the retransmission timer a node waits for the peer's FIN after its own FIN was
+/// acknowledged.
 const FIN_TIMEOUT_POLLS: u32 = 50;
 
 /// The sequence numbers and unacknowledged packets for one peer (`struct midcomms_node`). It lives for as
@@ -24,13 +25,13 @@ pub struct MidcommsNode {
     next_receive: u32,
     fin_sent: bool,
     fin_received: bool,
-    /// The sequence number of the oldest unacknowledged packet, and for how many polls it has been the
-    /// oldest.
+    /// The sequence number of the oldest unacknowledged packet, and for how many ticks of the retransmission
+    /// timer it has been the oldest.
     oldest_unacked: (Option<u32>, u32),
 }
 
 impl MidcommsNode {
-    /// Starts a session whose sequence numbers begin at 0 in both directions.
+    /// Starts a DLM session with a peer. Sequence numbers begin at 0 in both directions.
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -43,7 +44,7 @@ impl MidcommsNode {
         }
     }
 
-    /// Starts a session whose sequence numbers begin at `first` in both directions.
+    /// Starts a DLM session with a peer. Sequence numbers begin at `first` in both directions.
     pub fn with_initial_sequence(me: NodeId, first: u32) -> Self {
         Self { next_send: first, next_receive: first, ..Self::new(me) }
     }

@@ -19,18 +19,19 @@ use super::manager::ClientId;
 pub(super) struct Plocks {
     me: NodeId,
     members: Vec<NodeId>,
-    /// All members have reclaimed their locks since the last membership change.
+    /// Since the last membership change, all members have reported their POSIX locks to the new masters.
     is_recovered: bool,
     /// The locks that local clients hold, by client and file.
     local: BTreeMap<(ClientId, u64), FileLocks>,
-    /// Requests without a reply, by request id.
+    /// This node's POSIX lock requests that the master has not answered yet, by request id.
     pending: BTreeMap<u64, PendingRequest>,
     last_request_id: u64,
-    /// The ids of reclaim messages that the masters have not confirmed yet.
+    /// The ids of the `Reclaim` messages, sent during recovery, that the files' new masters have not
+    /// confirmed yet.
     unconfirmed: BTreeSet<u64>,
     /// The files that this node masters.
     files: BTreeMap<u64, MasteredFile>,
-    /// Requests that arrived during recovery.
+    /// POSIX lock requests that arrived during lockspace recovery, with their senders.
     deferred: Vec<(NodeId, PlockMessage)>,
 }
 
@@ -116,20 +117,21 @@ impl Plocks {
         }
     }
 
-    /// Stops granting locks until recovery has completed.
+    /// Stops granting POSIX locks until lockspace recovery has completed.
     pub(super) fn stop(&mut self) {
         self.is_recovered = false;
         self.unconfirmed.clear();
     }
 
-    /// Switches to the new member list and drops the master state. All members must have stopped.
+    /// Switches POSIX locking to the new member list, and forgets the locks that this node tracked as a
+    /// master. All members must have stopped locking.
     pub(super) fn start(&mut self, members: &[NodeId]) {
         (self.members, self.files) = (members.to_vec(), BTreeMap::new());
         assert!(!self.is_recovered, "plocks are stopped before they are started");
     }
 
-    /// Sends every local lock to its new master. All messages from before the membership change must have
-    /// arrived.
+    /// Reports every local POSIX lock to its file's new master. All messages from before the membership
+    /// change must have arrived.
     pub(super) fn reclaim_locks(&mut self, out: &mut Vec<Effect>) {
         self.deferred.clear();
         let locks: Vec<Plock> = self.local.values().flat_map(|locks| &locks.0).copied().collect();
@@ -141,12 +143,14 @@ impl Plocks {
         }
     }
 
-    /// Whether the masters have confirmed all reclaimed locks.
+    /// Whether the new masters have confirmed all POSIX locks that this node reported to them during
+    /// recovery.
     pub(super) fn is_reclaimed(&self) -> bool {
         self.unconfirmed.is_empty()
     }
 
-    /// Resumes once all members have reclaimed: repeats unanswered requests and handles deferred ones.
+    /// Resumes POSIX locking once all members have reported their locks to the new masters: repeats
+    /// unanswered requests and handles deferred ones.
     pub(super) fn resume(&mut self, out: &mut Vec<Effect>) {
         self.is_recovered = true;
         for message in self.pending.values().map(|request| request.message).collect::<Vec<_>>() {

@@ -22,7 +22,8 @@ pub struct Lock {
     pub wants_bast: bool,
     /// The owner's copy of the lock value block.
     pub lvb: Lvb,
-    /// The resource's write count at the time of that copy. Recovery uses it to find the newest copy.
+    /// How many times the resource's value block had been written when this lock copied it. Recovery uses
+    /// this to find the newest copy.
     pub lvb_sequence: u32,
     /// The resource's value block was invalid when this lock was granted (`DLM_SBF_VALNOTVALID`).
     pub is_lvb_invalid: bool,
@@ -53,8 +54,8 @@ impl Lock {
         }
     }
 
-    /// The state that the master reports to the owner after an unlock or cancel: no granted or requested
-    /// mode.
+    /// Clears the lock's granted and requested modes, which gives the state that the master reports to the
+    /// owner after an unlock or cancel.
     pub(super) fn into_unlocked(mut self, flags: Flags) -> Self {
         (self.granted, self.requested, self.flags) = (None, None, flags);
         self
@@ -76,11 +77,11 @@ impl From<&Lock> for Lksb {
 /// What a mode change does with the resource's lock value block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum LvbOp {
-    /// The value block is copied to the lock's owner.
+    /// The resource's value block is copied to the lock's owner.
     Read,
-    /// The owner's copy is stored in the resource.
+    /// The lock owner's copy of the value block is stored in the resource.
     Write,
-    /// Neither copy changes.
+    /// Neither the resource's value block nor the lock owner's copy changes.
     Keep,
 }
 
@@ -121,12 +122,12 @@ pub struct LockQueues {
     is_remastered: bool,
 }
 
-/// The occasion on which the master tries to grant a lock.
+/// Whether the master is trying to grant a request that has just arrived or one that is already queued.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Attempt {
-    /// The request has just arrived.
+    /// The request has just arrived and is not on a queue yet.
     Immediate,
-    /// The request is on its queue, behind this many others.
+    /// The request is already on the convert or wait queue, behind this many others.
     Queued(usize),
 }
 

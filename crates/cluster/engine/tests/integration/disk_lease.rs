@@ -26,7 +26,7 @@ fn alone(node: u32, number: u64) -> View {
     View { id: ViewId { number, coordinator: me }, members: vec![me] }
 }
 
-/// Polls the disk until it gives its vote, or until `stops` is true for the record.
+/// Polls a test witness disk until it gives its vote, or until `stops` returns true for its lease record.
 fn claim(
     lease: &mut DiskLease,
     disk: &mut LeaseRecord,

@@ -26,15 +26,17 @@ const REPLIES: [MessageKind; 6] = [
     MessageKind::Bast,
 ];
 
-/// Puts our lockspace in the place of one captured kernel, and feeds it that kernel's operations and received
-/// messages.
+/// Replays a capture of kernel DLM traffic with Lockstep's lockspace in the place of one kernel. The
+/// lockspace gets that kernel's lock operations and received messages.
 struct KernelReplay {
     ours: Lockspace,
-    /// Maps the kernel's lock ids to ours.
+    /// Maps the lock ids in the captured kernel traffic to those of the lockspace under test.
     numbers: BTreeMap<u32, u32>,
-    /// Lock messages that our lockspace has sent and that have not appeared in the capture yet.
+    /// Lock messages that the lockspace under test has sent and that the replay has not yet reached in the
+    /// kernel's capture.
     ahead: Vec<Message>,
-    /// Recovery messages that our lockspace has sent and that have not appeared in the capture yet.
+    /// Recovery messages that the lockspace under test has sent and that the replay has not yet reached in
+    /// the kernel's capture.
     recovering: Vec<Rcom>,
     compared: usize,
 }
@@ -98,7 +100,8 @@ impl KernelReplay {
         }
     }
 
-    /// Checks that our lockspace sends this message too, issuing the lock operation first if necessary.
+    /// Checks that the lockspace under test sends the message that the captured kernel sent, first issuing
+    /// the lock operation that causes it if necessary.
     fn sent(&mut self, Message { kind, lock, extra }: Message) {
         let theirs = lock.id.get();
         let is_ahead = self.numbers.get(&theirs).is_some_and(|ours| {
@@ -142,7 +145,8 @@ impl KernelReplay {
         self.compared += 1;
     }
 
-    /// Delivers a message that the kernel received, with the lock ids translated.
+    /// Delivers a message that the captured kernel received to the lockspace under test, with the lock ids
+    /// translated.
     fn received(&mut self, from: u32, mut message: Message) {
         if REPLIES.contains(&message.kind) {
             let is_lookup = message.kind == MessageKind::LookupReply;
@@ -155,7 +159,8 @@ impl KernelReplay {
     }
 }
 
-/// Replays each mount up to the first `Remove`, whose timing is internal to the kernel.
+/// Replays the captured kernel traffic of each GFS2 mount, up to the first `Remove` message. The timing of
+/// that message is internal to the kernel and cannot be reproduced.
 #[test]
 fn the_same_operations_send_the_same_messages_as_the_kernel() {
     let gfs2 = read::captured("dlm-two-mount-gfs2");
@@ -182,8 +187,8 @@ fn the_same_operations_send_the_same_messages_as_the_kernel() {
     }
 }
 
-/// After node 2 dies, our lockspace in the place of either survivor looks up the same masters, sends them the
-/// same locks, and ends with the same value blocks.
+/// Replays a capture in which node 2 dies. In the place of either surviving kernel, Lockstep's lockspace must
+/// look up the same masters, send them the same locks, and end with the same value blocks.
 #[test]
 fn recovery_ends_as_in_the_kernel() {
     let packets = read::captured("dlm-one-of-three-dies");
@@ -260,7 +265,7 @@ fn recovery_ends_as_in_the_kernel() {
     }
 }
 
-/// A message in flight between two nodes.
+/// A DLM message in flight between two test nodes.
 enum InFlight {
     Message(Message),
     Rcom(Rcom),
@@ -271,7 +276,7 @@ struct Cluster {
     nodes: Vec<Lockspace>,
     is_off: Vec<bool>,
     channels: BTreeMap<(usize, usize), VecDeque<InFlight>>,
-    /// Locks that have received a blocking callback.
+    /// The locks that have received a blocking callback, as node index and lock id.
     blocking: Vec<(usize, u32)>,
 }
 
@@ -303,7 +308,8 @@ impl Cluster {
         self.check();
     }
 
-    /// Delivers one message, from the channel that `chance` selects. Returns whether any was in flight.
+    /// Delivers one message between test nodes, from the non-empty channel that the random number `chance`
+    /// selects. Returns `false` if no message was in flight.
     fn deliver(&mut self, chance: usize) -> bool {
         let busy: Vec<_> =
             self.channels.iter().filter(|(_, channel)| !channel.is_empty()).map(|(ends, _)| *ends).collect();
@@ -320,7 +326,8 @@ impl Cluster {
         true
     }
 
-    /// Fails a node and restarts the others without it. All stop before any starts.
+    /// Fails a test node and restarts the lockspace on the others without it. All nodes stop locking before
+    /// any restarts.
     fn lose(&mut self, node: usize) {
         if self.is_off.iter().filter(|is_off| !**is_off).count() == 1 || self.is_off[node] {
             return;
@@ -331,7 +338,7 @@ impl Cluster {
         self.change();
     }
 
-    /// Adds a failed node again with empty state, if the others have finished recovery.
+    /// Adds a failed test node to the lockspace again with empty state, if the others have finished recovery.
     fn join(&mut self, node: usize) {
         let is_ready = |(node, is_off): (&Lockspace, &bool)| *is_off || node.is_running();
         if self.is_off[node] && self.nodes.iter().zip(&self.is_off).all(is_ready) {
@@ -351,7 +358,7 @@ impl Cluster {
         }
     }
 
-    /// Fires the retry timer on every node.
+    /// Repeats the unanswered recovery requests of every live test node, as the retry timer would.
     fn retry(&mut self) {
         for node in 0..self.nodes.len() {
             let mut out = Vec::new();
@@ -362,7 +369,7 @@ impl Cluster {
         }
     }
 
-    /// Runs until all nodes have completed recovery.
+    /// Delivers messages and retries until all live test nodes have completed lockspace recovery.
     fn recover(&mut self) {
         while self.nodes.iter().zip(&self.is_off).any(|(node, is_off)| !is_off && !node.is_running()) {
             while self.deliver(0) {}
@@ -370,7 +377,8 @@ impl Cluster {
         }
     }
 
-    /// Asserts that the modes that owners believe they hold never conflict, whatever is in flight.
+    /// Asserts that the lock modes that the test nodes believe they hold never conflict, whichever messages
+    /// are still in flight.
     fn check(&self) {
         let mut granted: BTreeMap<&[u8], Vec<Mode>> = BTreeMap::new();
         for (node, _) in self.nodes.iter().zip(&self.is_off).filter(|(_, is_off)| !**is_off) {
@@ -461,7 +469,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
-    /// Another member may send any message at any time.
+    /// A lockspace must not panic, whichever messages another member sends and in whatever order.
     #[test]
     fn arbitrary_messages_cause_no_panic(
         steps in prop::collection::vec(
@@ -527,7 +535,8 @@ proptest! {
     }
 }
 
-/// GFS2 derives its journal number from the slot.
+/// Members must keep their slot numbers across recoveries, because GFS2 derives its journal number from the
+/// slot.
 #[test]
 fn members_keep_their_slots() {
     let mut cluster = Cluster::new(4);
@@ -550,7 +559,8 @@ fn members_keep_their_slots() {
     }
 }
 
-/// Without the echo, a kernel would forget that the lock belongs to a user-space client.
+/// The master must return the owner's flags in its replies. Otherwise a kernel would forget that the lock
+/// belongs to a user-space client.
 #[test]
 fn the_master_echoes_the_owners_external_flags() {
     let mut ours = Lockspace::new(1, vec![1, 2]);

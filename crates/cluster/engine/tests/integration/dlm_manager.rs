@@ -12,11 +12,11 @@ use proptest::prelude::*;
 const SPACES: [&str; 2] = ["web", "db"];
 const VALUE: [u8; LVB_BYTES] = [0; LVB_BYTES];
 
-/// The locks that a client believes it holds.
+/// A DLM client in the test, with the locks that it believes it holds.
 #[derive(Default)]
 struct Client {
     space: usize,
-    /// By lock id: the resource, the granted mode, and whether an operation is pending.
+    /// For each lock id: the lock's resource, its granted mode, and whether an operation is pending.
     locks: BTreeMap<u64, (u8, Option<Mode>, bool)>,
     blocking: BTreeSet<u64>,
     latest: u64,
@@ -40,7 +40,7 @@ impl Cluster {
         Self { nodes: (1..=nodes).map(node).collect(), channels: BTreeMap::new(), latest: 0 }
     }
 
-    /// Two nodes, each with one client that has joined the first lockspace.
+    /// Builds a test cluster of two nodes, each with one client that has joined the first lockspace.
     fn of_two() -> Self {
         let mut cluster = Self::new(2);
         for id in 1..=2 {
@@ -151,7 +151,8 @@ impl Cluster {
         );
     }
 
-    /// Runs one round of the lockspace coordinator. Returns whether it issued any command.
+    /// Runs one round of the lockspace coordinator on the test cluster. Returns whether it issued any
+    /// command.
     fn decide(&mut self) -> bool {
         let mut is_busy = false;
         for space in SPACES {
@@ -180,7 +181,8 @@ impl Cluster {
         true
     }
 
-    /// Breaks a connection, losing what is in flight, and retransmits on a new one.
+    /// Breaks the connection between two test nodes, which loses the packets in flight, and retransmits on a
+    /// new one.
     fn reconnect(&mut self, first: u32, second: u32) {
         for (from, to) in [(first, second), (second, first)] {
             if from != to && !self.node(from).is_off && !self.node(to).is_off {
@@ -224,7 +226,7 @@ impl Cluster {
         }
     }
 
-    /// Runs until no packet, command or recovery is outstanding.
+    /// Runs the test cluster until no packet, lockspace command or recovery is outstanding.
     fn settle(&mut self) {
         let mut turns = (0..200_000_usize).map(|turn| turn.wrapping_mul(0x9e37_79b9) >> 16);
         loop {
@@ -315,7 +317,8 @@ proptest! {
     }
 }
 
-/// The node rejoins before the others have completed recovery without it.
+/// A node rejoins the lockspace before the others have completed recovery without it. None of its old locks
+/// may remain.
 #[test]
 fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
     for names in 0..8 {
@@ -344,7 +347,8 @@ fn a_node_that_rejoins_at_once_leaves_no_stale_locks() {
     }
 }
 
-/// Another client adopts the orphan, and a purge finally releases it.
+/// A persistent lock becomes an orphan when its client disconnects. Another client adopts it, and a purge
+/// finally releases it.
 #[test]
 fn a_persistent_lock_outlives_its_client() {
     let mut cluster = Cluster::new(2);
@@ -377,7 +381,7 @@ fn a_persistent_lock_outlives_its_client() {
     assert_eq!(locks(&cluster, 2, 2), [Some(Mode::Pr)]);
 }
 
-/// The node has not noticed its eviction and retransmits its packets.
+/// An evicted node that has not noticed its eviction retransmits its DLM packets, which must have no effect.
 #[test]
 fn packets_from_an_evicted_node_are_ignored() {
     let mut cluster = Cluster::of_two();
@@ -400,7 +404,8 @@ fn packets_from_an_evicted_node_are_ignored() {
     assert!(cluster.node(1).manager.is_idle(), "{:?}", cluster.node(1).manager);
 }
 
-/// The node's `Drop` command was lost with its connection.
+/// A rejoining node must be told to drop its old lockspace state if the earlier `Drop` command was lost with
+/// its connection.
 #[test]
 fn a_rejoining_node_drops_its_stale_lockspace() {
     let part = |is_started, members: &[u32], generation, ran_with: &[u32]| {
@@ -429,7 +434,8 @@ fn a_rejoining_node_drops_its_stale_lockspace() {
     }
 }
 
-/// The node had sent nothing, and its peer's packets arrived after it had left.
+/// A node leaves the lockspace without having sent a packet, and its peer's packets arrive only afterwards.
+/// When it rejoins, it must still get locks.
 #[test]
 fn a_rejoining_node_starts_a_new_session() {
     let mut cluster = Cluster::of_two();
@@ -449,7 +455,8 @@ fn a_rejoining_node_starts_a_new_session() {
     assert_eq!(locks.filter(|(_, mode, _)| *mode == Some(Mode::Pr)).count(), 10);
 }
 
-/// The nodes use one connection for each direction, and the one that carries the ACKs breaks.
+/// The nodes use one connection for each direction, and the one that carries the ACKs breaks. The session
+/// must still close.
 #[test]
 fn a_lost_ack_does_not_block_closing() {
     let mut cluster = Cluster::of_two();
@@ -476,7 +483,8 @@ fn a_lost_ack_does_not_block_closing() {
     assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));
 }
 
-/// One node's first packet crosses with the other's leaving, so the latter has no session and sends no FIN.
+/// A node sends its first packet just as its peer leaves the lockspace. The peer then has no session and
+/// never sends FIN, so the node must stop waiting for it.
 #[test]
 fn the_wait_for_fin_times_out() {
     let mut cluster = Cluster::of_two();
@@ -496,7 +504,8 @@ fn the_wait_for_fin_times_out() {
     assert!(cluster.nodes.iter().all(|node| node.manager.is_idle()));
 }
 
-/// The node may be closing its session with a departed peer, and joins nothing until it knows.
+/// A node without lockspaces must be told of departures too: it may be closing its session with the departed
+/// peer, and joins no lockspace until it knows.
 #[test]
 fn a_node_without_lockspaces_learns_of_departures() {
     let mut coordinator = LockspaceCoordinator::new([1, 2]);
@@ -515,7 +524,8 @@ fn a_node_without_lockspaces_learns_of_departures() {
     assert!(coordinator.decide().is_empty(), "there is nothing new");
 }
 
-/// The other nodes are about to drop that incarnation and their sessions with it.
+/// A restarted lock manager must ignore commands for its earlier incarnation, because the other nodes are
+/// about to drop that incarnation and their sessions with it.
 #[test]
 fn commands_for_an_earlier_incarnation_are_ignored() {
     let wanted = LockspaceReport { is_wanted: true, ..LockspaceReport::default() };

@@ -37,8 +37,8 @@ fn packets_are_acknowledged_as_by_the_kernel() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Each step sends a packet (0 to 2), breaks the connection and loses what is in flight (3), or delivers
-    /// a packet.
+    /// Each peer receives every packet once and in order. Each random step sends a packet (0 to 2), breaks
+    /// the connection and loses what is in flight (3), or delivers a packet.
     #[test]
     fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
         let mut ends = [MidcommsNode::new(1), MidcommsNode::new(2)];

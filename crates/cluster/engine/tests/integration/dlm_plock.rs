@@ -21,9 +21,9 @@ struct Node {
     lockspace: Lockspace,
     is_off: bool,
     latest: u64,
-    /// The locked bytes of each owner.
+    /// The bytes that each lock owner on this test node has locked.
     held: BTreeMap<u64, Bytes>,
-    /// Requests without a completion, by request id.
+    /// The node's POSIX lock requests that have not completed yet, by request id.
     pending: BTreeMap<u64, (PlockOp, FileRange)>,
 }
 
@@ -156,7 +156,7 @@ impl Cluster {
         }
     }
 
-    /// Stops all live nodes, then restarts them with the new member list.
+    /// Stops the lockspace on all live test nodes, then restarts it with those nodes as its members.
     fn change(&mut self) {
         let up = (1..).zip(&self.nodes).filter(|(_, node)| !node.is_off);
         let members: Vec<u32> = up.map(|(id, _)| id).collect();

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use Mode::{Cr, Cw, Ex, Nl, Pr, Pw};
 
-/// The id of a lock of node 1.
+/// Builds the id of the test lock `number`, owned by node 1.
 fn id(number: u32) -> LockId {
     (1, number)
 }

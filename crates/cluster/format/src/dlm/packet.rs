@@ -13,7 +13,7 @@ pub const PACKET_BYTES_MAX: usize = 4096;
 /// incompatible.
 const VERSION: u32 = 0x0003_0002;
 
-/// Values of `h_cmd`.
+/// The packet types in the DLM header's `h_cmd` field.
 const MESSAGE: u8 = 1;
 const RCOM: u8 = 2;
 const OPTS: u8 = 3;
@@ -33,15 +33,15 @@ pub enum Malformed {
     Size {
         /// The part of the packet that was being decoded.
         what: &'static str,
-        /// The length that was found.
+        /// The actual length in bytes.
         bytes: usize,
     },
     /// A field has an unknown value.
     #[error("invalid value of {what}: {found}")]
     Kind {
-        /// The name of the field, as in the kernel.
+        /// The name of the packet field with the unknown value, as the kernel calls it.
         what: &'static str,
-        /// The value that was found.
+        /// The unknown value that the field contained.
         found: u32,
     },
 }
@@ -49,7 +49,6 @@ pub enum Malformed {
 /// One DLM packet between two nodes (`union dlm_packet`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Packet {
-    /// The sending node.
     pub from: NodeId,
     /// The sequence number of a reliable packet, which is retransmitted until acknowledged (`DLM_OPTS`, since
     /// version 3.2). `None` for a packet that is sent only once.
@@ -88,7 +87,7 @@ pub enum Body {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Message {
     pub kind: MessageKind,
-    /// The sender's state of the lock.
+    /// The ids, modes and flags of the lock that the message is about, as the sender sees them.
     pub lock: LockState,
     /// The resource name in [`Request`](MessageKind::Request), [`Lookup`](MessageKind::Lookup) and
     /// [`Remove`](MessageKind::Remove) messages. Other messages carry the lock value block (LVB) here, or
@@ -138,7 +137,8 @@ pub enum MessageKind {
 )]
 #[repr(C)]
 pub struct LockState {
-    /// The node at the other end of the lock, or −1 if it is not known yet. In a lookup reply, the master.
+    /// The id of the node that this lock's messages go to, or −1 if it is not known yet. In a lookup reply,
+    /// the resource's master.
     pub node: I32,
     /// The process that requested the lock.
     pub pid: U32,

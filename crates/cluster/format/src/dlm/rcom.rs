@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{LockState, Malformed, NAME_BYTES_MAX};
 use crate::NodeId;
 
-/// Values of `rc_type`.
+/// The recovery message types in the `rc_type` field of `struct dlm_rcom`.
 const STATUS: u32 = 1;
 const NAMES: u32 = 2;
 const LOOKUP: u32 = 3;
@@ -45,19 +45,20 @@ pub struct Rcom {
 pub enum RcomBody {
     /// Asks for the receiver's recovery progress.
     Status {
-        /// 1 asks for the slot table in the reply (`DLM_RSF_NEED_SLOTS`).
+        /// Request flags. The value 1 asks for the slot table in the reply (`DLM_RSF_NEED_SLOTS`).
         flags: u32,
     },
     /// Answers `Status` with the lockspace's configuration. The progress is in [`Rcom::result`].
     StatusReply(RcomConfig),
     /// Asks for the resources that the receiver masters and whose directory node is the sender.
     Names {
-        /// Continue after this name. Empty starts from the beginning.
+        /// The reply lists the resource names that follow this one. An empty name asks for the start of the
+        /// list.
         after: Vec<u8>,
     },
     /// Answers `Names` with as many names as fit into one packet.
     NamesReply {
-        /// Resource names, in the master's order.
+        /// The names of resources that the sender masters, in the order in which it keeps them.
         names: Vec<Vec<u8>>,
         /// This reply completes the list.
         is_last: bool,
@@ -107,7 +108,7 @@ pub struct RcomConfig {
     pub flags: u32,
     /// The sender's slot, from which GFS2 derives its journal number. 0 if none is assigned yet.
     pub slot: u16,
-    /// Increases with each slot assignment.
+    /// A counter that increases each time the lockspace members' slot numbers are assigned.
     pub generation: u32,
     /// The slot of each member, if the request asked for the table.
     pub slots: Vec<(NodeId, u16)>,

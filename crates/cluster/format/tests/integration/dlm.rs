@@ -58,7 +58,8 @@ fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
     assert_eq!((names.len(), lookups), (211, 226));
 }
 
-/// An ACK carries the next expected sequence number. Lockstep's midcomms must do likewise.
+/// In the kernel's captured traffic, an ACK carries the next expected sequence number. Lockstep's ACKs must
+/// do likewise.
 #[test]
 fn acknowledgements_name_the_next_packet() {
     let (mut next, mut acknowledged) = (BTreeMap::new(), 0);

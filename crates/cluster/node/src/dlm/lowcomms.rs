@@ -54,8 +54,8 @@ impl DlmService {
         });
     }
 
-    /// Registers a connection, retransmits unacknowledged packets on it if it is the first, and reads until
-    /// it closes.
+    /// Serves a DLM connection to `node` until it closes. If it is the only connection to that node,
+    /// unacknowledged packets are first retransmitted on it.
     fn serve_connection(self: &Arc<Self>, node: NodeId, stream: TcpStream) {
         if stream.set_nodelay(true).and_then(|()| channel::enable_keepalive(&stream)).is_err() {
             return;

@@ -8,7 +8,7 @@ use observe::{Kind, Subject, condition, metric};
 use super::DlmService;
 
 impl DlmService {
-    /// A status subject for each lockspace, with its member and lock counts.
+    /// One entry of `lockstep status` for each lockspace, with its member and lock counts.
     pub fn report(&self) -> Vec<Subject> {
         let manager = &self.state().manager;
         let counted = |space: &LockspaceStatus| {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use rustix::net::{SendFlags, Shutdown, send, shutdown};
 
-/// [`SendQueue::wait_for_space`] blocks while the backlog is larger than this.
+/// [`SendQueue::wait_for_space`] blocks while more than this many bytes are queued.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
 
 /// The sending side of a socket. Data that does not fit into the socket buffer is written by a background
@@ -16,14 +16,14 @@ pub struct SendQueue(Arc<Shared>);
 struct Shared {
     socket: Arc<OwnedFd>,
     backlog: Mutex<Backlog>,
-    /// Signalled when the writer thread takes the backlog.
+    /// Signalled when the writer thread takes the queued data, which makes room for more.
     drained: Condvar,
 }
 
 #[derive(Default)]
 struct Backlog {
     bytes: Vec<u8>,
-    /// A writer thread is running, so new data must go behind the backlog.
+    /// A writer thread is running, so new data must be queued behind the data that it has not written yet.
     has_writer: bool,
 }
 
@@ -55,7 +55,7 @@ impl SendQueue {
         }
     }
 
-    /// Blocks until the backlog is below its limit, to slow down a client that does not read.
+    /// Blocks until the amount of queued data is below its limit, to slow down a client that does not read.
     pub fn wait_for_space(&self) {
         let is_full = |backlog: &mut Backlog| backlog.bytes.len() > BACKLOG_BYTES_MAX;
         drop(self.0.drained.wait_while(self.0.backlog(), is_full));

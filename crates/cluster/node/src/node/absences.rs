@@ -8,20 +8,21 @@ use serde::{Deserialize, Serialize};
 /// Stands for the incarnation of a node whose departure was not observed. Real incarnations are never 0.
 pub const UNKNOWN_INCARNATION: u64 = 0;
 
-/// What is known about an absent node. If members disagree, the greater value is the better knowledge.
+/// What is known about a node outside the cluster. If members disagree, the greater variant is the better
+/// informed and wins.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum AbsenceState {
     /// The node's departure was not observed, so it may be running any resource.
     Unseen,
-    /// Unseen while the cluster is in maintenance mode: the node may have left DRBD running without a write
-    /// lease.
+    /// The node's departure was not observed, and the cluster is in maintenance mode. The node may have left
+    /// DRBD running without a write lease.
     UnseenInMaintenance,
     /// The node stopped answering and has not been fenced.
     Lost,
     /// The node left cleanly, or another node fenced it.
     Left,
-    /// The node left cleanly while these unmanaged resources ran on it. Its DRBD is no longer bound by a
-    /// write lease.
+    /// The node left cleanly while these unmanaged resources kept running on it. DRBD on that node can now
+    /// write without a write lease.
     Detached(BTreeSet<String>),
     /// The node was fenced, or an administrator confirmed that it is powered off.
     #[serde(rename = "Off")]
@@ -29,21 +30,21 @@ pub enum AbsenceState {
 }
 
 impl AbsenceState {
-    /// Whether no member observed the node's departure.
+    /// Whether the node is outside the cluster without any current member having seen it leave or fail.
     pub fn is_unseen(&self) -> bool {
         *self < Self::Lost
     }
 }
 
-/// The state of each absent node, by node id.
+/// The state of each node outside the cluster, by node id.
 pub type AbsenceStates = BTreeMap<NodeId, AbsenceState>;
 
-/// Tracks the state of each absent node across view changes.
+/// Tracks, across membership changes, how each node outside the cluster departed and whether it was fenced.
 pub struct Absences {
-    /// Each absent node's state, with the incarnation that departed.
+    /// For each node outside the cluster, the incarnation that departed and what is known about its state.
     absent: BTreeMap<NodeId, (Member, AbsenceState)>,
-    /// The resources that each node would leave running, as the coordinator reported while the node was a
-    /// member.
+    /// The unmanaged resources that each node would leave running if it left, as the coordinator reported
+    /// while the node was a member.
     unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
@@ -52,24 +53,27 @@ fn unseen(node: NodeId) -> (Member, AbsenceState) {
 }
 
 impl Absences {
-    /// Starts with all `others` unseen, as after a restart.
+    /// Creates the state for a daemon that has just started: all `others` are outside the cluster, and their
+    /// departure was not observed.
     pub fn new(others: impl Iterator<Item = NodeId>) -> Self {
         Self { absent: others.map(|node| (node, unseen(node))).collect(), unmanaged: BTreeMap::new() }
     }
 
-    /// Records a view change: departed members become lost, and current members are no longer absent.
+    /// Records a membership change: nodes that dropped out are marked as lost, and the records of current
+    /// members are removed.
     pub fn install(&mut self, before: &[Member], now: &[Member]) {
         self.absent.extend(before.iter().map(|member| (member.node, (*member, AbsenceState::Lost))));
         self.absent.retain(|node, _| now.iter().all(|member| member.node != *node));
     }
 
-    /// Marks all absent nodes as unseen after an eviction, during which any of them may have returned and
-    /// been lost again.
+    /// Forgets how each node outside the cluster departed. This is needed after an eviction, during which any
+    /// of them may have rejoined and been lost again.
     pub fn reset(&mut self) {
         *self = Self::new(self.absent.keys().copied());
     }
 
-    /// Updates the nodes whose incarnations, according to the membership, left cleanly or were fenced.
+    /// Records that a node outside the cluster has stopped, if `is_gone` reports that its last incarnation
+    /// left cleanly or was fenced.
     pub fn refresh(&mut self, is_gone: impl Fn(Member) -> bool) {
         for (member, state) in self.absent.values_mut() {
             if *state < AbsenceState::Left && is_gone(*member) {
@@ -79,7 +83,8 @@ impl Absences {
         }
     }
 
-    /// Merges the knowledge that the coordinator has gathered from all members.
+    /// Merges in what the coordinator has gathered from all members: the states of nodes outside the cluster,
+    /// and each node's unmanaged resources.
     pub fn adopt(&mut self, states: AbsenceStates, unmanaged: BTreeMap<NodeId, BTreeSet<String>>) {
         for (node, reported) in states {
             if let Some((_, state)) = self.absent.get_mut(&node).filter(|(_, state)| *state < reported) {
@@ -89,19 +94,21 @@ impl Absences {
         self.unmanaged.extend(unmanaged);
     }
 
-    /// Marks this incarnation as fenced. It has no effect if the node has departed in another incarnation.
+    /// Marks this incarnation of a node as fenced. It has no effect if the node's latest departure was that
+    /// of another incarnation.
     pub fn mark_fenced(&mut self, fenced: Member) {
         if let Some((_, state)) = self.absent.get_mut(&fenced.node).filter(|(member, _)| *member == fenced) {
             *state = AbsenceState::Fenced;
         }
     }
 
-    /// The incarnation in which an absent node departed, or `None` if the node is a member.
+    /// The incarnation (daemon run) that a node had when it left the cluster, or `None` if the node is a
+    /// member.
     pub fn incarnation(&self, node: NodeId) -> Option<Member> {
         self.absent.get(&node).map(|(member, _)| *member)
     }
 
-    /// Whether this incarnation is absent and may still be running resources.
+    /// Whether this incarnation of a node has dropped out of the cluster and may still be running resources.
     pub fn may_be_active(&self, incarnation: Member) -> bool {
         let absence = self.absent.get(&incarnation.node);
         absence.is_some_and(|(member, state)| {
@@ -109,7 +116,7 @@ impl Absences {
         })
     }
 
-    /// A copy of the state of every absent node.
+    /// A copy of the state of every node outside the cluster.
     pub fn states(&self) -> AbsenceStates {
         self.absent.iter().map(|(node, (_, state))| (*node, state.clone())).collect()
     }

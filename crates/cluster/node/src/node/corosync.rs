@@ -31,16 +31,17 @@ struct RingState {
     members: Vec<Member>,
     left: Vec<Member>,
     is_new: bool,
-    /// A node was lost and the new ring has not been announced yet, so the known quorum is that of the old
-    /// ring.
+    /// A node was lost and Corosync has not announced the new Totem ring yet, so the known quorum state is
+    /// still that of the old ring.
     waits_for_ring: bool,
-    /// The latest quorum notification, and the ring that it applies to.
+    /// Whether Corosync's latest quorum notification reported quorum, and the sequence number of the Totem
+    /// ring that it applies to.
     quorum: (bool, u64),
 }
 
 impl RingState {
-    /// Takes the pending change as an event for the engine. Corosync reports group and ring changes
-    /// separately.
+    /// Takes the pending membership change, if any, as one event for the membership state machine. Corosync
+    /// reports group and ring changes separately.
     fn take_change(&mut self) -> Option<CorosyncEvent> {
         let is_new = std::mem::take(&mut self.is_new) && !self.members.is_empty();
         is_new.then(|| CorosyncEvent::ConfigChange {
@@ -140,8 +141,8 @@ impl Node {
         Ok(())
     }
 
-    /// After the start-up timeout, fences absent nodes that are lost or unseen. With `startup-fencing=false`,
-    /// unseen nodes count as fenced.
+    /// After the start-up timeout, fences the nodes outside the cluster that were lost or whose departure no
+    /// member saw. With `startup-fencing=false`, the latter count as fenced instead.
     fn fence_unseen_nodes(&self) {
         let is_trusting: bool = self.state().trusts_unseen_nodes;
         for (node, state) in self.membership().absence_states {

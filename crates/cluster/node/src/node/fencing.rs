@@ -50,8 +50,8 @@ impl Node {
         });
     }
 
-    /// Retries until the node is fenced or has rejoined: a device may be added or repaired, and maintenance
-    /// may end.
+    /// Fences `member`, retrying until it is fenced or has rejoined. Retries can succeed because a fence
+    /// device may be added or repaired, and maintenance mode may end.
     fn fence(&self, member: Member, shutdown: &AtomicBool) {
         let name = self.name(member);
         if !self.can_fence(&name) && self.state().backend.waits_for_fencing() {
@@ -85,8 +85,8 @@ impl Node {
         }
     }
 
-    /// Whether `member` still needs fencing. It deregisters under the same lock, so that another loss of this
-    /// incarnation gets a new thread.
+    /// Whether `member` still needs fencing. If not, its fencing thread is deregistered under the same lock,
+    /// so that a later loss of this incarnation starts a new thread.
     fn keeps_fencing(&self, member: Member) -> bool {
         let mut state = self.state();
         let may_be_active: bool = state.absences.may_be_active(member);
@@ -96,7 +96,7 @@ impl Node {
         may_be_active
     }
 
-    /// Starts fencing an absent node, unless that is already in progress.
+    /// Starts fencing a node outside the cluster, unless that is already in progress.
     pub fn start_fencing(&self, node: NodeId) {
         self.state().start_fencing(node);
     }
@@ -118,7 +118,7 @@ impl Node {
         self.changed.notify_all();
     }
 
-    /// Accepts the administrator's confirmation that an absent node is powered off.
+    /// Accepts the administrator's confirmation that a node outside the cluster is powered off.
     pub(super) fn confirm_off(&self, node: NodeId) -> Result<(), ConfirmError> {
         let state = self.state();
         if state.backend.view().members.iter().any(|member| member.node == node) {
@@ -146,8 +146,8 @@ impl Node {
         state.startup_timeout = configuration.startup_timeout.unwrap_or(STARTUP_TIMEOUT);
     }
 
-    /// Merges the coordinator's knowledge of absent nodes, and of the resources that members would leave
-    /// running.
+    /// Merges in what the coordinator knows about nodes outside the cluster, and about the unmanaged
+    /// resources that members would leave running.
     pub fn merge_absences(
         &self,
         states: AbsenceStates,
@@ -212,15 +212,15 @@ impl Node {
 }
 
 impl State {
-    /// Hands an absent node to the fencing thread, unless it is already being fenced.
+    /// Hands a node outside the cluster to the fencing thread, unless it is already being fenced.
     pub(super) fn start_fencing(&mut self, node: NodeId) {
         if let Some(member) = self.absences.incarnation(node).filter(|member| self.to_fence.insert(*member)) {
             let _ = self.lost.as_ref().map(|lost| lost.send(member));
         }
     }
 
-    /// Whether this node may fence. The backend counts only the members' votes, but a write lease also proves
-    /// quorum with the witness.
+    /// Whether this node may fence others. The membership backend's own check counts only the members' votes,
+    /// so a valid write lease is accepted too: it proves quorum with the witness's vote.
     pub(super) fn may_fence(&self) -> bool {
         self.backend.may_fence() || is_lease_valid(self.backend.view(), now(), &self.write_lease)
     }

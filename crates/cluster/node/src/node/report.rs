@@ -10,7 +10,7 @@ use crate::clock::now;
 use crate::membership::MembershipBackend;
 
 impl Node {
-    /// The status subject for membership and quorum, as this node sees them.
+    /// The entry of `lockstep status` for membership and quorum, as this node sees them.
     pub fn report(&self) -> Subject {
         self.describe(&self.state())
     }

@@ -66,19 +66,19 @@ pub enum Configure {
     },
     /// Edit the configuration in $VISUAL or $EDITOR
     Edit,
-    /// Read statements from a file
+    /// Load configuration statements from a file
     Load {
         /// Whether the statements are merged into the configuration or replace it
         method: Method,
-        /// The file to read
+        /// The file with statements in crm syntax
         file: String,
     },
     /// Write the configuration to a file
     Save {
-        /// The file to write
+        /// The file to write the configuration to, in crm syntax
         file: String,
     },
-    /// Check the configuration
+    /// Report unsupported or invalid settings in the configuration
     Verify,
     /// Delete resources, constraints or other objects
     Delete {

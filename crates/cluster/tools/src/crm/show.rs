@@ -259,7 +259,8 @@ impl Screen<'_> {
 struct CloneSet<'a> {
     inner: &'a Element,
     is_promotable: bool,
-    /// The id of the last primitive. A group counts as running where that one runs.
+    /// The id of the last primitive in the clone. A group counts as running on the nodes where its last
+    /// primitive runs.
     last: &'a str,
 }
 
@@ -416,7 +417,8 @@ mod tests {
     const B: (&str, &str) = ("b", "ip web ping disk=Promoted p1 p2");
     const C: (&str, &str) = ("c", "ping p1 p2");
 
-    /// Compares from the node count onwards. The lines before it describe the cluster manager itself.
+    /// Asserts that two status outputs match from the line with the node count onwards. Earlier lines
+    /// describe the cluster manager itself.
     fn assert_same(shown: &str, golden: &str) {
         let part = |text: &str| {
             let lines = text.lines().skip_while(|line| !line.ends_with("nodes configured"));

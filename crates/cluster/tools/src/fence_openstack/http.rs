@@ -32,7 +32,6 @@ pub struct Http {
 /// An HTTP response with a JSON body.
 #[derive(Debug, PartialEq)]
 pub struct Response {
-    /// The HTTP status code.
     pub status: u16,
     headers: String,
     /// The parsed body, or `Null` if it is not JSON.

@@ -22,7 +22,8 @@ pub const AGENT: Agent = Agent {
     monitor,
 };
 
-/// The marker file that records `gfs_controld` as started, or `None` if the resource is for `dlm_controld`.
+/// The path of the file whose existence records `gfs_controld` as started, or `None` if this cluster resource
+/// stands for `dlm_controld`.
 fn gfs_controld_marker() -> Option<PathBuf> {
     let daemon = parameter("daemon").filter(|daemon| daemon.contains("gfs"));
     daemon.map(|_| cluster_conf::dlm_admin_socket().with_file_name("gfs_controld"))

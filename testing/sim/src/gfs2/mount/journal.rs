@@ -14,7 +14,8 @@ fn lock_of_journal(number: u64) -> LockName {
 }
 
 impl Fs {
-    /// Takes a free journal, recovers all unused ones, and starts the worker threads.
+    /// Performs the simulated mount: takes a free journal, recovers all unused ones, and starts the worker
+    /// threads.
     pub async fn mount(self) {
         self.wait(|state| state.has_joined.then_some(())).await;
         self.set(MOUNT, Some(Mode::Ex), true, true).await;

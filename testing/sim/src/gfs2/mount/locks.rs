@@ -110,8 +110,9 @@ impl Fs {
         self.with(|state| state.locks.get(&name).and_then(|(_, mode)| *mode))
     }
 
-    /// Changes a lock to `mode`, or releases it with `None`. Returns `false`, with the old mode kept, if the
-    /// lock is busy or a node failed meanwhile.
+    /// Changes a DLM lock to `mode`, or releases it with `None`. Returns `false` and keeps the old mode if
+    /// the lock is busy and `waits` is false, or if a failed node's journal needs replay first. Journal
+    /// recovery sets `recovers` to skip the latter check.
     pub async fn set(&self, name: LockName, mode: Option<Mode>, waits: bool, recovers: bool) -> bool {
         let before = self.mode(name);
         let flags = if waits { Flags::default() } else { Flags::NO_QUEUE };
@@ -179,7 +180,7 @@ impl Fs {
         assert!(self.promote(name, Mode::Ex, true).await, "recovery always gets its lock");
     }
 
-    /// Makes the lock that recovery held available to other threads and nodes.
+    /// Releases a lock that journal recovery held, so that other threads and nodes can take it.
     pub fn release_after_recovery(&self, name: LockName) {
         self.with(|state| {
             state.held.get_mut(&name).expect("the glock exists").is_changing = false;
@@ -187,8 +188,9 @@ impl Fs {
         });
     }
 
-    /// Promotes a lock that the caller has marked as changing. Returns `false`, without the lock, if a node
-    /// failed meanwhile.
+    /// Raises a glock to `mode`; the caller must have marked the glock as changing. Returns `false` if the
+    /// new mode was given up because a failed node's journal needs replay first. Journal recovery sets
+    /// `recovers` to skip that check.
     async fn promote(&self, name: LockName, mode: Mode, recovers: bool) -> bool {
         let before = self.with(|state| state.held[&name].mode);
         if before >= Some(mode) {
@@ -234,8 +236,8 @@ impl Fs {
 }
 
 impl State {
-    /// Takes the wanted locks that no thread holds. Returns `None` to keep waiting, and `Some(None)` once
-    /// unmounting.
+    /// Starts demoting the glocks that other nodes want and that no local thread holds, and returns them.
+    /// Returns `None` if there are none yet, and `Some(None)` once the unmount has begun.
     fn next_demotions(&mut self) -> Option<Option<Vec<Demotion>>> {
         let mut demotions = Vec::new();
         let held = &mut self.held;

@@ -9,7 +9,8 @@ use crate::gfs2::disk::{Change, Content, Io, IoResult};
 use crate::world::{MS, S};
 
 impl Fs {
-    /// Runs random operations until an unmount is requested. The last worker performs the unmount.
+    /// A worker thread of the simulated mount: runs random file system operations until an unmount is
+    /// requested. The last worker performs the unmount.
     pub async fn work(self) {
         while !self.with(|state| state.should_unmount) {
             let (needs, pause) = self.with(|state| {
@@ -46,7 +47,8 @@ impl Fs {
         }
     }
 
-    /// Locks the blocks, which must be sorted, then changes those locked in EX and reads the others.
+    /// Runs one simulated file system operation: locks the blocks in `needs`, which must be sorted, then
+    /// changes those locked in EX and reads the others.
     async fn operate(&self, needs: Vec<(u64, Mode)>) {
         for (block, mode) in &needs {
             self.acquire(lock_of(*block), *mode).await;
@@ -64,7 +66,7 @@ impl Fs {
         }
     }
 
-    /// Reads a block through the cache. The caller must hold its lock.
+    /// Reads a block through the simulated mount's cache. The caller must hold the block's inode lock.
     async fn read(&self, block: u64) -> Content {
         if !self.with(|state| state.cache.contains_key(&block)) {
             let IoResult::Block(content) = self.io(Io::Read(block)).await else { unreachable!() };

@@ -16,8 +16,8 @@ use super::wire::{lock_from_record, message};
 use super::{Effect, Lkb, Lockspace, Master, Rsb};
 use crate::dlm::resource::LockQueues;
 
-/// For each step, the `DLM_RS_…` bits for "this node has finished" and "all nodes have finished". The steps
-/// are members, directory, locks and done.
+/// For each phase of lockspace recovery, the `DLM_RS_…` bits for "this node has finished" and "all nodes have
+/// finished". The phases are members, directory, locks and done.
 const STEPS: [(u32, u32); 4] = [(0x1, 0x2), (0x4, 0x8), (0x10, 0x20), (0x40, 0x80)];
 
 /// Asks for the slot table in a status reply (`DLM_RSF_NEED_SLOTS`).
@@ -29,14 +29,14 @@ const NO_MASTER: NodeId = 0;
 /// The state of a lockspace from the time it is stopped until recovery completes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovering {
-    /// The index into [`STEPS`], or `None` until the new members are known.
+    /// The current recovery phase as an index into [`STEPS`], or `None` until the new members are known.
     step: Option<usize>,
-    /// The latest `DLM_RS_…` bits that each other member has reported.
+    /// The latest recovery progress (`DLM_RS_…` bits) that each other lockspace member has reported.
     reports: BTreeMap<NodeId, u32>,
     /// Recovery requests without a reply, by request id.
     pending: BTreeMap<u64, PendingRcom>,
-    /// The ids of the master copies of departed nodes' locks. They are tracked by lock, because such a node
-    /// may rejoin before recovery completes.
+    /// The ids of the locks that this node masters for nodes that have left. They are tracked by lock instead
+    /// of by node, because such a node may rejoin before recovery completes.
     departed_locks: BTreeSet<u32>,
     /// Lock messages that arrived during recovery, with their senders.
     pub(super) deferred: Vec<(NodeId, Message)>,
@@ -110,8 +110,8 @@ impl Lockspace {
         }
     }
 
-    /// Repeats unanswered names requests, or polls the members that this node waits for. Call it periodically
-    /// during recovery.
+    /// Repeats unanswered requests for resource names, or asks the members that this node waits for about
+    /// their recovery progress. Call it periodically during recovery.
     pub fn retry_recovery(&mut self, out: &mut Vec<Effect>) {
         let Some(Recovering { step: Some(step), reports, pending, .. }) = &self.recovering else { return };
         if !pending.is_empty() {
@@ -264,7 +264,7 @@ impl Lockspace {
         self.advance(out);
     }
 
-    /// Runs as many recovery steps as the progress of the other members allows.
+    /// Advances lockspace recovery through as many phases as the progress of the other members allows.
     pub(super) fn advance(&mut self, out: &mut Vec<Effect>) {
         while let Some(Recovering { step: Some(step), reports, pending, .. }) = &mut self.recovering {
             if !pending.is_empty() || !self.plocks.is_reclaimed() {

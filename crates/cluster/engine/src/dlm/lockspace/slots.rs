@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use cluster_format::NodeId;
 
-/// This node's knowledge of the lockspace's slots.
+/// What this node knows about the slot numbers of the lockspace's members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
-    /// This node's slot, or 0 before the first assignment.
+    /// This node's slot number in the lockspace, or 0 before the first assignment.
     pub(super) own: u16,
-    /// Increases with each slot assignment.
+    /// A counter that increases each time the lockspace members' slot numbers are assigned.
     pub(super) generation: u32,
     /// The slot of every member. Filled only on the node that assigns slots.
     pub(super) all: Vec<(NodeId, u16)>,
@@ -21,7 +21,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Clears the table and the reports at the start of a recovery.
+    /// Clears the slot table and the slots that members have reported, at the start of a recovery.
     pub(super) fn start(&mut self) {
         self.all.clear();
         self.reported.clear();
@@ -39,7 +39,8 @@ impl Slots {
         }
     }
 
-    /// Gives the lowest free slots to the members without one, and starts a new generation.
+    /// Gives the lowest free slot numbers to the lockspace members that have none, and increments the slot
+    /// generation.
     pub(super) fn assign(&mut self, me: NodeId, members: &[NodeId]) {
         self.reported.insert(me, (self.own, self.generation));
         let has = |node: &NodeId| self.reported.get(node).copied().unwrap_or_default();

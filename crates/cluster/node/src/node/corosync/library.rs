@@ -10,22 +10,22 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// Values of `cs_error_t`.
+/// Result codes of Corosync's libraries (`cs_error_t`).
 const CS_OK: c_int = 1;
 const CS_ERR_TRY_AGAIN: c_int = 6;
-/// `CS_DISPATCH_ALL`.
+/// `CS_DISPATCH_ALL`: makes Corosync's library run all pending callbacks without blocking.
 const DISPATCH_ALL: c_int = 2;
 /// `CPG_MODEL_V1`, and its flag `CPG_MODEL_V1_DELIVER_INITIAL_TOTEM_CONF`.
 const MODEL_V1: c_int = 1;
 const INITIAL_RING: c_uint = 1;
 /// `CPG_TYPE_AGREED`: all members receive messages in the same order.
 const AGREED: c_int = 2;
-/// `CPG_REASON_LEAVE` and `CPG_REASON_NODEDOWN`.
+/// Reasons why a process left a Corosync group: `CPG_REASON_LEAVE` and `CPG_REASON_NODEDOWN`.
 const REASON_LEAVE: u32 = 2;
 const REASON_NODE_DOWN: u32 = 3;
-/// `CS_TRACK_CURRENT | CS_TRACK_CHANGES`.
+/// Asks Corosync for the current quorum state and for later changes (`CS_TRACK_CURRENT | CS_TRACK_CHANGES`).
 const TRACK: c_uint = 1 | 2;
-/// `CPG_MAX_NAME_LENGTH`.
+/// The maximum length of a process group's name (`CPG_MAX_NAME_LENGTH`).
 const NAME_BYTES_MAX: usize = 128;
 
 /// Why Corosync cannot be used.
@@ -55,14 +55,14 @@ pub enum CallbackEvent {
     Message(Vec<u8>),
 }
 
-/// `struct cpg_name`.
+/// The name of a Corosync process group (`struct cpg_name`).
 #[repr(C)]
 struct Name {
     len: u32,
     bytes: [u8; NAME_BYTES_MAX],
 }
 
-/// `struct cpg_address`.
+/// A member of a Corosync process group (`struct cpg_address`).
 #[repr(C)]
 struct Address {
     node: u32,
@@ -70,7 +70,7 @@ struct Address {
     reason: u32,
 }
 
-/// `struct cpg_ring_id`.
+/// The id of a Totem ring (`struct cpg_ring_id`).
 #[repr(C)]
 struct RingId {
     node: u32,
@@ -88,11 +88,11 @@ type Change = unsafe extern "C" fn(
     *const Address,
     usize,
 );
-/// The only member of `quorum_callbacks_t`.
+/// The callback for quorum changes, which is the only member of Corosync's `quorum_callbacks_t`.
 type QuorumChange = unsafe extern "C" fn(u64, u32, u64, u32, *const u32);
 type RingChange = unsafe extern "C" fn(u64, RingId, u32, *const u32);
 
-/// `cpg_model_v1_data_t`.
+/// The callbacks that are registered with Corosync's CPG library (`cpg_model_v1_data_t`).
 #[repr(C)]
 struct Model {
     model: c_int,
@@ -345,7 +345,7 @@ impl Group {
         checked("a message", code).map(|()| true)
     }
 
-    /// Leaves the group cleanly, which tells the other nodes that this one no longer writes.
+    /// Leaves the Corosync process group cleanly, which tells the other nodes that this one no longer writes.
     pub fn leave(self) {
         // SAFETY: the handle is valid and the group is joined.
         let _ = unsafe { (self.functions.cpg_leave)(self.cpg, &self.name) };
