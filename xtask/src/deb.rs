@@ -80,8 +80,9 @@ fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> an
     process::run(Command::new("strip").arg("--remove-section=.comment").arg(usr.join(BINARY)))
 }
 
-/// Returns a file's path below /usr. A file without `lockstep` in its path could collide with another
-/// package, so it goes into its product's directory.
+/// Returns the path below /usr at which the Debian package installs a file. A file without `lockstep` in its
+/// path could collide with another package, so it goes below lib/lockstep, into the directory of the upstream
+/// product that it replaces.
 fn place(path: &Path) -> anyhow::Result<PathBuf> {
     let text = path.to_string_lossy();
     if text.contains("lockstep") {

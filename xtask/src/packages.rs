@@ -2,19 +2,19 @@
 
 use crate::tools::{CARGO_DEB, CARGO_DENY, FSX, MDBOOK, NEXTEST, PJDFSTEST, Tool};
 
-/// The prerequisites of one task.
+/// The prerequisites of one development task, which `cargo xtask setup` installs.
 pub struct Need {
-    /// The task's name, as given to `cargo xtask setup`.
+    /// The development task's name, as given to `cargo xtask setup`.
     pub what: &'static str,
     /// The package names in Debian and Ubuntu.
     pub packages: &'static [&'static str],
-    /// The other tasks whose prerequisites are included.
+    /// The other development tasks whose prerequisites this one also needs.
     pub includes: &'static [&'static str],
     /// The tools that Debian does not package.
     pub crates: &'static [Tool],
 }
 
-/// The prerequisites of all tasks.
+/// The prerequisites of all development tasks that `cargo xtask setup` knows.
 pub const NEEDS: &[Need] = &[
     Need { what: "build", packages: &["gcc", "libc6-dev"], includes: &[], crates: &[] },
     Need {
@@ -210,7 +210,7 @@ pub const NEEDS: &[Need] = &[
     },
 ];
 
-/// Finds a task's prerequisites by name.
+/// Finds the prerequisites of a development task by the name that `cargo xtask setup` takes.
 pub fn need(what: &str) -> Option<&'static Need> {
     NEEDS.iter().find(|need| need.what == what)
 }

@@ -31,12 +31,11 @@ pub enum Content {
         /// Mode 0755 instead of 0644.
         is_executable: bool,
     },
-    /// A symbolic link to the binary.
+    /// A symbolic link to the `lockstep` binary.
     Link,
 }
 
 impl Content {
-    /// Creates a non-executable file from `text`.
     pub fn text(text: String) -> Self {
         Self::File { bytes: text.into_bytes(), is_executable: false }
     }

@@ -10,13 +10,13 @@ use clap::{Arg, Command};
 /// The OCF exit status for invalid arguments.
 const OCF_ERR_ARGS: u8 = 2;
 
-/// The directory, below the prefix, of the agents' symlinks to this program.
+/// The directory, below the installation prefix, of the OCF resource agents' symlinks to this program.
 pub const DIRECTORY: &str = "lib/ocf/resource.d/lockstep";
 
-/// An agent's entry point. It takes the action, such as `start` or `monitor`.
+/// An OCF resource agent's entry point. It takes the action, such as `start` or `monitor`.
 type Agent = fn(&str) -> ExitCode;
 
-/// The name and entry point of each agent.
+/// The name and entry point of each OCF resource agent.
 pub const AGENTS: &[(&str, Agent)] = &[
     ("drbd", drbd_tools::ocf),
     ("Filesystem", cluster_tools::ocf::filesystem),
@@ -25,7 +25,7 @@ pub const AGENTS: &[(&str, Agent)] = &[
     ("controld", cluster_tools::ocf::controld),
 ];
 
-/// If `program` is an agent's symlink, returns the arguments for [`ocf`].
+/// If `program` is the symlink of an OCF resource agent, returns the equivalent arguments of `lockstep ocf`.
 pub fn called_as(program: &Path, args: &[OsString]) -> Option<Vec<OsString>> {
     let is_agent = program.parent().is_some_and(|directory| directory.ends_with(DIRECTORY));
     let name = program.file_name().filter(|_| is_agent)?;
@@ -43,7 +43,7 @@ pub fn command_line() -> Command {
         .after_help("Parameters are read from `OCF_RESKEY_NAME` variables; lockstep-agents(7) lists them.")
 }
 
-/// Runs `lockstep ocf AGENT ACTION`.
+/// Runs one action of an OCF resource agent (`lockstep ocf AGENT ACTION`) and returns its OCF exit status.
 pub fn ocf(args: Vec<OsString>) -> ExitCode {
     let matches = cli::matches(command_line(), args, OCF_ERR_ARGS);
     let word = |id| matches.get_one::<String>(id).map_or("", String::as_str);

@@ -126,7 +126,7 @@ fn run(options: Options) -> ExitCode {
     }
 }
 
-/// Returns the personality whose symlink this program was invoked through.
+/// Returns the command whose symlink this program was invoked through.
 fn by_file_name(called_as: &Path) -> Option<&'static Personality> {
     let name = called_as.file_name()?.to_str()?;
     personality::find(name).filter(|p| p.link.is_some())

@@ -13,7 +13,7 @@ pub struct Personality {
     pub name: &'static str,
     /// The entry point, which takes the arguments after the name.
     pub entry: fn(Vec<OsString>) -> ExitCode,
-    /// Returns the clap definition with which `entry` parses its arguments.
+    /// Returns the clap definition with which the command parses its arguments.
     definition: fn() -> Command,
     /// The directory, below the prefix, in which the command is installed as a symlink. `None` if it is only
     /// a subcommand.
@@ -45,7 +45,7 @@ pub const GROUPS: &[(Group, &str)] = &[
     (Group::Helper, "Run by other programs"),
 ];
 
-/// Every personality, in the order of `--help`.
+/// Every command of the multi-call binary, in the order of `--help`.
 #[rustfmt::skip]
 pub const PERSONALITIES: &[Personality] = &[
     row(Group::Monitor, "lint", lint::lint, lint::command_line),
@@ -105,13 +105,13 @@ const fn row(
     Personality { group, name, entry, definition, link: None }
 }
 
-/// Finds a personality by name.
+/// Finds a command of the multi-call binary by name.
 pub fn find(name: &str) -> Option<&'static Personality> {
     PERSONALITIES.iter().find(|personality| personality.name == name)
 }
 
 impl Group {
-    /// Returns the personalities under this heading.
+    /// Returns the commands that `lockstep --help` lists under this heading.
     pub fn members(self) -> impl Iterator<Item = &'static Personality> {
         PERSONALITIES.iter().filter(move |personality| personality.group == self)
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 /// The placeholder for this program's path in a unit file.
 const PROGRAM: &str = "@LOCKSTEP@";
 
-/// File name and text of every unit.
+/// The file name and text of each of Lockstep's systemd units.
 pub const UNITS: &[(&str, &str)] = &[
     ("glusterd.service", include_str!("../units/glusterd.service")),
     ("corosync.service", include_str!("../units/corosync.service")),

@@ -13,7 +13,7 @@ use crate::report::Report;
 /// The faults to inject into the active server, each of which causes a failover.
 const MEASURED: [&str; 5] = ["power-cut", "partition", "cables-pulled", "hung-server", "hung-disk"];
 
-/// The number of runs per fault.
+/// How many times the failover benchmark injects each fault.
 const RUNS: usize = 50;
 
 /// The target time from a fault to the first write on the surviving node.
@@ -24,7 +24,8 @@ const IDLE: [usize; 3] = [2, 3, 16];
 
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// Measures idle cost and failover time. Panics if the cluster misbehaves.
+/// Runs the cluster benchmark: the CPU and network use of an idle cluster, and a web site's downtime during
+/// failovers. Panics if the cluster misbehaves.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let runs = if effort.rounds == 1 { 1 } else { RUNS };
     let mut figures: Vec<Figure> = IDLE.into_iter().flat_map(idle).collect();

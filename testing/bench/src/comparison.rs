@@ -2,19 +2,20 @@
 
 use serde::Serialize;
 
-/// One row of the comparison table: a workload and its results for each contender.
+/// One row of the GlusterFS benchmark's table: a workload, and its results for upstream, Lockstep and the
+/// baselines.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Comparison {
-    /// The workload's label in the report.
+    /// The workload's label in the benchmark report.
     pub what: &'static str,
     pub unit: &'static str,
     /// Whether higher values are better.
     pub is_rate: bool,
     /// The target ratio of Lockstep's result to upstream's best.
     pub goal: f64,
-    /// Upstream's results, one per deployment.
+    /// The benchmark results of upstream GlusterFS, one for each time that it was deployed.
     pub original: Vec<f64>,
-    /// Lockstep's results, one per deployment.
+    /// Lockstep's benchmark results, one for each time that it was deployed.
     pub ours: Vec<f64>,
     /// The results on a local disk, if it was measured.
     pub disk: Vec<f64>,

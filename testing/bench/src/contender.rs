@@ -11,14 +11,15 @@ use anyhow::{Context, bail};
 use crate::fio::{REGION_MIB, Target};
 use crate::program::output;
 
-/// How long a server may take to start serving.
+/// How long a benchmarked block server may take to start serving.
 const START_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A block server on a backing file. Dropping it stops the server.
+/// A block server, such as nbdkit, that the benchmark compares Lockstep's DRBD with. It has its own backing
+/// file. Dropping it stops the server.
 pub struct Contender {
-    /// The label in the report.
+    /// The block server's label in the benchmark report.
     pub name: &'static str,
-    /// The device or socket that fio uses.
+    /// The device or NBD socket through which fio accesses this block server.
     pub subject: Target,
     server: Server,
 }

@@ -19,7 +19,7 @@ const MIRRORED_NBD: &str = "ours NBD, mirrored";
 const SLOW_ALONE: &str = "slow disk, no peer";
 const SLOW_MIRRORED: &str = "slow disk, mirrored";
 
-/// The label, frontend and minor number of each Lockstep configuration.
+/// The report label, the access method and the DRBD minor number of each benchmarked Lockstep configuration.
 const OURS: &[(&str, Frontend, u32)] = &[
     (ALONE, Frontend::Device, 1),
     (ALONE_NBD, Frontend::Nbd, 1),
@@ -33,7 +33,8 @@ const OURS: &[(&str, Frontend, u32)] = &[
 enum Frontend {
     Device,
     Nbd,
-    /// NBD on a slow disk, where only two workloads are run.
+    /// Access through NBD to a DRBD device whose disk has added latency. Only two of the fio workloads are
+    /// run on it.
     SlowNbd,
 }
 
@@ -64,7 +65,8 @@ const SYNC_MIN: f64 = 0.8;
 const IDLE_PERCENT_MAX: f64 = 1.0;
 const RESIDENT_MIB_MAX: f64 = 64.0;
 
-/// Runs all measurements. Contenders that cannot start are listed in the report.
+/// Runs the DRBD benchmark. Block servers that should be compared but cannot start are listed in the report
+/// as skipped.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     // Avoid /tmp, which may be a tmpfs.
     let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;

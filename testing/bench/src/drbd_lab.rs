@@ -15,7 +15,8 @@ use crate::program::output;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(300);
 /// The latency, in milliseconds, that a slow disk adds to each request.
 const SLOW_MS: &str = "0.2";
-/// The name of the server with a large disk and no peer, which measures memory use.
+/// The name of the benchmark's lab server that has a large DRBD disk and no peer. It is used to measure
+/// memory use.
 const HUGE: &str = "huge";
 const HUGE_GB: u32 = 100;
 const IDLE_S: u32 = 10;
@@ -86,7 +87,8 @@ impl DrbdLab {
         self.run_probe_pair("echo 172.16.16.3:9000", "ask 172.16.16.3:9000")
     }
 
-    /// Starts the probe `there` on the second server, then runs `here` on the first and returns its result.
+    /// Starts `bench plain` with the arguments `there` on the second server, then runs it with the arguments
+    /// `here` on the first, and returns the number that this prints.
     fn run_probe_pair(&self, there: &str, here: &str) -> anyhow::Result<f64> {
         let child = self.0.ssh("drbd1").arg(format!("bench plain {there}")).stdout(Stdio::piped()).spawn()?;
         let mut child = Reaped(child);
@@ -111,7 +113,7 @@ impl DrbdLab {
         Ok(most)
     }
 
-    /// Returns the daemon's resident memory after random writes across a 100 GB device.
+    /// Returns the DRBD daemon's resident memory after random writes across a 100 GB device.
     pub fn resident_mib(&self) -> anyhow::Result<f64> {
         self.0.attach_of_size(HUGE_GB, HUGE, HUGE, "raw", "/dev/xvdg")?;
         self.0.sh(HUGE, "drbdadm create-md --force r4 && drbdadm up r4 && drbdadm primary --force r4")?;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The target for a figure, in the figure's unit.
+/// The target that a benchmark's measured quantity should meet, in the unit of that quantity.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Goal {
@@ -22,17 +22,17 @@ impl std::fmt::Display for Goal {
 /// A quantity that was measured once or in several rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figure {
-    /// The label in the report.
+    /// The measured quantity's label in the benchmark report.
     pub what: String,
-    /// The unit in the report. Empty for a ratio.
+    /// The unit that the benchmark report prints after the value. Empty for a ratio.
     pub unit: &'static str,
     pub goal: Option<Goal>,
-    /// One value per round.
+    /// The measured value of each benchmark round.
     pub values: Vec<f64>,
 }
 
 impl Figure {
-    /// Creates a figure from a single measurement.
+    /// Creates a benchmark result from a single measurement.
     pub fn once(what: impl Into<String>, value: f64, unit: &'static str, goal: Option<Goal>) -> Self {
         Self { what: what.into(), unit, goal, values: vec![value] }
     }

@@ -14,7 +14,7 @@ pub const REGION_MIB: u32 = 512;
 /// An fio workload: access pattern, block size and queue depth.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 pub struct Workload {
-    /// The label in the report.
+    /// The fio workload's label in the benchmark report.
     pub name: &'static str,
     rw: &'static str,
     block_kib: u32,
@@ -112,12 +112,13 @@ pub fn parse_report(text: &str, workload: Workload) -> anyhow::Result<Measured> 
         .with_context(|| format!("fio's answer to {}", workload.name))
 }
 
-/// Writes the whole region once, so that no contender allocates blocks during a measurement.
+/// Writes fio's whole test region once, so that no blocks have to be allocated during a measurement. `start`
+/// returns the command to which fio's arguments are appended.
 pub fn prepare(start: &dyn Fn() -> Command, target: &Target) -> anyhow::Result<()> {
     output(start().args(fill_arguments(target))).map(drop)
 }
 
-/// Returns fio's arguments for writing the whole region once.
+/// Returns fio's arguments for writing its whole test region once.
 pub fn fill_arguments(target: &Target) -> Vec<String> {
     arguments(target, Workload { name: "fill", rw: "write", block_kib: 1024, depth: 4 })
 }

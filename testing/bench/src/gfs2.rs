@@ -25,13 +25,15 @@ pub use contender::serve_floor;
 pub use files::Scale;
 pub use uml::measure;
 
-/// The target for the daemon's peak memory: the default of the `memory` option plus the program itself.
+/// The benchmark's target for the GFS2 daemon's peak memory: the default of the `memory` option plus the
+/// program itself.
 const RESIDENT_MIB: f64 = 300.0;
 
 /// The divisor for the amount of work in User Mode Linux, whose system calls are ten times slower.
 const UML_PART: usize = 10;
 
-/// Runs all steps on all contenders, counts FUSE requests, and compares with the kernel's GFS2.
+/// Runs the GFS2 benchmark: measures all workloads on each compared file system, counts FUSE requests, and
+/// compares Lockstep with the kernel's GFS2.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     // A private namespace, so that all mounts disappear when this process exits.
     let segment = Segment::enter()?;
@@ -91,7 +93,8 @@ fn race(step: &Step, contenders: &[Contender]) -> Race {
     }
 }
 
-/// Creates empty results for the steps that [`measure`] runs, those that need no cold cache.
+/// Creates empty result tables for the benchmark workloads that need no cold cache. `place` is a prefix for
+/// their labels, and `entrants` names the compared implementations.
 pub fn warm_races(place: &str, entrants: &[&'static str]) -> Vec<Race> {
     let steps = STEPS.iter().filter(|step| !step.is_cold);
     let race = |step: &Step| Race {
@@ -104,7 +107,8 @@ pub fn warm_races(place: &str, entrants: &[&'static str]) -> Vec<Race> {
     steps.map(race).collect()
 }
 
-/// Parses the output of [`measure`] and adds it to the results of contender number `entrant`.
+/// Parses a benchmark run's output, one number per workload and line, and appends the numbers to the results
+/// of the implementation with index `entrant`.
 pub fn take_values(races: &mut [Race], entrant: usize, printed: &str) -> anyhow::Result<()> {
     let values = printed.lines().map(str::parse).collect::<Result<Vec<f64>, _>>();
     let values = values.with_context(|| printed.to_owned())?;

@@ -15,11 +15,13 @@ use crate::gfs2::{Scale, take_values, warm_races};
 use crate::race::Race;
 use crate::report::Report;
 
-/// The divisor for the workload sizes of `bench gfs2`, because the shared disk is small.
+/// The factor by which this benchmark shrinks the workloads of `bench gfs2`, because its shared disk is
+/// small.
 const PART: usize = 10;
 const LARGE_MIB: usize = 64;
 
-/// The label and mount options of each single-node contender.
+/// The report label and the mount options of each configuration in which GFS2 is benchmarked on a single
+/// node.
 const ALONE: [(&str, &str); 2] = [("lock_dlm", "noatime"), ("lock_nolock", "noatime,lockproto=lock_nolock")];
 const TWO: &str = "lock_dlm, two nodes at once";
 
@@ -74,7 +76,8 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     Ok(Report { races, figures, ..Report::new(effort.seconds) })
 }
 
-/// Records the slower node's result for each step.
+/// Parses the benchmark output of two nodes that ran concurrently, and records the slower node's result for
+/// each workload.
 fn slower(races: &mut [Race], outputs: &[String; 2]) -> anyhow::Result<()> {
     let entrant = ALONE.len();
     for text in outputs {

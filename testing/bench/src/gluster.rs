@@ -109,7 +109,8 @@ fn run(effort: Effort, mut contenders: Vec<Contender>, with_client: bool) -> any
     Ok(Report { beside, figures: vec![resident], ..Report::new(effort.seconds) })
 }
 
-/// Creates the rows of the comparison table, without results.
+/// Creates the rows of the GlusterFS benchmark's comparison table, without results. `goal` selects which of a
+/// workload's target ratios applies.
 fn rows(goal: impl Fn(&Goals) -> f64) -> Vec<Comparison> {
     let row = |what, unit, is_rate, goals: &Goals| Comparison {
         what,

@@ -83,7 +83,7 @@ enum Benchmark {
     Plain(plain::Probe),
 }
 
-/// The duration and number of measurements.
+/// The duration and number of a benchmark's measurements.
 #[derive(Clone, Copy)]
 pub struct Effort {
     /// The duration of one measurement.

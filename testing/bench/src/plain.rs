@@ -20,7 +20,7 @@ const REPLY_BYTES: usize = 24;
 const ROUND_TRIPS: usize = 5000;
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A probe to run in one server.
+/// A small measurement program that a benchmark runs inside a lab server.
 #[derive(Subcommand)]
 pub enum Probe {
     /// Reply to each request of one client
@@ -50,7 +50,7 @@ pub enum Probe {
     Writes { file: PathBuf },
 }
 
-/// Runs a probe and prints its result.
+/// Runs one of the benchmarks' small measurement programs inside a lab server, and prints its result.
 pub fn run(probe: &Probe) -> anyhow::Result<()> {
     match probe {
         Probe::Echo { address } => echo(*address),
@@ -63,7 +63,7 @@ pub fn run(probe: &Probe) -> anyhow::Result<()> {
     }
 }
 
-/// The number of lock resources per measurement.
+/// The number of DLM lock resources that one latency measurement uses.
 const NAMES: u64 = 2000;
 const TURNS: usize = 200;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -210,7 +210,8 @@ fn take(address: SocketAddr, device: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends all whole chunks of a device, and prints the rate in MiB/s.
+/// Sends a device's contents over TCP in fixed-size chunks, omitting a partial last chunk, and prints the
+/// rate in MiB/s.
 fn give(address: SocketAddr, device: &Path) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     let size = rustix::fs::seek(File::open(device)?, rustix::fs::SeekFrom::End(0))?;

@@ -2,22 +2,23 @@
 
 use serde::Serialize;
 
-/// One workload's results for each contender, with the targets.
+/// One workload's results for each benchmarked implementation, with the target ratios.
 #[derive(Clone, Debug, Serialize)]
 pub struct Race {
-    /// The workload's label in the report.
+    /// The workload's label in the benchmark report.
     pub what: String,
     pub unit: &'static str,
     /// Whether higher values are better.
     pub is_rate: bool,
-    /// Each contender's name and its value per round. The first is Lockstep.
+    /// The name of each benchmarked implementation, and its result in each round. The first is Lockstep.
     pub entrants: Vec<(&'static str, Vec<f64>)>,
-    /// The target ratio of Lockstep's result to each named contender's.
+    /// The target ratios of Lockstep's result to the results of other benchmarked implementations, by their
+    /// names.
     pub goals: &'static [(&'static str, f64)],
 }
 
 impl Race {
-    /// Returns the number of rounds that were run.
+    /// Returns the number of benchmark rounds that have results for this workload.
     pub fn rounds(&self) -> usize {
         self.entrants.iter().map(|(_, values)| values.len()).max().unwrap_or(0)
     }
@@ -29,7 +30,7 @@ impl Race {
         sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
     }
 
-    /// Returns how many times better Lockstep's median is than that of contender `name`.
+    /// Returns how many times better Lockstep's median is than that of the benchmarked implementation `name`.
     fn ratio(&self, name: &str) -> f64 {
         let ours = self.entrants.first().map_or(f64::NAN, |(ours, _)| self.median(ours));
         let other = self.median(name);

@@ -16,21 +16,21 @@ use crate::race::Race;
 #[derive(Serialize)]
 pub struct Row {
     pub contender: &'static str,
-    /// The workload's label.
+    /// The name of the fio workload, as the benchmark report prints it.
     pub work: &'static str,
     /// The round, starting at 0.
     pub round: usize,
     pub measured: Measured,
 }
 
-/// A pair of contenders whose IOPS ratio is reported.
+/// A pair of benchmarked implementations whose IOPS ratio is reported.
 #[derive(Serialize)]
 pub struct Ratio {
-    /// The contender in the numerator.
+    /// The report label of the benchmarked implementation whose IOPS are the ratio's numerator.
     pub of: &'static str,
-    /// The baseline in the denominator.
+    /// The report label of the baseline, whose IOPS are the ratio's denominator.
     pub to: &'static str,
-    /// The target ratio for each workload.
+    /// The IOPS ratio that the benchmark aims for, for each fio workload.
     pub goals: &'static [(Workload, f64)],
 }
 
@@ -40,22 +40,22 @@ pub struct Report {
     pub machine: Machine,
     /// The duration of each measurement.
     pub seconds: u32,
-    /// The ratios of medians to print.
+    /// The pairs of benchmarked implementations for which the report prints the ratio of median IOPS.
     pub ratios: &'static [Ratio],
     /// The fio results of every round.
     pub rows: Vec<Row>,
     /// The comparisons of upstream and Lockstep.
     pub beside: Vec<Comparison>,
-    /// The workloads with several contenders.
+    /// The results of the workloads that were measured on several implementations.
     pub races: Vec<Race>,
-    /// The results that fit no table.
+    /// Benchmark results that stand alone instead of in a comparison table.
     pub figures: Vec<Figure>,
     /// The measurements that were skipped, each with its reason.
     pub absent: Vec<String>,
 }
 
 impl Report {
-    /// Creates an empty report for measurements of `seconds` each.
+    /// Creates an empty benchmark report for measurements of `seconds` each.
     pub fn new(seconds: u32) -> Self {
         Self {
             machine: Machine::this(),
@@ -69,7 +69,8 @@ impl Report {
         }
     }
 
-    /// Returns a contender's round with the median IOPS for a workload.
+    /// Returns the fio result of the round with the median IOPS, for the benchmarked implementation
+    /// `contender` and the workload `work`.
     pub fn median(&self, contender: &str, work: &str) -> Option<Measured> {
         let mut found: Vec<Measured> = self
             .rows

@@ -8,19 +8,20 @@ use crate::Effort;
 use crate::fio::{self, Target, WORKLOADS, WRITE_1, Workload};
 use crate::report::Row;
 
-/// A contender in the fio rounds.
+/// A block device or NBD export that the benchmark measures with fio, alternating with the others in each
+/// round.
 pub struct Entrant<'a> {
-    /// The label in the report.
+    /// The device's label in the benchmark report.
     pub name: &'static str,
     /// The device or socket that fio uses.
     pub subject: Target,
-    /// Builds the fio command on the machine that has the target.
+    /// Builds the command that runs fio on the machine that has the benchmarked device or socket.
     pub start: Box<dyn Fn() -> Command + 'a>,
-    /// The workloads that this contender runs.
+    /// The fio workloads to run on this device.
     pub works: &'static [Workload],
 }
 
-/// Fills each contender's device, and then runs every workload on each contender for all rounds.
+/// Fills each benchmarked device, and then runs its fio workloads on each device in turn, once per round.
 pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> {
     for entrant in entrants {
         fio::prepare(&entrant.start, &entrant.subject)?;
@@ -41,7 +42,7 @@ pub fn rounds(entrants: &[Entrant], effort: Effort) -> anyhow::Result<Vec<Row>> 
     Ok(rows)
 }
 
-/// Drops the host's page cache, which backs all contenders' disks.
+/// Drops the host's page cache, which backs all benchmarked disks.
 ///
 /// Large writes leave large folios, and ext4 walks all blocks of a folio for each small write to it. No real
 /// disk has that cost, and a replicated device would pay it twice.

@@ -14,7 +14,7 @@ pub struct Boot {
     goal_s: f64,
 }
 
-/// The boot benchmarks, one for each init.
+/// The benchmarks of lab server boot time, one for each init program.
 pub const BOOTS: &[Boot] =
     &[Boot { init: "tiny", servers: 2, goal_s: 3.0 }, Boot { init: "systemd", servers: 6, goal_s: 10.0 }];
 
@@ -37,7 +37,8 @@ pub fn measure(boot: &Boot, rounds: usize) -> anyhow::Result<[Figure; 2]> {
     Ok(found)
 }
 
-/// Returns the seconds until all servers have booted and run a command.
+/// Boots servers in a fresh lab, concurrently if `at_once` is set, and returns the seconds until all have
+/// booted and run a command.
 fn once(boot: &Boot, at_once: bool) -> anyhow::Result<f64> {
     let lab = Lab::new("bench")?;
     let names: Vec<String> = (1..=boot.servers).map(|number| format!("server{number}")).collect();

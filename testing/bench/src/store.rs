@@ -16,9 +16,10 @@ use crate::startup::{self, BOOTS};
 const SERVER: &str = "server1";
 
 const STORE: &str = "the store";
-/// The label of a raw volume, which uses the host's page cache.
+/// The benchmark report's label for a raw volume, which is a loop device that uses the host's page cache.
 const CACHED_LOOP: &str = "loop, cached";
-/// The label of a raw volume with direct I/O, as the store's loop devices use.
+/// The benchmark report's label for a raw volume with direct I/O, which the loop devices of the other volume
+/// types also use.
 const DIRECT_LOOP: &str = "loop, direct";
 
 const RATIOS: &[Ratio] = &[

@@ -42,10 +42,10 @@ enum Implementation {
     Ours,
 }
 
-/// Two nodes that run one DRBD implementation at a time.
+/// The benchmark's two User Mode Linux nodes, which run one DRBD implementation at a time.
 struct Pair {
     nodes: [Node; 2],
-    /// Declared after `nodes`, so that it is dropped after them.
+    /// The network that the nodes share. Declared after `nodes`, so that it is dropped after them.
     _segment: Segment,
     _folder: TempDir,
 }
@@ -86,7 +86,7 @@ fn rows(effort: Effort) -> anyhow::Result<Vec<Row>> {
 }
 
 impl Pair {
-    /// Boots both nodes, with disks that are fully written and in sync.
+    /// Boots the benchmark's two User Mode Linux nodes, with DRBD disks that are fully written and in sync.
     fn boot() -> anyhow::Result<Self> {
         let segment = Segment::enter()?;
         let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;

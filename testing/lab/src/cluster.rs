@@ -7,7 +7,7 @@ pub const TOKEN_MS: u64 = 500;
 
 /// A server that runs the witness, which breaks ties between the nodes.
 pub struct Witness<'a> {
-    /// The server's name. It must not be a cluster node.
+    /// The name of the lab server that runs the witness. It must not be a cluster node.
     pub server: &'a str,
     pub address: &'a str,
 }

@@ -104,13 +104,13 @@ impl TestLab {
         result.text()
     }
 
-    /// Runs `nova` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
+    /// Runs `nova` and asserts exit status 1, an empty stdout, and that stderr contains `message`.
     #[track_caller]
     pub fn nova_refuses(&self, words: &[&str], message: &str) {
         self.refuses("nova", words, message);
     }
 
-    /// Runs `lockstep lab` and asserts exit status 1, an empty stdout, and `mistake` on stderr.
+    /// Runs `lockstep lab` and asserts exit status 1, an empty stdout, and that stderr contains `message`.
     #[track_caller]
     pub fn lab_refuses(&self, words: &[&str], message: &str) {
         self.refuses("lab", words, message);

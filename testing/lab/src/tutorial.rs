@@ -15,13 +15,14 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("visitor", &["visitor"]),
 ];
 
-/// The interactive programs. A row with one of these in its "where" column is an answer to a prompt.
+/// The interactive programs that the tutorial uses. A row of its tables with one of these in the "where"
+/// column is an answer to that program's prompt.
 const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 
-/// Whether a row's command works in Lockstep.
+/// Whether the command in a row of the tutorial works in Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RowStatus {
-    /// The command works.
+    /// The tutorial's original command works in Lockstep.
     Works,
     /// The original command must fail, and the corrected one works.
     Corrected,
@@ -29,7 +30,7 @@ pub enum RowStatus {
     NotYet,
     /// The original command is impossible in user space. Its replacement, if there is one, works.
     Cannot,
-    /// The step is unnecessary and is skipped.
+    /// This step of the tutorial is unnecessary in Lockstep and is skipped.
     NotNeeded,
 }
 
@@ -41,16 +42,17 @@ pub type Line = String;
 pub struct Row {
     /// The row's line number in the document, for messages.
     pub number: usize,
-    /// The preceding `###` heading, or an empty string.
+    /// The `###` heading that precedes the row in the tutorial, or an empty string.
     pub chapter: String,
-    /// Where the command runs: `cloud` (the host), a server, a group of servers, or a program's prompt.
+    /// Where the tutorial runs the command: `cloud` (the host), a server, a group of servers, or a program's
+    /// prompt.
     pub place: String,
     /// The command of the 2013 tutorial. `None` if it has none or only opens an editor.
     pub original: Option<Line>,
     /// The command to run in Lockstep, if there is one.
     pub command: Option<Line>,
     pub status: RowStatus,
-    /// The row's notes, which can name expected output.
+    /// The notes column of the tutorial's row, which can name expected output.
     pub notes: String,
 }
 
@@ -64,35 +66,38 @@ impl Row {
         }
     }
 
-    /// Whether the row answers a prompt of an earlier row's program.
+    /// Whether this row of the tutorial answers a prompt of the program that an earlier row started.
     pub fn is_at_prompt(&self) -> bool {
         PROMPTS.contains(&self.place.as_str())
     }
 
-    /// Returns the texts that the notes mark with "Says", which the output must contain.
+    /// Returns the strings that the command's output must contain. The notes of the tutorial's row introduce
+    /// each with "Says".
     pub fn expected_output(&self) -> Vec<&str> {
         after(&self.notes, "Says `")
     }
 
-    /// Returns the texts that the notes mark with "wait until it says". The command is repeated until it
-    /// prints them.
+    /// Returns the strings that the notes of the tutorial's row introduce with "wait until it says". The
+    /// command is repeated until it prints them.
     pub fn waits_for(&self) -> Vec<&str> {
         after(&self.notes, "ait until it says `")
     }
 }
 
-/// A command, with the rows that answer its prompts.
+/// A command of the tutorial, with the answers to its prompts.
 #[derive(Debug)]
 pub struct Step<'a> {
-    /// The row that has the command.
+    /// The row of the tutorial's table that contains the command.
     pub row: &'a Row,
     /// The answers to the command's prompts, for its stdin.
     pub answers: String,
-    /// The texts that the output must contain, from all of the step's rows.
+    /// The strings that the command's output must contain, from its own row of the tutorial and the rows that
+    /// answer its prompts.
     pub expected_output: Vec<&'a str>,
 }
 
-/// Groups rows into commands and their answers.
+/// Groups the rows of the tutorial's tables, so that each command is joined by the rows that answer its
+/// prompts.
 pub fn steps(rows: &[Row]) -> impl Iterator<Item = Step<'_>> {
     rows.chunk_by(|_, next| next.is_at_prompt()).map(|rows| Step {
         row: &rows[0],
@@ -115,7 +120,7 @@ pub fn block(name: &str) -> Line {
     blocks(&document()).remove(name).unwrap_or_else(|| panic!("docs/tutorial.md has no block {name}"))
 }
 
-/// Returns the rows of each `##` section, in order. Panics on a malformed row.
+/// Returns the table rows of each `##` section of the tutorial, in order. Panics on a malformed row.
 pub fn parts() -> Vec<Vec<Row>> {
     let text = document();
     let blocks = blocks(&text);

@@ -20,7 +20,7 @@ use crate::process;
 /// The timeout of each command, far above what any needs.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A wait longer than this is announced.
+/// The demo prints a notice when it has waited longer than this.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 
 /// The interval between checks for an interrupt while a command runs.

@@ -1,6 +1,6 @@
 //! Parses the output of `lockstep proc drbd`.
 
-/// The state of the first DRBD minor.
+/// The state of the first DRBD minor, as parsed from the output of `lockstep proc drbd`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Device {
     /// The connection state, such as `Connected` or `SyncSource`.
@@ -13,7 +13,7 @@ pub struct Device {
     pub resync: Option<Resync>,
 }
 
-/// The progress lines of a resync.
+/// The progress of a DRBD resync, as parsed from the output of `lockstep proc drbd`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Resync {
     /// The progress bar, such as `[==>....]`.

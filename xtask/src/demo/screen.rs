@@ -18,7 +18,8 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// Detects whether stdout is a capable terminal.
+    /// Sets up the demo's output, and detects whether stdout is a terminal that supports colours and
+    /// redrawing.
     pub fn begin() -> Self {
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         Self { is_terminal: std::io::stdout().is_terminal() && !dumb, has_bar: Cell::new(false) }
@@ -78,7 +79,7 @@ impl Screen {
         self.line(GREEN, &format!("-- {text}"));
     }
 
-    /// Reports the check that failed.
+    /// Prints that the demo failed, with the reason.
     pub fn failure(&self, text: &str) {
         self.line("", "");
         self.line(RED, &format!("The demo failed: {text}"));

@@ -18,10 +18,11 @@ use crate::demo::screen::Screen;
 use crate::demo::timeline::{Timeline, mib_per_s};
 use crate::demo::tutorial::{LOG, SERVERS};
 
-/// The timeout for reaching any state. The full sync takes longest.
+/// How long the demo waits for any expected state, such as a DRBD connection state. The full sync takes
+/// longest.
 const STATE_TIME_MAX: Duration = Duration::from_secs(90);
 
-/// The interval between state checks.
+/// The interval at which the demo checks whether an expected state has been reached.
 const POLL: Duration = Duration::from_millis(100);
 
 /// Without a terminal, a progress line is printed every this many tenths of a percent.
@@ -49,12 +50,12 @@ pub struct Story<'a> {
 }
 
 impl<'a> Story<'a> {
-    /// Creates a demo. With `keep`, the device is left up and mounted at the end.
+    /// Creates a demo. With `keep`, the DRBD device is left up and mounted at the end.
     pub fn new(lab: &'a Lab, screen: &'a Screen, timeline: &'a mut Timeline, keep: bool) -> Self {
         Self { lab, screen, timeline, keep, usable_bytes: 0 }
     }
 
-    /// Runs the whole scenario.
+    /// Runs the demo that `plot` selects, from start to end.
     pub fn run(mut self, plot: Plot) -> anyhow::Result<()> {
         match plot {
             Plot::Mirror => self.single_primary(),
@@ -242,7 +243,8 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// Brings the resource up again for `--keep`, and calls `mount` to mount it.
+    /// Brings the demo's DRBD resource up again and calls `mount` to mount it, so that a user who passed
+    /// `--keep` finds it running.
     fn bring_up_again(&self, mount: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.screen.chapter("Up again, for you to look around");
         self.both("drbdadm up r0")?;

@@ -11,17 +11,18 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Starts an empty timeline at the current time.
+    /// Starts the demo's timeline of events, empty and at the current time.
     pub fn begin() -> Self {
         Self { begun: Instant::now(), rows: Vec::new() }
     }
 
-    /// Records an event that has just happened, with its measurement.
+    /// Adds an event that has just happened to the demo's closing timeline. `measured` is the figure to show
+    /// next to it.
     pub fn note(&mut self, what: &str, measured: impl Into<String>) {
         self.rows.push((self.begun.elapsed(), what.to_owned(), measured.into()));
     }
 
-    /// Sets the measurement of the latest event.
+    /// Sets the figure that the demo's closing timeline shows next to the latest event.
     pub fn measured(&mut self, measured: String) {
         if let Some((_, _, last)) = self.rows.last_mut() {
             *last = measured;

@@ -25,7 +25,7 @@ pub const IMAGE: &str = "5cebb13a-f783-4f8c-8058-c4182c724ccd";
 /// A command that prints the DRBD and cluster logs since the server booted.
 pub const LOG: &str = "journalctl --boot --output cat --no-pager --unit lockstep-drbd --unit corosync";
 
-/// A command that prints the end of a web head's GlusterFS mount log.
+/// A command that prints the end of a web server's GlusterFS mount log.
 pub const MOUNT_LOG: &str = "tail /var/log/glusterfs/webData.log";
 
 /// The 2013 tutorial's report of its first `siege -c30 --time=30S`, as label, value and unit.

@@ -12,15 +12,15 @@ use anyhow::{Context, bail, ensure};
 use crate::demo::lab::Lab;
 use crate::demo::screen::Screen;
 
-/// The minimum time for a writer to reach a steady state.
+/// The minimum time that the demo lets a background writer run, so that it reaches a steady state.
 const FLOW_TIME_MIN: Duration = Duration::from_secs(2);
 const FLOW_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The interval between progress checks.
+/// The interval at which the demo checks a background workload's progress.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Returns the writer's command as it is displayed. It writes a file, fsyncs it and its directory, and only
-/// then prints its checksum.
+/// Returns the shell loop of the demo's background writer, as it is displayed. The loop writes a file, fsyncs
+/// it and its directory, and only then prints its checksum.
 pub fn files_below(directory: &str) -> String {
     format!(
         "mkdir {directory}; while f={directory}/$((++i)); head -c 4096 /dev/urandom > $f && sync $f {directory}\n\
@@ -33,7 +33,8 @@ fn script(line: &str) -> String {
     line.replace("\n> ", "\n")
 }
 
-/// A running workload and the lines that it has printed.
+/// A background workload of the demo, which prints one line per completed operation, and the lines printed so
+/// far.
 pub struct Workload {
     child: Child,
     lines: Receiver<(Instant, String)>,
@@ -41,7 +42,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Starts `line`, in its displayed form, in a server.
+    /// Starts the shell command `line` as a background workload in a lab server. The command may contain the
+    /// continuation prompts with which the demo displays it.
     pub fn start(lab: &Lab, server: &str, line: &str) -> anyhow::Result<Self> {
         let mut command = lab.ssh(server, &script(line));
         // Discard stderr: errors are expected when the server loses power.
@@ -68,7 +70,8 @@ impl Workload {
         self.done.len()
     }
 
-    /// Waits until the writer has acknowledged `files_min` files and has run for [`FLOW_TIME_MIN`].
+    /// Waits until the demo's background writer has written and fsynced `files_min` files, and at least two
+    /// seconds have passed.
     pub fn wait_for_steady_state(
         &mut self,
         lab: &Lab,

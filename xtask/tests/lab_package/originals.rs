@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::site::{EXAMPLES, INSTALL, Server, Site};
 
-/// Makes a package of the installed glusterfs-client, which owns the one file that has to be diverted.
+/// A script that builds a .deb from the installed glusterfs-client. That package owns the one file that
+/// Lockstep's package has to divert with dpkg.
 const REPACK: &str = "mkdir -p /tmp/client/DEBIAN; cd /tmp/client
     dpkg --status glusterfs-client | grep -E '^(Package|Version|Architecture|Maintainer|Description):' > DEBIAN/control
     for f in $(dpkg --listfiles glusterfs-client); do if [ -f $f ]; then mkdir -p .${f%/*}; cp -a $f .$f; fi; done

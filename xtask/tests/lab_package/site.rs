@@ -16,7 +16,8 @@ pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
 /// inode.
 pub const INSTALL: &str = "dpkg --install /root/lockstep.deb";
 
-/// A command that runs `script` in a strict bash. The lab's own `lockstep` comes first in PATH, so a function hides it.
+/// Returns a command that runs `script` in `bash -eo pipefail`. A shell function makes `lockstep` refer to
+/// the packaged binary, because the lab's own comes first in PATH.
 fn bash(script: &str) -> String {
     let script = script.replace('\'', r"'\''");
     format!("bash -eo pipefail -c 'lockstep() {{ /usr/bin/lockstep \"$@\"; }}\n{script}'")
@@ -28,7 +29,8 @@ pub struct Site {
 }
 
 impl Site {
-    /// Builds the package and boots servers from 10.0.0.2 on, each with the named empty disks.
+    /// Builds the Debian package and boots a lab server for each of `names`, with addresses from 10.0.0.2 on.
+    /// Each server gets the named empty disks.
     pub fn boot(test: &str, names: &'static [&'static str], disks: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let deb = directory.path().join("lockstep.deb");
@@ -82,7 +84,7 @@ pub struct Server<'a> {
 }
 
 impl Server<'_> {
-    /// Runs a script, every command of which must succeed.
+    /// Runs a shell script in the lab server and returns its stdout. Panics if any command in it fails.
     #[track_caller]
     pub fn run(&self, script: &str) -> String {
         self.lab.inside(self.name, &bash(script))
@@ -109,7 +111,8 @@ impl Server<'_> {
         self.wait("lockstep proc drbd; test \"$(drbdadm dstate all | sort -u)\" = UpToDate/UpToDate");
     }
 
-    /// Starts a writer in each of these directories of /srv, as a service that declares no order.
+    /// For each of these mount points below /srv, starts a process that keeps writing to it. Each runs as a
+    /// systemd service without explicit ordering dependencies.
     #[track_caller]
     pub fn start_writers(&self, mounts: &str) {
         self.run(&format!(
@@ -121,7 +124,8 @@ impl Server<'_> {
         self.writers_progress(mounts);
     }
 
-    /// Waits until each writer completes more fsync(2) calls, which shows that none has seen an error.
+    /// Waits until the test's background writer on each of `mounts` completes more fsync(2) calls, which
+    /// shows that none has seen an error.
     #[track_caller]
     pub fn writers_progress(&self, mounts: &str) {
         self.run(&format!("for m in {mounts}; do cp /root/$m.count /root/$m.seen; done"));
@@ -132,7 +136,8 @@ impl Server<'_> {
         ));
     }
 
-    /// Asserts that the files hold exactly the lines that the stopped writers acknowledged.
+    /// Asserts that the test's background writers, now stopped, left exactly the lines that they had
+    /// acknowledged in their files on `mounts`.
     #[track_caller]
     pub fn nothing_is_lost(&self, mounts: &str) {
         self.run(&format!(
@@ -150,7 +155,8 @@ impl Server<'_> {
         )
     }
 
-    /// Reboots, and checks that the shutdown had no failure or time-out and that it logged each pair in order.
+    /// Reboots the lab server, and checks that the shutdown had no failure or time-out. For each pair of
+    /// messages in `order`, the journal must have the first before the second.
     #[track_caller]
     pub fn reboot(&self, order: &[(&str, &str)]) {
         self.lab.nova(&["reboot", self.name]);

@@ -5,8 +5,8 @@ use crate::site::{EXAMPLES, INSTALL, Server, Site};
 /// The mount points below /srv. `mirror` and `gluster` are in fstab, and [`BY_HAND`] mounts the others.
 const MOUNTS: &str = "mirror gluster gfs2 single";
 
-/// Mounts the file systems that are not in fstab. The volume `single` has one brick, so no replica can hide
-/// that it stopped too early.
+/// A script that mounts the test's file systems that are not in fstab. The GlusterFS volume `single` has only
+/// one brick, so that no replica can hide a brick that stops too early at shutdown.
 const BY_HAND: &str = "mount -t gfs2 /dev/drbd1 /srv/gfs2; mount -t glusterfs alpha:/single /srv/single";
 
 #[test]

@@ -71,7 +71,8 @@ pub fn write(page: &mut Page) {
     }
 }
 
-/// Returns the index of a scope's heading, and the preposition and contexts that qualify its names.
+/// Returns where lockstep-cib(5) lists the names of a CIB scope: the index of the heading, and a preposition
+/// and its object that say where the names apply, such as "if" and "promotable".
 fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
     match scope {
         Scope::Property => (0, "", ""),

@@ -16,11 +16,11 @@ pub enum Block {
     Paragraph(String),
     /// One form of a command; may be wrapped.
     Usage(String),
-    /// Preformatted lines.
+    /// Lines of a manual page whose layout is kept as written.
     Literal(String),
     /// A term and its description.
     Definition(String, String),
-    /// A value of the preceding definition, and its description.
+    /// One possible value of the term that the manual page has just defined, and the value's description.
     Value(String, String),
     /// The file name of another page, and its description.
     Link(String, String),

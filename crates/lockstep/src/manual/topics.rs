@@ -10,7 +10,7 @@ pub struct Topic {
     /// The page's file name, `NAME.SECTION`.
     pub file: &'static str,
     pub about: &'static str,
-    /// The group of commands that the page relates to, or `None` for all.
+    /// The group of commands that the manual page relates to, or `None` if it concerns all of them.
     pub group: Option<Group>,
     pub write: fn(&mut Page),
 }

@@ -10,7 +10,8 @@ use crate::state::{Network, Nic, Server};
 /// The first host number to allocate. Number 1 conventionally belongs to a gateway.
 const FIRST_HOST: u128 = 2;
 
-/// The addresses that are unavailable to a new interface.
+/// What the allocation of an address must consider: the servers and interfaces that already have addresses,
+/// and the new server's name.
 #[derive(Clone, Copy, Debug)]
 pub struct Allocated<'a> {
     /// The lab's existing servers.
@@ -22,7 +23,8 @@ pub struct Allocated<'a> {
 }
 
 impl<'a> Allocated<'a> {
-    /// Returns the name of the server with an interface on `network` that satisfies `has`.
+    /// Returns the name of the server that has an interface on `network` for which the predicate `has` is
+    /// true.
     fn owner(&self, network: &Network, has: impl Fn(&Nic) -> bool) -> Option<&'a str> {
         let on_it = |nics: &[Nic]| nics.iter().any(|nic| nic.network == network.id && has(nic));
         let own = on_it(self.nics).then_some(self.server);

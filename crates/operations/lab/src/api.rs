@@ -25,7 +25,7 @@ use crate::process::Process;
 use crate::servers;
 use crate::state::{Records, Server};
 
-/// Interval between scans for newly booted servers.
+/// Interval between scans for newly booted lab servers.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The token that every login receives. A lab has one user, so credentials are not checked.
@@ -33,7 +33,8 @@ const TOKEN: &str = "lab";
 
 const JSON: &str = "application/json";
 
-/// The limits of the API. They are generous, because only the lab's own servers can connect.
+/// The HTTP limits of the lab's OpenStack API. They are generous, because only the lab's own servers can
+/// connect.
 const HTTP: Config = Config {
     head_bytes_max: 64 << 10,
     headers_max: 1024,
@@ -72,8 +73,8 @@ pub fn run(lab: &Lab, args: &ApiArgs) -> Result<()> {
     }
 }
 
-/// Listens inside a server until its init exits. The socket must close then, or it would keep the server's
-/// network namespace alive.
+/// Serves the OpenStack API on the loopback interface of a lab server until its init exits. The socket must
+/// close then, or it would keep the server's network namespace alive.
 fn listen(lab: &Lab, init: Process, port: u16) -> io::Result<()> {
     let pidfd = init.pidfd().ok_or(io::ErrorKind::NotFound)?;
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, port));

@@ -16,7 +16,7 @@ const BURST_BYTES_MIN: u32 = 65536;
 /// second.
 const BURST_MS: u32 = 10;
 
-/// The longest time that a frame may be queued before it is dropped.
+/// The longest time that the bandwidth limiter may queue a frame before it drops it.
 const LATENCY_MS: u32 = 50;
 
 /// Returns an interface's limit in megabits per second, or `None` if it is unlimited.
@@ -24,7 +24,7 @@ pub fn limit(server: &Server, nic: &Nic) -> Option<u32> {
     (nic.network == PUBLIC && !server.no_limits).then(|| flavor_of(server).public_mbit_per_s)
 }
 
-/// Formats the public interface's limit for `nova show`.
+/// Formats the bandwidth limit of a lab server's public interface for `nova show`.
 pub fn text(server: &Server) -> String {
     let Some(public) = server.nics.iter().find(|nic| nic.network == PUBLIC) else {
         return "no public interface".to_owned();
@@ -37,8 +37,8 @@ pub fn ifb_commands(meter: &str) -> String {
     format!("link add {meter} type ifb\nlink set {meter} up\n")
 }
 
-/// Returns the `tc -batch` commands that limit `port` in both directions. The port must already have a clsact
-/// qdisc.
+/// Returns the `tc -batch` commands that limit the bandwidth of the interface `port` in both directions. Its
+/// incoming traffic is shaped on the ifb device `meter`. The port must already have a clsact qdisc.
 pub fn tc_commands(port: &str, meter: &str, mbit_per_s: u32) -> String {
     let bucket = bucket(mbit_per_s);
     let mut rules = format!("qdisc add dev {port} root {bucket}\nqdisc add dev {meter} root {bucket}\n");

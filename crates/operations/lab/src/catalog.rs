@@ -11,7 +11,7 @@ use crate::state::Server;
 pub struct Image {
     /// The id that `--image` takes.
     pub id: Uuid,
-    /// The name, which `--image` takes too.
+    /// The image's name, which `nova boot --image` accepts as well as its id.
     pub name: &'static str,
     /// The value of `LOCKSTEP_ERA` in servers of this image, if it is set.
     pub era: Option<&'static str>,
@@ -51,10 +51,11 @@ pub const ORIGINALS: Uuid = uuid!("6c6f636b-7374-4570-8000-000000000002");
 pub struct Flavor {
     /// The number that `--flavor` takes.
     pub id: u32,
-    /// The name, which `--flavor` takes too.
+    /// The flavor's name, which `nova boot --flavor` accepts as well as its number.
     pub name: &'static str,
     pub memory_mib: u64,
-    /// For display only: a server's root is as large as the host's.
+    /// The root disk size that `nova` displays. It is not enforced: a lab server's root file system is as
+    /// large as the host's.
     pub disk_gb: u32,
     /// The CPU quota, in processors. It is capped at the number that the host has.
     pub vcpus: u32,

@@ -239,7 +239,8 @@ pub fn freeze(lab: &Lab, server: Uuid, frozen: bool) -> Result<()> {
     set_state(&state, value, &state, value)
 }
 
-/// Writes `value` to `file` until `shown` contains the line `reached` or the timeout expires.
+/// Repeatedly writes `value` to the cgroup freezer's control file `file`, until the status file `shown`
+/// contains the line `reached`. A timeout ends the wait without an error.
 fn set_state(file: &Path, value: &str, shown: &Path, reached: &str) -> Result<()> {
     let deadline = Instant::now() + FREEZE_TIMEOUT;
     loop {

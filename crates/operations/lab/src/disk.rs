@@ -49,8 +49,8 @@ pub fn remove(lab: &Lab, volume: Uuid) -> Result<()> {
     }
 }
 
-/// Binds a volume to a loop device. Unless the volume is raw, the store must be running, and direct I/O is
-/// used so that nothing is cached between the server's page cache and the store.
+/// Binds a volume to a loop device. Unless the volume is raw, the lab's volume daemon must be running, and
+/// direct I/O is used so that nothing is cached between the server's page cache and that daemon.
 pub fn bind(lab: &Lab, volume: &Volume) -> Result<LoopDevice> {
     udev::hide_volumes();
     let path = match volume.kind {
@@ -66,8 +66,8 @@ pub fn bind(lab: &Lab, volume: &Volume) -> Result<LoopDevice> {
         .context(|| format!("bind a loop device to {}", path.display()))
 }
 
-/// Returns the loop devices bound to the volume's current generation. Matches by file name, because the
-/// kernel reports the path relative to whichever mount it was opened from.
+/// Returns the loop devices bound to the volume, except those left over from a forced detach. Matches by file
+/// name, because the kernel reports the path relative to whichever mount it was opened from.
 fn loop_devices(volume: &Volume) -> Vec<LoopDevice> {
     let name = store::file_name(volume);
     let bound = LoopDevice::bound().into_iter();

@@ -32,7 +32,7 @@ use block::mountinfo;
 /// How long to wait for killed processes to exit and for loop devices to be released.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for another command to release the lab's lock.
+/// How long `lockstep lab down` waits for another command to release the lab's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The subcommands of `lockstep lab` that run as daemons.

@@ -15,7 +15,7 @@ use crate::root::PROGRAM;
 use crate::state::{Init, Records, Server};
 use crate::{bandwidth, table};
 
-/// Where `lockstep mount-health` listens in each head.
+/// The port on which `lockstep mount-health` listens in each web server behind the load balancer.
 const HEALTH_PORT: u16 = 24080;
 
 const HEALTH_UNIT: &str = "lockstep-mount-health.service";
@@ -23,11 +23,11 @@ const HEALTH_UNIT: &str = "lockstep-mount-health.service";
 /// The socket of HAProxy's runtime API, inside the entry server.
 const SOCKET: &str = "/run/haproxy-entry.sock";
 
-/// HAProxy tuning for heads with a bandwidth limit. Larger TCP windows overflow the limiter's queue, and the
-/// resulting losses starve individual responses.
+/// An HAProxy setting that shrinks the TCP receive window, for web servers with a bandwidth limit. Larger
+/// windows overflow the limiter's queue, and the resulting losses starve individual responses.
 const SMALL_WINDOWS: &str = "    tune.rcvbuf.server 8192\n";
 
-/// How long HAProxy may take to load a configuration and check every head once.
+/// How long HAProxy may take to load a configuration and check every web server once.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -49,13 +49,14 @@ pub struct EntryArgs {
     json: bool,
 }
 
-/// The state of one web head, as HAProxy reports it.
+/// The state of one web server behind the load balancer, as HAProxy reports it.
 #[derive(Debug, Serialize)]
 struct Head {
     name: String,
-    /// `UP` or `DOWN`.
+    /// HAProxy's status of the web server: `UP` or `DOWN`.
     status: String,
-    /// The number of requests since the list of heads was last set.
+    /// The number of requests that HAProxy sent to this web server since its list of web servers was last
+    /// set.
     requests: u64,
     /// The result of the latest health check, or `None` before the first.
     check: Option<String>,
@@ -67,7 +68,8 @@ fn mount_point(path: &str) -> std::result::Result<String, &'static str> {
     is_plain.then(|| path.to_owned()).ok_or("expected an absolute path without \", \\, $ or %")
 }
 
-/// Reconfigures HAProxy if heads are given, and returns the state of all heads as a table or JSON.
+/// Reconfigures the HAProxy load balancer if `args` lists web servers, and returns the state of all its web
+/// servers as a table or JSON.
 pub fn run(lab: &Lab, args: &EntryArgs) -> Result<String> {
     let records = Records::load(lab)?;
     let entry = records.server("entry", &args.server)?;
@@ -125,7 +127,8 @@ fn configure(lab: &Lab, entry: &Server, heads: &[&Server], mount: &str) -> Resul
     install(lab, entry, "/etc/haproxy/haproxy.cfg", &configuration, "haproxy.service")
 }
 
-/// Generates haproxy.cfg. Each head is reached over the first network that it shares with the entry server.
+/// Generates haproxy.cfg for the load balancer `entry`. Each web server in `heads` is reached over the first
+/// network that it shares with the load balancer.
 fn configuration(entry: &Server, heads: &[&Server]) -> Result<String> {
     let mut servers = String::new();
     let mut tuning = "";
@@ -168,7 +171,8 @@ fn install(lab: &Lab, server: &Server, path: &str, text: &str, unit: &str) -> Re
     done.context(|| format!("entry: start {unit} in {}", server.name))
 }
 
-/// Waits until HAProxy, which reloads asynchronously, has checked exactly the heads in `wanted`.
+/// Waits until HAProxy, which reloads asynchronously, lists exactly the web servers in `wanted` and has run a
+/// health check on each.
 fn await_checks(entry: &Incarnation, wanted: &[&Server]) -> Result<Vec<Head>> {
     let is_current = |heads: &Vec<Head>| {
         heads.iter().map(|head| &head.name).eq(wanted.iter().map(|head| &head.name))

@@ -8,13 +8,15 @@ use std::path::Path;
 use crate::catalog::Image;
 use crate::error::Result;
 
-/// The directory for the stand-in scripts, which precedes the host's programs in `PATH`.
+/// The directory in a lab server for the scripts that imitate commands of the tutorial's old distributions.
+/// It precedes the host's programs in `PATH`.
 const SBIN: &str = "usr/local/sbin";
 
-/// The path and contents of the package table that the scripts share.
+/// The path and contents of a helper that tells whether a lab server has a package. The imitated package
+/// management commands share it.
 const PACKAGES: (&str, &str) = ("usr/local/lib/lockstep/package", include_str!("era/package"));
 
-/// The name and contents of each stand-in script.
+/// The name and contents of each script that imitates a command of the tutorial's old distributions.
 const PROGRAMS: &[(&str, &str)] = &[
     ("apt-get", include_str!("era/apt-get")),
     ("yum", include_str!("era/yum")),
@@ -23,7 +25,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("sudo", include_str!("era/sudo")),
 ];
 
-/// The files in which a distribution differs from Debian.
+/// The files that make a lab server look like one of the tutorial's distributions instead of Debian.
 #[derive(Debug)]
 pub struct Distribution {
     /// Paths and contents. They are written on a server's first boot and can be edited afterwards.
@@ -39,12 +41,12 @@ const SSHD_CONFIG: (&str, &str) = ("etc/ssh/sshd_config", include_str!("era/sshd
 /// one that Lockstep lacks.
 const MASKED_UNIT: &str = "";
 
-/// The files of Ubuntu 12.04.
+/// The files that make a lab server look like Ubuntu 12.04.
 pub const UBUNTU: Distribution = Distribution {
     files: &[GLOBAL_COMMON, SSHD_CONFIG, ("etc/systemd/system/pacemaker.service", MASKED_UNIT)],
 };
 
-/// The files of CentOS 6.3, with nginx from EPEL.
+/// The files that make a lab server look like CentOS 6.3, with nginx from EPEL.
 pub const CENTOS: Distribution = Distribution {
     files: &[
         SSHD_CONFIG,
@@ -55,8 +57,8 @@ pub const CENTOS: Distribution = Distribution {
     ],
 };
 
-/// Installs the image's stand-in scripts by calling `script` with each path, relative to the server's root,
-/// and its contents.
+/// Installs the scripts that imitate the commands of the image's distribution. Calls `script` with each one's
+/// path, relative to the server's root, and its contents.
 pub fn install_scripts(image: &Image, mut script: impl FnMut(&Path, &str) -> Result<()>) -> Result<()> {
     if image.distribution.is_none() {
         return Ok(());

@@ -15,19 +15,22 @@ use crate::layout::Lab;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventKind {
-    /// A fault was injected. The words are the arguments of `lockstep lab fault`.
+    /// A fault was injected. The event's arguments are those of the `lockstep lab fault` command that
+    /// injected it.
     Fault,
-    /// A fault was healed. The words are the arguments of `lockstep lab fault`.
+    /// A fault was healed. The event's arguments are those of the `lockstep lab fault` command that healed
+    /// it.
     Heal,
-    /// A server has booted. The only word is its name.
+    /// A lab server has booted. The event's only argument is the server's name.
     Boot,
-    /// A server shut down cleanly. The words are its name and `reboot` or `poweroff`.
+    /// A lab server shut down cleanly. The event's arguments are the server's name and `reboot` or
+    /// `poweroff`.
     Shutdown,
-    /// A scenario started. The words are its file and its seed.
+    /// A fault scenario started. The event's arguments are the scenario's file and its seed.
     Play,
 }
 
-/// One line of the log.
+/// One line of the lab's event log, such as a fault or a boot.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Event {
     /// When the event had taken effect, by the host's clock.

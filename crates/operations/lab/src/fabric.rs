@@ -18,7 +18,7 @@ use crate::layout::{Lab, NETNS_ROOT};
 use crate::netns;
 use crate::state::{Network, Records, Server};
 
-/// A bridge without ports. Redirecting a frame to it drops the frame.
+/// The name of a bridge without ports. Redirecting a frame to it drops the frame.
 const BLACKHOLE: &str = "void";
 
 /// Returns the name of a network's bridge, within the 15 characters that an interface name may have.
@@ -26,7 +26,7 @@ pub fn bridge(network: Uuid) -> String {
     format!("br{:08x}", network.as_fields().0)
 }
 
-/// Returns the name of the fabric's end of a server's veth pair.
+/// Returns the name of the bridge's end of the veth pair that forms a server's interface.
 pub fn port(server: Uuid, index: usize) -> String {
     format!("v{:08x}-{index}", server.as_fields().0)
 }
@@ -36,13 +36,14 @@ fn ifb_device(server: Uuid, index: usize) -> String {
     format!("i{:08x}-{index}", server.as_fields().0)
 }
 
-/// Returns the name of the relay's veth, which replaces the port of an impaired link (see
-/// [`crate::link_emulation`]).
+/// Returns the name of the veth through which an impaired link's frames are relayed. Its peer takes the place
+/// of the server's port on the bridge (see [`crate::link_emulation`]).
 pub fn relay_end(server: Uuid, index: usize) -> String {
     format!("w{:08x}-{index}", server.as_fields().0)
 }
 
-/// Returns the names of all interfaces in the fabric. Empty if the fabric does not exist.
+/// Returns the names of all interfaces in the network namespace of the lab's bridges. Empty if the namespace
+/// does not exist.
 pub fn interface_names(lab: &Lab) -> Result<BTreeSet<String>> {
     links(lab, &[])
 }
@@ -88,8 +89,8 @@ fn ip(words: &[&str]) -> Result<String> {
     Err(Error::refused(format!("ip {}: {}", words.join(" "), message.trim())))
 }
 
-/// Lists the fabric's interfaces, filtered by the `ip link show` arguments in `kind`. Empty if the fabric
-/// does not exist.
+/// Lists the interfaces in the network namespace of the lab's bridges, filtered by the `ip link show`
+/// arguments in `kind`. Empty if the namespace does not exist.
 fn links(lab: &Lab, kind: &[&str]) -> Result<BTreeSet<String>> {
     let fabric = lab.fabric();
     if !Path::new(NETNS_ROOT).join(&fabric).exists() {
@@ -103,12 +104,12 @@ fn links(lab: &Lab, kind: &[&str]) -> Result<BTreeSet<String>> {
         .collect())
 }
 
-/// Names of the bridges in the fabric.
+/// Returns the names of the bridges in the lab's network namespace.
 fn bridges(lab: &Lab) -> Result<BTreeSet<String>> {
     links(lab, &["type", "bridge"])
 }
 
-/// Creates the fabric and the bridges of `networks` unless they exist.
+/// Creates the lab's network namespace (the fabric) and in it the bridges of `networks`, unless they exist.
 pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &'a Network>) -> Result<()> {
     let fabric = lab.fabric();
     let path = Path::new(NETNS_ROOT).join(&fabric);
@@ -170,7 +171,7 @@ pub fn plug(lab: &Lab, records: &Records, server: &Server, pid: i32) -> Result<(
     batch("tc", &lab.fabric(), &rules)
 }
 
-/// Removes what remains of a server's interfaces in the fabric.
+/// Removes what remains of a server's interfaces in the network namespace of the lab's bridges.
 pub fn unplug(lab: &Lab, server: &Server) -> Result<()> {
     if server.nics.is_empty() {
         return Ok(());
@@ -258,7 +259,7 @@ pub fn remove_bridge(lab: &Lab, network: Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Removes the fabric's namespace and with it all of its interfaces.
+/// Removes the network namespace that holds the lab's bridges, and with it all interfaces in it.
 pub fn remove(lab: &Lab) -> Result<()> {
     let fabric = lab.fabric();
     if Path::new(NETNS_ROOT).join(&fabric).exists() {

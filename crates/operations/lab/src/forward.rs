@@ -25,7 +25,7 @@ use crate::process::Process;
 use crate::state::Records;
 use crate::supervisor::log_file;
 
-/// How long to wait for a forward to exit after SIGTERM.
+/// How long to wait for a port forward's process to exit after SIGTERM.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of `lockstep lab forward`.
@@ -48,7 +48,7 @@ pub struct ForwardArgs {
     detached: bool,
 }
 
-/// The registration of a running forward.
+/// The record of a running port forward from the host to a lab server.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Forward {
     /// The port on the host's loopback interface.
@@ -60,7 +60,7 @@ pub struct Forward {
     pub process: Process,
 }
 
-/// Starts or stops a forward. In the foreground, runs until a signal arrives.
+/// Starts or stops a port forward. In the foreground, runs until a signal arrives.
 pub fn run(lab: &Lab, args: &ForwardArgs) -> Result<()> {
     let (port, target) = match (args.stop, args.port, &args.target) {
         (Some(port), ..) => return stop(lab, port),
@@ -94,7 +94,7 @@ fn record_path(lab: &Lab, port: u16) -> PathBuf {
     directory(lab).join(format!("{port}.json"))
 }
 
-/// Lists the lab's running forwards, sorted by port.
+/// Lists the lab's running port forwards, sorted by port.
 pub fn all(lab: &Lab) -> Vec<Forward> {
     let entries = fs::read_dir(directory(lab)).into_iter().flatten().flatten();
     let mut all: Vec<Forward> = entries
@@ -108,7 +108,7 @@ pub fn all(lab: &Lab) -> Vec<Forward> {
     all
 }
 
-/// Stops the forward of `port` and waits for its process to exit.
+/// Stops the port forward that listens on `port` and waits for its process to exit.
 fn stop(lab: &Lab, port: u16) -> Result<()> {
     let running = all(lab);
     let Some(forward) = running.iter().find(|forward| forward.port == port) else {
@@ -132,12 +132,12 @@ fn terminate(forward: &Forward) -> Result<()> {
     )))
 }
 
-/// Stops all of the lab's forwards, and returns the first failure.
+/// Stops all of the lab's port forwards, and returns the first failure.
 pub fn stop_all(lab: &Lab, _lock: &LabLock) -> Result<()> {
     all(lab).iter().map(terminate).fold(Ok(()), Result::and)
 }
 
-/// Starts a forward in the background and waits until it listens.
+/// Starts a port forward as a background process and waits until it listens.
 fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
     fs::create_dir_all(directory(lab)).context(|| format!("create {}", directory(lab).display()))?;
     let log = directory(lab).join(format!("{port}.log"));
@@ -166,7 +166,7 @@ fn detach(lab: &Lab, port: u16, target: &str) -> Result<()> {
     Err(Error::refused(message.trim().trim_start_matches("lockstep lab: ").to_owned()))
 }
 
-/// Listens and relays connections until a signal arrives.
+/// Runs a port forward: listens on the host and relays connections to the lab server until a signal arrives.
 fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool) -> Result<()> {
     if detached {
         // Detach from the caller's terminal, so that closing it does not stop the forward.
@@ -198,8 +198,8 @@ fn serve(lab: &Lab, port: u16, server: String, server_port: u16, detached: bool)
     Ok(())
 }
 
-/// Prints the listening addresses. A background forward then closes stdout, which releases the command that
-/// started it.
+/// Prints the addresses on which a port forward listens. A forward in the background then closes stdout,
+/// which lets the command that started it return.
 fn announce(text: &str, detached: bool) {
     let more = if detached { "" } else { "; press Ctrl-C to stop" };
     let _ = writeln!(io::stdout(), "{text}{more}");

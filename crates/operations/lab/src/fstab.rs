@@ -15,7 +15,7 @@ use crate::error::{Context, Result};
 /// An fstab(5) entry for a block device.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Entry {
-    /// `/dev/…`, `UUID=…` or `LABEL=…`.
+    /// The fstab entry's device: `/dev/…`, `UUID=…` or `LABEL=…`.
     what: String,
     point: String,
     /// File system type.

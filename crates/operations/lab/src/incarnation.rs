@@ -86,8 +86,8 @@ impl Incarnation {
         }
     }
 
-    /// Reads a server's record, whose processes may have exited since. Returns `None` after a clean
-    /// power-off.
+    /// Reads the runtime record of a lab server's latest boot. The processes that it names may have exited
+    /// since. Returns `None` after a clean power-off.
     pub fn load(lab: &Lab, server: Uuid) -> Result<Option<Self>> {
         let path = path(lab, server);
         match read_json::<Self>(&path)? {
@@ -111,7 +111,7 @@ impl Incarnation {
         write_json(&path(lab, server), self)
     }
 
-    /// Deletes the server's record, if there is one.
+    /// Deletes the runtime record of a lab server's current boot, if there is one.
     pub fn remove(lab: &Lab, server: Uuid, _lock: &LabLock) {
         let _ = std::fs::remove_file(path(lab, server));
     }

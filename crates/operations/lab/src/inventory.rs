@@ -14,7 +14,7 @@ use crate::table::render;
 /// The status shown for a record that cannot be read, usually because another version wrote it.
 const UNREADABLE: &str = "UNREADABLE";
 
-/// Returns a table with one row for each store, server, forward and volume of every lab.
+/// Returns a table with one row for each volume daemon, server, port forward and volume of every lab.
 pub fn table() -> String {
     let mut rows = Vec::new();
     for lab in Lab::all() {

@@ -94,7 +94,6 @@ enum Subcommands {
     },
 }
 
-/// Runs a parsed `lockstep lab` command.
 pub fn run(command: LabCommand) -> Result<ExitCode> {
     let lab = Lab::named(&command.lab)?;
     match command.verb {

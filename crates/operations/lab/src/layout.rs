@@ -100,12 +100,12 @@ impl Lab {
         self.state_dir().join("snapshots").join(format!("{snapshot}.img"))
     }
 
-    /// Returns the mount point of the store's FUSE file system.
+    /// Returns the mount point of the FUSE file system that serves the lab's volumes.
     pub fn store_mount(&self) -> PathBuf {
         self.run_dir().join("store")
     }
 
-    /// The store daemon's control socket.
+    /// Returns the path of the control socket of the daemon that serves the lab's volumes.
     pub fn store_socket(&self) -> PathBuf {
         self.run_dir().join("store.sock")
     }

@@ -72,12 +72,13 @@ const EXIT_FAILED: u8 = 1;
 /// Exit status of an invalid command line.
 const EXIT_USAGE: u8 = 2;
 
-/// Runs `nova` with the arguments after its name.
+/// Runs `nova`, which manages the lab's servers, networks and volumes. `args` are the arguments after its
+/// name.
 pub fn nova(args: Vec<OsString>) -> ExitCode {
     run("nova", args, nova_command::run)
 }
 
-/// Runs `lockstep lab` with the arguments after its name.
+/// Runs `lockstep lab`, which inspects labs and injects faults. `args` are the arguments after `lab`.
 pub fn lab(args: Vec<OsString>) -> ExitCode {
     run("lockstep lab", args, lab_command::run)
 }

@@ -39,10 +39,12 @@ use crate::state::Records;
 use crate::supervisor::log_file;
 use quality::{ImpairedLink, LinkQuality};
 
-/// The name of the relay's control socket in the lab's runtime directory.
+/// The name, in the lab's runtime directory, of the control socket of the process that emulates impaired
+/// links.
 const SOCKET: &str = "wires.sock";
 
-/// How long to wait for the relay to accept a connection, or to exit after SIGKILL.
+/// How long to wait for the process that emulates impaired links to accept a connection, or to exit after
+/// SIGKILL.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `gso_max_segs` of an impaired link, which disables segmentation offload.
@@ -51,12 +53,13 @@ const GSO_SEGMENTS_IMPAIRED: u32 = 1;
 /// The kernel's default `gso_max_segs`.
 const GSO_SEGMENTS: u32 = 65535;
 
-/// The configuration of one impaired link, as sent to the relay.
+/// The configuration of one impaired link, as sent to the process that emulates its loss, delay and rate
+/// limit.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct LinkConfig {
-    /// The name of the interface on the server's side.
+    /// The name of the impaired link's interface that faces the lab server.
     pub port: String,
-    /// The name of the relay's interface on the bridge's side.
+    /// The name of the impaired link's interface that faces the bridge.
     pub end: String,
     /// The seed that selects which frames are lost.
     pub seed: u64,
@@ -66,14 +69,15 @@ pub struct LinkConfig {
     pub outbound: LinkQuality,
 }
 
-/// The relay's reply to a new configuration. An error is a message for the user.
+/// The reply of the process that emulates impaired links to a new link configuration. An error is a message
+/// for the user.
 pub type Reply = std::result::Result<(), String>;
 
 fn process_file(lab: &Lab) -> PathBuf {
     lab.run_dir().join("wires.json")
 }
 
-/// Returns the relay process, if it is running.
+/// Returns the process that emulates the lab's impaired links, if it is running.
 pub fn process(lab: &Lab) -> Option<Process> {
     read_json::<Process>(&process_file(lab)).ok().flatten().filter(|process| process.is_alive())
 }
@@ -114,7 +118,8 @@ pub fn apply(lab: &Lab, records: &Records) -> Result<()> {
     configure_relay(lab, &wires.into_iter().filter_map(|wire| link_config(records, wire)).collect::<Vec<_>>())
 }
 
-/// Returns the `ip -batch` commands that put the relay's veth on the bridge in place of `port`.
+/// Returns the `ip -batch` commands that take `port` off its bridge and attach the peer of a new veth `end`
+/// in its place, so that frames can be relayed between `port` and `end`.
 fn insert_relay_commands(port: &str, end: &str, bridge: &str) -> String {
     let on_bridge = format!("x{}", &end[1..]);
     // The maximal MTU fits any frame that a server sends. The bridge drops frames that are too long for other
@@ -144,8 +149,8 @@ fn set_offload(lab: &Lab, server: uuid::Uuid, index: usize, enabled: bool) {
     });
 }
 
-/// Builds a link's relay configuration. The seed derives from the server's name and the interface's index, so
-/// it is stable across reboots.
+/// Builds the configuration with which an impaired link is emulated. The random seed derives from the
+/// server's name and the interface's index, so it is stable across reboots.
 fn link_config(records: &Records, wire: &ImpairedLink) -> Option<LinkConfig> {
     let server = records.server_by_id(wire.server)?;
     let seed =
@@ -169,7 +174,8 @@ fn configure_relay(lab: &Lab, links: &[LinkConfig]) -> Result<()> {
     reply.map_err(|why| Error::refused(format!("link relay of lab {}: {why}", lab.name())))
 }
 
-/// Starts the relay unless it is running.
+/// Starts the link relay, the process that emulates loss, delay and rate limits on the lab's links, unless it
+/// is running.
 fn start(lab: &Lab) -> Result<()> {
     if process(lab).is_some() {
         return Ok(());
@@ -194,7 +200,8 @@ fn start(lab: &Lab) -> Result<()> {
     write_json(&process_file(lab), &process)
 }
 
-/// Restarts the relay if it has died, and returns whether it had. The caller must hold the lab's lock.
+/// Restarts the process that emulates impaired links if it has died, and returns whether it had. The caller
+/// must hold the lab's lock.
 pub fn revive(lab: &Lab, records: &Records) -> Result<bool> {
     let died = process_file(lab).exists() && process(lab).is_none();
     if died {
@@ -203,7 +210,7 @@ pub fn revive(lab: &Lab, records: &Records) -> Result<bool> {
     Ok(died)
 }
 
-/// Kills the relay if it is running, and removes its runtime files.
+/// Kills the process that emulates impaired links if it is running, and removes its runtime files.
 pub fn stop(lab: &Lab) {
     if let Some(process) = process(lab) {
         process.signal(Signal::KILL);

@@ -194,7 +194,6 @@ enum PythonBool {
     False,
 }
 
-/// Runs a parsed `nova` command.
 pub fn run(nova: Nova) -> Result<ExitCode> {
     let lab = Lab::named(&nova.lab)?;
     match nova.verb {

@@ -151,7 +151,7 @@ impl Leftovers {
         }
     }
 
-    /// Unbinds the loop devices. Fails if one stays open.
+    /// Unbinds the loop devices that a stopped lab server left behind. Fails if one stays open.
     pub fn clear(&self) -> Result<()> {
         for device in &self.loops {
             device.unbind(KILL_TIMEOUT).map_err(|error| {

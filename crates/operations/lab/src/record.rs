@@ -24,7 +24,7 @@ use crate::layout::Lab;
 use crate::state::{Network, Records, Server};
 use recording::Recording;
 
-/// The subdirectory for packet captures.
+/// The subdirectory of a lab recording that holds the packet captures.
 const CAPTURES: &str = "captures";
 
 /// The arguments of `lockstep lab record`.
@@ -120,7 +120,8 @@ fn prepare_directory(directory: &Path) -> Result<bool> {
     Ok(existed)
 }
 
-/// Starts the command, if there is one, with `LOCKSTEP_LAB` set to this lab.
+/// Starts the command that runs during a recording, with `LOCKSTEP_LAB` set to this lab. Returns `None` if
+/// `command` is empty.
 fn start(lab: &Lab, command: &[String]) -> Result<Option<Child>> {
     let [program, arguments @ ..] = command else { return Ok(None) };
     let started = Command::new(program).args(arguments).env("LOCKSTEP_LAB", lab.name()).spawn();

@@ -132,8 +132,8 @@ fn bind_program(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Bind-mounts the `cgroup.procs` files through which block device daemons leave the server's limits into
-/// /run/lockstep.
+/// Bind-mounts `cgroup.procs` files into a lab server's /run/lockstep. Block device daemons use them to move
+/// out of the cgroups that enforce the server's resource limits.
 fn bind_exempt_cgroups(lab: &Lab, server: &Server, root: &Path) -> Result<()> {
     for (name, procs) in cgroup::exempt_procs_files(lab, server.id) {
         let target = root.join("run/lockstep").join(name);

@@ -18,7 +18,8 @@ use crate::state::{Init, InjectedFile, Records, Server};
 use crate::supervisor;
 use crate::systemd;
 
-/// How long each half of a clean reboot may take, including stopping programs and writing back file systems.
+/// How long each half of a clean reboot (the shutdown and the boot) may take, including stopping programs and
+/// writing back file systems.
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest server name: the limit of a DNS label, one below Linux's `__NEW_UTS_LEN`.

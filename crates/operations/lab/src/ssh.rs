@@ -32,7 +32,7 @@ const REBOOT_TIMEOUT: Duration = Duration::from_secs(30);
 struct Command {
     /// Program and arguments, for execve.
     argv: Vec<CString>,
-    /// `NAME=value`.
+    /// The command's environment variables, each as `NAME=value`.
     environment: Vec<CString>,
     /// The open `cgroup.procs` files of the server's cgroups.
     cgroups: Vec<File>,
@@ -112,8 +112,8 @@ fn accepts_commands(server: &Server, incarnation: &Incarnation) -> bool {
     }
 }
 
-/// Waits until the server accepts commands and returns its current incarnation. Fails at once if the server
-/// is off.
+/// Waits until a lab server accepts commands, and returns the runtime record of its current boot. Fails at
+/// once if the server is off.
 fn wait_until_ready(lab: &Lab, server: &Server, deadline: Instant) -> Result<Incarnation> {
     loop {
         let incarnation = Incarnation::load(lab, server.id)?;
@@ -139,8 +139,8 @@ fn wait_until_ready(lab: &Lab, server: &Server, deadline: Instant) -> Result<Inc
     }
 }
 
-/// Makes future children of this process start in the server's PID namespace. Returns the incarnation and a
-/// pidfd of its init, for entering the other namespaces.
+/// Makes future children of this process start in the lab server's PID namespace. Returns the server's
+/// runtime record and a pidfd of its init, for entering the other namespaces.
 fn enter_pid_namespace(lab: &Lab, server: &Server) -> Result<(Incarnation, OwnedFd)> {
     let deadline = Instant::now() + REBOOT_TIMEOUT;
     loop {

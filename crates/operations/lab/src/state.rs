@@ -44,7 +44,7 @@ impl NetworkKind {
     }
 }
 
-/// A layer-2 segment.
+/// A lab network: a layer-2 segment that servers attach to.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Network {
     pub id: Uuid,
@@ -60,7 +60,7 @@ pub struct Network {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeKind {
-    /// Served by the lab's store; writes that reached the store survive a power cut.
+    /// Served by the lab's volume daemon; writes that reached the daemon survive a power cut.
     #[value(name = "SATA", alias = "sata")]
     Sata,
     /// An alias of SATA that the tutorial uses.
@@ -68,7 +68,8 @@ pub enum VolumeKind {
     Ssd,
     /// A plain loop device on the backing file, for speed.
     Raw,
-    /// Served by the store; a power cut also loses a seeded random subset of the unflushed writes.
+    /// Served by the lab's volume daemon with a simulated write cache: a power cut loses a seeded random
+    /// subset of the unflushed writes.
     Volatile,
 }
 
@@ -106,8 +107,8 @@ pub struct Volume {
     pub attachment: Option<Attachment>,
     /// The faults injected with `lockstep lab fault volume`.
     pub faults: Vec<VolumeFault>,
-    /// The number of forced detaches. Each generation is a separate file in the store, so that a loop device
-    /// left over from an earlier one cannot reach the volume.
+    /// The number of forced detaches so far. The lab's volume daemon serves each generation as a separate
+    /// file, so that a loop device left over from an earlier one cannot reach the volume.
     #[serde(rename = "plug")]
     pub generation: u32,
 }
@@ -261,8 +262,8 @@ impl Records {
         write_json(&lab.state_dir().join("lab.json"), self)
     }
 
-    /// If `wanted` names an object of a kind other than `not`, says so, for an error message: `f91f… is the
-    /// id of server drbd0`.
+    /// Returns a hint for an error message if `wanted` is the name or id of an object whose kind differs from
+    /// the expected kind `not`: `f91f… is the id of server drbd0`.
     fn other_kind(&self, wanted: &str, not: &str) -> Option<String> {
         let things = (self.servers.iter().map(|s| ("server", s.id, s.name.clone())))
             .chain(self.volumes.iter().map(|v| ("volume", v.id, v.display_name())))

@@ -1,4 +1,4 @@
-//! The client side of the store, a daemon that each lab runs. The store serves volumes as files of a FUSE
+//! The client side of the store, which is a lab's volume daemon. The store serves volumes as files of a FUSE
 //! file system, to which loop devices are bound, and watches the disks of running servers for new partition
 //! tables.
 //!
@@ -32,21 +32,23 @@ use crate::process::Process;
 use crate::state::Volume;
 use crate::supervisor::log_file;
 
-/// How long to wait for the store to accept a connection.
+/// How long to wait for the lab's volume daemon to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for the store to exit after SIGKILL.
+/// How long to wait for the lab's volume daemon to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request on the store's control socket. All requests are idempotent.
+/// A request on the control socket of the daemon that serves the lab's volumes. All requests are idempotent.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
     /// Reread the records, and update device nodes and partitions to match the running servers.
     Refresh,
-    /// Fail all further I/O to the volume. A `volatile` volume also loses some unflushed writes.
+    /// Fail all further I/O to the volume, as in a power cut. A `volatile` volume also loses some unflushed
+    /// writes.
     Cut(Uuid),
-    /// Accept I/O again for this generation of the volume.
+    /// Accept I/O to the volume again after a power cut. The generation, which counts forced detaches,
+    /// selects the volume's file.
     Restore {
         volume: Uuid,
         #[serde(rename = "plug")]
@@ -59,7 +61,7 @@ pub enum Request {
     /// Suspend writes to the volume until `Thaw` or until the requesting process exits.
     Freeze {
         volume: Uuid,
-        /// The requesting process.
+        /// The process that requested the freeze. Writes resume when it exits.
         #[serde(rename = "tool")]
         requester: Process,
     },
@@ -70,32 +72,33 @@ pub enum Request {
     /// Compare and swap one byte of the volume.
     ExchangeByte {
         volume: Uuid,
-        /// The byte's offset.
+        /// The offset in the volume of the byte to compare and swap.
         at: u64,
         expected: u8,
         new: u8,
     },
 }
 
-/// The store's reply. `Ok(false)` means that `ExchangeByte` found another value.
+/// The reply of the daemon that serves the lab's volumes. `Ok(false)` means that a compare-and-swap of a byte
+/// found another value.
 pub type Reply = std::result::Result<bool, String>;
 
 fn process_file(lab: &Lab) -> PathBuf {
     lab.run_dir().join("store.json")
 }
 
-/// Returns the volume's file name in the store's mount. It is not a substring of the name of any other volume
-/// or generation.
+/// Returns the name of the FUSE file that serves the volume. It is not a substring of the name for any other
+/// volume, or for this one before a forced detach.
 pub fn file_name(volume: &Volume) -> String {
     files::name(volume.id, volume.generation)
 }
 
-/// Returns the volume's path in the store's mount.
+/// Returns the path at which the lab's volume daemon serves the volume as a FUSE file.
 pub fn file(lab: &Lab, volume: &Volume) -> PathBuf {
     lab.store_mount().join(file_name(volume))
 }
 
-/// Connects to the store, or returns `None` if it is not running.
+/// Connects to the store (the daemon that serves the lab's volumes), or returns `None` if it is not running.
 fn connect(lab: &Lab) -> Result<Option<Client>> {
     let attempt = || Client::connect(&lab.store_socket(), CONNECT_TIMEOUT);
     let connected: std::result::Result<Client, ControlError> = attempt().or_else(|error| match error {
@@ -113,7 +116,8 @@ fn control_error(lab: &Lab, error: &ControlError) -> Error {
     Error::refused(format!("store of lab {}: {error}", lab.name()))
 }
 
-/// Sends a request, or returns `None` if the store is not running.
+/// Sends a request to the daemon that serves the lab's volumes and returns its reply, or `None` if it is not
+/// running.
 fn call_if_running(lab: &Lab, request: &Request) -> Result<Option<bool>> {
     let Some(mut client) = connect(lab)? else { return Ok(None) };
     let reply: Reply = match client.call(request) {
@@ -132,28 +136,30 @@ fn call(lab: &Lab, request: &Request) -> Result<bool> {
         .ok_or_else(|| Error::refused(format!("the store of lab {} is not running", lab.name())))
 }
 
-/// Updates device nodes and partitions to match the records, and waits for that. Fails if the store is not
-/// running.
+/// Asks the lab's volume daemon to update device nodes and partitions to match the lab's records, and waits
+/// for that. Fails if the daemon is not running.
 pub fn refresh(lab: &Lab) -> Result<()> {
     call(lab, &Request::Refresh).map(drop)
 }
 
-/// Like [`refresh`], but succeeds if the store is not running.
+/// Asks the lab's volume daemon to update device nodes and partitions to match the lab's records. Does
+/// nothing if the daemon is not running.
 pub fn refresh_if_running(lab: &Lab) -> Result<()> {
     call_if_running(lab, &Request::Refresh).map(drop)
 }
 
-/// Makes a volume fail all I/O. If the store is not running, no write can reach the volume anyway.
+/// Makes a lab volume fail all I/O, as in a power cut. If the daemon that serves the volumes is not running,
+/// no write can reach the volume anyway.
 pub fn cut(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Cut(volume)).map(drop)
 }
 
-/// Lets an unused volume accept I/O again after [`cut`].
+/// Lets a volume accept I/O again after a simulated power cut. The volume must not be in use.
 pub fn restore(lab: &Lab, volume: &Volume) -> Result<()> {
     call_if_running(lab, &Request::Restore { volume: volume.id, generation: volume.generation }).map(drop)
 }
 
-/// Makes the store reload a volume's faults from the records.
+/// Makes the lab's volume daemon reload a volume's injected faults from the lab's records.
 pub fn read_faults(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::ReadFaults(volume)).map(drop)
 }
@@ -183,17 +189,17 @@ pub fn thaw(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Thaw(volume)).map(drop)
 }
 
-/// Notifies the store, and through it the kernel, that a volume's backing file has grown.
+/// Notifies the lab's volume daemon, and through it the kernel, that a volume's backing file has grown.
 pub fn resize(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Resize(volume)).map(drop)
 }
 
-/// Makes the store close the file of a deleted volume.
+/// Makes the lab's volume daemon close the file of a deleted volume.
 pub fn close(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Close(volume)).map(drop)
 }
 
-/// Starts the store unless it is running.
+/// Starts the store, the daemon that serves the lab's volumes, unless it is running.
 pub fn ensure_running(lab: &Lab, lock: &LabLock) -> Result<()> {
     if Client::connect(&lab.store_socket(), CONNECT_TIMEOUT).is_ok() {
         return Ok(());
@@ -222,7 +228,7 @@ pub fn ensure_running(lab: &Lab, lock: &LabLock) -> Result<()> {
     write_json(&process_file(lab), &process)
 }
 
-/// Kills the store if it is running, and removes its mount and runtime files.
+/// Kills the lab's volume daemon if it is running, and removes its mount and runtime files.
 pub fn stop(lab: &Lab, _lock: &LabLock) {
     if let Ok(Some(process)) = read_json::<Process>(&process_file(lab)) {
         process.signal(Signal::KILL);
@@ -235,7 +241,7 @@ pub fn stop(lab: &Lab, _lock: &LabLock) {
     }
 }
 
-/// Returns the store's supervisor process, if it is running.
+/// Returns the supervisor process of the lab's volume daemon, if it is running.
 pub fn process(lab: &Lab) -> Option<Process> {
     read_json::<Process>(&process_file(lab)).ok().flatten().filter(|process| process.is_alive())
 }

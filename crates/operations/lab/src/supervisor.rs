@@ -66,8 +66,8 @@ pub fn log_file(path: &std::path::Path) -> Result<File> {
     File::options().create(true).append(true).open(path).context(|| format!("open {}", path.display()))
 }
 
-/// Runs the supervisor. Prints `up` or an error as one line on stdout after the first boot, and then closes
-/// stdout.
+/// Runs a lab server's supervisor, which boots the server and boots it again after each reboot. Prints `up`
+/// or an error as one line on stdout after the first boot, and then closes stdout.
 pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
     // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
@@ -103,7 +103,7 @@ pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
     }
 }
 
-/// Reports the result of the first boot to the waiting command, and closes stdout.
+/// Reports the result of a lab server's first boot to the command that waits for it, and closes stdout.
 fn announce(booted: std::result::Result<(), &Error>) {
     let line = match booted {
         Ok(()) => "up".to_owned(),

@@ -50,11 +50,11 @@ struct Topology {
     /// The unattached volumes, in order of creation.
     volumes: Vec<VolumeView>,
     forwards: Vec<Forward>,
-    /// All active faults. Components refer to them by number.
+    /// All active faults. Servers, networks and volumes refer to them by number.
     faults: Vec<Fault>,
 }
 
-/// A network and the numbers of its faults.
+/// A network as `lockstep lab show` presents it, with the reference numbers of its active faults.
 #[derive(Debug, Serialize)]
 struct NetworkView {
     id: Uuid,
@@ -67,7 +67,8 @@ struct NetworkView {
     faults: Vec<usize>,
 }
 
-/// A server with its interfaces, volumes and fault numbers.
+/// A server as `lockstep lab show` presents it, with its interfaces, its volumes and the reference numbers of
+/// its active faults.
 #[derive(Debug, Serialize)]
 struct ServerView {
     id: Uuid,
@@ -80,14 +81,14 @@ struct ServerView {
     faults: Vec<usize>,
 }
 
-/// A server's interface and the numbers of its faults.
+/// A server's interface as `lockstep lab show` presents it, with the reference numbers of its active faults.
 #[derive(Debug, Serialize)]
 struct Interface {
     name: String,
     /// The index of the interface's network in [`Topology::networks`].
     #[serde(skip)]
     segment: usize,
-    /// The network's label.
+    /// The name of the network that the interface is attached to.
     network: String,
     address: Ipv4Addr,
     address_v6: Option<Ipv6Addr>,
@@ -97,7 +98,7 @@ struct Interface {
     faults: Vec<usize>,
 }
 
-/// A volume and the numbers of its faults.
+/// A volume as `lockstep lab show` presents it, with the reference numbers of its active faults.
 #[derive(Debug, Serialize)]
 struct VolumeView {
     id: Uuid,
@@ -110,10 +111,11 @@ struct VolumeView {
     faults: Vec<usize>,
 }
 
-/// An active fault, numbered for cross-references.
+/// An active fault in the output of `lockstep lab show`. The affected servers, networks and volumes refer to
+/// it by its number.
 #[derive(Debug, Serialize)]
 struct Fault {
-    /// The fault's number, starting at 1.
+    /// The number, starting at 1, by which the output of `lockstep lab show` refers to the fault.
     number: usize,
     words: Vec<String>,
     meaning: String,

@@ -13,18 +13,18 @@ const RULES: &str = include_str!("../udev/50-lockstep-lab.rules");
 
 const FILE_NAME: &str = "50-lockstep-lab.rules";
 
-/// The directory for temporary rules. A file here overrides one of the same name in /usr/lib.
+/// The directory for temporary udev rules. A file here overrides one of the same name in /usr/lib.
 const DIRECTORY: &str = "/run/udev/rules.d";
 
 /// udevd's control socket, which exists while udevd is running.
 const CONTROL: &str = "/run/udev/control";
 
-/// The directories for permanently installed rules.
+/// The directories for permanently installed udev rules.
 const INSTALLED: &[&str] =
     &["/etc/udev/rules.d", "/usr/local/lib/udev/rules.d", "/usr/lib/udev/rules.d", "/lib/udev/rules.d"];
 
-/// Installs temporary rules if udevd is running and lacks them. Call this before binding a volume to a loop
-/// device.
+/// Installs temporary udev rules that keep the host from probing lab volumes, if udevd is running and lacks
+/// them. Call this before binding a volume to a loop device.
 pub fn hide_volumes() {
     if !Path::new(CONTROL).exists() || is_installed() {
         return;
@@ -43,7 +43,8 @@ pub fn hide_volumes() {
     }
 }
 
-/// Removes the temporary rules. Call this after the last lab is removed.
+/// Removes the temporary udev rules that hide lab volumes from the host. Call this after the last lab is
+/// removed.
 pub fn remove_rules() {
     if fs::remove_file(Path::new(DIRECTORY).join(FILE_NAME)).is_ok() {
         // This fails if the directory has other rules.

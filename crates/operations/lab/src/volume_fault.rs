@@ -45,7 +45,7 @@ pub enum FaultKind {
     Hang,
     /// Requests are delayed, independently of each other.
     Slow {
-        /// The delay in microseconds.
+        /// The delay added to each I/O request, in microseconds.
         us: u64,
     },
     /// Writes to unallocated ranges fail with ENOSPC.
@@ -58,7 +58,7 @@ pub enum FaultKind {
         at: u64,
         /// The bit's number, 0 to 7.
         bit: u8,
-        /// The byte's value before the flip.
+        /// The value that the corrupted byte had before its bit was flipped.
         was: u8,
     },
 }
@@ -178,8 +178,8 @@ fn refuse_raw(volume: &Volume) -> Result<()> {
     )))
 }
 
-/// Saves the records and then notifies the store. In this order, a store that is just starting also sees the
-/// change.
+/// Saves the lab's records and then tells the volume daemon to reload the volume's faults. In this order, a
+/// daemon that is just starting also sees the change.
 fn apply(lab: &Lab, lock: &LabLock, records: &Records, volume: Uuid) -> Result<()> {
     records.save(lab, lock)?;
     store::read_faults(lab, volume)

@@ -11,7 +11,7 @@ use ureq_proto::client::{Call, RecvBodyResult, RecvResponseResult, SendRequestRe
 use ureq_proto::http::uri::InvalidUri;
 use ureq_proto::http::{Response, Uri};
 
-/// siege's default `timeout`.
+/// How long an HTTP connection may be idle. This is the default of siege's `timeout` setting.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size of each read, which also limits the size of a response's header.
@@ -63,7 +63,7 @@ pub struct Fetched {
 /// An HTTP client for one simulated user, whose buffers are reused across requests.
 pub struct Client {
     input: Vec<u8>,
-    /// The part of `input` that is received and not parsed.
+    /// The range of the input buffer that has been received but not yet parsed.
     unparsed: std::ops::Range<usize>,
     output: Vec<u8>,
 }

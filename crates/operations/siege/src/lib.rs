@@ -31,7 +31,7 @@ enum Bench {
     Siege(Options),
 }
 
-/// Why a run did not start or did not finish.
+/// Why an HTTP load test did not start or did not finish.
 #[derive(Debug, thiserror::Error)]
 enum RunError {
     #[error(transparent)]
@@ -49,7 +49,7 @@ pub fn command_line() -> clap::Command {
     Bench::command()
 }
 
-/// Runs `lockstep bench` with the arguments after its name.
+/// Runs `lockstep bench`, the HTTP load generator. `args` are the arguments after `bench`.
 pub fn bench(args: Vec<OsString>) -> ExitCode {
     let Bench::Siege(options) = Bench::parse_from([OsString::from("lockstep bench")].into_iter().chain(args));
     siege(&options).map_or_else(

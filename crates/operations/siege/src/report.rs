@@ -5,12 +5,12 @@ use std::time::Duration;
 /// The number of bytes that siege labels "MB".
 const MIB: f64 = (1 << 20) as f64;
 
-/// Totals of a run. Requests that are unfinished at its end are not counted.
+/// The totals of an HTTP load test. Requests that are unfinished at its end are not counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
-    /// Responses that are not failures.
+    /// The number of HTTP responses that do not count as failures, which siege calls transactions.
     pub transactions: u64,
-    /// The number of transactions with a status below 400.
+    /// The number of HTTP responses with a status below 400.
     pub successful: u64,
     pub failed: u64,
     pub elapsed: Duration,

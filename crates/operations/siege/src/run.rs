@@ -15,7 +15,8 @@ use crate::http::{Client, Error, Fetched};
 use crate::options::{Options, Repetitions};
 use crate::report::Report;
 
-/// siege's default `failures`.
+/// The number of failed requests after which a load test is aborted. This is the default of siege's
+/// `failures` setting.
 const FAILURES_MAX: u64 = 1024;
 
 const REDIRECTS_MAX: usize = 10;
@@ -23,14 +24,14 @@ const REDIRECTS_MAX: usize = 10;
 /// The interval between checks for the end of the run, which is also the report's time resolution.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Why a run ended.
+/// Why an HTTP load test ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StopReason {
-    /// All repetitions are done.
+    /// Every simulated user has made the requested number of requests.
     Finished,
-    /// The time limit expired, or a signal arrived.
+    /// The load test's time limit expired, or a signal arrived. In siege's words, the siege was lifted.
     Lifted,
-    /// The number of failures reached the limit.
+    /// The load test stopped because the number of failed requests reached the limit.
     Aborted,
 }
 
@@ -41,7 +42,8 @@ struct Siege {
     stop: Arc<AtomicBool>,
 }
 
-/// Runs until the options or `stop` end it. Users in the middle of a request are not waited for.
+/// Runs the HTTP load test until a limit in `options` is reached or `stop` is set. Simulated users in the
+/// middle of a request are not waited for.
 pub fn run(options: &Options, urls: Vec<Uri>, stop: Arc<AtomicBool>) -> io::Result<(Report, StopReason)> {
     let siege = Arc::new(Siege { options: options.clone(), urls, report: Mutex::default(), stop });
     let begun = Instant::now();

@@ -15,7 +15,7 @@ use crate::run::{StopReason, run};
 
 const ORIGINAL: &str = "/usr/bin/siege";
 
-/// Starts a server whose paths name its behaviour; returns its URL.
+/// Starts a test HTTP server in which the requested path selects the kind of response, and returns its URL.
 fn server() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("its address"));

@@ -26,7 +26,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 const READ_BYTES: usize = 8192;
 
-/// A server's limits.
+/// The limits and settings of an HTTP server.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// The size limit of the request line and headers together. A longer head gets status 431.
@@ -35,15 +35,16 @@ pub struct Config {
     pub headers_max: usize,
     /// How much of a request's body is read. The rest is ignored.
     pub body_bytes_max: usize,
-    /// The limit of polled connections. A further one displaces the oldest, so that idle clients cannot lock
-    /// others out.
+    /// The maximum number of connections that the HTTP server's poll loop holds. A further one displaces the
+    /// oldest, so that idle clients cannot lock others out.
     pub connections_max: usize,
     pub timeout: Timeout,
     /// The headers to add to every response.
     pub response_headers: &'static [(&'static str, &'static str)],
 }
 
-/// When a polled connection is closed. Time spent on a deferred reply does not count.
+/// The timeout after which the HTTP server closes a connection. Time that a handler spends on a deferred
+/// reply does not count.
 #[derive(Clone, Copy, Debug)]
 pub enum Timeout {
     /// This long after it was accepted, so that a client cannot hold it by trickling bytes.

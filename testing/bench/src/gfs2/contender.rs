@@ -12,7 +12,7 @@ use memory_fs::{Features, MemoryFs};
 
 use crate::program::output;
 
-/// The size of each contender's disk.
+/// The size of the disk of each benchmarked file system.
 const DISK_BYTES: u64 = 12 << 30;
 
 /// How long mounting may take.
@@ -25,7 +25,7 @@ pub enum Kind {
     Ours,
     /// Lockstep's GFS2 with FUSE over io_uring.
     Rings,
-    /// An in-memory file system on Lockstep's FUSE session.
+    /// An in-memory file system on Lockstep's FUSE layer, as a baseline that shows the cost of FUSE alone.
     Floor,
     /// ext4 through FUSE.
     Fuse2fs,
@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the contenders that this kernel supports, Lockstep's GFS2 first.
+    /// Returns the file systems to benchmark that this kernel supports, Lockstep's GFS2 first.
     pub fn all() -> Vec<Self> {
         let may_use_rings = fs::read_to_string("/sys/module/fuse/parameters/enable_uring")
             .is_ok_and(|allowed| allowed.trim() == "Y");
@@ -43,7 +43,7 @@ impl Kind {
         all
     }
 
-    /// Returns the label in the report.
+    /// Returns the file system's label in the benchmark report.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ours => "ours",
@@ -59,13 +59,13 @@ pub const FLOOR: &str = "FUSE's floor";
 pub const FUSE2FS: &str = "fuse2fs";
 pub const EXT4: &str = "ext4";
 
-/// A mounted file system; it is unmounted when this is dropped.
+/// One of the file systems that the GFS2 benchmark compares, mounted. It is unmounted when this is dropped.
 pub struct Contender {
     pub kind: Kind,
     directory: PathBuf,
-    /// `None` for the in-memory file system.
+    /// The loop device that holds the benchmarked file system, or `None` for the in-memory one.
     disk: Option<LoopDevice>,
-    /// The FUSE daemon, if it is a child of this process.
+    /// The FUSE daemon of the benchmarked file system, if it is a child of this process.
     server: Option<Child>,
     /// The peak memory of the GFS2 daemons of earlier mounts.
     resident_mib: f64,
@@ -189,7 +189,8 @@ fn disk(file: &Path) -> anyhow::Result<LoopDevice> {
     Ok(device)
 }
 
-/// Serves the in-memory file system of [`Kind::Floor`] until it is unmounted.
+/// Serves an in-memory FUSE file system, the benchmark's baseline for the cost of FUSE, until it is
+/// unmounted.
 pub fn serve_floor(directory: &Path) -> anyhow::Result<()> {
     let floor = MemoryFs::new(Features { stateless: false, writeback: true });
     let server = fuse::Server::start(MemoryFs::attach(directory)?, &floor.init_options())?;

@@ -16,7 +16,7 @@ const FILE_BYTES: usize = 4096;
 const FILES_PER_DIRECTORY: usize = 200;
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The size of the workloads.
+/// The amount of data and the number of files that the GFS2 benchmark's workloads use.
 pub struct Scale {
     /// The number of directories, each with [`FILES_PER_DIRECTORY`] small files.
     pub directories: usize,
@@ -44,7 +44,8 @@ impl Scale {
         Ok(Self { directories, large_mib, tree, tree_files })
     }
 
-    /// Returns the sizes divided by `times`, with the same source tree.
+    /// Returns smaller benchmark sizes: the number of directories and the size of the large file are divided
+    /// by `times`. The source tree to unpack stays the same.
     pub fn part(&self, times: usize) -> Self {
         Self {
             directories: self.directories.div_ceil(times),
@@ -55,14 +56,14 @@ impl Scale {
     }
 }
 
-/// A workload, which becomes one row of the report.
+/// A workload of the GFS2 benchmark, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
     pub unit: &'static str,
-    /// Whether caches are dropped first.
+    /// Whether caches are dropped before the workload is measured.
     pub is_cold: bool,
     work: fn(&Path, &Scale) -> anyhow::Result<()>,
-    /// The contenders that skip this step.
+    /// The benchmarked file systems on which this workload is not run.
     pub without: &'static [Kind],
     pub goals: &'static [(&'static str, f64)],
 }
@@ -90,10 +91,12 @@ const fn large(what: &'static str, is_cold: bool, work: fn(&Path, &Scale) -> any
     Step { what, unit: RATE, is_cold, work, without, goals: &[(EXT4, 0.8)] }
 }
 
-/// The targets for workloads that are bound by round trips to the daemon.
+/// The target ratios to the in-memory FUSE baseline and to fuse2fs, for benchmark workloads that are bound by
+/// round trips to the FUSE daemon.
 const SMALL: &[(&str, f64)] = &[(FLOOR, 0.6), (FUSE2FS, 2.5)];
 
-/// All workloads. Each depends on the files that the previous ones leave.
+/// The workloads of the GFS2 benchmark, in running order. Each depends on the files that the previous ones
+/// leave.
 pub const STEPS: &[Step] = &[
     step("create small files", false, create, SMALL),
     step("stat all", false, stat, &[(EXT4, 1.0)]),
@@ -108,7 +111,8 @@ pub const STEPS: &[Step] = &[
     large("read it, cold", true, read_large),
 ];
 
-/// Runs a step on a contender, dropping caches first if the step requires it.
+/// Measures one benchmark workload on one mounted file system, dropping caches first if the workload requires
+/// it. Returns seconds or MiB/s.
 pub fn measure(step: &Step, contender: &mut Contender, scale: &Scale) -> anyhow::Result<f64> {
     if step.is_cold {
         contender.drop_caches()?;
@@ -116,7 +120,7 @@ pub fn measure(step: &Step, contender: &mut Contender, scale: &Scale) -> anyhow:
     run_step(step, contender.directory(), scale)
 }
 
-/// Runs a step in `directory`, and returns its duration in seconds or its rate in MiB/s.
+/// Runs one benchmark workload in `directory`, and returns its duration in seconds or its rate in MiB/s.
 pub fn run_step(step: &Step, directory: &Path, scale: &Scale) -> anyhow::Result<f64> {
     let begun = Instant::now();
     (step.work)(directory, scale)?;

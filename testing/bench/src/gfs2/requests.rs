@@ -12,7 +12,7 @@ use crate::figure::{Figure, Goal};
 /// The number of operations to average over.
 const TIMES: usize = 100;
 
-/// The number of files in the listed directory.
+/// The number of files in the directory with which the benchmark counts the FUSE requests of a listing.
 const LISTED: usize = 20;
 
 const TRACING: &str = "/sys/kernel/tracing";
@@ -45,7 +45,7 @@ impl Trace {
         fs::write(&path, value).with_context(|| path.display().to_string())
     }
 
-    /// Counts the requests that are sent while `work` runs.
+    /// Counts the FUSE requests that the kernel sends while `work` runs.
     fn during(&self, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<usize> {
         self.set("trace", "")?;
         self.set(&format!("{EVENT}/enable"), "1")?;
@@ -63,7 +63,8 @@ impl Drop for Trace {
     }
 }
 
-/// Counts the requests for create, stat, listing and untar. Fails if the kernel lacks the FUSE tracepoints.
+/// Counts the FUSE requests that create, stat, listing and untar need in `directory`. Fails if the kernel
+/// lacks the FUSE tracepoints.
 pub fn count(directory: &Path, amount: &Scale) -> anyhow::Result<Vec<Figure>> {
     let trace = Trace::begin(directory)?;
     let counted = directory.join("counted");

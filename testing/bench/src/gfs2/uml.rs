@@ -14,16 +14,19 @@ use crate::race::Race;
 
 const DISK_BYTES: u64 = 2 << 30;
 
-/// The timeout for one contender's steps. System calls are ten times slower than on the host.
+/// The timeout for running all benchmark workloads once on one GFS2 implementation in User Mode Linux, where
+/// system calls are ten times slower than on the host.
 const TURN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Each contender's label, and its command to mount on `$top`.
+/// The report label of each GFS2 implementation that is benchmarked, and the shell command that mounts it on
+/// `$top`.
 const IMPLEMENTATIONS: [(&str, &str); 2] = [
     ("ours", "/mailbox/lockstep mount.gfs2 /dev/ubda $top"),
     ("the kernel's", "mount -i -t gfs2 /dev/ubda $top"),
 ];
 
-/// Runs the warm-cache steps on both implementations for `rounds` rounds.
+/// Benchmarks the kernel's GFS2 and Lockstep's in User Mode Linux for `rounds` rounds, with the workloads
+/// that need no cold cache.
 pub fn race(segment: &Segment, rounds: usize, directory: &Path, amount: &Scale) -> anyhow::Result<Vec<Race>> {
     let (disk, shelf) = (directory.join("uml.img"), directory.join("uml"));
     File::create(&disk)?.set_len(DISK_BYTES)?;
@@ -53,7 +56,7 @@ pub fn race(segment: &Segment, rounds: usize, directory: &Path, amount: &Scale) 
     Ok(races)
 }
 
-/// Runs each step that needs no cold cache in `directory`, and prints one result per line.
+/// Runs each benchmark workload that needs no cold cache in `directory`, and prints one result per line.
 pub fn measure(directory: &Path, amount: &Scale) -> anyhow::Result<()> {
     for step in STEPS.iter().filter(|step| !step.is_cold) {
         println!("{}", files::run_step(step, directory, amount).context(step.what)?);

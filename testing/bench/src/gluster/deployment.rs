@@ -21,14 +21,14 @@ const MOUNT: &str = "pids=$(grep -lE 'glusterf[s]' /proc/[0-9]*/cmdline | cut -d
 
 const RESIDENT_KIB: &str = "grep VmRSS /proc/$pid/status | tr -dc '0-9\\n'";
 
-/// The file system that a deployment mounts.
+/// A file system that the GlusterFS benchmark mounts and measures.
 #[derive(Clone, Copy, Debug)]
 pub enum Contender {
     /// A local ext4 on the client.
     Disk,
-    /// An in-memory FUSE file system.
+    /// An in-memory FUSE file system, as a baseline that shows the cost of FUSE alone.
     Floor,
-    /// A volume on four servers, with the given server and client implementations.
+    /// A GlusterFS volume on four servers, with the given server and client implementations.
     Volume { servers: Implementation, client: Implementation },
 }
 
@@ -38,8 +38,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Deploys a contender. `at_servers` is a script that runs on each server before its brick is created
-    /// below /srv.
+    /// Sets up and mounts one of the file systems that the GlusterFS benchmark compares. `at_servers` is a
+    /// script that runs on each server before its brick is created below /srv.
     pub fn start(contender: Contender, at_servers: &str) -> anyhow::Result<Self> {
         let local = |mount: &str| {
             let pool = Pool::start(&[])?;
@@ -70,7 +70,8 @@ impl Deployment {
         Ok(Self { pool, contender })
     }
 
-    /// Returns one result per step. For a volume, appends the seconds for a heal and for `heal info`.
+    /// Runs the GlusterFS benchmark's workloads and returns one result for each. For a GlusterFS volume,
+    /// appends the seconds for a heal and for `heal info`. With `with_client`, CPU times include the client.
     pub fn measure(&self, effort: Effort, with_client: bool) -> anyhow::Result<Vec<f64>> {
         effort.limit_mbit.map_or(Ok(()), |mbit| self.pool.limit_client(mbit))?;
         let (mut values, mut processor_s) = (Vec::new(), 0.0);
@@ -121,7 +122,7 @@ impl Deployment {
         }
     }
 
-    /// Runs a script in the mount and returns its duration.
+    /// Runs a shell script in the benchmarked mount and returns its duration in seconds.
     pub fn seconds(&self, script: &str) -> anyhow::Result<f64> {
         let timed = format!(
             "cd /mnt/webData; b=$(date +%s%N)\n{{ {script}\n}} > /run/said\necho $(($(date +%s%N) - b))"
@@ -130,8 +131,8 @@ impl Deployment {
         Ok(ns / 1e9)
     }
 
-    /// Returns the seconds from a brick's restart until it is fully healed. Polls the index directly, because
-    /// `heal info` takes locks and time.
+    /// Kills a brick, writes files, and returns the seconds from the brick's restart until it is fully
+    /// healed. Polls the heal index directory directly, because `heal info` takes locks and time.
     fn heal(&self) -> anyhow::Result<f64> {
         self.pool.run(1, &format!("{BRICKS}; kill -9 $pids"))?;
         self.pool.run_at_client(

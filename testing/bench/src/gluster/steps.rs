@@ -2,17 +2,19 @@
 
 use crate::fio::{READ_16, WRITE_1, WRITE_16, Workload};
 
-/// The metric that a step reports.
+/// The metric that a workload of the GlusterFS benchmark reports.
 pub enum Measure {
-    /// The script's duration.
+    /// The duration of the workload's script.
     Seconds,
-    /// This amount divided by the script's duration, with its unit.
+    /// The given amount of work divided by the duration of the workload's script, and the unit of that rate.
     Rate(f64, &'static str),
     /// The IOPS of an fio workload, with extra arguments.
     Fio(Workload, &'static [&'static str]),
-    /// The CPU time of the previous step: of all bricks, plus the client if clients are compared.
+    /// The CPU time that the previous workload used in all bricks, plus in the client if the benchmark
+    /// compares clients.
     Processor,
-    /// The throughput of siege against an nginx that serves the volume. The script holds siege's arguments.
+    /// The throughput of siege against an nginx that serves the volume. The workload's script field holds
+    /// siege's arguments.
     Siege,
 }
 
@@ -21,15 +23,16 @@ pub struct Goals {
     pub client: f64,
 }
 
-/// A workload, which becomes one row of the report.
+/// A workload of the GlusterFS benchmark, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
-    /// The target ratios to upstream's best result.
+    /// The target ratios of Lockstep's result to upstream's best, for the comparison of servers and for that
+    /// of clients.
     pub goals: Goals,
     pub measure: Measure,
-    /// A setup script that runs in the mount, untimed.
+    /// A shell script that prepares the workload. It runs in the mounted file system and is not timed.
     pub before: &'static str,
-    /// The timed script, which runs in the mount.
+    /// The workload's shell script, which runs in the benchmarked mount and is timed.
     pub script: &'static str,
 }
 
@@ -43,8 +46,8 @@ const fn step(
     Step { what, goals: Goals { servers, client }, measure, before, script }
 }
 
-/// A setup script that drops the kernel's caches. It also triggers a remount, which clears the client
-/// daemon's.
+/// A benchmark setup script that drops the kernel's caches. A workload with this script also gets a remount,
+/// which clears the caches of the GlusterFS client daemon.
 ///
 /// The sleep is needed because a file that another client, such as a self-heal daemon, has just locked gets
 /// no lease for a second.
@@ -61,7 +64,7 @@ echo 'worker_processes auto; pid /run/nginx.pid; events {}
 http { sendfile on; access_log off; server { listen 127.0.0.1:80; root /mnt/webData; } }' > /run/nginx.conf
 nginx -e /run/nginx.log -c /run/nginx.conf";
 
-/// All workloads, in running order.
+/// The workloads of the GlusterFS benchmark, in running order.
 pub const STEPS: &[Step] = &[
     step(
         "sequential write, 1 MiB",

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run};
 
-/// A generous timeout, for loaded machines.
+/// The timeout of these tests' waits. Generous, for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number of concurrent connections that a forward allows.
+/// The number of concurrent connections that a port forward allows.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Starts an echo server on the server's public address only.
@@ -63,7 +63,7 @@ fn is_refused(port: u16) -> bool {
     }
 }
 
-/// Returns the ports of this lab's forwards, from `lockstep lab ps`.
+/// Returns the host ports of this lab's port forwards, from `lockstep lab ps`.
 fn listed(lab: &TestLab) -> Vec<String> {
     let table = lab.lab(&["ps"]);
     let cells = table.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
@@ -140,7 +140,7 @@ fn a_port_that_others_have_is_refused() {
     assert!(listed(&lab).is_empty());
 }
 
-/// Starts a forward in the foreground and waits until it listens.
+/// Starts `lockstep lab forward` for `port` in the foreground and waits until it listens.
 fn foreground(lab: &TestLab, port: u16) -> Child {
     let mut command = lab.command("lab", &["forward", &port.to_string(), "web:80"]);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("lab starts");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// A generous timeout, for loaded machines.
+/// The timeout of these tests' waits. Generous, for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]

@@ -220,7 +220,8 @@ fn output(program: &str, words: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// A formatted loop device whose backing file is where DRBD's are. Removed on drop.
+/// A loop device with ext4 for testing the udev rules. Its backing file is in /run/lockstep/minor-N, like
+/// those of Lockstep's DRBD devices. Removed on drop.
 struct Backing {
     directory: PathBuf,
     node: String,

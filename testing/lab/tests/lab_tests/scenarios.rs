@@ -18,7 +18,8 @@ repeat 3 from 1s..2s every 300ms..600ms
 end
 ";
 
-/// How late a step may run on a loaded machine.
+/// How long after its scheduled time a scenario's fault may be injected before the test fails. Generous, for
+/// loaded machines.
 const LATENESS_NS_MAX: u64 = 20_000_000_000;
 
 fn scenario(text: &str) -> tempfile::NamedTempFile {

@@ -34,7 +34,8 @@ struct Site {
 }
 
 impl Site {
-    /// Follows the whole tutorial, with a smaller partition, a fence device and web servers.
+    /// Sets up the tutorial's GFS2 on dual-primary DRBD in a new lab, with a smaller partition, a fence
+    /// device and web servers.
     fn up(test: &str) -> Self {
         let lab = TestLab::new(test);
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"]);
@@ -114,7 +115,7 @@ impl Site {
         text.lines().filter_map(pair).collect()
     }
 
-    /// Waits until a server has acknowledged 20 more files.
+    /// Waits until the test's background writer in `server` has acknowledged more than 20 further files.
     fn wait_for_writes(&self, server: &str) {
         let count = self.log(server, "acked").len();
         self.lab.wait_until(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// The time for a reboot on a loaded machine.
+/// The timeout of these tests' waits, long enough for a lab server to reboot on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RESOURCE: &str = "resource r0 {

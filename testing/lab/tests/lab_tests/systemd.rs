@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use testing_lab::{TestLab, can_run, cluster};
 
-/// The time for a reboot on a loaded machine.
+/// The timeout of these tests' waits, long enough for a lab server to reboot on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn can_run_systemd(test: &str) -> bool {

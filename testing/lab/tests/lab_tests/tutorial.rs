@@ -26,7 +26,7 @@ impl From<Output> for Outcome {
     }
 }
 
-/// A simulated reader of the tutorial, with a lab and a home directory.
+/// A test fixture that follows the tutorial as a user would, with its own lab and home directory.
 struct Reader {
     lab: TestLab,
     home: tempfile::TempDir,
@@ -99,7 +99,8 @@ impl Reader {
         })
     }
 
-    /// Runs a command where the row says, concurrently if that is several servers.
+    /// Runs a tutorial command on the host or in the servers that its row names, concurrently if there are
+    /// several. Returns the outcomes by server name, with `cloud` for the host.
     fn run(&self, row: &Row, line: &str, answers: &str) -> BTreeMap<String, Outcome> {
         if row.place == "cloud" {
             return [("cloud".to_owned(), self.on_host(&self.with_ids(line)))].into();
@@ -117,7 +118,8 @@ impl Reader {
         })
     }
 
-    /// Runs a command and asserts its success or failure and its expected output.
+    /// Runs a tutorial command, and asserts that it succeeds or fails as `succeeds` says and that it prints
+    /// `expected_output`.
     fn check(&self, row: &Row, line: &str, answers: &str, succeeds: bool, expected_output: &[&str]) {
         let deadline = Instant::now() + TIMEOUT;
         loop {

@@ -181,7 +181,7 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     assert_eq!(sum(), zeroes);
 }
 
-/// Returns the ids of the store's processes, the supervisor first.
+/// Returns the process ids of the lab's volume daemon, the supervisor first.
 fn store(lab: &TestLab) -> Vec<i32> {
     let listing = std::fs::read_dir("/proc").expect("proc").flatten();
     let words = ["lockstep", "lab", "store", "--lab", lab.name(), ""].join("\0");

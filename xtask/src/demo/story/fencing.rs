@@ -8,20 +8,22 @@ use crate::demo::story::{STATE_TIME_MAX, Story, is_in_sync};
 use crate::demo::tutorial::block;
 use crate::demo::work::{Workload, files_below};
 
-/// The contents of the page that is served during the failure.
+/// The contents of the web page that the demo serves while a server fails.
 const PAGE: &str = "one tree";
 
-/// A shell loop that requests the page continuously.
+/// A shell loop that requests the demo's web page continuously.
 const VISITOR: &str = "while sleep 0.02; do curl -sf -m 30 http://drbd0 || echo no answer; done";
 
-/// The number of files that each writer must acknowledge before the power cut.
+/// The number of files that each of the demo's background writers must have written and fsynced before the
+/// power cut.
 const FILES_MIN: usize = 30;
 
-/// The directory of drbd0's writer.
+/// The directory in which the demo's background writer on drbd0 creates its files.
 const OURS: &str = "/clustered/log0";
 const THEIRS: &str = "/clustered/log1";
 
-/// The workloads that run in drbd0 throughout the failure.
+/// The demo's background workloads, a file writer and a web client, which run in the server drbd0 while its
+/// peer fails and recovers.
 pub(super) struct Workloads {
     writer: Workload,
     visitor: Workload,

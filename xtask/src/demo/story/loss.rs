@@ -9,10 +9,10 @@ use crate::demo::story::{Story, is_in_sync};
 use crate::demo::tutorial::LOG;
 use crate::demo::work::{Workload, files_below};
 
-/// The number of files that the writer must acknowledge before the power cut.
+/// The number of files that the demo's background writer must have written and fsynced before the power cut.
 const FILES_MIN: usize = 100;
 
-/// The writer's directory.
+/// The directory in which the demo's background writer creates its files.
 const LOGGED: &str = "/drbd/log";
 
 /// The checksums of the acknowledged files, and the time of the power cut.

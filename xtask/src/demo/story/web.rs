@@ -12,7 +12,7 @@ use crate::demo::tutorial::{self, SIEGE};
 /// The option that is removed from `nova boot`: the user may have no key, and `nova ssh` needs none.
 const KEY: &str = " --file /root/.ssh/authorized_keys=$HOME/.ssh/id_rsa.pub";
 
-/// The column heading for each siege run in the closing table.
+/// The column heading for each siege run in the table that the demo prints at its end.
 const SIEGES: [&str; 2] = ["two heads", "growth, power cut"];
 
 impl Story<'_> {
@@ -33,7 +33,8 @@ impl Story<'_> {
         self.compare_sieges(&reports)
     }
 
-    /// Runs a step and checks the output that its row expects. Returns the first server's output.
+    /// Runs a command of the tutorial and checks for the output that its row expects. Returns the first
+    /// server's output.
     fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
         let (row, begun) = (step.row, Instant::now());
         let servers = row.servers();
@@ -66,7 +67,8 @@ impl Story<'_> {
         Ok(results.swap_remove(0).1)
     }
 
-    /// Runs a line on the host, or in all of the row's servers at once.
+    /// Runs a tutorial command on the host or, if its row names servers, in all of them at once. Returns the
+    /// success and the output of each run.
     fn run_step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<Vec<(bool, String)>> {
         let (lab, servers) = (self.lab, step.row.servers());
         if servers.is_empty() {

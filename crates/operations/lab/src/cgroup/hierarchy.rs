@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use block::mountinfo::{self, Mount};
 
-/// Why no hierarchy offers a controller.
+/// Why no cgroup hierarchy offers a controller.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum NoController {
     #[error("no cgroup file system is mounted")]
@@ -25,7 +25,7 @@ pub struct MountTableError(io::Error);
 pub struct Hierarchies {
     /// The mount point and mount options of each v1 hierarchy.
     v1: Vec<(PathBuf, Vec<String>)>,
-    /// The mount point of the v2 hierarchy.
+    /// The mount point of the cgroup v2 hierarchy, if there is one.
     unified: Option<PathBuf>,
 }
 

@@ -44,7 +44,7 @@ fn format_offset(ms: i64) -> String {
     exact.map_or_else(String::new, |(word, unit_ms)| format!("{sign}{}{word}", (ms / unit_ms).unsigned_abs()))
 }
 
-/// Applies a jump to a server's clock. The offset persists across reboots.
+/// Makes the wall clock of the lab server `wanted` jump. The offset persists across reboots.
 pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;

@@ -201,7 +201,8 @@ fn megabits(text: &str) -> std::result::Result<f64, String> {
 }
 
 impl Fault {
-    /// Executes the command and returns the text to print.
+    /// Injects, lists or heals faults as this `lockstep lab fault` subcommand specifies, and returns the text
+    /// to print.
     pub fn run(&self, lab: &Lab) -> Result<String> {
         match self {
             Self::PowerCut { server } => server::crash(lab, Crash::PowerCut, "fault power-cut", server)?,

@@ -115,7 +115,8 @@ pub fn set(lab: &Lab, wanted: &str, impairment: Impairment, direction: Direction
     events::append(lab, kind, &impairment.words(&nics.argument(), direction.flag()))
 }
 
-/// Lists a link's impairments, each as its command arguments and a description.
+/// Lists a link's impairments, each as its `lockstep lab fault` arguments and a description. `cable` names
+/// the interface in them.
 pub fn active(cable: &str, link: &ImpairedLink) -> Vec<(Vec<String>, String)> {
     let (inbound, outbound) = (Impairment::all(&link.inbound), Impairment::all(&link.outbound));
     let both: Vec<Impairment> =

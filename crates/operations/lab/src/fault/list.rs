@@ -24,7 +24,7 @@ pub enum Component {
 pub struct ActiveFault {
     /// The arguments of `lockstep lab fault` that inject this fault.
     pub words: Vec<String>,
-    /// A one-sentence description of the effect.
+    /// A one-sentence description of the fault's effect.
     pub meaning: String,
     /// The affected components, which `lockstep lab show` marks.
     #[serde(skip)]
@@ -36,7 +36,7 @@ impl ActiveFault {
         Self { words: words.into_iter().map(Into::into).collect(), meaning, components: Vec::new() }
     }
 
-    /// Sets the affected components.
+    /// Sets the components of the lab, such as servers and interfaces, that the fault affects.
     pub fn affecting(self, parts: impl IntoIterator<Item = Component>) -> Self {
         Self { components: parts.into_iter().collect(), ..self }
     }

@@ -68,12 +68,12 @@ pub struct PartitionRule {
 }
 
 impl PartitionRule {
-    /// Returns the rule for the opposite direction.
+    /// Returns the network partition rule that blocks the opposite direction between the same two servers.
     pub fn reversed(self) -> Self {
         Self { from: self.to, to: self.from }
     }
 
-    /// Whether the rule applies to these two servers, in either direction.
+    /// Whether the network partition rule applies to these two servers, in either direction.
     pub fn is_between(self, a: Uuid, b: Uuid) -> bool {
         [(a, b), (b, a)].contains(&(self.from, self.to))
     }

@@ -33,7 +33,7 @@ struct Relay {
     last_error: Mutex<String>,
 }
 
-/// One of the [`CONNECTIONS_MAX`] connection slots, released on drop.
+/// One of a port forward's [`CONNECTIONS_MAX`] connection slots, released on drop.
 struct Slot(Arc<Relay>);
 
 impl Slot {

@@ -24,10 +24,11 @@ const BATCH_FRAMES: usize = 64;
 /// The epoll token of the eventfd that signals a new configuration.
 const RECONFIGURE_TOKEN: u64 = u64::MAX;
 
-/// A new configuration, with the channel for the reply.
+/// A new configuration of all impaired links, with the channel for the reply.
 type Reconfiguration = (Vec<LinkConfig>, Sender<Reply>);
 
-/// Runs the relay until it is killed. Prints `up` or an error as one line on stdout, and then closes stdout.
+/// Runs the process that emulates impaired links until it is killed. Prints `up` or an error as one line on
+/// stdout, and then closes stdout.
 pub fn run(lab: &Lab) -> Result<()> {
     // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
@@ -74,9 +75,10 @@ fn start(lab: &Lab) -> Result<(Server, OwnedFd, Sender<Reconfiguration>)> {
 /// An impaired link: a frame received on one end is queued and then sent on the other.
 struct Link {
     config: LinkConfig,
-    /// The sockets on the server's side and on the bridge's side.
+    /// The two packet sockets between which frames are relayed: the one facing the lab server, then the one
+    /// facing the bridge.
     ends: [PacketSocket; 2],
-    /// The queues for frames from the server and to the server.
+    /// The frames that are being delayed: first those from the lab server, then those to it.
     queues: [DelayQueue; 2],
 }
 
@@ -167,7 +169,8 @@ impl Relay {
         }
     }
 
-    /// Applies pending configurations. Links that remain keep their queued frames.
+    /// Applies the link configurations that clients have sent since the last call. Links that remain keep
+    /// their queued frames.
     fn handle_requests(&mut self) -> std::io::Result<()> {
         let _ = rustix::io::read(&self.woken, &mut [0; 8]);
         while let Ok((configs, reply)) = self.requests.try_recv() {

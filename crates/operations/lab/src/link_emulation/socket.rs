@@ -11,7 +11,8 @@ pub const HEADER_BYTES: usize = 10;
 /// The longest frame, including its headers. Segmentation offload produces up to 64 KiB of payload.
 const FRAME_BYTES_MAX: usize = (64 << 10) + 256;
 
-/// The socket's receive buffer, which holds frames while the relay is not scheduled.
+/// The size of the packet socket's receive buffer, which holds frames while the link emulation process is not
+/// scheduled.
 const RECEIVE_BUFFER_BYTES: libc::c_int = 8 << 20;
 
 /// A non-blocking packet socket that receives from and sends to one interface.

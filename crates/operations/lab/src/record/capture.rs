@@ -19,7 +19,8 @@ use crate::fabric;
 use crate::layout::Lab;
 use crate::state::Records;
 
-/// The poll timeout. It bounds how long frames stay unflushed and a recreated fabric goes unnoticed.
+/// The poll timeout of the packet capture. It bounds how long frames stay unflushed, and how long a recreated
+/// network namespace of the lab goes unnoticed.
 const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// The number of frames to read per iteration, so that a flood cannot starve the loop's other work.
@@ -35,7 +36,7 @@ pub struct CaptureStats {
     network: String,
     /// The number of frames written.
     pub frames: u64,
-    /// The file's size.
+    /// The size of the pcapng file.
     bytes: u64,
     /// The number of frames discarded after the file reached its size limit.
     pub left_out_frames: u64,
@@ -46,7 +47,7 @@ pub struct CaptureStats {
 pub struct Summary {
     /// The number of frames that the kernel dropped because the recorder was too slow.
     pub dropped_frames: u64,
-    /// One entry for each interface that existed during the recording, even if it was idle.
+    /// The capture statistics of each interface that existed during the recording, even if it was idle.
     pub cables: Vec<CaptureStats>,
 }
 
@@ -57,14 +58,15 @@ struct Capture {
     begin_unix_ns: u64,
 }
 
-/// Captures all selected interfaces through one packet socket in the fabric.
+/// Captures the packets of all selected lab interfaces, through one packet socket in the network namespace of
+/// the lab's bridges.
 pub struct Captures {
     lab: Lab,
     filter: Filter,
     directory: PathBuf,
     limit_bytes: u64,
     socket: Option<Socket>,
-    /// Maps a fabric ifindex to its index in `captures`, or to `None` if it is not recorded.
+    /// Maps an interface's ifindex to the index of its capture file, or to `None` if it is not recorded.
     by_ifindex: HashMap<u32, Option<usize>>,
     /// Maps a port's name, which is stable across reboots, to its index in `captures`.
     by_port: HashMap<String, usize>,
@@ -74,8 +76,8 @@ pub struct Captures {
 }
 
 impl Captures {
-    /// Creates a capture file for each selected interface and opens the socket. If the fabric does not exist
-    /// yet, the socket is opened later.
+    /// Creates a capture file for each selected interface and opens the packet socket. If the lab's network
+    /// namespace does not exist yet, the socket is opened later.
     pub fn open(lab: &Lab, choice: &Filter, directory: &Path, limit_bytes: u64) -> Result<Self> {
         let mut cables = Self {
             lab: lab.clone(),
@@ -151,7 +153,7 @@ impl Captures {
         }
     }
 
-    /// Reopens the socket if the lab's fabric was created or recreated.
+    /// Reopens the capture socket if the network namespace of the lab's bridges was created or recreated.
     fn follow_fabric(&mut self) -> Result<()> {
         if self.socket.as_ref().is_some_and(|socket| socket.is_current(&self.lab)) {
             return Ok(());
@@ -168,7 +170,8 @@ impl Captures {
         self.by_ifindex.clear();
     }
 
-    /// Returns the index of the capture for a fabric ifindex, or `None` if it is not recorded.
+    /// Returns the index of the capture file for the interface with this ifindex, or `None` if the interface
+    /// is not recorded.
     fn capture_for(&mut self, interface: u32) -> Result<Option<usize>> {
         if let Some(&known) = self.by_ifindex.get(&interface) {
             return Ok(known);

@@ -15,14 +15,15 @@ pub struct Follower {
     target: PathBuf,
     copy: File,
     limit_bytes: u64,
-    /// The number of bytes copied.
+    /// The number of bytes copied from the followed log so far.
     pub kept_bytes: u64,
     /// The number of bytes discarded after the limit was reached.
     pub left_out_bytes: u64,
 }
 
 impl Follower {
-    /// Starts at the current end of `source`, which need not exist yet.
+    /// Follows the log file `source` from its current end, copying at most `limit_bytes` to `target`. The log
+    /// need not exist yet.
     pub fn from_now_on(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         let mut follower = Self::from_the_start(source, target, limit_bytes)?;
         if let Some(open) = &mut follower.open {
@@ -31,7 +32,8 @@ impl Follower {
         Ok(follower)
     }
 
-    /// Starts at the beginning of `source`, which need not exist yet.
+    /// Follows the log file `source` from its beginning, copying at most `limit_bytes` to `target`. The log
+    /// need not exist yet.
     pub fn from_the_start(source: &Path, target: &Path, limit_bytes: u64) -> Result<Self> {
         Ok(Self {
             source: source.to_owned(),
@@ -44,7 +46,7 @@ impl Follower {
         })
     }
 
-    /// Returns the path of the copy.
+    /// Returns the path of the file to which the followed log is copied.
     pub fn target(&self) -> &Path {
         &self.target
     }
@@ -60,7 +62,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Whether the source path now names a file other than the open one, if any.
+    /// Whether the followed log's path now names a different file than the open one, as after a rotation.
+    /// Also true if the log exists but is not open yet.
     fn was_replaced(&self) -> bool {
         let Ok(there) = fs::metadata(&self.source) else { return false };
         let ours = self.open.as_ref().and_then(|open| open.metadata().ok());

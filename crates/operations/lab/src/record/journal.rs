@@ -70,7 +70,7 @@ impl Journal {
         command
     }
 
-    /// Stops the export if the file has reached its size limit.
+    /// Stops exporting the journal if the exported file has reached its size limit.
     pub fn enforce_limit(&mut self) {
         if fs::metadata(&self.target).is_ok_and(|metadata| metadata.len() >= self.limit_bytes) {
             self.stop();
@@ -85,8 +85,8 @@ impl Journal {
         }
     }
 
-    /// Rewrites the export from the complete journal. If the server was deleted, keeps what was exported so
-    /// far.
+    /// Ends the export of a lab server's systemd journal, and rewrites the exported file from the complete
+    /// journal. If the server was deleted, keeps what was exported so far.
     pub fn close(&mut self) -> Result<JournalStats> {
         self.stop();
         let context = || format!("write {}", self.target.display());

@@ -10,13 +10,13 @@ const ENHANCED_PACKET: u32 = 6;
 /// Identifies the file's byte order. This writer always uses little-endian.
 const BYTE_ORDER_MAGIC: u32 = 0x1A2B_3C4D;
 
-/// `LINKTYPE_ETHERNET`.
+/// The pcapng link type of Ethernet frames (`LINKTYPE_ETHERNET`).
 const ETHERNET: u16 = 1;
 
-/// `if_tsresol`: units of 10^-9 s.
+/// The value of the pcapng option `if_tsresol` for timestamps in units of 10^-9 s.
 const NANOSECONDS: u8 = 9;
 
-/// `shb_userappl`. This and the following option codes are named as in the specification.
+/// The pcapng option that names the application that wrote the file (`shb_userappl`).
 const SHB_USERAPPL: u16 = 4;
 const IF_NAME: u16 = 2;
 const IF_DESCRIPTION: u16 = 3;
@@ -48,18 +48,18 @@ pub struct Frame<'a> {
     /// The capture time, in nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
     pub direction: Direction,
-    /// The original length, which exceeds that of `bytes` if the frame was truncated.
+    /// The frame's original length, which exceeds the captured length if the frame was truncated.
     pub wire_bytes: u32,
     /// The frame's contents, starting with the Ethernet header.
     pub bytes: &'a [u8],
 }
 
-/// The contents of the Interface Description Block.
+/// The description of a captured network interface, as written to a pcapng Interface Description Block.
 #[derive(Clone, Copy, Debug)]
 pub struct Interface<'a> {
-    /// `if_name`.
+    /// The interface's name, written as the pcapng option `if_name`.
     pub name: &'a str,
-    /// `if_description`.
+    /// The interface's description, written as the pcapng option `if_description`.
     pub description: &'a str,
     /// The snapshot length: longer frames are truncated.
     pub frame_bytes_max: u32,

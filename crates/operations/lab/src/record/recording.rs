@@ -23,10 +23,10 @@ use crate::events;
 use crate::layout::{Lab, write_json};
 use crate::state::Records;
 
-/// The subdirectory for console logs.
+/// The subdirectory of a lab recording that holds the servers' console logs.
 const CONSOLES: &str = "consoles";
 
-/// The subdirectory for systemd journals.
+/// The subdirectory of a lab recording that holds the servers' systemd journals.
 const JOURNALS: &str = "journals";
 
 /// The interval at which logs and the command's status are polled.
@@ -38,7 +38,7 @@ pub(super) struct Recording {
     directory: PathBuf,
     filter: Filter,
     limit_bytes: u64,
-    /// The contents of run.json, which are completed at the end.
+    /// The contents of the recording's run.json, which are completed when the recording ends.
     manifest: Value,
     stop_capture: Arc<AtomicBool>,
     capture_thread: Option<JoinHandle<Result<Summary>>>,

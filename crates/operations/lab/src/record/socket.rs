@@ -22,7 +22,8 @@ pub const FRAME_BYTES_MAX: u32 = 128 << 10;
 /// The metadata of a received frame, whose contents are in the caller's buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceivedFrame {
-    /// The ifindex of the fabric's interface.
+    /// The ifindex of the interface on which the frame was captured, in the network namespace of the lab's
+    /// bridges.
     pub interface: u32,
     /// The kernel's timestamp, in nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
@@ -34,7 +35,8 @@ pub struct ReceivedFrame {
     pub wire_bytes: u32,
 }
 
-/// A packet socket in the fabric. It remembers its namespace, so that a recreated lab can be detected.
+/// A packet socket in the network namespace of the lab's bridges. It remembers that namespace, so that a
+/// recreated lab can be detected.
 #[derive(Debug)]
 pub struct Socket {
     descriptor: OwnedFd,
@@ -51,7 +53,8 @@ fn namespace(lab: &Lab) -> Option<(u64, u64)> {
 }
 
 impl Socket {
-    /// Opens a socket in the lab's fabric, or returns `None` if the fabric does not exist.
+    /// Opens a capture socket in the network namespace of the lab's bridges, or returns `None` if that
+    /// namespace does not exist.
     pub fn open(lab: &Lab) -> Result<Option<Self>> {
         // While `ip netns add` runs, the path is briefly a plain file, which cannot be entered.
         let Ok(fabric) = File::open(namespace_path(lab)) else { return Ok(None) };
@@ -68,12 +71,12 @@ impl Socket {
         Ok(Some(Self { descriptor, namespace }))
     }
 
-    /// Whether the socket's namespace is still the lab's fabric.
+    /// Whether the socket's network namespace is still the one that holds the lab's bridges. It is not if the
+    /// lab was recreated.
     pub fn is_current(&self, lab: &Lab) -> bool {
         namespace(lab) == Some(self.namespace)
     }
 
-    /// Returns the descriptor, for polling.
     pub fn as_fd(&self) -> &OwnedFd {
         &self.descriptor
     }
@@ -111,7 +114,8 @@ impl Socket {
         }))
     }
 
-    /// Returns the name of a fabric interface, or `None` if it no longer exists.
+    /// Returns the name of the interface with this ifindex in the lab's network namespace, or `None` if it no
+    /// longer exists.
     pub fn name_of(&self, interface: u32) -> Option<String> {
         // SAFETY: all-zero bytes are a valid value of this C structure.
         let mut request = unsafe { zeroed::<libc::ifreq>() };

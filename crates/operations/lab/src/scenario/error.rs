@@ -8,7 +8,7 @@ pub const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum number of rounds of one `repeat`.
 pub const ROUNDS_MAX: u32 = 10_000;
 
-/// The maximum number of faults in a plan.
+/// The maximum number of faults that one scenario may schedule, with all repetitions expanded.
 pub const STEPS_MAX: usize = 100_000;
 
 /// An error in a scenario, with its position.

@@ -10,20 +10,21 @@ use crate::fault::command::Fault;
 /// The result of parsing part of a line. The caller adds the line number to an error.
 type Parsed<T> = Result<T, ScriptError>;
 
-/// An inclusive range from which a time is drawn.
+/// An inclusive range from which a scenario draws a random time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Span {
     pub earliest: Duration,
     pub latest: Duration,
 }
 
-/// An `at` or `within` line: a fault and its time.
+/// An `at` or `within` line of a scenario file: a fault to inject, and when.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The line number, starting at 1.
     pub line: usize,
     pub when: Span,
-    /// The `one-of` values for `$1`. Empty if the line has no `one-of`.
+    /// The values that the scenario line lists after `one-of`. One is chosen at random to replace `$1`. Empty
+    /// if the line has no `one-of`.
     pub choices: Vec<String>,
     /// The arguments of `lockstep lab fault`, before `$1` is substituted.
     pub words: Vec<String>,
@@ -36,11 +37,11 @@ pub enum Item {
     /// A `repeat` block.
     Repeat {
         rounds: u32,
-        /// The start of the first round.
+        /// The start time of the first round of a scenario's `repeat` block.
         from: Span,
-        /// The interval between the starts of consecutive rounds.
+        /// The interval between the starts of consecutive rounds of a scenario's `repeat` block.
         every: Span,
-        /// The faults of each round, with times relative to its start.
+        /// The faults of each round of a `repeat` block, with times relative to the round's start.
         entries: Vec<Entry>,
     },
 }
@@ -50,7 +51,7 @@ pub enum Item {
 pub struct Script {
     /// The value of the `seed` line, if there is one.
     pub seed: Option<u64>,
-    /// The statements, in file order.
+    /// The scenario's top-level statements, in file order.
     pub items: Vec<Item>,
 }
 
@@ -190,12 +191,13 @@ fn entry(line: usize, first: &str, rest: &[String]) -> Parsed<Entry> {
 }
 
 impl Entry {
-    /// Returns the arguments with `choice` substituted for `$1`.
+    /// Returns the scenario line's `lockstep lab fault` arguments, with `choice` substituted for `$1`.
     pub fn substitute(&self, choice: &str) -> Vec<String> {
         self.words.iter().map(|word| word.replace("$1", choice)).collect()
     }
 
-    /// Returns the arguments for each possible choice.
+    /// Returns the scenario line's fault arguments once for each `one-of` value, or unchanged if the line has
+    /// no `one-of`.
     pub fn alternatives(&self) -> Vec<Vec<String>> {
         if self.choices.is_empty() {
             return vec![self.words.clone()];

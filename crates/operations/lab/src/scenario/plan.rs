@@ -10,24 +10,24 @@ use super::parser::{self, Entry, Item, Script, Span};
 use crate::fault::command::Fault;
 use crate::random::SplitMix64;
 
-/// A fault with its scheduled time.
+/// One fault of a scenario, with its scheduled time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
     /// The time since the start of the scenario.
     pub at_ms: u64,
-    /// The line of the scenario file that produced this step.
+    /// The number of the scenario file's line that scheduled this fault.
     pub line: usize,
-    /// The arguments of `lockstep lab fault`.
+    /// The arguments of the `lockstep lab fault` command that this entry of the scenario's schedule executes.
     pub words: Vec<String>,
-    /// The parsed form of `words`.
+    /// The `lockstep lab fault` command to execute at this point of the scenario, already parsed.
     #[serde(skip)]
     pub fault: Fault,
 }
 
-/// A schedule of faults.
+/// The schedule of a scenario's faults, with all random times and choices already drawn.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
-    /// The seed from which all times and choices were drawn.
+    /// The random seed from which the scenario's fault times and `one-of` choices were drawn.
     pub seed: u64,
     /// The faults, sorted by time.
     pub steps: Vec<Step>,
@@ -57,7 +57,8 @@ pub fn plan(script: &Script, seed: u64) -> Result<Plan, LineError> {
     Ok(Plan { seed, steps })
 }
 
-/// Draws random values in file order, so that a line's times depend only on the lines before it.
+/// Builds a scenario's schedule of faults. Draws random values in file order, so that a line's times depend
+/// only on the lines before it.
 struct Planner {
     random: SplitMix64,
     steps: Vec<Step>,
@@ -84,14 +85,14 @@ impl Planner {
 }
 
 impl Step {
-    /// Formats the step as its time and arguments.
+    /// Formats a scheduled fault as its time in seconds, followed by its `lockstep lab fault` arguments.
     pub fn text(&self) -> String {
         format!("{:>9.3} s  {}", self.at_ms as f64 / 1e3, self.words.join(" "))
     }
 }
 
 impl Plan {
-    /// Formats the seed and all steps, one per line.
+    /// Formats the scenario's seed and all scheduled faults, one per line.
     pub fn text(&self) -> String {
         let mut text = format!("seed {}\n", self.seed);
         for step in &self.steps {

@@ -46,18 +46,18 @@ pub struct PlayCommand {
     json: bool,
 }
 
-/// The result of an executed step.
+/// When one of a scenario's faults was actually injected, and whether that failed.
 #[derive(Debug, Serialize)]
 struct Outcome<'a> {
     #[serde(flatten)]
     step: &'a Step,
-    /// The actual start time, since the start of the scenario.
+    /// When the fault was actually injected, relative to the start of the scenario.
     began_ms: u64,
-    /// The error message, if the step failed.
+    /// The error message, if the scenario's fault could not be injected.
     refused: Option<String>,
 }
 
-/// The output of `--json`.
+/// The output of `lockstep lab play --json`.
 #[derive(Debug, Serialize)]
 struct Report<'a> {
     seed: u64,
@@ -118,7 +118,8 @@ fn random_seed() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().0 >> 44
 }
 
-/// Checks the names in all alternatives, so that a file's validity does not depend on the seed.
+/// Checks the names that a scenario's faults refer to, for every `one-of` value, so that a file's validity
+/// does not depend on the seed.
 fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     let records = Records::load(lab)?;
     for entry in script.entries() {
@@ -130,7 +131,7 @@ fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     Ok(())
 }
 
-/// Executes each step at its scheduled time, until a signal arrives.
+/// Injects each of a scenario's faults at its scheduled time, until a signal arrives.
 fn execute<'a>(lab: &Lab, file: &Path, plan: &'a Plan, quiet: bool, ended: &AtomicUsize) -> Vec<Outcome<'a>> {
     let begun = Instant::now();
     let mut outcomes = Vec::new();
@@ -154,7 +155,8 @@ fn run_step(lab: &Lab, fault: &Fault) -> Result<()> {
     fault.run(lab).map(drop)
 }
 
-/// Sleeps until a step is due, with a countdown if stderr is a terminal. Returns false if a signal arrived.
+/// Sleeps until a scenario's fault is due, with a countdown if stderr is a terminal. Returns false if a
+/// signal arrived.
 fn wait_until(begun: Instant, step: &Step, ended: &AtomicUsize) -> bool {
     let due = Duration::from_millis(step.at_ms);
     let terminal = io::stderr().is_terminal();

@@ -16,10 +16,10 @@ use crate::error::{Context, Error, Result};
 use crate::layout::Lab;
 use crate::process::Process;
 
-/// `linux/prctl.h`.
+/// The prctl(2) option that marks a process as part of the block I/O path (`linux/prctl.h`).
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
-/// The state that the worker's threads share.
+/// The state that the threads of the lab's volume daemon share.
 struct Worker {
     volumes: Volumes,
     parked: Parked,
@@ -29,8 +29,9 @@ struct Worker {
     farewell: Arc<ExitPipe>,
 }
 
-/// Runs the worker until it is killed or the file system is unmounted. With `successor`, first asks the
-/// kernel to resend unanswered requests.
+/// Runs the worker process of the lab's volume daemon until it is killed or the FUSE file system is
+/// unmounted. If it replaces a dead worker (`successor`), first asks the kernel to resend unanswered
+/// requests.
 pub fn run(lab: &Lab, kept: Descriptors, farewell: Arc<ExitPipe>, successor: bool) -> Result<Infallible> {
     lock_memory();
     abort_on_panic();
@@ -62,7 +63,8 @@ pub fn run(lab: &Lab, kept: Descriptors, farewell: Arc<ExitPipe>, successor: boo
 }
 
 impl Worker {
-    /// Starts a thread whose end terminates the store, so that volumes fail instead of hanging.
+    /// Starts a thread of the lab's volume daemon. When the thread ends, the whole daemon exits, so that I/O
+    /// to volumes fails instead of hanging.
     fn spawn(
         self: &Arc<Self>,
         name: &str,
@@ -115,7 +117,7 @@ impl Worker {
         Ok(true)
     }
 
-    /// Suspends writes to a volume, and resumes them when the requesting process exits.
+    /// Suspends writes to a volume, and resumes them when the requesting process `tool` exits.
     fn freeze(self: &Arc<Self>, volume: uuid::Uuid, tool: Process) -> Result<()> {
         let Some(alive) = tool.pidfd() else {
             return Err(Error::refused("the process that requested the freeze has exited"));
@@ -138,11 +140,11 @@ impl Worker {
     }
 }
 
-/// Locks the worker's memory and marks it as an I/O flusher.
+/// Locks the memory of the volume daemon's worker process and marks the process as an I/O flusher.
 ///
 /// If the worker is killed while the kernel copies a request into a page that is not resident, the request
-/// fails instead of being resent. And writeback waits for the worker, so the worker must not wait for
-/// writeback.
+/// fails instead of being resent. The flusher mark keeps the worker from waiting for writeback, which itself
+/// waits for the worker.
 fn lock_memory() {
     // SAFETY: neither call takes a pointer. Both are best effort.
     unsafe {
@@ -151,8 +153,8 @@ fn lock_memory() {
     }
 }
 
-/// Aborts the process on a panic. A dead thread would leave its requests hanging, whereas a new worker
-/// receives them again.
+/// Makes a panic abort the volume daemon's worker process. A dead thread would leave its FUSE requests
+/// hanging, whereas a new worker receives them again.
 fn abort_on_panic() {
     let previous = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -21,27 +21,28 @@ pub enum Access {
         fills: bool,
     },
     Flush,
-    /// Needs no access, such as a flush with no preceding write.
+    /// The request does not touch the medium, like a flush with no preceding write.
     Nothing,
 }
 
-/// The effect of the faults on a request.
+/// The effect of a volume's injected faults on one I/O request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// Execute the request.
+    /// No fault applies: execute the I/O request.
     Pass,
     /// Fail the request with this error.
     Fail(Errno),
     /// Evaluate the request again after this delay.
     Wait(Duration),
-    /// Evaluate the request again when the volume's faults change.
+    /// Hold the I/O request, and evaluate it again when the volume's faults change.
     Hang,
 }
 
-/// The faults of an open volume, shared between the worker's threads.
+/// The injected faults of an open lab volume, shared between the threads of the volume daemon.
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// Whether any fault or a freeze is active. Lets healthy volumes skip the lock.
+    /// Whether the volume has any fault or is frozen. While this is false, I/O requests need not lock the
+    /// fault list.
     any: AtomicBool,
     state: RwLock<State>,
 }
@@ -59,7 +60,7 @@ impl Faults {
         faults
     }
 
-    /// Replaces the list of faults.
+    /// Replaces the volume's injected faults.
     pub fn set(&self, list: Vec<VolumeFault>) {
         self.change(|state| state.list = list);
     }

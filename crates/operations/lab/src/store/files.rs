@@ -24,7 +24,7 @@ pub use volumes::Volumes;
 /// The largest single write to a backing file.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Why a request did not complete.
+/// Why an I/O request to a lab volume did not complete.
 #[derive(Debug)]
 pub enum IoFailure {
     /// The request failed with this error.
@@ -41,8 +41,8 @@ impl<E: Into<io::Error>> From<E> for IoFailure {
 
 pub type IoResult<T> = Result<T, IoFailure>;
 
-/// One generation of a volume, with its backing file open. After a forced detach the old generation stays
-/// cut, while the new one works.
+/// A lab volume whose backing file the volume daemon has open. A forced detach starts a new generation with
+/// its own instance: the old one keeps failing all I/O, while the new one works.
 #[derive(Debug)]
 pub struct OpenVolume {
     pub id: Uuid,
@@ -76,7 +76,7 @@ impl OpenVolume {
         self.size_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the FUSE inode number, which is stable across worker restarts.
+    /// Returns the volume's FUSE inode number, which is stable across restarts of the volume daemon's worker.
     pub fn node(&self) -> u64 {
         node(self.id, self.generation)
     }
@@ -89,8 +89,10 @@ impl OpenVolume {
         self.cut.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `access` unless a power cut or a fault intervenes. Faults are evaluated under the read lock, so
-    /// after changing them, taking the write lock waits for all requests that saw the old ones.
+    /// Runs the I/O operation `access` unless a power cut or an injected fault intervenes.
+    ///
+    /// Faults are evaluated under the volume's read lock. A caller that has changed the faults can therefore
+    /// take the write lock to wait for all requests that saw the old ones.
     fn with_faults<T>(
         &self,
         wanted: &Access,
@@ -114,7 +116,8 @@ impl OpenVolume {
         seek(&self.file, SeekFrom::Hole(bytes.start)).is_ok_and(|hole| hole < bytes.end)
     }
 
-    /// Reads into `bytes` and returns the count, which is short only at the end of the volume.
+    /// Reads from the volume into `bytes` and returns the count, which is short only at the end of the
+    /// volume. `waited` is true if a fault has already delayed this request.
     pub fn read(&self, offset: u64, bytes: &mut [u8], waited: bool) -> IoResult<usize> {
         let wanted = Access::Read(offset..offset.saturating_add(bytes.len() as u64));
         self.with_faults(&wanted, waited, || {
@@ -129,7 +132,8 @@ impl OpenVolume {
         })
     }
 
-    /// Writes all of `bytes`. Fails with `EFBIG` beyond the end of the volume.
+    /// Writes all of `bytes` to the volume, subject to its injected faults. `waited` is true if a fault has
+    /// already delayed this request. Fails with `EFBIG` beyond the end of the volume.
     pub fn write(&self, offset: u64, bytes: &[u8], waited: bool) -> IoResult<()> {
         let end = offset.checked_add(bytes.len() as u64).filter(|&end| end <= self.size_bytes());
         let wanted = Access::Write { bytes: offset..end.ok_or(Errno::FBIG)?, fills: true };
@@ -162,7 +166,8 @@ impl OpenVolume {
         })
     }
 
-    /// Zeroes or discards a range according to the fallocate(2) `mode`. Implies a flush.
+    /// Zeroes or discards a range according to the fallocate(2) `mode`. Implies a flush. `waited` is true if
+    /// a fault has already delayed this request.
     pub fn allocate(&self, mode: u32, offset: u64, length: u64, waited: bool) -> IoResult<()> {
         let mode = FallocateFlags::from_bits_retain(mode);
         let bytes = offset..offset.saturating_add(length);
@@ -222,7 +227,7 @@ pub fn exchange_byte(file: &File, at: u64, expected: u8, new: u8) -> io::Result<
     Ok(true)
 }
 
-/// Returns the file name of a volume's generation in the store's mount.
+/// Returns the name of the FUSE file that serves a volume. `generation` counts the volume's forced detaches.
 pub fn name(volume: Uuid, generation: u32) -> String {
     if generation == 0 { format!("{volume}.img") } else { format!("{volume}.{generation}.img") }
 }
@@ -247,7 +252,8 @@ fn node(volume: Uuid, generation: u32) -> u64 {
     mixed.max(fuse::abi::ROOT_ID + 1)
 }
 
-/// Returns the path of the file whose existence marks a volume as cut.
+/// Returns the path of the file whose existence marks a volume as having lost power, so that it fails all
+/// I/O.
 fn cut_marker(lab: &Lab, volume: Uuid, generation: u32) -> std::path::PathBuf {
     lab.run_dir().join("cut").join(name(volume, generation))
 }

@@ -30,7 +30,7 @@ const INIT_OPTIONS: InitOptions = InitOptions {
     congestion_threshold: u16::MAX,
 };
 
-/// Mounts the store on `directory` and completes the FUSE INIT handshake.
+/// Mounts the FUSE file system of the lab's volumes on `directory` and completes the FUSE INIT handshake.
 pub fn mount(directory: &Path) -> io::Result<Session> {
     let mount = Mount {
         source: "lockstep-lab",
@@ -89,7 +89,8 @@ impl Job {
         self.volume.id
     }
 
-    /// Executes the request and replies, or parks it if a fault defers it. `waited` is true on a retry.
+    /// Executes the I/O request and replies, or queues it in `parked` if a fault delays it. `waited` is true
+    /// on a retry.
     pub fn run(self, parked: &Parked, waited: bool) -> io::Result<()> {
         let releases_seen = parked.releases();
         let Self { replies, unique, volume, work } = &self;

@@ -8,7 +8,8 @@ use uuid::Uuid;
 
 use super::fuse_server::Job;
 
-/// The requests that wait for a deadline or for their volume's faults to change.
+/// The I/O requests to lab volumes that a fault holds back. Each waits for a deadline or for its volume's
+/// faults to change.
 #[derive(Debug, Default)]
 pub struct Parked {
     waiting: Mutex<Waiting>,
@@ -17,16 +18,18 @@ pub struct Parked {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// The requests with a deadline, keyed by deadline and arrival number.
+    /// The I/O requests that a fault delays until a deadline, keyed by deadline and arrival number.
     timed: BTreeMap<(Instant, u64), Job>,
     hanging: BTreeMap<u64, Job>,
     arrivals: u64,
-    /// The number of releases so far. It detects a release between a request's evaluation and its parking.
+    /// How often any volume's held-back requests have been released for a retry. It reveals a release that
+    /// happens after a request was checked against the faults but before it was queued.
     releases: u64,
 }
 
 impl Parked {
-    /// Returns the release count. Read it before evaluating a request, and pass it to [`Parked::park`].
+    /// Returns how often held-back requests have been released for a retry. Read it before checking a request
+    /// against the faults, and pass it to [`Parked::park`], which uses it to detect a release in between.
     pub fn releases(&self) -> u64 {
         self.lock().releases
     }
@@ -35,7 +38,9 @@ impl Parked {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a request for a retry after the delay `after` or, without one, when its volume is released.
+    /// Queues an I/O request that a fault holds back. It is retried after the delay `after` or, without one,
+    /// when its volume's faults change. `releases_seen` is the release count from before the request was
+    /// checked against the faults; it reveals a change in the meantime.
     pub fn park(&self, job: Job, after: Option<Duration>, releases_seen: u64) {
         let mut waiting = self.lock();
         waiting.arrivals += 1;
@@ -49,7 +54,7 @@ impl Parked {
         self.changed.notify_one();
     }
 
-    /// Schedules all parked requests of a volume for an immediate retry.
+    /// Schedules an immediate retry of all of a volume's I/O requests that a fault has delayed or hung.
     pub fn release(&self, volume: Uuid) {
         let mut waiting = self.lock();
         waiting.releases += 1;
@@ -72,7 +77,8 @@ impl Parked {
         self.changed.notify_one();
     }
 
-    /// Retries requests as they become due. Returns only if the FUSE device fails.
+    /// Retries the I/O requests that faults have held back, as they become due. Returns only if the FUSE
+    /// device fails.
     pub fn run(&self) -> std::io::Result<()> {
         loop {
             self.next().run(self, true)?;

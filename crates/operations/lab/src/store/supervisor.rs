@@ -23,28 +23,31 @@ use crate::layout::Lab;
 /// The maximum number of FUSE threads. There is one per processor, each with its own descriptor.
 const THREADS_MAX: usize = 4;
 
-/// A worker that exits sooner than this counts as a failed start.
+/// If the worker process of the lab's volume daemon exits sooner than this, its supervisor counts a failed
+/// start.
 const UPTIME_MIN: Duration = Duration::from_secs(1);
 
-/// After this many consecutive failed starts the supervisor exits, so that volumes fail instead of hanging.
+/// After this many consecutive failed starts of its worker, the lab's volume daemon exits, so that I/O to
+/// volumes fails instead of hanging.
 const FAILED_STARTS_MAX: u32 = 5;
 
-/// The descriptors that the supervisor keeps open across worker restarts.
+/// The descriptors that the supervisor of the lab's volume daemon keeps open across restarts of its worker
+/// process.
 #[derive(Debug)]
 pub struct Descriptors {
-    /// The control socket.
+    /// The listener on the volume daemon's control socket.
     pub server: Server,
     /// One FUSE session per worker thread.
     pub sessions: Vec<Session>,
 }
 
-/// The worker's end of a pipe to the supervisor. A byte signals a deliberate exit; end of file alone, a
-/// crash.
+/// The worker's end of a pipe to the supervisor of the lab's volume daemon. A byte signals a deliberate exit.
+/// End of file without a byte signals a crash.
 #[derive(Debug)]
 pub struct ExitPipe(OwnedFd);
 
 impl ExitPipe {
-    /// Tells the supervisor not to restart the worker, and exits.
+    /// Exits the volume daemon's worker process, after telling its supervisor not to restart it.
     pub fn exit(&self) -> ! {
         // The supervisor may be gone.
         let _ = rustix::io::write(&self.0, b"e");
@@ -52,8 +55,8 @@ impl ExitPipe {
     }
 }
 
-/// Runs the supervisor until the file system is unmounted or cannot be served. Prints `up` or an error as one
-/// line on stdout, and then closes stdout.
+/// Runs the supervisor of the lab's volume daemon until its FUSE file system is unmounted or cannot be
+/// served. Prints `up` or an error as one line on stdout, and then closes stdout.
 pub fn run(lab: &Lab) -> Result<()> {
     // Detach from the caller's terminal.
     let _ = rustix::process::setsid();
@@ -110,10 +113,11 @@ fn supervise(lab: &Lab, mut descriptors: Descriptors) -> Result<()> {
     }
 }
 
-/// Forks a worker. Returns the descriptors, and a pipe that reaches end of file when the worker dies.
+/// Forks a worker process for the lab's volume daemon. Returns `descriptors` again, and a pipe that reaches
+/// end of file when the worker dies.
 ///
-/// A killed process closes its descriptors from the highest down. The pipe's is high, so the next worker
-/// starts early enough to serve requests that the dying one is itself waiting for.
+/// A killed process closes its descriptors from the highest number down. The pipe has a high number, so the
+/// next worker starts early enough to serve requests that the dying one is itself waiting for.
 fn spawn(lab: &Lab, descriptors: Descriptors, successor: bool) -> Result<(Descriptors, File)> {
     let (ended, exit_pipe) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).context(|| "make a pipe".into())?;

@@ -27,10 +27,11 @@ use crate::state::Records;
 /// The mode of disk nodes: read and write for owner and group.
 const NODE_MODE: u32 = 0o660;
 
-/// How long a refresh waits for the partition tables of new disks.
+/// How long the lab's volume daemon waits for the partition tables of newly attached disks.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A disk in a running server.
+/// A disk of a running lab server that is watched with inotify, so that its partitions' device nodes stay
+/// current.
 #[derive(Debug)]
 struct WatchedDisk {
     incarnation: Incarnation,
@@ -42,14 +43,15 @@ struct WatchedDisk {
     reading: ReaderState,
 }
 
-/// The state of a disk's table reader thread.
+/// The state of the thread that reads a disk's partition table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum ReaderState {
-    /// No thread is running.
+    /// No thread is reading the disk's partition table.
     Idle,
-    /// A thread is reading the table.
+    /// A thread is reading the disk's partition table.
     Running,
-    /// A thread is reading, and must read again because the disk was written since it started.
+    /// A thread is reading the partition table, and must read it again because the disk was written since it
+    /// started.
     Rerun,
 }
 
@@ -104,8 +106,8 @@ impl DiskWatcher {
         self.disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Updates the watches and device nodes to match the records, and waits briefly for the partitions of new
-    /// disks.
+    /// Updates the inotify watches and device nodes of the servers' disks to match the lab's records, and
+    /// waits briefly for the partitions of new disks.
     ///
     /// # Errors
     /// A node could not be created. The other disks are still processed.
@@ -197,7 +199,8 @@ impl DiskWatcher {
         }
     }
 
-    /// Applies the table that a reader thread returned. Returns false if the thread must read again.
+    /// Applies the partition table that a reader thread returned. Returns false if the thread must read it
+    /// again.
     fn finish_read(&self, volume: Uuid, loop_device: LoopDevice, table: Result<Vec<TableEntry>>) -> bool {
         let mut disks = self.lock();
         // The disk may have been detached, or reattached with a new reader thread.

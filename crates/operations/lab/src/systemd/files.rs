@@ -58,7 +58,7 @@ const MASKED: &[&str] = &[
     "systemd-udevd.service",
 ];
 
-/// The mounts that must stay until the last steps of a shutdown.
+/// The mount points in a lab server that must stay mounted until the last steps of a shutdown.
 const BASE_MOUNTS: &[&str] = &[
     "run-lockstep-cgroup.procs.mount",
     "run-lockstep-cgroup.cpu.procs.mount",

@@ -19,12 +19,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit for the header fields and for the body of a received message.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A D-Bus message type, like the two constants below.
+/// The D-Bus message type of a method call.
 const METHOD_CALL: u8 = 1;
 const METHOD_RETURN: u8 = 2;
 const ERROR: u8 = 3;
 
-/// A D-Bus header field code, like the three constants below.
+/// The code of the D-Bus header field that holds the object path.
 const PATH: u8 = 1;
 const INTERFACE: u8 = 2;
 const MEMBER: u8 = 3;

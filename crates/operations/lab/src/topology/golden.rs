@@ -116,7 +116,8 @@ fn the_tutorials_two_servers_with_faults() {
     compare("faults.json", &serde_json::to_string_pretty(&drawn).expect("it has no maps"));
 }
 
-/// An enlarged version of the tutorial's GlusterFS cluster.
+/// Tests the drawing of a topology that needs several rows: an enlarged version of the tutorial's GlusterFS
+/// cluster.
 #[test]
 fn more_servers_than_fit_side_by_side() {
     let [public, service] = built_in();

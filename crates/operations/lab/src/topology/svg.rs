@@ -12,25 +12,27 @@ use pen::{Anchor, Pen, bold_fitted, fitted};
 /// The margin around the drawing. All lengths are in pixels.
 const MARGIN: i32 = 28;
 
-/// The height of the title area.
+/// The height of the topology diagram's title area, in pixels.
 const TITLE: i32 = 64;
 
-/// The maximum number of servers in one row.
+/// The maximum number of servers in one row of the topology diagram.
 const PER_ROW_MAX: usize = 6;
 
 const SERVER_WIDTH_MIN: i32 = 236;
 const SERVER_GAP: i32 = 30;
 
-/// The height of a server's header, which has its name, status and flavor.
+/// The height in pixels of the header of a server's box in the topology diagram, which has its name, status
+/// and flavor.
 const HEAD: i32 = 54;
 
-/// The height of a line of addresses.
+/// The height in pixels of a line of IP addresses in the topology diagram.
 const LINE: i32 = 18;
 
 const BAR: i32 = 28;
 const BAR_GAP: i32 = 12;
 
-/// The distance from the last bar to the interface tabs.
+/// The vertical distance in pixels from the lowest network bar of the topology diagram to the tabs that
+/// represent the servers' interfaces.
 const DROP: i32 = 30;
 
 const TAB: i32 = 20;
@@ -42,18 +44,20 @@ const DISK_GAP: i32 = 12;
 
 const ROW_GAP: i32 = 44;
 
-/// The distance between the spines, which join the bars of one network across rows.
+/// The distance in pixels between the vertical lines of the topology diagram that join a network's horizontal
+/// bars across rows of servers.
 const SPINE_PITCH: i32 = 10;
 
 const BADGE: i32 = 9;
 
-/// The maximum number of fault badges on a component. If there are more, the last shows an ellipsis.
+/// The maximum number of fault numbers drawn on one component of the topology diagram. If it has more faults,
+/// the last badge shows an ellipsis.
 const BADGES_MAX: usize = 4;
 
-/// The number of network colours, after which they repeat.
+/// The number of colours for networks in the topology diagram, after which they repeat.
 const HUES: usize = 8;
 
-/// The horizontal dimensions of the drawing.
+/// The horizontal dimensions of the topology diagram.
 struct Layout {
     per_row: usize,
     server_width: i32,
@@ -76,7 +80,8 @@ impl Layout {
         self.left + SERVER_GAP + column as i32 * (self.server_width + SERVER_GAP)
     }
 
-    /// Returns the x coordinate of the centre of an interface's tab.
+    /// Returns the x coordinate of the centre of the tab that represents a server's interface number `index`
+    /// in the topology diagram.
     fn tab(&self, column: usize, index: usize) -> i32 {
         self.server_left(column) + 8 + TAB_PITCH / 2 + index as i32 * TAB_PITCH
     }
@@ -199,7 +204,8 @@ fn bar(pen: &mut Pen, layout: &Layout, topology: &Topology, segment: usize, top:
     badges(pen, &network.faults, left + width - 6, top + BAR / 2);
 }
 
-/// Joins the bars of each network at the left, if there is more than one row.
+/// Draws the vertical lines at the left of the topology diagram that join each network's horizontal bars, if
+/// there is more than one row of servers.
 fn spines(pen: &mut Pen, topology: &Topology, bars: &[i32]) {
     let (Some(&first), Some(&last)) = (bars.first(), bars.last()) else { return };
     if first == last {

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use super::{Interface, ServerView, Topology, VolumeView};
 
-/// The number of columns between the lines of adjacent networks.
+/// The number of text columns between the vertical lines that represent adjacent networks in the ASCII
+/// topology.
 const PITCH: usize = 3;
 
 /// Renders the topology as ASCII art.
@@ -40,7 +41,8 @@ pub fn draw(topology: &Topology) -> String {
     text
 }
 
-/// Writes each network's name and addresses above its line.
+/// Writes the header of the text topology: each network's name and address ranges, above the vertical line
+/// that represents it.
 fn legend(text: &mut String, topology: &Topology) {
     if topology.networks.is_empty() {
         return;
@@ -64,7 +66,8 @@ fn legend(text: &mut String, topology: &Topology) {
     }
 }
 
-/// Returns the line segments of the first `count` networks: `|` normally, `:` for a cut network.
+/// Returns the ASCII art for the vertical lines of the first `count` networks: `|` normally, `:` for a cut
+/// network.
 fn rails(topology: &Topology, count: usize) -> String {
     let pad = " ".repeat(PITCH - 1);
     topology
@@ -91,7 +94,7 @@ fn draw_server(text: &mut String, topology: &Topology, server: &ServerView) {
     }
 }
 
-/// Returns the connection from a network's line to an interface, such as `|  o--|--`.
+/// Returns the ASCII art that connects a network's vertical line to an interface, such as `|  o--|--`.
 fn cable(topology: &Topology, interface: &Interface) -> String {
     let mut line = String::new();
     for (index, network) in topology.networks.iter().enumerate() {

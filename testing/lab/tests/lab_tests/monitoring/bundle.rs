@@ -5,8 +5,8 @@ use testing_lab::TestLab;
 
 use crate::monitoring::TIMEOUT;
 
-/// Plants secrets that all start with `planted`. Generated secrets are listed in /root/secrets and leaked
-/// into a log.
+/// A test script that plants secrets, which all start with `planted`, for `lockstep bundle` to redact.
+/// Generated secrets are listed in /root/secrets and leaked into a log.
 const PLANT: &str = r#"set -e; mkdir -p /etc/cluster /var/log/lockstep /root/out
 crm configure primitive ipmi stonith:fence_openstack params login=admin passwd='planted-in-cib' meta target-role=Stopped
 printf '# shared-secret\n#   "planted-in-comment";\n' > /etc/drbd.d/r0.res.bak
@@ -77,8 +77,9 @@ fn the_rest_is_there(lab: &TestLab) {
     assert_eq!(lab.inside("a", "find /root/out -type f ! -name manifest.json").lines().count(), listed);
 }
 
-/// The mount's daemon has accepted the read and waits for a stopped brick, so the reader cannot even be
-/// killed.
+/// Tests `lockstep bundle` on a hung GlusterFS mount: it times out on the file, and leaves nothing behind
+/// when interrupted. The mount's daemon has accepted the read and waits for a stopped brick, so the reading
+/// process cannot even be killed.
 fn a_hung_mount_delays_it_and_an_interruption_leaves_nothing(lab: &TestLab) {
     let brick = "$(cat /run/gluster/vols/www/*.pid)";
     lab.inside(

@@ -10,7 +10,8 @@ const LOGROTATE: &str = include_str!("../../../../../crates/platform/logging/loc
 /// A command that lists the daemons' processes, including their supervisors.
 const DAEMONS: &str = "pgrep -f '^[^ ]*(gluster|lockstep (drbd|cluster|witness|mount|gluster))'";
 
-/// Leaves `a` with the default logging, and makes `b` write JSON to files, DRBD's on a tiny file system.
+/// Configures logging for the test: server `a` keeps the defaults, and server `b` writes JSON log files.
+/// DRBD's log on `b` goes to a tiny file system.
 pub fn configure(lab: &TestLab) {
     lab.inside("a", "rm -rf /var/log/glusterfs /var/log/lockstep");
     lab.inside(

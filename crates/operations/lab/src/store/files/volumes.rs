@@ -58,17 +58,19 @@ impl Volumes {
         Some(opened)
     }
 
-    /// Returns all open generations of a volume.
+    /// Returns all open files of a volume. There is a new one after each forced detach.
     fn generations(&self, volume: Uuid) -> Vec<Arc<OpenVolume>> {
         self.lock().values().filter(|open| open.id == volume).cloned().collect()
     }
 
-    /// Makes all open generations of a volume fail their I/O. A volume that is not open has no I/O in flight.
+    /// Makes all open files of a volume fail their I/O, as in a power cut. A volume that is not open has no
+    /// I/O in flight.
     pub fn cut(&self, volume: Uuid) -> io::Result<()> {
         self.generations(volume).iter().try_for_each(|volume| volume.cut(&self.lab))
     }
 
-    /// Lets one generation of a volume accept I/O again.
+    /// Lets a volume accept I/O again after a power cut. `generation`, the number of forced detaches, selects
+    /// the volume's file.
     pub fn restore(&self, volume: Uuid, generation: u32) {
         // The marker exists only if the volume was cut.
         let _ = std::fs::remove_file(cut_marker(&self.lab, volume, generation));
@@ -116,7 +118,8 @@ impl Volumes {
         }
     }
 
-    /// Closes all generations of a volume that is being deleted.
+    /// Closes the open files of a volume that is being deleted, including those left over from forced
+    /// detaches.
     pub fn close(&self, volume: Uuid) {
         self.lock().retain(|_, open| open.id != volume);
     }
