@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use crate::subprocess::Finished;
 use crate::tutorial::{Host, ResourceConfig};
 
-/// Longer than any wait inside a script.
+/// The time limit for a script on a DRBD test node. It is longer than any wait inside a script.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// How long a node may take to reach an expected state, in seconds.
@@ -25,7 +25,7 @@ state() { if [ -e /proc/drbd ]; then parse_state ${1:-0} </proc/drbd; else locks
 
 /// A DRBD node with its own `drbdadm` and /etc/drbd.d, on which scripts can be run.
 pub trait DrbdNode {
-    /// Which of the two servers this node is.
+    /// Which of the two DRBD servers of docs/tutorial.md this test node plays.
     fn seat(&self) -> Host;
 
     /// A host directory that the node can also access, and that outlives it.
@@ -84,7 +84,8 @@ pub trait DrbdNode {
         self.await_minor("0", pattern)
     }
 
-    /// Waits until the states of one volume, such as `r0/1`, match a shell pattern.
+    /// Waits until the connection state, roles and disk states of one DRBD volume, such as `r0/1`, match a
+    /// shell pattern.
     fn await_state_of(&mut self, object: &str, pattern: &str) -> anyhow::Result<()> {
         self.await_minor(&format!("$(drbdadm sh-minor {object})"), pattern)
     }

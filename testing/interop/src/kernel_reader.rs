@@ -16,7 +16,8 @@ pub const COMMAND: &str = "kernel-reader";
 
 const DONE: &str = "read";
 
-/// A helper process that keeps a node running until dropped.
+/// Reads disk images with the kernel's GFS2, through a helper process that keeps a User Mode Linux node
+/// running until this value is dropped.
 pub struct KernelReader {
     process: Child,
     to: ChildStdin,
@@ -24,7 +25,7 @@ pub struct KernelReader {
 }
 
 impl KernelReader {
-    /// Starts the helper process, which boots the node.
+    /// Starts the helper process, which boots a User Mode Linux node for reading GFS2 images.
     pub fn start() -> anyhow::Result<Self> {
         let mut process = Command::new(std::env::current_exe()?)
             .arg(COMMAND)
@@ -55,7 +56,8 @@ impl Drop for KernelReader {
     }
 }
 
-/// The helper's main loop: reads one image path per line and prints the result for each.
+/// The main loop of the helper process that reads GFS2 images with the kernel: reads one image path per line
+/// and prints the result for each.
 pub fn serve() -> anyhow::Result<()> {
     let segment = Segment::enter()?;
     let directory = tempfile::tempdir()?;

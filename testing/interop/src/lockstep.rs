@@ -20,7 +20,7 @@ pub fn personality(name: &str) -> Command {
     command
 }
 
-/// Whether the executable has a program of this name.
+/// Whether the multi-call `lockstep` executable under test includes a program of this name.
 pub fn has(name: &str) -> bool {
     subprocess::output(Command::new(path()).arg("--help"))
         .is_ok_and(|text| text.lines().any(|line| line.split_whitespace().next() == Some(name)))

@@ -39,12 +39,13 @@ pub struct LockstepNode {
     device: LoopDevice,
     /// The directory shared with the host.
     directory: PathBuf,
-    /// The highest protocol version that a daemon started from now on offers.
+    /// The highest DRBD protocol version that a daemon started on this node from now on offers.
     protocol_max: Option<u32>,
 }
 
 impl LockstepNode {
-    /// Starts an unconfigured node with this backing disk and shared directory.
+    /// Starts an unconfigured DRBD test node with `disk` as its backing disk. `folder` is shared between the
+    /// node and the host.
     pub fn start(segment: &Segment, seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let device = LoopDevice::bind(disk)?;

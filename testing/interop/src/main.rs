@@ -32,7 +32,7 @@ struct Cli {
     /// The executable of an earlier release, for `release`
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
-    /// Keep the state that the earlier release stores in this directory
+    /// Write the earlier release's on-disk state to this directory, as test fixtures
     #[arg(long, value_name = "DIR", requires = "old")]
     write_fixtures: Option<PathBuf>,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel

@@ -11,27 +11,27 @@ use anyhow::Context;
 use crate::tutorial::{Host, PORT};
 use crate::uml::Segment;
 
-/// The pattern that the relay corrupts. A block filled with it contains a whole copy however the stream is
-/// segmented.
+/// The text that the test relay corrupts in transit. A block filled with it contains a whole copy however TCP
+/// segments the stream.
 pub const MARK: &str = "spoil-me-on-the-wire\n";
 
-/// The relay's address on the segment.
+/// The relay's IP address on the test network.
 const ADDRESS: &str = "172.16.16.9";
 
 #[derive(Default)]
 struct Controls {
-    /// Corrupt the next mark that passes. Cleared once that has happened.
+    /// Tells the relay to corrupt the next [`MARK`] pattern in the stream. Cleared once that has happened.
     corrupt: AtomicBool,
     end: AtomicBool,
 }
 
-/// Relays connections to both nodes until dropped.
+/// A TCP relay between the two DRBD test nodes that can corrupt a byte in transit. It runs until dropped.
 pub struct Relay {
     controls: Arc<Controls>,
 }
 
 impl Relay {
-    /// Starts listening on the segment.
+    /// Starts the relay, which listens on the test network.
     pub fn start(segment: &Segment) -> anyhow::Result<Self> {
         segment.add_address(ADDRESS)?;
         let relay = Self { controls: Arc::default() };
@@ -69,7 +69,7 @@ impl Drop for Relay {
     }
 }
 
-/// The address at which the relay forwards to this node.
+/// The relay's address whose connections are forwarded to the given DRBD test node.
 pub fn address_for(seat: Host) -> SocketAddr {
     let address = ADDRESS.parse().expect("an address");
     SocketAddr::new(address, PORT + 1 + seat as u16)

@@ -12,7 +12,7 @@ use crate::subprocess;
 pub struct Scenario<C> {
     /// The name that is printed and that `--only` matches.
     pub name: &'static str,
-    /// Whether `--quick` selects the scenario, as the tests do.
+    /// Whether `--quick` selects the scenario. The automated tests run only such scenarios.
     pub quick: bool,
     /// The prerequisites, without which the scenario is skipped.
     pub needs: &'static [Need],
@@ -64,7 +64,8 @@ pub struct Selection {
     pub source: Option<PathBuf>,
     /// The executable of an earlier release, for the suite `release`.
     pub old: Option<PathBuf>,
-    /// The directory in which `release` keeps the state that the earlier release stores.
+    /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
+    /// fixtures.
     pub write_fixtures: Option<PathBuf>,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
@@ -73,9 +74,9 @@ pub struct Selection {
 /// One of several shares of a suite that run in parallel processes, written as `2/3`.
 #[derive(Clone, Copy, Debug)]
 pub struct Partition {
-    /// The zero-based number of this share.
+    /// Which share of the suite's scenarios this process runs, counted from 0.
     index: usize,
-    /// The number of shares.
+    /// The number of parallel processes among which the suite's scenarios are divided.
     count: usize,
 }
 

@@ -20,7 +20,7 @@ use crate::scenario::Selection;
 pub struct Suite {
     /// The name on the command line.
     pub name: &'static str,
-    /// A description of the reference, for the list of suites.
+    /// Names the reference implementation that the suite tests against, for the list of suites.
     pub against: &'static str,
     /// Runs the selected scenarios and returns whether none failed.
     pub run: fn(&Selection) -> anyhow::Result<bool>,

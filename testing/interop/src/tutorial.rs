@@ -18,12 +18,12 @@ impl Host {
         ["drbd0", "drbd1"][self as usize]
     }
 
-    /// The server's IPv4 address on the segment.
+    /// The server's IPv4 address on the test network.
     pub fn address(self) -> &'static str {
         ["172.16.16.4", "172.16.16.3"][self as usize]
     }
 
-    /// The server's IPv6 address on the segment.
+    /// The server's IPv6 address on the test network.
     pub fn address_v6(self) -> &'static str {
         ["fd00:16::4", "fd00:16::3"][self as usize]
     }
@@ -33,7 +33,7 @@ impl Host {
         ["/dev/xvdb1", "/dev/xvdf1"][self as usize]
     }
 
-    /// The server's peer.
+    /// The other one of the two servers.
     pub fn other(self) -> Self {
         Self::ALL[1 - self as usize]
     }
@@ -53,13 +53,13 @@ pub const USABLE_BYTES: u64 = 130_992 * 512;
 pub struct ResourceConfig {
     /// The replication protocol: A, B or C.
     pub protocol: char,
-    /// Additional statements for the `net` section.
+    /// Additional statements for the `net` section of the DRBD resource's configuration.
     pub net: &'static str,
-    /// Additional statements for the `disk` section.
+    /// Additional statements for the `disk` section of the DRBD resource's configuration.
     pub disk: &'static str,
-    /// The `cram-hmac-alg`.
+    /// The DRBD resource's `cram-hmac-alg`: the hash algorithm for peer authentication.
     pub digest: &'static str,
-    /// The `shared-secret`.
+    /// The DRBD resource's `shared-secret`, with which the peers authenticate each other.
     pub secret: &'static str,
     /// Connect over IPv6.
     pub ipv6: bool,

@@ -56,7 +56,7 @@ pub enum Request {
     },
     /// Lists the peers, for `peer status` and `pool list`.
     Peers,
-    /// `volume create`.
+    /// Creates a volume from the given bricks, without starting it (`volume create`).
     Create {
         volume: String,
         /// The replica count, including the arbiter. 1 means a plain distributed volume.
@@ -67,38 +67,38 @@ pub enum Request {
         /// Skip the safety checks on brick placement.
         force: bool,
     },
-    /// `volume start`.
+    /// Starts the volume's bricks (`volume start`).
     Start {
         volume: String,
         /// If the volume is already started, restart its missing brick processes.
         force: bool,
     },
-    /// `volume stop`.
+    /// Stops the volume's bricks (`volume stop`).
     Stop {
         volume: String,
         /// Succeed even if the volume is not started.
         force: bool,
     },
-    /// `volume delete`.
+    /// Removes the volume from the pool's configuration (`volume delete`).
     Delete { volume: String },
-    /// `volume set`.
+    /// Sets options of a volume, or pool-wide options (`volume set`).
     Set {
         /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// Key and value pairs as typed.
+        /// The option keys and values, as the user typed them.
         options: Vec<(String, String)>,
     },
-    /// `volume reset`.
+    /// Restores the default of one option or of all options (`volume reset`).
     Reset {
         /// A volume name, or `all` for the pool-wide options.
         volume: String,
         /// The option to reset. `None` resets all of them.
         key: Option<String>,
     },
-    /// `volume add-brick`.
+    /// Adds bricks to a volume, either as new subvolumes or as further replicas (`volume add-brick`).
     AddBricks {
         volume: String,
-        /// The count after `replica`, if given.
+        /// The replica count that follows the keyword `replica` in the command, if given.
         replicas: Option<u32>,
         /// `arbiter 1` was given.
         has_arbiter: bool,
@@ -106,25 +106,27 @@ pub enum Request {
         /// Skip the safety checks on brick placement.
         force: bool,
     },
-    /// `volume remove-brick`.
+    /// Runs one subcommand of `volume remove-brick`, such as `start` or `commit`.
     RemoveBricks {
         volume: String,
         bricks: Vec<BrickSpec>,
-        /// The count after `replica`, if given.
+        /// The replica count that follows the keyword `replica` in the command, if given.
         replicas: Option<u32>,
         step: RemovalStep,
     },
-    /// `volume rebalance … start`.
+    /// Starts rewriting the volume's directory layouts and, depending on `mode`, migrating its files (`volume
+    /// rebalance … start`).
     StartRebalance { volume: String, mode: RebalanceMode },
-    /// `volume rebalance … status` and `stop`.
+    /// Reports each server's progress in the volume's rebalance, optionally after stopping it (`volume
+    /// rebalance … status` and `stop`).
     RebalanceStatus {
         volume: String,
-        /// Stop the rebalance before reporting.
+        /// Stop the rebalance before reporting its status.
         stops: bool,
     },
-    /// `volume status … tasks`.
+    /// Reports the volume's rebalance or `remove-brick`, if it has one (`volume status … tasks`).
     Task { volume: String },
-    /// `volume replace-brick … commit force`.
+    /// Puts the brick `new` in the place of the brick `old` (`volume replace-brick … commit force`).
     ReplaceBrick { volume: String, old: BrickSpec, new: BrickSpec },
     /// `volume reset-brick … start`: stops the brick's process so that its disk can be replaced.
     ResetBrick { volume: String, brick: BrickSpec },
@@ -132,21 +134,21 @@ pub enum Request {
     CommitBrick {
         volume: String,
         old: BrickSpec,
-        /// Must name the same brick as `old`.
+        /// The brick to put back into service. It must be the same brick as `old`.
         new: BrickSpec,
         /// Proceed even if the directory still has a volume id.
         force: bool,
     },
-    /// `volume sync`.
+    /// Brings this server's copy of the configuration up to date with a peer's (`volume sync`).
     Sync {
         /// The peer to synchronize from.
         host: String,
-        /// `None` means all volumes.
+        /// The volume to synchronize. `None` means all volumes.
         volume: Option<String>,
     },
     /// `--accept-data-loss`: runs the inner request even if it removes the only up-to-date copy of a file.
     AcceptingLoss(Box<Self>),
-    /// `volume heal … enable` and `disable`.
+    /// Turns a self-heal feature on or off (`volume heal … enable` and `disable`).
     SetHealing { volume: String, what: HealFeature, is_on: bool },
     /// `volume heal`: triggers a crawl of the self-heal daemons.
     Heal {
@@ -154,11 +156,11 @@ pub enum Request {
         /// Crawl every file, not only those in the heal index.
         is_full: bool,
     },
-    /// `volume heal … statistics`.
+    /// Lists the recent crawls of the volume's self-heal daemons (`volume heal … statistics`).
     Crawls { volume: String },
-    /// `volume profile … start` and `stop`.
+    /// Turns profiling of the volume on or off (`volume profile … start` and `stop`).
     Profile { volume: String, is_on: bool },
-    /// `volume profile … info`, `volume top`.
+    /// Collects statistics from the volume's bricks (`volume profile … info` and `volume top`).
     Statistics {
         volume: String,
         /// Limits the query to one brick.
@@ -166,13 +168,13 @@ pub enum Request {
         #[serde(rename = "wanted")]
         query: StatisticsQuery,
     },
-    /// `volume log … rotate`.
+    /// Makes the volume's bricks start new log files (`volume log … rotate`).
     RotateLogs {
         volume: String,
         /// Limits the rotation to one brick.
         brick: Option<BrickSpec>,
     },
-    /// `volume statedump`.
+    /// Makes each running brick of the volume write a statedump (`volume statedump`).
     Statedump { volume: String },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
@@ -189,7 +191,7 @@ pub enum Request {
     Volumes,
     /// Returns the pool-wide options.
     Options,
-    /// `volume status`.
+    /// Lists the volume's brick and self-heal processes (`volume status`).
     Status {
         volume: String,
         /// Also report each brick's clients and the size of its heal index.

@@ -110,7 +110,7 @@ impl Volume {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskStatus {
-    /// The server does not take part.
+    /// The server does not take part in the rebalance or `remove-brick`.
     #[default]
     NotStarted = 0,
     /// The rebalance process is running, or about to be restarted.
@@ -126,10 +126,12 @@ pub enum TaskStatus {
 impl TaskStatus {
     /// Upstream numbers the four `fix-layout` statuses after the ordinary ones.
     const FIX_LAYOUT_OFFSET: u32 = 4;
-    /// The overall status of a task is the first of these that any server has.
+    /// The statuses in order of precedence. The overall status of a rebalance or `remove-brick` is the first
+    /// of these that any server reports.
     const BY_RANK: [Self; 4] = [Self::InProgress, Self::Failed, Self::Stopped, Self::Completed];
 
-    /// Returns upstream's number and text for this status.
+    /// Returns the code and the text, such as `in progress`, that GlusterFS reports for this status. A
+    /// `fix-layout` task has its own codes and texts.
     pub fn describe(self, is_fix_layout: bool) -> (u32, String) {
         let words = ["not started", "in progress", "stopped", "completed", "failed"][self as usize];
         if is_fix_layout && self != Self::NotStarted {
@@ -200,7 +202,8 @@ impl NodeState {
         }
     }
 
-    /// Returns upstream's number and text for the status.
+    /// Returns the status code and the text, such as `in progress`, that GlusterFS reports for this server's
+    /// rebalance status.
     pub fn describe(&self) -> (u32, String) {
         self.status.describe(self.mode == Some(RebalanceMode::FixLayout))
     }

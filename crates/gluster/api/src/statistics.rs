@@ -14,7 +14,7 @@ pub enum StatisticsQuery {
     Periods {
         /// Selects the cumulative or the incremental period, or clears both.
         what: InfoOp,
-        /// Do not start a new interval.
+        /// Report the current profiling interval without starting a new one.
         is_peek: bool,
     },
     /// The busiest files, for `volume top`.
@@ -32,9 +32,10 @@ pub enum StatisticsQuery {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct BrickStatistics {
     pub brick: BrickSpec,
-    /// The counters were reset.
+    /// The query has reset the brick's statistics.
     pub is_cleared: bool,
-    /// The profile periods that were requested.
+    /// The requested `volume profile` statistics: the cumulative ones, those of the current interval, or
+    /// both.
     pub periods: Vec<Period>,
     /// The current number of open files, the maximum, and the time of the maximum.
     pub open_files: Option<(u64, u64, String)>,

@@ -34,7 +34,7 @@ pub struct ProcessStatus {
     pub server: Uuid,
     /// The server's name, or `localhost` for the responding server.
     pub host: String,
-    /// `None` if the process is not running.
+    /// The process id, or `None` if the process is not running.
     pub pid: Option<u32>,
     /// The TCP port on which the process listens, or 0 if it has none.
     pub port: u16,

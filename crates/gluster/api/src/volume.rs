@@ -54,8 +54,8 @@ pub struct Volume {
     /// The latest rebalance, or an uncommitted `remove-brick`.
     #[serde(default)]
     pub task: Option<Task>,
-    /// The fields of an adopted `info` that Lockstep does not derive from its own state, such as `quota-version`.
-    /// Empty if they are those of a new volume.
+    /// The fields of the `info` file taken over from GlusterFS that Lockstep does not derive from its own
+    /// state, such as `quota-version`. Empty if they equal those of a newly created volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preserved: Vec<(String, String)>,
 }
@@ -96,7 +96,8 @@ impl Volume {
         self.has_arbiter && (index + 1).is_multiple_of(self.replicas as usize)
     }
 
-    /// Looks up a key in `preserved`.
+    /// Returns the value of a field that was kept from the volume's `info` file when it was taken over from
+    /// GlusterFS.
     pub fn preserved_field(&self, key: &str) -> Option<&str> {
         self.preserved.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
     }
@@ -143,14 +144,15 @@ impl Volume {
         findings::find(FileKind::Info, self.preserved.iter().chain(&self.options))
     }
 
-    /// The unsafe findings that prevent this component from serving the volume.
+    /// The unsupported settings that are unsafe to ignore and prevent this component from serving the volume.
     pub fn blocking_findings(&self, component: Component) -> Vec<Finding> {
         let mut findings: Vec<Finding> = self.findings();
         findings.retain(|finding| finding.setting.risk == Risk::Unsafe && finding.component >= component);
         findings
     }
 
-    /// Whether an unsafe setting prevents this component from serving the volume.
+    /// Whether the volume has an unsupported setting that is unsafe to ignore, and so prevents this component
+    /// from serving the volume.
     pub fn is_held(&self, component: Component) -> bool {
         !self.blocking_findings(component).is_empty()
     }

@@ -16,12 +16,13 @@ const WITH_GFID: u64 = 0x1100;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// Selects which set of time flags in the RPC header applies.
+/// Selects which time flags in the RPC header apply: those for the inode itself, or those for its parent
+/// directory.
 #[derive(Clone, Copy, Debug)]
 pub enum TimeScope {
-    /// The flags for the inode that the operation works on.
+    /// Use the RPC header's time flags for the inode that the operation works on.
     Inode,
-    /// The flags for its parent directory.
+    /// Use the RPC header's time flags for the parent directory of the inode that the operation works on.
     Parent,
 }
 

@@ -9,7 +9,7 @@ use crate::ClientId;
 /// recall.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Upcall {
-    /// The recipient.
+    /// The client to which the upcall is sent.
     pub client: ClientId,
     pub procedure: Callback,
     /// The XDR-encoded arguments.

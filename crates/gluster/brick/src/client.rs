@@ -34,8 +34,8 @@ impl Client {
         }
     }
 
-    /// Marks the client as gone and closes its files. The mark comes first, so that a parked call that opens a
-    /// file meanwhile sees it and releases the client again.
+    /// Marks the client as gone and closes its files. The mark comes first, so that a call that resumes after
+    /// waiting for a lease and opens a file meanwhile sees the mark and releases the client again.
     pub(crate) fn disconnect(&self, open_inodes: &OpenInodes) {
         self.is_disconnected.store(true, Ordering::SeqCst);
         self.fd_table.clear(open_inodes);

@@ -43,11 +43,11 @@ struct OpenInodesState {
 /// Counts open files, excluding directories.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenFileCount {
-    /// The current count.
+    /// The number of files that are open now.
     pub current: u64,
-    /// The highest count since the statistics were last cleared.
+    /// The highest number of open files since the statistics were last cleared.
     pub peak: u64,
-    /// When the highest count was reached.
+    /// When the number of open files was at its highest.
     pub peak_at: SystemTime,
 }
 
@@ -113,13 +113,15 @@ impl OpenInodes {
         self.state().parked.remove(gfid);
     }
 
-    /// Returns an open file's inode, unless it is parked: a client must look for a parked file on other
-    /// bricks. Never returns a directory, because self-heal may recreate a removed one.
+    /// Returns an open file's inode. Returns `None` for an unlinked DHT link file, because the client must
+    /// look for the migrated file on other bricks. Never returns a directory, because self-heal may recreate
+    /// a removed one.
     pub fn object(&self, gfid: &Gfid) -> Option<Object> {
         self.any_object(gfid).filter(|_| !self.state().parked.contains_key(gfid))
     }
 
-    /// Returns an open file's inode, even if it is parked.
+    /// Returns an open file's inode, even if it is an unlinked DHT link file that is kept only in
+    /// `.glusterfs/unlink`.
     pub fn any_object(&self, gfid: &Gfid) -> Option<Object> {
         self.state()
             .by_gfid

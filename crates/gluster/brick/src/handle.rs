@@ -28,7 +28,7 @@ const DEPTH_MAX: usize = 2048;
 #[derive(Debug)]
 pub struct Directory {
     pub gfid: Gfid,
-    /// Opened read-only.
+    /// The directory's descriptor, opened read-only.
     pub fd: Fd,
 }
 
@@ -48,7 +48,7 @@ pub struct HandleTree {
 }
 
 impl HandleTree {
-    /// `root` must be the brick's root directory.
+    /// Creates the gfid resolver for a brick. `root` must be the brick's root directory.
     pub fn new(root: Fd) -> Self {
         let root = Arc::new(Directory { gfid: ROOT, fd: root });
         Self {
@@ -302,7 +302,8 @@ impl HandleTree {
     }
 }
 
-/// The path of a prepared handle. It lies in `.glusterfs/unlink`, which upstream also empties at each start.
+/// The path at which a directory's new gfid handle is prepared before a rename. It lies in
+/// `.glusterfs/unlink`, which upstream also empties at each start.
 fn prepared_handle(gfid: &Gfid) -> String {
     format!("{}/{}", parked::UNLINK_DIRECTORY, Uuid::from_bytes(*gfid))
 }

@@ -184,8 +184,8 @@ impl Index {
         }
     }
 
-    /// For the pending and dirty indices: whether all of their xattrs in `values` are zero, or `None` if
-    /// `values` has none of them.
+    /// For the pending index and the dirty index: whether all changelog xattrs in `values` that the index
+    /// tracks are zero, or `None` if `values` has none of them.
     fn zeroes(&self, values: &Dict<'_>) -> [(IndexKind, Option<bool>); 2] {
         [IndexKind::Pending, IndexKind::Dirty].map(|index_kind| {
             let own = values.pairs.iter().filter(|(key, _)| self.kind_of_xattr(key) == Some(index_kind));

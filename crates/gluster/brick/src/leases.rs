@@ -48,7 +48,7 @@ impl Leases {
     }
 }
 
-/// A request as received, with everything needed to park and resume it.
+/// A request as received, with everything needed to suspend it until a lease is returned and then retry it.
 struct Incoming<'a> {
     call: &'a Call<'a>,
     xid: u32,
@@ -59,7 +59,8 @@ struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    /// Recalls the conflicting leases and parks the request. Returns `None` if no lease conflicts.
+    /// Recalls the conflicting leases and suspends the request until they are returned. Returns `None` if no
+    /// lease conflicts.
     fn wait_for_recalls(&self, table: &mut LeaseTable, inodes: &[Gfid], effect: Effect) -> Option<Response> {
         let &Self { call, xid, request, payload, is_compound } = self;
         let conflicting: Vec<_> =
@@ -72,8 +73,8 @@ impl Incoming<'_> {
 }
 
 impl Brick {
-    /// Executes a request, or parks it until other clients have returned conflicting leases. `payload` is the
-    /// data that followed the request.
+    /// Executes a request, or suspends it until other clients have returned conflicting leases. `payload` is
+    /// the data that followed the request.
     pub fn serve(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
         let translated = call.client.root.translate_root(request);
         let request = translated.as_ref().unwrap_or(request);
@@ -106,8 +107,9 @@ impl Brick {
         self.park_if_lagging(incoming).map_or(done, |answer| (answer, Statement::default()))
     }
 
-    /// Parks a request that has just read what a lagging holder changed. The check follows the read, because
-    /// a change could slip in between an earlier check and the read.
+    /// Suspends a request that has just read metadata which a lease holder has changed but whose kernel may
+    /// not show the change yet. The check follows the read, because a change could slip in between an earlier
+    /// check and the read.
     fn park_if_lagging(&self, incoming: &Incoming<'_>) -> Option<Response> {
         // Self-heal and rebalance show nothing to applications.
         if incoming.call.caller.pid < 0 || !self.leases.table().has_lagging() {
@@ -127,7 +129,7 @@ impl Brick {
         self.execute(incoming.call, incoming.xid, incoming.request, incoming.payload)
     }
 
-    /// Executes a modifying or locking request, or parks it if leases must be recalled first.
+    /// Executes a modifying or locking request, or suspends it if leases must be recalled first.
     fn break_leases(&self, incoming: &Incoming<'_>, reach: &Footprint<'_>) -> (Response, Statement<'static>) {
         let &Incoming { call, is_compound, .. } = incoming;
         let client = call.client.id;
@@ -172,7 +174,8 @@ impl Brick {
         }
     }
 
-    /// Retries parked calls. Returns their replies, and those of the calls that they unblock.
+    /// Retries calls that were suspended until a lease ended. Returns their replies, and those of the calls
+    /// that they unblock.
     fn resume(&self, parked: Vec<ParkedCall>) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
         for ParkedCall { client, xid, call, is_compound } in parked {

@@ -48,7 +48,7 @@ pub enum LockResult {
 #[derive(Debug)]
 pub struct LockRequest<'a> {
     pub gfid: Gfid,
-    /// Locks in different domains never conflict.
+    /// The lock domain. Locks in different domains never conflict.
     pub domain: &'a [u8],
     pub owner: Owner,
     /// The pid from the RPC header.
@@ -92,8 +92,8 @@ impl Locks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if a client at
-    /// its limit acquires another lock.
+    /// Calls `run` on one inode's locks and updates the client's lock count. Fails with ENOLCK if
+    /// `is_acquiring` is set and the client already has the maximum number of locks.
     fn with_inode<T>(
         &self,
         gfid: Gfid,
@@ -317,7 +317,8 @@ mod tests {
         }
     }
 
-    /// The expected bytes were captured from GlusterFS 10.3 for the same requests.
+    /// A lock's holder must get only one contention upcall per interval. The expected bytes were captured
+    /// from GlusterFS 10.3 for the same requests.
     #[test]
     fn a_holder_gets_one_contention_upcall_per_interval() {
         let (locks, kind) = (Locks::default(), LockKind::Write as u32);

@@ -23,7 +23,8 @@ pub fn check_write_protection(object: &Object, request_xdata: &Dict<'_>) -> Resu
     if would_overwrite { Err(Errno::BUSY) } else { Ok(()) }
 }
 
-/// Clears the changed mark if a lookup announces a new migration.
+/// Removes the xattr that marks a migration's destination file as written by a client, if a lookup announces
+/// that the migration starts afresh.
 pub fn clear_write_protection(object: &Object, request_xdata: &Dict<'_>) {
     if request_xdata.contains(CLEAN_WRITE_PROTECTION) {
         // The mark is usually absent.

@@ -19,10 +19,11 @@ use crate::handle::Directory;
 use crate::migration::is_link_file;
 use crate::object::Object;
 
-/// The directory of parked links, relative to the brick's root.
+/// The directory, relative to the brick's root, whose hard links keep open but unlinked DHT link files alive.
 pub const UNLINK_DIRECTORY: &str = ".glusterfs/unlink";
 
-/// A link in `.glusterfs/unlink`, removed on drop.
+/// A hard link in `.glusterfs/unlink` that keeps an open but unlinked DHT link file alive. Dropping this
+/// value removes the link.
 #[derive(Debug)]
 pub struct ParkedLink {
     root: Fd,
@@ -36,7 +37,7 @@ impl Drop for ParkedLink {
     }
 }
 
-/// Removes the links that an earlier brick process left behind.
+/// Removes the links in `.glusterfs/unlink` that an earlier brick process left behind.
 pub fn clear(root: &Fd) -> Result<()> {
     let directory = root.open_directory(UNLINK_DIRECTORY.as_bytes())?;
     directory
@@ -46,8 +47,8 @@ pub fn clear(root: &Fd) -> Result<()> {
 }
 
 impl Brick {
-    /// Parks an inode that is about to lose its handle, if it is an open link file. `name_key` is the
-    /// gfid2path xattr of its last name.
+    /// If the inode is an open DHT link file that is about to lose its gfid handle, keeps it alive with a
+    /// link in `.glusterfs/unlink`. `name_key` is the gfid2path xattr of its last name.
     pub(crate) fn park(&self, gfid: &Gfid, name_key: &str) -> Result<()> {
         let Some(object) = self.open_inodes.object(gfid) else { return Ok(()) };
         if is_link_file(&object)? {
@@ -60,7 +61,8 @@ impl Brick {
         Ok(())
     }
 
-    /// Creates a hard link to an inode. A parked inode also gets its gfid handle back.
+    /// Creates a hard link to an inode. An unlinked inode that was kept alive in `.glusterfs/unlink` also
+    /// gets its gfid handle back.
     pub(crate) fn relink(
         &self,
         object: &Object,

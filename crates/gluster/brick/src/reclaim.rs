@@ -3,7 +3,8 @@
 
 use crate::{Brick, Client, ClientId};
 
-/// Set in the id of a placeholder client. No connection has this bit.
+/// This bit is set in the id of a placeholder client, which holds a disconnected mount's locks and files
+/// until they are reclaimed. No connection's id has it.
 const PLACEHOLDER_BIT: u64 = 1 << 63;
 
 impl Brick {

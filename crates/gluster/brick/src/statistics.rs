@@ -37,12 +37,12 @@ pub enum TopOp {
     WriteSpeed = 7,
 }
 
-/// A file's score in one top list.
+/// A file's score in one ranking of `volume top`.
 #[derive(Clone, Copy, Debug)]
 pub struct TopScore {
     /// A call count, or a throughput in MB/s.
     pub value: u64,
-    /// When the value was last updated.
+    /// When the file's score was last updated.
     pub at: SystemTime,
 }
 

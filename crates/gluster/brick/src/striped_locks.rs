@@ -18,7 +18,7 @@ impl Default for StripedLocks {
 }
 
 impl StripedLocks {
-    /// Locks the stripe of one key.
+    /// Locks the mutex that `key` hashes to. Unrelated keys can share a mutex.
     pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, ()> {
         self.lock_stripe(self.stripe(key))
     }

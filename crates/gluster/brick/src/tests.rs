@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::migration::AVOID_OVERWRITE;
 use crate::{Brick, BrickConfig, Call, Client, ClientId, Policy};
 
-/// Creating entries needs root. Prints a skip message for any other user.
+/// Whether the test runs as root, which creating files on a brick requires. Prints a skip message otherwise.
 fn is_root(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {

@@ -17,8 +17,8 @@ const SERIALIZING_KEYS: [&str; 4] = [
     migration::AVOID_OVERWRITE,
 ];
 
-/// The inodes' write locks. They are separate from the brick's inode locks, which a write takes later to update
-/// the times.
+/// Per-inode mutexes for the writes that must not overlap. They are separate from the mutexes that protect an
+/// inode's xattrs, which a write takes later to update the times.
 #[derive(Debug, Default)]
 pub struct WriteLocks(StripedLocks);
 

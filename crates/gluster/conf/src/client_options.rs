@@ -18,7 +18,7 @@ const DISTRIBUTE: &str = "cluster/distribute";
 /// The translators that decide where data is stored. An unknown option on one of them is unsafe.
 const STORAGE_TRANSLATORS: [&str; 3] = [PROTOCOL_CLIENT, REPLICATE, DISTRIBUTE];
 
-/// The other translators that `glusterd` puts into the volfile of a volume that Lockstep serves.
+/// The translators in a supported volume's client volfile, apart from those that decide where data is stored.
 const OTHER_TRANSLATORS: [&str; 11] = [
     "features/utime",
     "debug/io-stats",
@@ -45,8 +45,8 @@ fn settable(kind: &str, name: &str) -> Option<&'static VolumeOption> {
     options::all().find(|option| option.translator == kind && option.name.trim_start_matches('!') == name)
 }
 
-/// The support class of `option NAME VALUE` in a client translator of this type, or `None` if the option is
-/// unknown.
+/// How far Lockstep supports `option NAME VALUE` in a client translator of this type, or `None` if the option
+/// is unknown.
 pub fn support(kind: &str, name: &str, value: &str) -> Option<Support> {
     match PARTLY_SUPPORTED.iter().find(|row| (row.0, row.1) == (kind, name)) {
         Some((.., values, reason)) if !values.contains(&value) => Some(Support::Unsupported(Unsafe, reason)),
@@ -104,7 +104,7 @@ pub fn unsupported_in(node: &Volume) -> Vec<Unsupported> {
 /// Why an `xlator-option=` is rejected.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum OverrideError {
-    /// No translator has the option.
+    /// No translator has an option of this name.
     Unknown,
     /// Lockstep does not implement the option. Holds the risk of ignoring it and the reason.
     Unsupported(Risk, &'static str),

@@ -10,16 +10,18 @@ use crate::Refusal;
 use crate::options;
 use crate::store::FileKind;
 
-/// The Lockstep component that would ignore a setting. Later variants include the earlier ones' processes.
+/// The part of Lockstep that would ignore an unsupported setting. The variants are ordered: each one also
+/// covers the processes of the earlier ones.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Component {
-    /// `glusterd` itself.
+    /// The setting concerns only `glusterd` itself.
     Management,
-    /// Mounts only. Bricks, self-heal and rebalance work below the feature.
+    /// The setting concerns only mounts. Bricks, self-heal daemons and rebalance processes do not need the
+    /// feature.
     Mounts,
-    /// Mounts, self-heal and rebalance.
+    /// The setting concerns all clients of the bricks: mounts, self-heal daemons and rebalance processes.
     Clients,
-    /// Bricks, and therefore all their clients.
+    /// The setting concerns the bricks, and therefore also all their clients.
     Bricks,
 }
 
@@ -33,7 +35,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Returns a finding if this key of a store file is unsupported with this value.
+    /// Describes the unsupported setting, if this key of a store file is unsupported with this value.
     pub fn of(file: FileKind, key: &str, value: &str) -> Option<Self> {
         let setting: Unsupported = file.support(key, value)?.check(format_args!("{key}={value}"))?;
         let component: Component = match (file, key) {
@@ -46,12 +48,12 @@ impl Finding {
     }
 }
 
-/// Formats the findings, one per line.
+/// Formats a list of unsupported settings, one per line.
 pub fn lines(findings: &[Finding]) -> String {
     findings.iter().map(|finding| finding.setting.to_string()).collect::<Vec<String>>().join("\n")
 }
 
-/// The findings for all unsupported pairs of a file.
+/// Lists the unsupported settings among the key and value pairs of a store file.
 pub fn find<'a>(file: FileKind, pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<Finding> {
     pairs.into_iter().filter_map(|(key, value)| Finding::of(file, key, value)).collect()
 }

@@ -33,11 +33,13 @@ pub struct VolumeOption {
     pub value_type: ValueType,
     /// The op-version that introduced the option.
     pub since: Since,
-    /// The support class. [`Self::support_of`] also takes the value into account.
+    /// Whether the option is implemented, accepted without effect, or unsupported. [`Self::support_of`] also
+    /// takes the value into account.
     pub support: Support,
 }
 
-/// The support class of a value that leaves an unsupported feature switched off.
+/// The classification of an option value that leaves an unsupported feature switched off: it is accepted and
+/// has no effect.
 pub(crate) const NEUTRAL: Support = Support::NoEffect("this value asks for nothing that Lockstep lacks");
 
 impl VolumeOption {
@@ -50,7 +52,7 @@ impl VolumeOption {
         }
     }
 
-    /// The support class of the option with this value.
+    /// Whether the option with this value is implemented, accepted without effect, or unsupported.
     pub fn support_of(&self, value: &str) -> Support {
         let is_same =
             |neutral: &str| neutral == value || boolean(neutral).is_some_and(|on| boolean(value) == Some(on));
@@ -66,7 +68,7 @@ pub fn all() -> impl Iterator<Item = &'static VolumeOption> {
     TABLE.iter().chain(SINCE_11)
 }
 
-/// The support class of a volume option with this value, or `None` if the full key is unknown.
+/// How far Lockstep supports a volume option with this value, or `None` if the full key is unknown.
 pub fn support(key: &str, value: &str) -> Option<Support> {
     match key.strip_prefix(USER) {
         Some("smb" | "cifs") if boolean(value) == Some(true) => Some(class::SAMBA),
@@ -116,9 +118,9 @@ pub enum ValueType {
 /// The op-version that an option requires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Since {
-    /// Required of servers only.
+    /// Only the servers must support this op-version. Clients can be older.
     Bricks(u32),
-    /// Required of servers and clients.
+    /// Both the servers and the clients must support this op-version.
     Clients(u32),
 }
 

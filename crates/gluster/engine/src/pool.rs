@@ -33,8 +33,8 @@ pub struct Pool {
     /// The store has been handed back to GlusterFS's `glusterd`. Every change except `Adopt` is refused.
     #[serde(default)]
     pub is_handed_back: bool,
-    /// The `operating-version` of an adopted pool. Servers that join store the same value, or GlusterFS would
-    /// reject them.
+    /// The `operating-version` of a pool that was taken over from GlusterFS. Servers that join store the same
+    /// value, or GlusterFS would reject them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op_version: Option<u32>,
 }

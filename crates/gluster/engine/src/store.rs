@@ -85,7 +85,8 @@ pub fn volume(volume: &Volume) -> StoreFile {
     file
 }
 
-/// Replaces the fields that Lockstep does not derive with those that the volume was adopted with.
+/// Restores the fields of a generated `info` file that Lockstep does not derive to the values that they had
+/// when the volume was taken over from GlusterFS.
 fn restore_fields(file: &mut StoreFile, volume: &Volume) {
     file.0.retain(|(key, _)| {
         key == "type" || FileKind::Info.is_written(key) || volume.preserved_field(key).is_some()
@@ -103,7 +104,8 @@ fn restore_fields(file: &mut StoreFile, volume: &Volume) {
     }
 }
 
-/// The fields of a file that [`restore_fields`] has to put back.
+/// The fields of a volume's `info` file that Lockstep cannot derive from its own state, and so must remember
+/// in order to write them back.
 fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
     let is_preserved = |(key, value): &&(String, String)| match key.as_str() {
         "type" => !["0", "2"].contains(&value.as_str()),

@@ -78,7 +78,8 @@ impl<'a> Graph<'a> {
         self.nodes.last_mut().expect("a node was just pushed")
     }
 
-    /// Adds one cluster translator for every `each` consecutive nodes in `below`.
+    /// Splits the translators at the indices `below` into groups of `each`, and adds a translator of type
+    /// `kind` above every group.
     fn group(
         &mut self,
         kind: &str,

@@ -53,7 +53,7 @@ pub struct BrickService {
 /// One served brick with its export settings.
 struct BrickSlot {
     export: Export,
-    /// `None` once the brick has been detached.
+    /// The open brick, or `None` once it has been detached.
     brick: Mutex<Option<Arc<Brick>>>,
 }
 
@@ -66,7 +66,7 @@ impl BrickSlot {
 /// The state of one client connection.
 pub struct Session {
     client: Client,
-    /// Set by a successful SETVOLUME.
+    /// The brick that the client selected. Set by a successful SETVOLUME.
     binding: OnceLock<Binding>,
     /// The highest op-version that the client supports.
     op_version: OnceLock<i64>,
@@ -91,7 +91,7 @@ impl Session {
 }
 
 impl BrickService {
-    /// `process` is the `process-uuid` to report to clients.
+    /// Creates the service for these bricks. `process` is the `process-uuid` to report to clients.
     pub fn new(bricks: Vec<(Export, Brick)>, process: String) -> Self {
         let entry = |(export, brick)| BrickSlot { export, brick: Mutex::new(Some(Arc::new(brick))) };
         Self { bricks: bricks.into_iter().map(entry).collect(), process, server: OnceLock::new() }
@@ -257,7 +257,8 @@ impl BrickService {
 impl Service for BrickService {
     type Session = Session;
 
-    /// Enough for SETVOLUME, whose dictionary has about twenty pairs.
+    /// The largest RPC record accepted from a client that has not authenticated. It is enough for SETVOLUME,
+    /// whose dictionary has about twenty pairs.
     const UNIDENTIFIED_RECORD_BYTES_MAX: usize = 16 << 10;
 
     fn connected(&self, connection: &Connection<Session>) -> Session {

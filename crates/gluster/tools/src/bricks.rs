@@ -57,7 +57,7 @@ pub fn parse_bricks(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
 /// The options that precede the brick list.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReplicaOptions {
-    /// The count after `replica`, including the arbiter.
+    /// The replica count that follows the keyword `replica` in the command, including the arbiter.
     pub replicas: Option<u32>,
     /// `arbiter 1` was given.
     pub has_arbiter: bool,

@@ -75,7 +75,7 @@ const OPTION_UNKNOWN: u8 = 255;
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The parsed global options.
+/// The global options of the `gluster` CLI, such as `--xml`.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `--mode=script`: do not ask for confirmation.

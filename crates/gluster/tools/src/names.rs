@@ -2,7 +2,7 @@
 
 use crate::session::Failure;
 
-/// Words that have a meaning in commands or volfiles.
+/// Words that cannot be volume names, because they have a meaning in commands or volfiles.
 const RESERVED: [&str; 14] = [
     "volume",
     "type",

@@ -153,8 +153,8 @@ fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Comma
     groups.filter_map(command).collect()
 }
 
-/// The operands that shells can complete after a pattern's first `skip` words. They are hidden because the
-/// pattern documents them.
+/// The arguments that shells can complete after the first `skip` words of a command's usage pattern. They are
+/// hidden from the help, because the pattern documents them.
 fn operands(pattern: &'static str, skip: usize) -> impl Iterator<Item = Arg> {
     let words = pattern.split([' ', '[', ']', '{', '}', '|']).skip(skip);
     let keywords = words.filter(|word| word.starts_with(char::is_lowercase) && !word.ends_with('>'));

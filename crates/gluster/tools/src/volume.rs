@@ -52,17 +52,17 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
     }
 }
 
-/// The texts with which a command reports success or failure.
+/// The messages with which a `gluster volume` command reports success or failure, in text and XML output.
 struct Messages<'a> {
     /// The command's name in a failure message, such as `volume set`.
     command: &'a str,
     /// The complete text output on success.
     done: &'a str,
-    /// The `cliOp` in XML. Without one, the whole result goes into `opErrstr`.
+    /// The value of the `cliOp` element in XML output. If `None`, the whole result goes into `opErrstr`.
     element: Option<&'static str>,
-    /// The `output` in XML on success.
+    /// The value of the XML `output` element on success.
     output: &'a str,
-    /// The `output` in XML on failure. `None` repeats the refusal.
+    /// The value of the XML `output` element on failure. If `None`, the element repeats the error message.
     refused: Option<&'a str>,
 }
 

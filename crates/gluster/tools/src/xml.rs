@@ -62,22 +62,22 @@ fn document(result: i32, errno: u32, error: &str, inside: Vec<Node>) -> String {
     to
 }
 
-/// A document that reports success and contains these elements.
+/// An XML document that reports success and contains these elements.
 pub fn done(inside: Vec<Node>) -> String {
     document(0, 0, "", inside)
 }
 
-/// A document that has only a result and a message.
+/// An XML document that has only a result and a message.
 pub fn message(is_done: bool, text: &str) -> String {
     outcome(is_done, text, Vec::new())
 }
 
-/// A document with a result, a message and command-specific elements.
+/// An XML document with a result, a message and command-specific elements.
 pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
     if is_done { document(0, 0, text, inside) } else { document(-1, INTERNAL, text, inside) }
 }
 
-/// A document with `cliOp` and `output` elements, which reports failure if there is a refusal.
+/// An XML document with `cliOp` and `output` elements, which reports failure if there is a refusal.
 pub fn operation_result(command: &str, output: &str, refusal: Option<&str>) -> String {
     let inside = vec![text("cliOp", command), text("output", output)];
     match refusal {
@@ -86,12 +86,13 @@ pub fn operation_result(command: &str, output: &str, refusal: Option<&str>) -> S
     }
 }
 
-/// The success document of `volume create`, `start`, `stop` or `delete`, which names the volume.
+/// The XML output of a successful `volume create`, `start`, `stop` or `delete`, which names the volume.
 pub fn volume_result(command: &'static str, volume: &Volume) -> String {
     done(vec![group(command, [group("volume", [text("name", &volume.name), text("id", volume.id)])])])
 }
 
-/// The document of `volume info`. With `is_of_one`, an empty list reports a missing volume.
+/// The XML output of `volume info`. If `is_of_one` is set, the user named one volume, and an empty list
+/// reports that it does not exist.
 pub fn info(volumes: &[&Volume], is_of_one: bool) -> String {
     let mut nodes: Vec<Node> = volumes.iter().map(|volume| volume_info(volume)).collect();
     nodes.push(text("count", volumes.len()));
@@ -143,10 +144,10 @@ fn volume_info(volume: &Volume) -> Node {
     )
 }
 
-/// The view that `volume status` shows.
+/// Selects what `volume status` shows, such as processes, disks or clients.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StatusView {
-    /// The process table, which is the default.
+    /// The table of brick and self-heal processes, which `volume status` shows by default.
     Processes,
     /// `detail`: the bricks' file systems.
     Disks,
@@ -156,7 +157,7 @@ pub enum StatusView {
     Tasks,
 }
 
-/// The document of `volume status`, from each volume's name, processes and task.
+/// The XML output of `volume status`, from each volume's name, processes and task.
 pub fn status(volumes: &[(String, Vec<ProcessStatus>, Option<NodeState>)], view: StatusView) -> String {
     let volumes = volumes.iter().map(|(name, processes, task)| {
         let mut nodes = vec![text("volName", name)];
@@ -226,7 +227,8 @@ fn process(status: &ProcessStatus, view: StatusView) -> Node {
     group("node", nodes)
 }
 
-/// The document of `peer status`, or with `is_pool` of `pool list`, whose last peer is `localhost`.
+/// The XML output of `peer status`, or of `pool list` if `is_pool` is set. In the latter, the last peer is
+/// `localhost`.
 pub fn peers(peers: &[PeerStatus], is_pool: bool) -> String {
     let others = peers.len() - usize::from(is_pool && !peers.is_empty());
     let peers = peers.iter().enumerate().map(|(index, peer)| {
@@ -252,14 +254,14 @@ pub fn peers(peers: &[PeerStatus], is_pool: bool) -> String {
     done(vec![group("peerStatus", peers)])
 }
 
-/// The document of `volume get`.
+/// The XML output of `volume get`.
 pub fn options(rows: &[(String, String)]) -> String {
     let mut nodes = vec![text("count", rows.len())];
     nodes.extend(rows.iter().map(|(key, value)| group("Opt", [text("Option", key), text("Value", value)])));
     done(vec![group("volGetopts", nodes)])
 }
 
-/// The document of `volume profile`. `operation` is a `gf1_cli_stats_op`.
+/// The XML output of `volume profile`. `operation` is a `gf1_cli_stats_op`.
 pub fn profile(
     name: &str,
     operation: u32,
@@ -315,7 +317,7 @@ fn period_of(period: &Period) -> Node {
     )
 }
 
-/// The document of `volume top`. `ranking` is a `gf1_cli_top_op`.
+/// The XML output of `volume top`. `ranking` is a `gf1_cli_top_op`.
 pub fn top(ranking: u32, statistics: &[BrickStatistics]) -> String {
     let bricks = statistics.iter().map(|statistics| {
         let mut nodes = vec![text("name", &statistics.brick), text("members", statistics.busiest.len())];

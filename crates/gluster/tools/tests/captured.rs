@@ -51,7 +51,8 @@ fn peers() -> Vec<PeerStatus> {
     [1, 2, 3, 0].map(peer).to_vec()
 }
 
-/// The cumulative profile of the fourth brick.
+/// Test data: the cumulative `volume profile` statistics of the fourth brick of the pool captured from
+/// GlusterFS.
 fn statistics() -> BrickStatistics {
     let calls = [
         ("FORGET", 10868, 0.0, 0.0, 0.0),
@@ -91,7 +92,8 @@ fn statistics() -> BrickStatistics {
     }
 }
 
-/// The bricks in volume order, then the self-heal daemons in the order of the capture.
+/// Test data: the processes of the volume captured from GlusterFS. The bricks come in volume order, then the
+/// self-heal daemons in the captured order.
 fn processes(healers: [(usize, u32); 4]) -> Vec<ProcessStatus> {
     let bricks = [(57723, 138), (58460, 82), (49672, 82), (57070, 82)];
     let free = [186_362, 186_362, 186_272, 186_272];

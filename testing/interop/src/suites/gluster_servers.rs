@@ -322,7 +322,7 @@ fn sharded_writes() -> anyhow::Result<()> {
 }
 
 fn source_tree(implementations: [Implementation; 2]) -> anyhow::Result<()> {
-    /// Compiling is slow on a busy machine.
+    /// The time limit for the test script, which compiles code on the volume. That is slow on a busy machine.
     const TIMEOUT: Duration = Duration::from_secs(600);
     let volume = Volume::start(&implementations)?;
     let local = tempfile::tempdir()?;
@@ -333,8 +333,8 @@ fn source_tree(implementations: [Implementation; 2]) -> anyhow::Result<()> {
     volume.compare()
 }
 
-/// Waits for all connections first: the mount is up as soon as one brick is connected, and that could be the
-/// one to be killed.
+/// Kills the test volume's second brick once the client is connected to all bricks. The mount comes up as
+/// soon as one brick is connected, and that could be the one to be killed.
 fn lose_second_brick(volume: &mut Volume) -> anyhow::Result<()> {
     volume.wait_until_connected()?;
     volume.kill_brick(1)

@@ -38,7 +38,8 @@ const NO_SOURCE: &[Need] = &[Need::Absent(
 /// The time limit of one script.
 const TIMEOUT: Duration = Duration::from_secs(400);
 
-/// Extra time for setting up and tearing down a server.
+/// The time that a GlusterFS test script gets beyond its own limit, for setting up and tearing down its
+/// server.
 const MARGIN: Duration = Duration::from_secs(60);
 
 macro_rules! scripts {
@@ -94,10 +95,11 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCRIPTS, selection, || Ok(Stage { source, directory, rows: Vec::new() }))
 }
 
-/// The suite's context: the source tree and the results so far.
+/// The context of the suite that runs GlusterFS's own test scripts: GlusterFS's source tree and the results
+/// so far.
 struct Stage {
     source: PathBuf,
-    /// Keeps the transcript and logs of each failed script.
+    /// The directory that keeps the transcript and logs of each failed test script.
     directory: PathBuf,
     rows: Vec<[String; 4]>,
 }
@@ -121,7 +123,8 @@ impl Stage {
         }
     }
 
-    /// Runs a script in a new container. An empty `program` selects GlusterFS's servers.
+    /// Runs one of GlusterFS's test scripts in a new container. `program` is the Lockstep executable that
+    /// provides the servers, or empty for GlusterFS's own servers.
     fn run_script(&self, script: &str, label: &str, program: &str) -> anyhow::Result<Outcome> {
         let folder = self.directory.join(script).join(label);
         if folder.exists() {

@@ -15,7 +15,7 @@ use crate::subprocess::output;
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 use crate::uml::Segment;
 
-/// The common prerequisites, plus one client program.
+/// Lists the prerequisites that all NBD test scenarios share, plus the given NBD client program.
 macro_rules! needs {
     ($program:literal) => {
         &[

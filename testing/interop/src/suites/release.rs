@@ -26,7 +26,8 @@ const NEEDS: &[Need] = &[
     Need::Program("fsck.gfs2"),
 ];
 
-/// The two executables, and the directory that keeps the stored state, if any.
+/// The context of the release tests: the old and the current executable, and the directory for fixtures, if
+/// any.
 struct Release {
     old: PathBuf,
     current: PathBuf,
@@ -57,7 +58,8 @@ impl Release {
     }
 }
 
-/// Declares a scenario. The lab reports a failure by panicking, which has already printed the message.
+/// Declares a scenario of the release test suite. Its body reports a failure by panicking, which has already
+/// printed the message.
 macro_rules! scenario {
     ($name:literal, |$release:ident| $body:expr) => {
         Scenario {
@@ -69,7 +71,8 @@ macro_rules! scenario {
     };
 }
 
-/// In a `mixed` scenario, server `a` runs the version that the name has first. It has the lowest node id, so it leads the cluster.
+/// The scenarios of the release tests. In a `mixed` scenario, server `a` runs the version that comes first in
+/// the scenario's name. That server has the lowest node id, so it leads the cluster.
 const SCENARIOS: &[Scenario<Release>] = &[
     scenario!("stored-drbd", |r| r.stored(&stored::DRBD)),
     scenario!("stored-gfs2", |r| r.stored(&stored::GFS2)),

@@ -15,13 +15,14 @@ use crate::subprocess::{output, words};
 /// The variable that holds the node's name. The kernel passes unknown parameters to init in its environment.
 pub const GUEST_VARIABLE: &str = "lockstep_guest";
 
-/// The mount point of the directory shared with the host, which holds `in` and `out`.
+/// The mount point, inside a User Mode Linux node, of the directory shared with the host. Scripts arrive in
+/// its subdirectory `in`, and their output goes to `out`.
 pub const MAILBOX: &str = "/mailbox";
 
 /// The kernel modules that every node loads.
 const MODULES: &[&str] = &["drbd", "loop", "ipv6"];
 
-/// Runs as the node's init. Powers the node off on failure.
+/// Runs as the init process of a User Mode Linux node. Powers the node off on failure.
 pub fn guest_main(name: &OsStr) -> ! {
     // SAFETY: no thread has been started; nothing else reads the environment.
     unsafe {
@@ -80,7 +81,8 @@ fn kernel_release() -> anyhow::Result<String> {
     Ok(rustix::system::uname().release().to_str()?.to_owned())
 }
 
-/// Changes the root to an overlay of a tmpfs on the host's read-only root.
+/// Changes the User Mode Linux node's root to a writable overlay, made of a tmpfs on top of the host's
+/// read-only root.
 fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
     for line in [
         "mount -t sysfs sysfs /sys",
@@ -105,8 +107,8 @@ fn enter_root(modules: &str, mailbox: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// For each line `ID` on the serial line, runs the script `in/ID` and replies `ID STATUS` once its output is
-/// in the mailbox.
+/// The main loop of a User Mode Linux node. For each line `ID` on the serial line, runs the script `in/ID`
+/// and replies `ID STATUS` once its output is in the directory shared with the host.
 fn serve() -> anyhow::Result<()> {
     let line = OpenOptions::new().read(true).write(true).open("/dev/ttyS0").context("the serial line")?;
     let answers = Arc::new(Mutex::new(line.try_clone()?));

@@ -19,16 +19,18 @@ use crate::tutorial::Host;
 /// The directory of the kernel's modules, with one subdirectory per release.
 const MODULES: &str = "/usr/lib/uml/modules";
 
-/// The memory size of a node.
+/// The memory size of a User Mode Linux node.
 const MEMORY: &str = "384M";
 
-/// A node boots in about 5 seconds on two idle cores, and in more than a minute on busy ones.
+/// The time limit for booting a User Mode Linux node. Booting takes about 5 seconds on two idle cores, and
+/// more than a minute on busy ones.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(240);
 
-/// The replies received from the node so far.
+/// The replies received so far on the serial line of a User Mode Linux node.
 #[derive(Default)]
 struct Replies {
-    /// The exit status by script id. The empty id stands for the node's "ready".
+    /// The exit status of each finished script, by script id. The empty id stands for the node's message that
+    /// it has booted.
     statuses: HashMap<String, i32>,
     /// The serial line has closed.
     off: bool,
@@ -53,7 +55,7 @@ impl ReplyQueue {
     }
 }
 
-/// A running node. Dropping it cuts its power and removes its tap device.
+/// A running User Mode Linux node. Dropping it cuts its power and removes its tap device.
 pub struct Node {
     seat: Host,
     directory: PathBuf,
@@ -64,8 +66,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Boots a node on the segment. `directory` holds its mailbox and console log, and `disk` becomes
-    /// /dev/ubda.
+    /// Boots a User Mode Linux node on the test network. `folder` holds its console log and the files through
+    /// which it receives scripts, and `disk` becomes /dev/ubda.
     pub fn boot(segment: &Segment, seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
         for part in ["in", "out", "umid"] {
             fs::create_dir_all(folder.join(part))?;

@@ -8,10 +8,11 @@ use anyhow::Context;
 
 use crate::subprocess::{output, words};
 
-/// The environment variable that marks the process inside the namespaces.
+/// The environment variable that tells this test program that it has already re-executed itself inside the
+/// private namespaces.
 const INSIDE: &str = "LOCKSTEP_INTEROP_INSIDE";
 
-/// The bridge to which nodes are attached.
+/// The private test network: a bridge to which the test nodes are attached.
 pub struct Segment;
 
 impl Segment {
@@ -40,7 +41,7 @@ impl Segment {
         Ok(Self)
     }
 
-    /// Gives this process an address on the segment.
+    /// Gives this process an IPv4 address on the test network's bridge.
     pub fn add_address(&self, address: &str) -> anyhow::Result<()> {
         output(&mut words(&format!("ip addr replace {address}/24 dev br0")))?;
         Ok(())

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use rustix::io::{Errno, Result};
 use rustix::path::Arg;
 
-/// The system call numbers are the same on all architectures except Alpha and MIPS.
+/// The system call number of getxattrat(2). It is the same on all architectures except Alpha and MIPS.
 const GETXATTRAT: c_long = 464;
 const LISTXATTRAT: c_long = 465;
 
@@ -20,8 +20,8 @@ struct XattrArgs {
     flags: u32,
 }
 
-/// Whether the calls are available. Any error means no: an old kernel returns ENOSYS, and a seccomp filter
-/// can return anything.
+/// Whether getxattrat(2) and listxattrat(2) are available. Any error means that they are not: an old kernel
+/// returns ENOSYS, and a seccomp filter can return anything.
 static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
     // SAFETY: the path is a C string, and the list buffer has length 0.
     unsafe { libc::syscall(LISTXATTRAT, libc::AT_FDCWD, c"/".as_ptr(), 0, 0usize, 0usize) >= 0 }

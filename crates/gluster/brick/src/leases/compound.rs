@@ -15,7 +15,8 @@ use super::Incoming;
 use super::table::ParkedCall;
 use crate::{Brick, Call, Client, Response};
 
-/// How long a call waits for another thread to start an earlier call's prelude.
+/// How long a compound call waits for another thread to start on the deferred requests and returned leases of
+/// an earlier call on the same connection.
 const PRELUDE_START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A failure of a compound call, after which the client must be disconnected.
@@ -24,7 +25,7 @@ pub enum CompoundError {
     /// The arguments cannot be decoded as a compound call.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// An earlier prelude on the connection never arrived, or failed.
+    /// An earlier compound call on the connection never arrived, or its deferred requests failed.
     #[error("a compound call is out of order")]
     OutOfOrder,
     /// A deferred request failed, and the client has already assumed its success.
@@ -40,7 +41,8 @@ struct Progress {
     waiters: u32,
 }
 
-/// Runs the preludes of one connection in order, although several threads serve the connection.
+/// Makes the deferred requests and returned leases in one connection's compound calls run in the order sent,
+/// although several threads serve the connection.
 #[derive(Debug, Default)]
 pub struct PreludeSequencer {
     progress: Mutex<Progress>,
@@ -48,7 +50,8 @@ pub struct PreludeSequencer {
 }
 
 impl PreludeSequencer {
-    /// Waits until all earlier preludes have run, then calls `run` if this call has a prelude.
+    /// Waits until the deferred requests and returned leases of all earlier compound calls on the connection
+    /// have been processed, then calls `run` if this call has any.
     fn run_in_order(
         &self,
         compound: &Compound<'_>,
@@ -147,8 +150,9 @@ impl Brick {
         Ok(())
     }
 
-    /// Executes a deferred request. It must not be parked, because the lease returns that other clients wait
-    /// for follow it.
+    /// Executes a request that a lease holder postponed and has now sent in a compound call. It must not wait
+    /// for other clients' leases, because those clients may be waiting for the leases that the same call
+    /// returns afterwards.
     fn run_deferred(
         &self,
         client: &Client,

@@ -17,8 +17,8 @@ use crate::{Brick, Call};
 const NAMES_MAX: u32 = 2048;
 
 impl Brick {
-    /// Builds the statement for an executed request: the grants with their attributes, and the current
-    /// bindings of its names.
+    /// Builds the cacheable metadata that is sent with the reply to an executed request: the granted leases
+    /// with their inodes' attributes, and what the request's names now resolve to.
     pub(super) fn build_statement(
         &self,
         incoming: &Incoming<'_>,
@@ -55,7 +55,8 @@ impl Brick {
     }
 
     /// Reads the attributes and xattrs that a lease holder may cache. Returns `None` for an inode without a
-    /// name or handle, or with a pending heal, because administrators repair those directly on the brick.
+    /// name or gfid handle, or with a pending heal, because administrators repair those directly on the
+    /// brick.
     fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
         let attributes = self.attributes(object, gfid)?;
         if attributes.nlink == 0 {
@@ -79,8 +80,9 @@ impl Brick {
         Ok(Some(facts))
     }
 
-    /// Adds one page of a directory listing to the statement. If the directory cannot be leased or read, adds
-    /// none, and the client falls back to READDIR.
+    /// Adds one page of a directory listing to `statement`, the cacheable metadata sent with a reply to a
+    /// lease holder. If the directory cannot be leased or read, adds no page, and the client falls back to
+    /// READDIR.
     pub(super) fn survey(&self, call: &Call<'_>, survey: &Survey, statement: &mut Statement<'static>) {
         let mut grant = self.grant(call.client.id, survey.directory);
         self.add_facts(&mut grant);

@@ -14,7 +14,8 @@ use crate::{Client, ClientId, Upcall};
 /// The maximum number of leases per client.
 const LEASES_MAX: usize = 512 << 10;
 
-/// The maximum total size of one client's parked requests, including payloads.
+/// The maximum total size, including payloads, of one client's requests that are waiting for other clients to
+/// return leases.
 const PARKED_BYTES_MAX: usize = 256 << 20;
 
 /// After a recall, an inode is not leased again until it has been unchanged, or used by only one client, for
@@ -28,7 +29,7 @@ struct Holder {
     is_recalled: bool,
 }
 
-/// Tracks the use of an inode since its last recall.
+/// Tracks which clients use and change an inode after a lease recall, to decide when it can be leased again.
 #[derive(Debug)]
 struct Contention {
     last_client: ClientId,
@@ -57,7 +58,8 @@ pub struct LeaseTable {
     now: Duration,
     holders: HashMap<Gfid, Vec<Holder>>,
     usage: HashMap<ClientId, Usage>,
-    /// Modifying and locking requests in progress. There are only a few per serving thread.
+    /// The inode and the client of each modifying or locking request in progress. There are only a few per
+    /// serving thread.
     busy: Vec<(Gfid, ClientId)>,
     contended: HashMap<Gfid, Contention>,
     /// Holders that recently changed a leased inode, with the time. The holder's kernel shows the old state
@@ -66,7 +68,8 @@ pub struct LeaseTable {
     /// The time at which each outstanding recall was issued.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,
     parked: BTreeMap<Gfid, Vec<ParkedCall>>,
-    /// Recalls, and the upcalls of resumed calls, that have yet to be sent.
+    /// The upcalls that have yet to be sent: lease recalls, and the upcalls of calls that were retried after
+    /// waiting for a lease.
     upcalls: Vec<Upcall>,
 }
 
@@ -76,7 +79,8 @@ impl LeaseTable {
         std::mem::take(&mut self.upcalls)
     }
 
-    /// Queues the upcalls of a resumed call, which has no response to carry them.
+    /// Queues the upcalls of a call that was retried after waiting for a lease. Such a call has no response
+    /// that could carry them.
     pub fn defer_upcalls(&mut self, upcalls: Vec<Upcall>) {
         self.upcalls.extend(upcalls);
     }
@@ -129,7 +133,8 @@ impl LeaseTable {
         }
     }
 
-    /// Marks the client as lagging on each of these inodes on which it holds a lease.
+    /// Records that the client has just changed these inodes, so that its kernel may still show their old
+    /// state. Inodes on which it holds no lease are ignored.
     pub fn mark_lagging(&mut self, client: ClientId, inodes: &[Gfid]) {
         for gfid in inodes {
             if self.holders.get(gfid).is_some_and(|all| all.iter().any(|holder| holder.client == client)) {
@@ -138,7 +143,8 @@ impl LeaseTable {
         }
     }
 
-    /// Whether any holder's kernel may still show an older state than the brick.
+    /// Whether any lease holder has changed an inode so recently that its own kernel may still show the old
+    /// state.
     pub fn has_lagging(&self) -> bool {
         !self.lagging.is_empty()
     }
@@ -175,7 +181,8 @@ impl LeaseTable {
         Grant { gfid, is_leased: true, is_delegated: holders[own].is_delegate, facts: None }
     }
 
-    /// Parks a call until a lease on the inode ends. Returns false if the client has too many bytes parked.
+    /// Suspends a call until a lease on the inode ends. Returns false if the client's suspended calls would
+    /// take too much memory.
     pub fn park(&mut self, gfid: Gfid, parked: ParkedCall) -> bool {
         let bytes = &mut self.usage.entry(parked.client.id).or_default().parked_bytes;
         if *bytes > PARKED_BYTES_MAX {
@@ -186,7 +193,7 @@ impl LeaseTable {
         true
     }
 
-    /// Ends a client's lease and returns the parked calls to retry.
+    /// Ends a client's lease on an inode, and returns the calls that were waiting for it, to be retried.
     pub fn return_lease(&mut self, client: ClientId, gfid: Gfid) -> Vec<ParkedCall> {
         let Some(holders) = self.holders.get_mut(&gfid) else { return Vec::new() };
         let Some(at) = holders.iter().position(|holder| holder.client == client) else { return Vec::new() };
@@ -207,7 +214,8 @@ impl LeaseTable {
         parked
     }
 
-    /// Drops a disconnected client's leases and parked calls. Returns other clients' parked calls to retry.
+    /// Drops a disconnected client's leases and waiting calls. Returns the other clients' calls that were
+    /// waiting for those leases, to be retried.
     pub fn remove_client(&mut self, client: ClientId) -> Vec<ParkedCall> {
         if self.usage.remove(&client).is_none() {
             return Vec::new();

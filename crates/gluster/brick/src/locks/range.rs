@@ -13,7 +13,7 @@ use crate::callback::Upcall;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Range {
     pub first: u64,
-    /// `u64::MAX` means that the range extends to the end of the file.
+    /// The offset of the range's last byte. `u64::MAX` means that the range extends to the end of the file.
     pub last: u64,
 }
 

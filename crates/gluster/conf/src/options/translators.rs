@@ -176,7 +176,7 @@ pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// The support class of a translator such as `features/shard`, or `None` if it is unknown.
+/// How far Lockstep supports a translator such as `features/shard`, or `None` if the translator is unknown.
 pub fn translator_support(kind: &str) -> Option<Support> {
     TRANSLATORS.iter().find(|(known, _)| *known == kind).map(|(_, support)| *support)
 }
@@ -195,7 +195,8 @@ pub fn translator_option(kind: &str, name: &str, value: &str) -> Option<(&'stati
     Some((option.key, option.support_of(value)))
 }
 
-/// The support class of an option that only `glusterd` writes, or `None` if it is unknown.
+/// How far Lockstep supports a translator option that only `glusterd` writes, or `None` if the option is
+/// unknown.
 pub(crate) fn generated_option(kind: &str, name: &str, value: &str) -> Option<Support> {
     let (.., support) = GENERATED
         .iter()

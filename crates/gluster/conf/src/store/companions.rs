@@ -12,7 +12,7 @@ use crate::options::class;
 pub struct Companion {
     /// A glob pattern, relative to the working directory.
     pub pattern: &'static str,
-    /// The support class of the feature that such a file configures.
+    /// How far Lockstep supports the feature that such a file configures.
     pub support: Support,
     /// Whether a file with this name and content actually enables the feature.
     is_in_use: fn(name: &str, text: &str) -> bool,
@@ -22,7 +22,7 @@ const fn present(pattern: &'static str, support: Support) -> Companion {
     Companion { pattern, support, is_in_use: |_, _| true }
 }
 
-/// All known kinds of auxiliary files.
+/// All known kinds of auxiliary files in glusterd's working directory, such as hook scripts.
 pub const COMPANIONS: &[Companion] = &[
     present("secure-access", class::TLS),
     present("snaps/*/info", class::SNAPSHOTS),
@@ -47,7 +47,8 @@ pub const COMPANIONS: &[Companion] = &[
     present("vols/*/cksum", NoEffect("GlusterFS computes it again when it starts")),
 ];
 
-/// The hooks that GlusterFS's packages install. Most act only on options that have their own support class.
+/// The hook scripts that GlusterFS's packages install. Most of them act only on volume options, whose support
+/// is checked separately.
 const PACKAGED_HOOKS: [&str; 11] = [
     "S10selinux-del-fcontext",
     "S10selinux-label-brick",
@@ -62,7 +63,7 @@ const PACKAGED_HOOKS: [&str; 11] = [
     "S57glusterfind-delete-post",
 ];
 
-/// Whether an administrator added or configured a hook.
+/// Whether an administrator added or configured this hook script, as opposed to a GlusterFS package.
 fn is_site_hook(name: &str, text: &str) -> bool {
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
     match stem {
@@ -75,13 +76,13 @@ fn is_site_hook(name: &str, text: &str) -> bool {
 }
 
 impl Companion {
-    /// The kinds of files whose presence can produce a finding.
+    /// The kinds of auxiliary files that can enable a feature that Lockstep does not support.
     pub fn unsupported() -> impl Iterator<Item = &'static Self> {
         COMPANIONS.iter().filter(|kind| matches!(kind.support, Unsupported(..)))
     }
 
-    /// Returns a finding if this file enables an unsupported feature. `path` is relative to the working
-    /// directory.
+    /// Reports an unsupported setting if the file with this path and content enables a feature that Lockstep
+    /// lacks. `path` is relative to glusterd's working directory.
     pub fn check(&self, path: &str, text: &str) -> Option<Finding> {
         let name: &str = path.rsplit('/').next().unwrap_or(path);
         let setting = self.support.check(path).filter(|_| (self.is_in_use)(name, text))?;

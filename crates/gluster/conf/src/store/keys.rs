@@ -27,8 +27,8 @@ pub enum FileKind {
     Daemon,
 }
 
-/// A key pattern (`*` matches any text), its support class, and the values with which an unsupported key is
-/// accepted.
+/// A row of the table of a store file's keys: a key pattern (`*` matches any text), how far Lockstep supports
+/// the key, and the values with which an unsupported key is accepted.
 pub type KeyRow = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
@@ -189,7 +189,7 @@ impl FileKind {
         }
     }
 
-    /// The first row whose pattern matches the key.
+    /// The first entry in this file's table of known keys whose pattern matches `key`.
     fn row(self, key: &str) -> Option<&'static KeyRow> {
         self.keys().iter().find(|(pattern, ..)| matches_pattern(pattern, key))
     }
@@ -204,7 +204,7 @@ impl FileKind {
         self.row(key).is_some_and(|(_, support, _)| *support == Implemented)
     }
 
-    /// The support class of a key with this value, or `None` if the key is unknown.
+    /// How far Lockstep supports a key with this value, or `None` if the key is unknown.
     pub fn support(self, key: &str, value: &str) -> Option<Support> {
         let Some((_, support, accepted)) = self.row(key) else {
             return options::support(key, value).filter(|_| matches!(self, Self::Info | Self::Options));

@@ -18,44 +18,44 @@ pub enum Change {
     NamePeer { peer: Uuid, name: String },
     /// Removes a peer. Refused while it hosts bricks.
     RemovePeer { peer: Uuid },
-    /// `volume create`.
+    /// Adds a volume, which is not started yet, to the pool (`volume create`).
     Create(Box<NewVolume>),
-    /// `volume start`.
+    /// Marks the volume as started, after which each server starts its bricks (`volume start`).
     Start {
         volume: String,
         /// Accept the change even if the volume is started, which restarts missing brick processes.
         force: bool,
     },
-    /// `volume stop`.
+    /// Marks the volume as stopped, after which each server stops its bricks (`volume stop`).
     Stop {
         volume: String,
         /// Accept the change even if the volume is not started.
         force: bool,
     },
-    /// `volume delete`.
+    /// Removes the volume from the pool's configuration (`volume delete`).
     Delete { volume: String },
-    /// `volume set`.
+    /// Sets options of a volume, or pool-wide options (`volume set`).
     Set {
         /// A volume name, or `all` for the pool-wide options.
         volume: String,
-        /// Key and value pairs as typed.
+        /// The option keys and values, as the user typed them.
         options: Vec<(String, String)>,
     },
-    /// `volume reset`.
+    /// Restores the default of one option or of all options (`volume reset`).
     Reset {
         /// A volume name, or `all` for the pool-wide options.
         volume: String,
         /// The option to reset. `None` resets all of them.
         key: Option<String>,
     },
-    /// `volume heal … enable` and `disable`.
+    /// Turns a self-heal feature on or off (`volume heal … enable` and `disable`).
     SetHealing { volume: String, what: HealFeature, is_on: bool },
-    /// `volume profile … start` and `stop`.
+    /// Turns profiling of the volume on or off (`volume profile … start` and `stop`).
     Profile { volume: String, is_on: bool },
-    /// `volume add-brick`.
+    /// Adds bricks to a volume, either as new subvolumes or as further replicas (`volume add-brick`).
     AddBricks {
         volume: String,
-        /// The count after `replica`, if given.
+        /// The replica count that follows the keyword `replica` in the command, if given.
         replicas: Option<u32>,
         /// `arbiter 1` was given.
         has_arbiter: bool,
@@ -63,28 +63,28 @@ pub enum Change {
         /// Allow bricks of one replica set on the same server.
         force: bool,
     },
-    /// `volume replace-brick … commit force`.
+    /// Puts the brick `new` in the place of the brick `old` (`volume replace-brick … commit force`).
     ReplaceBrick {
         volume: String,
         /// The brick to replace, as HOST:PATH.
         old: String,
         new: NewBrick,
     },
-    /// `volume rebalance … start`.
+    /// Records a new rebalance task for the volume (`volume rebalance … start`).
     StartRebalance {
         volume: String,
         /// The id of the new task.
         id: Uuid,
         mode: RebalanceMode,
     },
-    /// `volume rebalance … stop`.
+    /// Stops the volume's rebalance on all servers (`volume rebalance … stop`).
     StopRebalance { volume: String },
-    /// `volume remove-brick`.
+    /// Applies one subcommand of `volume remove-brick`, such as `start` or `commit`.
     RemoveBricks {
         volume: String,
         /// The bricks to remove, each as HOST:PATH.
         bricks: Vec<String>,
-        /// The count after `replica`, if given.
+        /// The replica count that follows the keyword `replica` in the command, if given.
         replicas: Option<u32>,
         step: RemovalStep,
         /// The id of the task that `start` creates.

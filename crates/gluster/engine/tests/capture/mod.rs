@@ -2,10 +2,10 @@
 
 use uuid::Uuid;
 
-/// The brick path, which is the same on every server.
+/// The brick path, which is the same on every server of the pool captured from GlusterFS.
 pub const PATH: &str = "/exports/glusterlv00";
 
-/// The servers' UUIDs.
+/// The UUIDs of the servers in the pool that was captured from GlusterFS as test data.
 pub const SERVERS: [&str; 4] = [
     "930b91c0-d00f-4fa4-92ed-6db93b019045",
     "5fe3d3ac-a62d-4f38-8260-f59ee1066ac5",

@@ -14,7 +14,8 @@ use support::{Risk, Support};
 
 const INFO: &str = include_str!("../../../format/tests/volfiles/info");
 
-/// Parses the captured volume after replacing `old` with `new` in its `info`.
+/// Parses a test volume from the `info` file captured from GlusterFS, after replacing the text `old` with
+/// `new` in it.
 fn volume(old: &str, new: &str) -> Volume {
     assert!(INFO.contains(old), "{old}");
     let brick = |number: usize| {

@@ -92,7 +92,8 @@ impl Squash {
     /// Returns the squashed credentials, or `None` if squashing is off. Trusted internal clients
     /// (`GF_CLIENT_PID_*`) are exempt.
     pub fn apply<'a>(&self, caller: &Caller<'a>, is_trusted: bool) -> Option<Caller<'a>> {
-        /// The pids of geo-replication, rebalance, quota and self-heal processes.
+        /// The special client pids that are exempt from root squashing: those of geo-replication, rebalance,
+        /// quota and self-heal processes.
         const EXEMPT: [i32; 5] = [-1, -3, -4, -5, -6];
         if !self.is_on() || is_trusted && EXEMPT.contains(&caller.pid) {
             return None;

@@ -9,7 +9,8 @@ use gluster_brick::{Brick, Client};
 
 use super::BrickService;
 
-/// Long enough for a restarted mount daemon that first waits 10 s for a dead server.
+/// How long a brick keeps a disconnected mount's locks and unlinked open files. It is long enough for a
+/// restarted mount daemon that first waits 10 s for a dead server.
 const GRACE: Duration = Duration::from_secs(15);
 
 /// The maximum number of concurrent grace periods, each of which needs a thread. Further clients get none.

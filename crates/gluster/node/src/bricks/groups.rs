@@ -14,7 +14,7 @@ const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// `NGROUPS_MAX` of Linux.
 const GROUPS_MAX: usize = 65_536;
 
-/// The time of a lookup and the groups that it found.
+/// A cache entry: the time at which a user's supplementary groups were looked up, and their gids.
 type Entry = (Instant, Vec<u32>);
 
 /// Caches each user's supplementary groups for `server.gid-timeout`.

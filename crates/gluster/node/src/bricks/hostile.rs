@@ -24,7 +24,7 @@ use gluster_rpc::{Listener, Server, client};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The memory budget for thousands of idle connections.
+/// The memory that the brick server may use in this test for thousands of idle connections.
 const MEMORY_KIB: u64 = 150 << 10;
 
 /// A temporary brick, served on a loopback port until dropped.
@@ -42,7 +42,8 @@ impl Drop for TestBrick {
 }
 
 impl TestBrick {
-    /// Returns `None` unless run as root, which `trusted.*` xattrs require.
+    /// Creates and serves a temporary brick. Returns `None` unless run as root, which `trusted.*` xattrs
+    /// require.
     fn new(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             eprintln!("skip {test}: not root");
@@ -169,7 +170,8 @@ fn large_records_need_authentication() {
     assert_eq!(ask(&mut good, Fop::Lookup, &Lookup { gfid: ROOT, xdata, ..Lookup::default() }), Ok(()));
 }
 
-/// Each connection announces the largest allowed record and sends almost all of it.
+/// Thousands of stalled connections must use little memory, although each announces the largest allowed RPC
+/// record and sends almost all of it.
 #[test]
 fn thousands_that_stall_cost_little() {
     let Some(test_brick) = TestBrick::new("thousands_that_stall_cost_little") else { return };

@@ -5,13 +5,14 @@ use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The temporary file, which is unlinked as soon as it is open.
+/// The name of the temporary file for measuring a brick's throughput. It is unlinked as soon as it is open.
 const NAME: &str = ".gf-tmp-stats-perf";
 
-/// The time limit for each pass. The result covers the blocks completed by then.
+/// The time limit for each of the write and read passes of a throughput measurement. The result covers the
+/// blocks completed by then.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The largest block size.
+/// The largest block size, in bytes, for a throughput measurement.
 const SIZE_MAX: usize = 64 << 20;
 
 /// The result of one throughput measurement.

@@ -9,8 +9,8 @@ use gluster_engine::pool::Pool;
 use super::consensus::raft_id;
 use super::resolve;
 
-/// The address last seen for each Raft id. A joining server needs it, because it does not know its peers' names
-/// yet. Anyone can claim an id in HELLO, so this address is always tried last.
+/// The IP address last seen for each peer, by Raft id. A joining server needs it, because it does not know
+/// its peers' names yet. An unauthenticated caller can claim any id, so this address is always tried last.
 #[derive(Debug, Default)]
 pub struct AddressBook {
     last_seen: Mutex<HashMap<u64, IpAddr>>,

@@ -21,7 +21,7 @@ use super::{raft_log_path, resolve};
 /// How long `hand-back` waits for all servers to write their stores.
 const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The interval at which `hand-back` polls them.
+/// The interval at which `gluster hand-back` asks the servers whether they have written their store files.
 const POLL: Duration = Duration::from_millis(100);
 
 /// A digest of all volumes' configuration. It proves that two servers have the same store, and outsiders

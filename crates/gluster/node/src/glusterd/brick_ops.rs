@@ -16,7 +16,8 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use gluster_rpc::client::{self, protocol_error};
 
-/// The processes reply once an operation has started, not when it completes.
+/// How long `glusterd` waits for a brick or self-heal daemon to reply to a management request. They reply
+/// once an operation has started, not when it completes.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends a heal operation for the given replica sets (numbered from 0) to the self-heal daemon at `socket`.

@@ -20,9 +20,9 @@ pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// protocol, each with its own.
 #[derive(Clone, Copy, Debug)]
 pub enum Phase {
-    /// "Staging failed", as in `gd_stage_op_phase`.
+    /// Errors are worded "Staging failed", as in upstream's `gd_stage_op_phase`.
     Staging,
-    /// "Pre Validation failed", as in `glusterd_mgmt_v3_pre_validate`.
+    /// Errors are worded "Pre Validation failed", as in upstream's `glusterd_mgmt_v3_pre_validate`.
     PreValidation,
 }
 
@@ -142,8 +142,8 @@ impl Glusterd {
         Ok(Response::Done { remark: None })
     }
 
-    /// Commits a change after a trial on the current configuration, so that an invalid change fails even
-    /// without quorum.
+    /// Commits a change through Raft. The change is first tried on a copy of `pool`, so that an invalid
+    /// change is rejected even without quorum.
     pub(super) fn propose(&self, pool: &Pool, change: Change) -> Result<(), Refusal> {
         pool.clone().apply(&change)?;
         self.commit(change)

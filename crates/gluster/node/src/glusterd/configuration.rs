@@ -8,7 +8,8 @@ use gluster_engine::pool::Pool;
 
 use super::consensus::Committed;
 
-/// The numbers of configurations published and reconciled since startup.
+/// How many configurations Raft has delivered since startup, and how many of them this server's files and
+/// processes have been updated to match.
 #[derive(Debug, Default)]
 struct Progress {
     published: u64,
@@ -43,7 +44,8 @@ impl Configuration {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes a configuration the current one and queues it for the reconciler.
+    /// Makes a configuration the current one, and queues it for the thread that updates this server's files
+    /// and processes to match.
     pub fn publish(&self, committed: Committed) {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&committed.pool);
         self.progress().published += 1;
@@ -56,7 +58,8 @@ impl Configuration {
         self.progressed.notify_all();
     }
 
-    /// Waits until every configuration published so far has been reconciled, or until `timeout`.
+    /// Waits until this server's files and processes have been updated for every configuration published so
+    /// far, or until `timeout`.
     pub fn wait_until_reconciled(&self, timeout: Duration) {
         let progress = self.progress();
         let published: u64 = progress.published;

@@ -53,7 +53,7 @@ pub fn raft_id(id: Uuid) -> u64 {
 /// The payload of a log entry.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct Proposal {
-    /// Lets the proposing server match the committed entry to its waiting command.
+    /// A unique id, by which the proposing server matches the committed entry to its waiting command.
     id: Uuid,
     change: Change,
 }
@@ -84,20 +84,20 @@ enum Event {
     Sent(u64, bool, bool),
     /// Replaces this server's log, when it joins or leaves a pool.
     ReplaceLog(Box<RaftStorage>, SyncSender<()>),
-    /// Requests a copy of the log.
+    /// Requests a copy of the Raft log, which is sent on this channel.
     Copy(SyncSender<LogCopy>),
     End,
 }
 
-/// A new state of the configuration, with the changes that led to it.
+/// A new version of the pool's configuration, with the changes that led to it.
 #[derive(Debug)]
 pub struct Committed {
     /// The complete configuration.
     pub pool: Arc<Pool>,
     /// The changes since the previous state. Empty at startup and after a snapshot.
     pub changes: Vec<Change>,
-    /// The state comes from the replicated log. Otherwise this server only found it in its store, and may
-    /// serve the volumes but not write the store.
+    /// Whether the configuration comes from the Raft log. Otherwise this server only found it in its store
+    /// files, and may serve the volumes but must not write those files.
     pub is_replicated: bool,
 }
 
@@ -106,7 +106,7 @@ pub trait RaftHost: Send + 'static {
     /// Sends an encoded Raft message to a server. The message may be lost.
     fn send(&self, to: u64, is_snapshot: bool, message: Vec<u8>);
 
-    /// Reports a new state of the configuration.
+    /// Reports a new version of the pool's configuration.
     fn changed(&self, committed: Committed);
 }
 
@@ -201,7 +201,7 @@ impl Consensus {
     }
 }
 
-/// A proposal whose command is waiting for the result.
+/// A configuration change that was proposed to Raft and whose result a command is waiting for.
 struct PendingProposal {
     change: Change,
     proposed_at: Instant,

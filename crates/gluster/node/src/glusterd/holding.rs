@@ -37,7 +37,8 @@ impl Glusterd {
         self.server_findings().iter().any(|finding| finding.setting.risk == Risk::Unsafe)
     }
 
-    /// Refuses to adopt a pool that uses anything unsupported. The other servers check their own files when invited.
+    /// Refuses to take over a GlusterFS pool that uses any unsupported setting. The other servers check their
+    /// own local files when they are invited.
     pub(super) fn check_adoptable(&self, pool: &Pool) -> Result<(), Refusal> {
         let own = pool.findings().into_iter().chain(self.server_findings());
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
@@ -55,8 +56,9 @@ impl Glusterd {
     }
 }
 
-/// Refuses a request that would change a held volume or make Lockstep serve it. Stopping and deleting stay
-/// possible, as does handing a brick to GlusterFS. `option_changes` checks option changes.
+/// Refuses a request that would change a volume, or make Lockstep serve it, while the volume has an unsafe
+/// unsupported setting. Stopping and deleting stay possible, as does handing a brick to GlusterFS. The module
+/// `option_changes` checks changes of options.
 pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
     let (name, component): (&str, Component) = match request {
         Request::Start { volume, .. } => (volume, Component::Bricks),

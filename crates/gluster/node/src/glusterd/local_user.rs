@@ -6,10 +6,12 @@ use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 
-/// Only this state is trusted: after close(2), the kernel lists any user's socket as root's.
+/// The code of an established TCP connection in /proc/net/tcp. Sockets in other states are not trusted,
+/// because after close(2) the kernel lists any user's socket as root's.
 const ESTABLISHED: &str = "01";
 
-/// The listing is not atomic, and can skip a socket while others open and close.
+/// How many times the kernel's list of TCP sockets is searched. The list is not read atomically, and can skip
+/// a socket while others open and close.
 const ATTEMPTS: usize = 3;
 
 /// The uid that owns the socket at `peer` that is connected to `socket`. `None` if it is not in this network

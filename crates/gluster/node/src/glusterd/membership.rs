@@ -79,8 +79,9 @@ impl Glusterd {
         self.consensus().propose(Change::AddPeer(Peer { id, names: vec![host.to_owned()] }))
     }
 
-    /// Handles an invitation. This server accepts if it has no pool, is being adopted with the inviter, or
-    /// has lost its place in the inviter's pool.
+    /// Handles an invitation to join a pool. This server accepts if it has no pool, if it is being taken over
+    /// from GlusterFS together with the inviter, or if it is a member of the inviter's pool that has lost its
+    /// state.
     pub fn handle_invitation(&self, invitation: &Invitation, from: Option<IpAddr>) -> InvitationReply {
         if invitation.from == self.id {
             return InvitationReply::Yourself;

@@ -21,7 +21,7 @@ pub use starter::BrickStarter;
 /// A `trusted.afr.dirty` value with the entry counter set.
 const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
-/// A changelog value with the metadata and entry counters set.
+/// The AFR changelog value with which an empty brick blames itself. Its metadata and entry counters are set.
 const UNFILLED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1];
 
 /// The bricks that have joined an existing replica set, or were reset.
@@ -72,7 +72,7 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Inspects the other bricks of a brick's replica set.
+    /// Reads the heal state of the other bricks in a brick's replica set.
     fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
         let sets = replicas::sets(volume).filter(|set| set.contains(brick));
         sets.flat_map(|set| self.inspect(volume, set)).filter(|other| other.brick != brick).collect()
@@ -103,8 +103,8 @@ impl Glusterd {
         self.mark_for_heal(volume, brick, true)
     }
 
-    /// Has `glfsheal` record a pending heal for the brick on its replicas. With `is_unfilled` the brick also
-    /// blames itself, so that it is no heal source even while those replicas are down.
+    /// Runs `glfsheal` to make the brick's replicas blame it. If `is_unfilled` is set, the brick also blames
+    /// itself, so that it cannot be a heal source even while those replicas are down.
     fn mark_for_heal(&self, volume: &Volume, brick: &Brick, is_unfilled: bool) -> anyhow::Result<()> {
         rustix::fs::setxattr(&brick.path, "trusted.afr.dirty", &DIRTY, XattrFlags::empty())?;
         let mut command = self.processes.subcommand("glfsheal");

@@ -14,7 +14,8 @@ use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 use super::{holding, raft_log_path, store_files};
 
-/// GlusterFS changes these with commands that Lockstep lacks, and rejects them in `volume set`.
+/// The options that GlusterFS rejects in `volume set`, because it changes them with dedicated commands.
+/// Lockstep lacks those commands.
 const SWITCHED_ELSEWHERE: [&str; 3] = ["features.quota", "features.inode-quota", "features.bitrot"];
 
 /// Whether `typed` names an option that is unsupported with some value.
@@ -25,7 +26,7 @@ fn is_unsupported(typed: &str) -> bool {
     options::key(typed).is_ok_and(is_it)
 }
 
-/// The findings of a volume, or of the pool for `all`.
+/// The unsupported settings of the named volume, or the pool-wide ones if the name is `all`.
 fn findings_of(pool: &Pool, name: &str) -> Vec<Finding> {
     pool.volume(name).map_or_else(|_| pool.findings(), |volume| volume.findings())
 }
@@ -93,8 +94,8 @@ impl Glusterd {
         self.propose(pool, change).map(|()| Response::Done { remark: None })
     }
 
-    /// Requires every server to be up and to know all option keys. An earlier release would refuse the change
-    /// when applying it, and diverge.
+    /// Refuses unless every server is up and runs a release that knows all option keys. A server with an
+    /// earlier release would reject the change when applying it, and its configuration would diverge.
     fn check_all_know_key(&self, pool: &Pool, key: &str) -> Result<(), Refusal> {
         let replies = self.request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::KnowsAllKeys);
         let silent = replies.iter().find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
@@ -107,8 +108,9 @@ impl Glusterd {
         }
     }
 
-    /// Removes an unsupported setting from this server's store. No Raft log exists yet to replicate the
-    /// change, so `adopt` checks that every server has made it.
+    /// Removes an unsupported setting from this server's store files before the pool is taken over from
+    /// GlusterFS. No Raft log exists yet to replicate the change, so `gluster adopt` checks that every server
+    /// has made it.
     fn repair_before_adoption(&self, changed: Pool, name: &str) -> Result<Response, Refusal> {
         let written = match changed.volume(name) {
             Ok(volume) if volume.has_foreign_layout() => {

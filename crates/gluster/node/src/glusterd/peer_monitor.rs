@@ -28,7 +28,7 @@ pub struct PeerMonitor(Mutex<MonitorState>);
 #[derive(Default)]
 struct MonitorState {
     peers: HashMap<Uuid, PeerPoll>,
-    /// The latest configuration that the reconciler has finished.
+    /// The latest configuration whose processes this server has finished starting.
     reconciled: Arc<Pool>,
     changed: Option<Instant>,
 }
@@ -46,7 +46,8 @@ impl PeerMonitor {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that the configuration has changed, which starts the grace period.
+    /// Records that the pool's configuration has changed. For a while after that, processes that have yet to
+    /// start are not reported as down.
     pub fn pool_changed(&self) {
         self.lock().changed = Some(Instant::now());
     }
@@ -56,8 +57,8 @@ impl PeerMonitor {
         self.lock().reconciled = Arc::clone(pool);
     }
 
-    /// Whether a process should be running by now. `needs` tells whether a version of the volume requires the
-    /// process.
+    /// Whether one of the volume's processes has had time to start, and so counts as down if it is not
+    /// running. `needs` tells whether a given configuration of the volume requires that process.
     pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
         let state = self.lock();
         let is_late = state.changed.is_none_or(|at| at.elapsed() > START_GRACE);

@@ -22,7 +22,8 @@ fn pending_heals(brick: &str) -> Option<usize> {
 }
 
 impl Glusterd {
-    /// A majority commits `volume create`, so the `volume start` after it can arrive here before the volume does.
+    /// Waits briefly until this server knows the volume. A change needs only a majority to commit, so a
+    /// request for `volume start` can arrive before this server has applied `volume create`.
     fn await_volume(&self, name: &str) {
         let deadline: Instant = Instant::now() + LAG_MAX;
         while self.pool().volume(name).is_err() && Instant::now() < deadline {

@@ -27,15 +27,17 @@ pub use raft_transport::{PeerConnector, RaftTransport};
 /// The RPC program number ("LKST") and version.
 pub const PROGRAM: (u32, u32) = (0x4c4b_5354, 1);
 
-/// Carries the caller's UUID and a nonce. The reply holds a nonce and a proof of the secret.
+/// The peer RPC procedure that opens a session. It carries the caller's UUID and a nonce. The reply holds
+/// another nonce and a proof that the called server knows the pool's secret.
 pub const HELLO: u32 = 1;
-/// Carries an [`Invitation`]. Not authenticated.
+/// The peer RPC procedure that invites a server to join the pool. It is not authenticated.
 pub const JOIN: u32 = 2;
-/// Carries a Raft message. Authenticated.
+/// The peer RPC procedure that carries a Raft message. It is authenticated with the pool's secret.
 pub const RAFT: u32 = 3;
-/// Carries a [`PeerRequest`]. Authenticated.
+/// The peer RPC procedure that carries a [`PeerRequest`]. It is authenticated with the pool's secret.
 pub const REQUEST: u32 = 4;
-/// Carries a [`RejoinRequest`]. Not authenticated.
+/// The peer RPC procedure by which a server that has lost the pool's secret asks to be invited again. It is
+/// not authenticated.
 pub const REJOIN: u32 = 5;
 
 /// Asks a server to join the sender's pool.
@@ -53,7 +55,8 @@ pub struct Invitation {
     #[serde(default)]
     #[serde(rename = "is_question")]
     pub is_dry_run: bool,
-    /// Lets a server recognize that it is a member that has lost its state.
+    /// The members of the inviting pool, by which the invited server can recognize that it is a member that
+    /// has lost its state.
     #[serde(default)]
     pub roster: Option<Roster>,
 }
@@ -81,7 +84,8 @@ pub struct Roster {
 pub struct RejoinRequest {
     /// The UUID that the sender claims.
     pub id: Uuid,
-    /// Returned in the invitation, so that the sender can recognize it.
+    /// A value that the invitation sent in response repeats, so that the sender of this request can recognize
+    /// that invitation.
     pub token: Vec<u8>,
     /// The names and ids of the volumes in the sender's store.
     pub volumes: Vec<(String, Uuid)>,
@@ -92,7 +96,7 @@ pub struct RejoinRequest {
 pub enum RejoinReply {
     /// The sender was invited and is a member again.
     Granted,
-    /// The pool has no such server, or can still reach it.
+    /// The sender is not a member of the pool, or the pool can still reach it, so it is not invited again.
     NotMissed,
     /// The sender cannot rejoin, for this reason.
     Refused(Refusal),
@@ -101,7 +105,7 @@ pub enum RejoinReply {
 /// The reply to an [`Invitation`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum InvitationReply {
-    /// The server has accepted, and waits for the pool's leader.
+    /// The server has accepted the invitation, and waits for the pool's Raft leader to contact it.
     Joined {
         /// The invited server's UUID.
         id: Uuid,
@@ -189,7 +193,7 @@ pub enum PeerRequest {
         volume: String,
         volume_id: Uuid,
         brick: Brick,
-        /// The brick ids of its replica set.
+        /// The `brick-id`s of all bricks in the replica set of the brick to inspect.
         set: Vec<String>,
     },
     /// Requests a copy of the Raft log, for a server that has lost its own.
@@ -206,7 +210,7 @@ pub enum PeerRequest {
     },
     /// Tells the server that it has been detached from the pool.
     Leave,
-    /// Asks the server to write its store and confirm that it has applied the hand-back.
+    /// Asks the server to write its store files and to confirm that it has applied `gluster hand-back`.
     HandBack,
 }
 

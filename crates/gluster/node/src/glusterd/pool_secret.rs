@@ -6,7 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
 use super::peers::Secret;
 
-/// The secret in use and its file. A new secret is written to the file before any peer call can use it.
+/// The pool's shared secret and the file that stores it. A new secret is written to the file before any peer
+/// call can use it.
 pub struct PoolSecret {
     path: PathBuf,
     current: RwLock<Secret>,
@@ -14,7 +15,7 @@ pub struct PoolSecret {
 }
 
 impl PoolSecret {
-    /// `secret` must be the content of the file at `path`.
+    /// Wraps the pool's secret, which must be the content of the file at `path`.
     pub fn new(path: PathBuf, secret: Secret) -> Self {
         Self { path, current: RwLock::new(secret), invitation_lock: Mutex::default() }
     }
@@ -24,8 +25,8 @@ impl PoolSecret {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Serializes invitations, each of which may replace the secret, so that only one pool finds this server
-    /// free.
+    /// Serializes the handling of invitations to join a pool. Each may replace the secret, so two pools must
+    /// not both find this server available.
     pub fn lock_for_invitation(&self) -> MutexGuard<'_, ()> {
         self.invitation_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }

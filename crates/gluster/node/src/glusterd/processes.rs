@@ -52,7 +52,7 @@ fn port(arguments: &[String]) -> Option<u16> {
 }
 
 impl Processes {
-    /// Creates the manager for a server with these settings.
+    /// Creates the manager of this server's brick processes and self-heal daemons.
     ///
     /// # Errors
     /// If the path of this executable cannot be determined.

@@ -64,12 +64,13 @@ pub struct RebalanceProcesses {
     settings: Settings,
     /// This server's UUID.
     id: Uuid,
-    /// Held from reading the configuration until the pid file is written, because several threads reconcile.
+    /// Held from reading the configuration until the pid file is written, because several threads can start
+    /// or stop rebalance processes.
     lock: Mutex<()>,
 }
 
 impl RebalanceProcesses {
-    /// Creates the manager for the server with this UUID.
+    /// Creates the manager of the rebalance processes of the server with this UUID.
     pub fn new(settings: Settings, id: Uuid) -> Self {
         Self { settings, id, lock: Mutex::default() }
     }

@@ -15,7 +15,8 @@ use super::new_bricks::BrickStarter;
 use super::server::Glusterd;
 use super::settings;
 
-/// Reconciles each new configuration, until the channel is closed.
+/// Updates this server's store files, volfiles and processes to match each new configuration, until the
+/// channel is closed.
 pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
     let mut before = Arc::new(Pool::default());
     let mut empty_bricks = BrickStarter::default();

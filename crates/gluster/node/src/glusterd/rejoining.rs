@@ -19,7 +19,7 @@ use super::peers::{
 use super::server::Glusterd;
 use super::{raft_log_path, resolve};
 
-/// The interval between attempts to rejoin.
+/// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
 
 /// If this server has files in `peers` but no volumes, keeps asking those peers to take it back.
@@ -217,7 +217,8 @@ impl Glusterd {
         Ok(())
     }
 
-    /// `volume sync`. Members are always up to date, so for them it only rewrites the store.
+    /// Handles `volume sync`. Raft keeps members of the pool up to date, so on a member this only rewrites
+    /// the store files.
     pub(super) fn sync(&self, host: &str, volume: Option<&str>) -> Result<(), Refusal> {
         if resolve::peer_id(&self.pool(), self.id, host) == Ok(self.id) {
             return Refusal::new("sync from localhost not allowed");

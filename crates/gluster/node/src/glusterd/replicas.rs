@@ -19,7 +19,7 @@ pub use inspection::{Inspection, blames, changelog_key, is_blank};
 pub use safety::Replica;
 use safety::{Hazard, Presence, check_growth, check_removal};
 
-/// How long a command waits for a heal in progress, and how often it rechecks.
+/// How long a command that changes a replica set waits for a heal in progress to finish.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_POLL: Duration = Duration::from_millis(500);
 
@@ -48,7 +48,7 @@ fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
 }
 
 impl Glusterd {
-    /// Inspects a brick of this server, or a directory that is to become one.
+    /// Reads the heal state of a brick of this server, or of a directory that is to become one.
     pub(super) fn inspect_local(
         &self,
         volume: &str,
@@ -76,8 +76,9 @@ impl Glusterd {
         self.request(brick.server, request)
     }
 
-    /// The fallback for a server of an earlier release, which reports only the size of the heal index. That
-    /// count is charged to all other bricks.
+    /// Estimates a brick's heal state when its server runs an earlier release, which reports only the size of
+    /// the heal index. The brick is assumed to blame every other brick of its replica set for that many
+    /// files.
     fn estimate(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Option<Inspection> {
         let request = PeerRequest::Status { volume: volume.name.clone(), in_depth: true };
         let Ok(PeerReply::Status(processes)) = self.request(brick.server, request) else { return None };
@@ -108,7 +109,7 @@ impl Glusterd {
         }
     }
 
-    /// Inspects all bricks of a replica set in parallel.
+    /// Reads the heal state of all bricks of a replica set from their servers, in parallel.
     pub(super) fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
         std::thread::scope(|scope| {
             let threads: Vec<_> =

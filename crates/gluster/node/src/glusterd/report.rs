@@ -102,7 +102,7 @@ impl Glusterd {
     }
 }
 
-/// Raises a condition for each unsupported setting and unknown key.
+/// Adds a condition to the `lockstep status` report for each unsupported setting and unknown key.
 fn raise_unsupported_settings(
     subject: &mut Subject,
     findings: impl IntoIterator<Item = Finding>,

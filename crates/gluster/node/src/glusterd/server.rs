@@ -51,7 +51,8 @@ pub struct Glusterd {
 }
 
 impl Glusterd {
-    /// Creates the state with an empty configuration. Each new configuration is sent to `committed`.
+    /// Creates the shared state of `glusterd` with an empty configuration. Each new configuration is sent to
+    /// `committed`.
     pub fn new(
         settings: Settings,
         id: Uuid,
@@ -75,7 +76,7 @@ impl Glusterd {
         }
     }
 
-    /// Completes the construction. Call this exactly once, before serving any request.
+    /// Stores the handle to the Raft thread. Call this exactly once, before serving any request.
     pub fn set_consensus(&self, consensus: Consensus) {
         assert!(self.consensus.set(consensus).is_ok(), "the Raft thread is set only once");
     }
@@ -133,7 +134,8 @@ impl PeerConnector for Glusterd {
     }
 }
 
-/// Connects the Raft thread's outputs to the transport and the reconciler.
+/// Passes the Raft thread's messages to the other servers, and its new configurations to the thread that
+/// updates this server's files and processes.
 pub struct DaemonHost(pub Arc<Glusterd>);
 
 impl RaftHost for DaemonHost {

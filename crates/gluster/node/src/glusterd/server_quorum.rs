@@ -30,7 +30,8 @@ const MISSES_MAX: u32 = 3;
 /// Bricks, each as its volume's id and its path.
 type BrickSet = HashSet<(Uuid, String)>;
 
-/// The bricks that were stopped or not started for lack of server quorum. Only these start when it returns.
+/// The bricks that were stopped or not started for lack of server quorum. Only these are started when quorum
+/// returns.
 ///
 /// The set is locked while any brick starts, so that no brick starts twice or escapes a concurrent stop.
 #[derive(Debug, Default)]
@@ -42,7 +43,8 @@ pub struct StartPermit<'a> {
 }
 
 impl WithheldBricks {
-    /// Waits for other starts, then permits this one if the volume's server quorum allows it.
+    /// Waits until no other brick is starting, then permits this brick to start if the volume's server quorum
+    /// allows it.
     ///
     /// # Errors
     /// If the volume needs server quorum and lacks it. The brick is then started when quorum returns.
@@ -60,7 +62,8 @@ impl WithheldBricks {
         Ok(StartPermit { _guard: withheld })
     }
 
-    /// Stops and withholds those of `bricks` that are running.
+    /// Stops those of `bricks` that are running, and records that they must restart when server quorum
+    /// returns.
     fn withhold<'a>(&self, volume: &Volume, bricks: impl Iterator<Item = &'a Brick>, processes: &Processes) {
         let mut withheld = self.lock();
         for brick in bricks.filter(|brick| processes.brick(&volume.name, brick).is_some()) {
@@ -70,7 +73,7 @@ impl WithheldBricks {
         }
     }
 
-    /// Removes a brick from the set. Returns whether it was withheld.
+    /// Forgets that a brick is waiting for server quorum. Returns whether it was waiting.
     fn release(&self, volume: &Volume, brick: &Brick) -> bool {
         self.lock().remove(&(volume.id, brick.path.clone()))
     }

@@ -33,7 +33,7 @@ const EACCES: i32 = 13;
 /// The authentication state of one connection.
 #[derive(Default)]
 pub struct Session {
-    /// Set by HELLO. Authenticates the connection's later calls.
+    /// The session's MAC state, which authenticates the connection's later calls. Set by the HELLO procedure.
     mac: Mutex<Option<SessionMac>>,
 }
 

@@ -12,7 +12,7 @@ use super::disks;
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// Writes the state file and returns its path.
+    /// Writes the pool's state to a file for `gluster get-state`, and returns the file's path.
     pub(super) fn write_state(
         &self,
         pool: &Pool,

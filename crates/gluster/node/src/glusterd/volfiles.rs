@@ -31,7 +31,7 @@ impl Glusterd {
         self.stored_or(volume, &path, || volgen::client(volume, trust))
     }
 
-    /// The volfile that a brick of GlusterFS fetches.
+    /// The volfile that `glusterd` serves to a brick process that runs GlusterFS's `glusterfsd`.
     pub(super) fn served_brick_volfile(&self, volume: &Volume, brick: &Brick) -> Option<String> {
         let path = self.settings.brick_volfile(&volume.name, brick);
         self.stored_or(volume, &path, || self.brick_volfile(volume, brick))

@@ -58,7 +58,7 @@ impl Glusterd {
     }
 
     /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on
-    /// failure.
+    /// failure. `step` selects the wording of errors.
     pub(super) fn with_brick_paths(
         &self,
         bricks: &[NewBrick],

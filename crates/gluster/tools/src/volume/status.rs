@@ -8,7 +8,7 @@ use crate::syntax::expand_abbreviation;
 use crate::xml::StatusView;
 use crate::{text, xml};
 
-/// The views that upstream's `volume status` offers.
+/// The keywords that select what upstream's `volume status` shows.
 const VIEWS: [&str; 8] = ["detail", "mem", "clients", "fd", "inode", "callpool", "tasks", "client-list"];
 
 /// Runs `volume status` and returns its output.

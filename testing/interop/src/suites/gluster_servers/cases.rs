@@ -16,7 +16,7 @@ use super::volume::{Implementation, Setup, Volume};
 use crate::scenario::{Need, Scenario};
 use crate::subprocess;
 
-/// The programs that the cases run.
+/// The programs that the shell test cases need.
 pub const NEEDS: &[Need] = &[
     Need::All(super::NEEDS),
     Need::Program("python3"),
@@ -26,10 +26,11 @@ pub const NEEDS: &[Need] = &[
     Need::Program("fsx"),
 ];
 
-/// The time limit of one case.
+/// The time limit for the shell script of one test case.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The prefix with which an external suite reports a failed test. GlusterFS may have more such lines.
+/// The prefix with which a third-party test suite reports a failed test. Lockstep may omit such a line that
+/// GlusterFS prints, but must not add one.
 const FAULT: &str = "FAILED ";
 
 /// How many lines of each transcript a failure shows.
@@ -57,21 +58,24 @@ pub const CASES: &[Scenario<GlusterContext>] = cases![
     "copies" "interrupted" "pjdfstest" "fsx"
 ];
 
-/// Two replicated volumes that differ only in their implementation.
+/// Two replicated test volumes whose behavior is compared. One uses Lockstep's servers or client, and the
+/// other uses only GlusterFS.
 pub struct Volumes {
     ours: Volume,
     originals: Volume,
 }
 
 impl Volumes {
-    /// Starts the GlusterFS client on Lockstep's servers and on GlusterFS's.
+    /// Starts two test volumes that the GlusterFS client mounts, one on Lockstep's servers and one on
+    /// GlusterFS's.
     pub fn of_servers() -> anyhow::Result<Self> {
         let ours = Volume::start(&[Implementation::Lockstep, Implementation::Lockstep])?;
         let originals = Volume::start(&[Implementation::GlusterFs, Implementation::GlusterFs])?;
         Ok(Self { ours, originals })
     }
 
-    /// Starts Lockstep's client and GlusterFS's, each on GlusterFS's servers.
+    /// Starts two test volumes on GlusterFS's servers, one mounted by Lockstep's client and one by
+    /// GlusterFS's.
     pub fn of_clients() -> anyhow::Result<Self> {
         let start = |client| {
             let setup = Setup { client, is_bare: true, ..Setup::default() };
@@ -107,7 +111,8 @@ impl Volumes {
     }
 }
 
-/// Whether every line that differs from GlusterFS's output is also printed on a local file system.
+/// Whether every line of `found` that differs from GlusterFS's output, `expected`, is also printed when the
+/// script runs on a local file system.
 fn matches_local_file_system(found: &[&str], expected: &[&str], script: &str) -> anyhow::Result<bool> {
     let directory = tempfile::tempdir()?;
     let local = transcript(directory.path(), script)?;

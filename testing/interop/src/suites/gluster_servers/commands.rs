@@ -19,7 +19,8 @@ use super::{GlusterContext, NEEDS};
 use crate::scenario::Scenario;
 use crate::subprocess::Finished;
 
-/// The number of servers on each side. Most scenarios leave the last one outside the pool.
+/// The number of servers in each of the two compared test pools. Most scenarios leave the last server
+/// unprobed.
 const SERVERS: usize = 3;
 
 /// Patterns for output that legitimately differs between two pools, each with its placeholder.
@@ -83,7 +84,8 @@ pub const OF_SERVERS: &[Scenario<GlusterContext>] = &[
     Scenario { name: "gluster-strangers", quick: false, needs: NEEDS, run: |_| mixed_pool_is_refused() },
 ];
 
-/// A Lockstep pool and a GlusterFS pool of the same shape.
+/// A Lockstep pool and a GlusterFS pool with the same number of servers, on which a test runs the same
+/// commands.
 pub struct Pools {
     ours: Pool,
     originals: Pool,

@@ -11,7 +11,7 @@ use rustix::fs::FlockOperation;
 const THREADS: u64 = 32;
 const STEPS: u64 = 60;
 
-/// The maximum number of files per thread.
+/// The maximum number of files that each thread of the test workload uses.
 const FILES: u64 = 8;
 
 /// The largest single write, in bytes.
@@ -53,7 +53,8 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs one thread's steps and returns how often it incremented the counter.
+/// Runs one workload thread's random file operations, and returns how often the thread incremented the shared
+/// counter file.
 fn run_thread(thread: u64, directories: &[std::path::PathBuf; 2], counter: &Path) -> anyhow::Result<u64> {
     let mut dice = Dice(thread);
     let mut known: BTreeMap<u64, (usize, Vec<u8>)> = BTreeMap::new();

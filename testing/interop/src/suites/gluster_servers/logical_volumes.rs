@@ -14,13 +14,14 @@ use crate::subprocess::output;
 use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
-/// The size of the tutorial's disk.
+/// The size of the disk that docs/tutorial.md divides into logical volumes.
 const DISK_BYTES: u64 = 100 << 30;
 
 /// udev creates the device nodes of logical volumes.
 pub const UDEVD: &str = "/lib/systemd/systemd-udevd";
 
-/// Gives the node the tutorial's device names and an empty glusterd directory.
+/// A script that gives the User Mode Linux node the device names of docs/tutorial.md and an empty glusterd
+/// directory.
 const SETUP_SCRIPT: &str = "modprobe dm-mod
     ln -s ubda /dev/xvdg; ln -s ubda1 /dev/xvdg1
     mkdir -p /var/lib/glusterd; mount -t tmpfs tmpfs /var/lib/glusterd";

@@ -16,7 +16,8 @@ type TranslatorOption = (&'static str, &'static str, &'static str);
 
 const POSIX: &str = "storage/posix";
 
-/// A test of some options: `before` prepares files without them, and `script` runs once they are set.
+/// A test of some volume options. The script `before` prepares files without the options, and `script` runs
+/// once they are set.
 struct Trial {
     mount: &'static [&'static str],
     options: &'static [TranslatorOption],
@@ -93,7 +94,8 @@ pub const TRIALS: &[Scenario<GlusterContext>] = trials![
         include_str!("acl.sh");
 ];
 
-/// Every option that the installed GlusterFS lists must have a support class.
+/// Every option that the installed GlusterFS lists must be classified as implemented, without effect, or
+/// unsupported.
 pub fn have_classes() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::GlusterFs])?;
     let keys: String = pool.run(

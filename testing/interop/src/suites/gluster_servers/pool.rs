@@ -14,13 +14,13 @@ use crate::container::Container;
 use crate::lockstep;
 use crate::subprocess::{Finished, output, words};
 
-/// Longer than any command takes. Some of GlusterFS's wait for two minutes.
+/// The time limit for a shell command in the test pool. Some of GlusterFS's commands wait for two minutes.
 const SHELL_TIME_MAX: Duration = Duration::from_secs(180);
 
 /// How long to wait for a condition, such as peers being connected.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Numbers the pools, so that each gets its own bridges.
+/// The number of the next test pool. Each pool gets its own network bridges, which are named by this number.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// The containers' setup script. `$1` is the host name and `$2` the hosts file.

@@ -16,7 +16,7 @@ use crate::subprocess::output;
 /// An unprivileged uid and gid.
 const USER: u32 = 1000;
 
-/// Runs all checks in the root of a mount.
+/// Runs a self-checking workload of POSIX file operations in the root of a mount.
 pub fn run_workload(root: &Path) -> anyhow::Result<()> {
     for part in [names, deep, many, unlinked, attributes, permissions, locks, sizes] {
         part(root)?;

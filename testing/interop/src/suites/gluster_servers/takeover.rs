@@ -9,10 +9,10 @@ use super::pool::Pool;
 use super::volume::Implementation;
 use super::{shell, write_lines};
 
-/// As in the tutorial: four servers, with two replicas of each file.
+/// The number of test servers: four, with two replicas of each file, as in docs/tutorial.md.
 const SERVERS: usize = 4;
 
-/// The minimum time for which the client writes after each step.
+/// The minimum time for which the test's client keeps writing after each stage of a takeover or hand-back.
 const LOAD: Duration = Duration::from_millis(500);
 
 /// Runs the administrator's commands for a takeover, a hand-back and a second takeover. The client must lose

@@ -234,7 +234,8 @@ impl Volume {
         shell(mount, connected).map(drop).with_context(|| self.client_log())
     }
 
-    /// Calls `run` with the first mount and a temporary second one by the GlusterFS client.
+    /// Mounts the test volume a second time with the GlusterFS client, calls `run` with both mount points,
+    /// and removes the second mount.
     pub fn with_second_mount(
         &self,
         run: impl FnOnce(&Path, &Path) -> anyhow::Result<()>,
@@ -292,8 +293,8 @@ impl Volume {
         })
     }
 
-    /// Waits until both bricks have the same contents, attributes and handles. Calls `help` before each
-    /// comparison.
+    /// Waits until both bricks have the same contents, attributes and gfid handles. Calls `help`, which can
+    /// trigger heals, before each comparison.
     fn settle(&self, help: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let until = Instant::now() + TIMEOUT;
         loop {
@@ -440,8 +441,8 @@ impl Volume {
         )
     }
 
-    /// Waits until both replicas are equal. The client delays its post-op, and so keeps dirty marks, for a
-    /// second.
+    /// Waits until both replicas of the test volume are equal. Waiting is necessary because the client delays
+    /// its AFR post-op for a second, and dirty marks remain until then.
     pub fn compare(&self) -> anyhow::Result<()> {
         self.settle(|| Ok(()))
     }

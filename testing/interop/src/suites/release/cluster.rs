@@ -12,7 +12,7 @@ pub const SERVERS: &[&str] = &["a", "b", "w"];
 
 const DATA: &str = "/srv/data";
 
-/// Writes the cluster's configuration and key on all servers.
+/// Writes the test cluster's configuration and key on all lab servers.
 pub fn configure(site: &Site) {
     let witness = Witness { server: "w", address: "10.1.0.4" };
     cluster::configure_with_witness(site.lab(), &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
@@ -33,7 +33,7 @@ pub fn start(server: Server<'_>) {
     ));
 }
 
-/// Starts all daemons and waits for the cluster to form.
+/// Starts the cluster daemons on all lab servers and waits for the cluster to form.
 #[track_caller]
 pub fn start_all(site: &Site) {
     SERVERS.iter().rev().for_each(|name| start(site.server(name)));
@@ -47,7 +47,7 @@ pub fn await_members(site: &Site) {
     }
 }
 
-/// Sets up the cluster and starts the service on `a`.
+/// Sets up the test cluster and starts its service, which writes to a DRBD device, on node `a`.
 fn set_up(site: &Site) {
     writer::install(site);
     configure(site);
@@ -75,7 +75,8 @@ END"
     move_site(site, a, "lockstep", a);
 }
 
-/// Moves the service to `to`, using the tools of `program` on the server `from`.
+/// Moves the test cluster's service to the node `to`, by running the `crm` of the executable `program` on the
+/// node `from`.
 #[track_caller]
 fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     let name: &str = to.name();
@@ -85,8 +86,8 @@ fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     assert_healthy(site, to);
 }
 
-/// Asserts that both nodes are members, agree that the service runs on `active`, and have lost no
-/// acknowledged write.
+/// Asserts that both nodes of the test cluster are members, agree that the service runs on `active`, and have
+/// lost no acknowledged write.
 #[track_caller]
 fn assert_healthy(site: &Site, active: Server<'_>) {
     await_members(site);
@@ -100,7 +101,8 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
     Acknowledged::of(&nodes, DATA).assert_in(active, DATA);
 }
 
-/// Each node is upgraded and rebooted while it runs the service; the witness is restarted in between.
+/// Tests a rolling upgrade of a cluster. Each node is upgraded and rebooted while it runs the service, and
+/// the witness is restarted in between.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));
@@ -123,7 +125,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     site.all("lockstep upgrade --check");
 }
 
-/// Runs commands from both nodes with both versions' tools, then cuts each node's power in turn.
+/// Tests a cluster with two Lockstep versions: runs commands from both nodes with both versions' tools, then
+/// cuts each node's power in turn.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));

@@ -41,14 +41,14 @@ pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
     }
 }
 
-/// Brings the configured resources up for the first time, in sync and Secondary.
+/// Brings the configured DRBD resources up for the first time on both lab servers, in sync and Secondary.
 pub fn create(site: &Site) {
     site.on(PAIR, "drbdadm create-md --force all; drbdadm up all; drbdadm wait-connect all");
     site.server("a").run("drbdadm new-current-uuid --clear-bitmap all");
     await_sync(site);
 }
 
-/// Waits until both servers have all resources connected and up to date.
+/// Waits until all DRBD resources are connected and up to date on both lab servers.
 #[track_caller]
 pub fn await_sync(site: &Site) {
     let states = "{ drbdadm cstate all; drbdadm dstate all; } | sort -u | xargs";
@@ -71,7 +71,8 @@ pub fn upgrade_under_supervisors(server: Server<'_>, status: i32, upgraded: &[&s
         .run(&format!("for pid in $({supervisors}); do readlink /proc/$pid/exe | grep -F '(deleted)'; done"));
 }
 
-/// ext4 and a single-node GFS2 stay mounted while first the Secondary and then the Primary is upgraded.
+/// Tests a rolling upgrade of DRBD: ext4 and a single-node GFS2 stay mounted while first the Secondary and
+/// then the Primary is upgraded.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(PAIR, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));
@@ -122,8 +123,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     site.all("lockstep upgrade --check; drbdadm down all; test ! -L /dev/drbd/by-disk/xvdb1");
 }
 
-/// Tests a full sync, a crash of the Primary, the following resync and an online verification between two
-/// versions.
+/// Tests DRBD between two Lockstep versions: a full sync, a crash of the Primary, the following resync and an
+/// online verification.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(PAIR, Init::Tiny);
     let (a, b) = (site.server("a"), site.server("b"));

@@ -12,7 +12,7 @@ const SHARED: &str = "/srv/shared";
 const TWO_PRIMARIES: &str =
     "net { allow-two-primaries yes; after-sb-0pri discard-zero-changes; after-sb-1pri discard-secondary; }";
 
-/// Creates and mounts the file system, and starts a writer on each node.
+/// Creates a GFS2 on the lab cluster, mounts it on both nodes, and starts a background writer on each.
 fn set_up(site: &Site) {
     writer::install(site);
     cluster::configure(site);
@@ -27,7 +27,8 @@ fn set_up(site: &Site) {
     PAIR.iter().for_each(|name| join(site, site.server(name)));
 }
 
-/// Mounts the file system on a node whose cluster daemon runs, and starts its writer.
+/// Mounts the shared GFS2 on a lab server whose cluster daemon is running, and starts a background process
+/// that writes to it.
 #[track_caller]
 fn join(site: &Site, node: Server<'_>) {
     cluster::await_members(site);
@@ -38,7 +39,8 @@ fn join(site: &Site, node: Server<'_>) {
     writer::start(node, SHARED);
 }
 
-/// Asserts that both writers progress and that each node sees the other's writes.
+/// Asserts that the background writers on both GFS2 nodes make progress, and that each node sees the other's
+/// writes.
 #[track_caller]
 fn assert_shared(nodes: [Server<'_>; 2]) {
     nodes.iter().for_each(|node| writer::progresses(*node, SHARED));
@@ -59,7 +61,7 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
     nodes[0].run("fsck.gfs2 -n /dev/drbd0");
 }
 
-/// Upgrades and reboots each node in turn while both write.
+/// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));
@@ -82,7 +84,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     unmount_and_check([a, b]);
 }
 
-/// Two versions share locks, and the second recovers the journal of the first.
+/// Tests GFS2 on two nodes with different Lockstep versions: they share locks, and the second recovers the
+/// journal of the first.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let (a, b) = (site.server("a"), site.server("b"));

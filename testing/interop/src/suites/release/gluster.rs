@@ -12,7 +12,7 @@ pub const DATA: &str = "/srv/data";
 
 pub const BRICK: &str = "/bricks/data";
 
-/// Creates the volume. Bricks on the root file system need `force`.
+/// The command that creates the replicated test volume. Bricks on the root file system need `force`.
 pub const CREATE: &str = "gluster volume create data replica 3 {a,b,c}:/bricks/data force";
 
 /// Mounts a volume at /srv/VOLUME, using the server's own `glusterd`.
@@ -48,14 +48,16 @@ pub fn assert_agreement(site: &Site, server: Server<'_>) {
     }
 }
 
-/// Changes the pool and waits for all servers: the next command may fail on one that has not applied this one.
+/// Runs a script that changes the test pool, and waits until all servers have applied the change. Otherwise
+/// the next command could fail on a server that lags behind.
 #[track_caller]
 pub fn change(site: &Site, server: Server<'_>, script: &str) {
     server.run(script);
     assert_agreement(site, server);
 }
 
-/// Stops the writers, then asserts that every mount and every brick has all acknowledged writes.
+/// Stops the test's background writers, then asserts that every mount and every brick has all acknowledged
+/// writes.
 #[track_caller]
 fn assert_nothing_lost(site: &Site) {
     let servers: Vec<Server<'_>> = site.servers().collect();
@@ -68,7 +70,8 @@ fn assert_nothing_lost(site: &Site) {
     }
 }
 
-/// Starts the volume `data`, mounts it on every server, and starts a writer on each mount.
+/// Starts the test volume `data`, mounts it on every lab server, and starts a background writer on each
+/// mount.
 fn start_writers(site: &Site) {
     site.server("a").run("gluster volume start data");
     writer::install(site);
@@ -79,8 +82,8 @@ fn start_writers(site: &Site) {
     }
 }
 
-/// Upgrades one server after another: first the mount's worker and `glusterd`, then the brick. Changes an
-/// option after each.
+/// Tests a rolling upgrade of a GlusterFS pool. On each server in turn, upgrades the mount's worker and
+/// `glusterd`, then the brick, and then changes an option.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     site.install(old);
@@ -104,7 +107,8 @@ pub fn upgrade(old: &Path, current: &Path) {
     assert_nothing_lost(&site);
 }
 
-/// `a` founds the pool and leads it; `b` and `c` run the other version.
+/// Tests a GlusterFS pool with two Lockstep versions. Server `a` runs `first`, and founds and leads the pool.
+/// Servers `b` and `c` run `second`.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
@@ -145,7 +149,8 @@ pub fn mixed(first: &Path, second: &Path) {
     assert_nothing_lost(&site);
 }
 
-/// The versions accept different options, but every server must apply a change that one has accepted.
+/// Tests option changes in a pool that mixes two Lockstep releases. The releases accept different options,
+/// but every server must apply a change that one of them has accepted.
 fn change_options(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
     change(site, b, "gluster volume create spare {a,b}:/bricks/spare force");
@@ -161,7 +166,8 @@ fn change_options(site: &Site) {
     }
 }
 
-/// Each version's rebalance process migrates files to the other version's brick.
+/// Tests that the rebalance process of each of two Lockstep versions migrates files to a brick of the other
+/// version.
 fn rebalance(site: &Site) {
     let (a, b) = (site.server("a"), site.server("b"));
     change(site, a, "gluster volume create spread a:/bricks/spread force; gluster volume start spread");
@@ -182,7 +188,8 @@ fn rebalance(site: &Site) {
     a.run(&check.replace("/srv/", "/bricks/"));
 }
 
-/// One version adds a replica on the other's server, and then each replaces a brick on the other's.
+/// Tests brick changes between two Lockstep versions. One version adds a replica on a server of the other,
+/// and then each version replaces a brick with one on a server of the other.
 fn replace_brick(site: &Site) {
     let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
     let await_copy = |server: Server<'_>| {

@@ -9,7 +9,7 @@ use testing_lab::TestLab;
 
 use crate::subprocess::{Finished, finish};
 
-/// The time limit for one script, and for waiting for a state.
+/// The time limit for one script on a lab server, and for repeating a script until it succeeds.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL: Duration = Duration::from_millis(400);
@@ -23,17 +23,18 @@ const INSTALL: &str = r#"cd /usr/local/bin
         systemctl daemon-reload
     fi"#;
 
-/// Removes the host's state, which shows through a server's overlay root and must not get into a scenario or
-/// a fixture.
+/// A command that removes the host machine's own configuration, state and logs from a lab server. They show
+/// through the server's overlay root, and must not get into a test or a fixture.
 const CLEAR_HOST_STATE: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
 
 const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && journalctl --lines 60 --output cat
     tail -n 30 /root/writer.log /var/log/cluster /var/log/lockstep/*.log /var/log/glusterfs/{,bricks/}*.log 2> /dev/null";
 
-/// Where [`Server::add_other_tools`] puts a second version.
+/// The path at which a lab server has a second Lockstep version, for running its tools against the first
+/// version's daemons.
 pub const OTHER: &str = "/opt/other/lockstep";
 
-/// The init process of the servers.
+/// The init process that a lab server boots.
 #[derive(Clone, Copy)]
 pub enum Init {
     /// A minimal init that starts no services.
@@ -42,14 +43,16 @@ pub enum Init {
     Systemd,
 }
 
-/// Lab servers on one network, with addresses from 10.1.0.2 and each other's names in /etc/hosts.
+/// The lab servers (containers that stand in for machines) of one release test. They share a network, with
+/// addresses from 10.1.0.2 and each other's names in /etc/hosts.
 pub struct Site {
     lab: TestLab,
     names: &'static [&'static str],
 }
 
 impl Site {
-    /// Boots the servers with the executable under test.
+    /// Boots lab servers (containers that stand in for machines) with these names and the executable under
+    /// test.
     pub fn boot(names: &'static [&'static str], init: Init) -> Self {
         let lab = TestLab::new("release");
         lab.nova(&["network-create", "net", "10.1.0.0/24"]);
@@ -93,7 +96,7 @@ impl Site {
         self.on(self.names, script);
     }
 
-    /// Installs one version on all servers.
+    /// Installs the Lockstep executable `program` on all lab servers.
     pub fn install(&self, program: &Path) {
         self.servers().for_each(|server| server.install(program));
     }
@@ -111,7 +114,7 @@ impl Drop for Site {
     }
 }
 
-/// One server of a [`Site`].
+/// One lab server (a container that stands in for a machine) in a release test.
 #[derive(Clone, Copy)]
 pub struct Server<'a> {
     lab: &'a TestLab,
@@ -145,13 +148,14 @@ impl Server<'_> {
         stdout
     }
 
-    /// Runs a script that must succeed.
+    /// Runs a script on this lab server, asserts that it succeeds, and returns its output.
     #[track_caller]
     pub fn run(&self, script: &str) -> String {
         self.expect(0, script)
     }
 
-    /// Runs a script that must exit with this status and print all these texts.
+    /// Runs a script on this lab server, and asserts that it exits with `status` and prints every string in
+    /// `texts`.
     #[track_caller]
     pub fn prints(&self, status: i32, script: &str, texts: &[&str]) {
         let output: String = self.expect(status, script);
@@ -166,7 +170,7 @@ impl Server<'_> {
         self.wait_for(script, &[]);
     }
 
-    /// Repeats a script until it succeeds and prints all these texts.
+    /// Repeats a script on this lab server until it succeeds and prints every string in `texts`.
     #[track_caller]
     pub fn wait_for(&self, script: &str, texts: &[&str]) {
         let deadline: Instant = Instant::now() + TIMEOUT;
@@ -203,18 +207,19 @@ impl Server<'_> {
         self.run(&format!("install -D -m 644 /dev/stdin {path} << 'END_OF_FILE'\n{text}\nEND_OF_FILE"));
     }
 
-    /// Installs a version until the next boot, which restores the executable under test. Running daemons are
-    /// not restarted.
+    /// Installs a Lockstep executable on this lab server until the next boot, which restores the executable
+    /// under test. Running daemons are not restarted.
     pub fn install(&self, program: &Path) {
         self.upload(program, INSTALL);
     }
 
-    /// Installs a second version as [`OTHER`].
+    /// Installs a second Lockstep executable on this lab server, at the path [`OTHER`].
     pub fn add_other_tools(&self, program: &Path) {
         self.upload(program, &format!("install -D /dev/stdin {OTHER}"));
     }
 
-    /// Asserts that both versions' tools succeed with these arguments and print these texts.
+    /// Asserts that both Lockstep versions installed on this lab server succeed with these arguments and
+    /// print every string in `texts`.
     #[track_caller]
     pub fn both_tools_print(&self, arguments: &str, texts: &[&str]) {
         for program in ["lockstep", OTHER] {
@@ -222,8 +227,8 @@ impl Server<'_> {
         }
     }
 
-    /// Asserts that both versions' `status` and `metrics` can read the daemons' reports and show these
-    /// subjects.
+    /// Asserts that `lockstep status` and `lockstep metrics` of both installed versions can read the daemons'
+    /// reports and print every string in `subjects`.
     #[track_caller]
     pub fn both_tools_report(&self, subjects: &[&str]) {
         // Status 1 is a warning, such as a cluster without a fence device. An unreadable report gives 3.
@@ -231,7 +236,8 @@ impl Server<'_> {
         self.both_tools_print("metrics", subjects);
     }
 
-    /// Attaches a disk, on which `DEVICE1` is a partition of this size. It loses unflushed writes in a power cut.
+    /// Attaches a disk to the lab server as `device`, with a first partition of `size_mib`. The disk loses
+    /// unflushed writes in a power cut.
     pub fn add_disk(&self, device: &str, size_mib: u32) {
         let volume: String = format!("{}{}", self.name, device.replace('/', "-"));
         self.lab.nova(&["volume-create", "--display-name", &volume, "--volume-type", "volatile", "1"]);

@@ -18,7 +18,7 @@ pub use drbd::DRBD;
 pub use gfs2::GFS2;
 pub use pool::{POOL, POOL_UNSUPPORTED};
 
-/// The directory on a server that holds disk images and the old release's recorded output.
+/// The directory on a lab server that holds a fixture's disk images and the old release's recorded output.
 const RECORDED: &str = "/root/recorded";
 
 const TAR: &str = "tar --directory / --gzip --sparse --numeric-owner --xattrs --xattrs-include '*'";
@@ -29,21 +29,25 @@ const FILL: &str = "mkdir -p docs/deep many; echo 'written by the old release' >
     ln docs/note docs/deep/link; ln -s docs/note symlink; setfattr -n user.colour -v blue large
     chown 12:34 large; chmod 2750 docs/deep; for i in {1..70}; do echo $i > many/entry-$i; done";
 
-/// A script that describes the working directory. The fixtures contain its output, so it must not change.
+/// A shell script that describes the files in the current directory. The upgrade test fixtures contain its
+/// output, so it must not change.
 const DESCRIBE: &str = r"export LC_ALL=C
     find . -mindepth 1 \( -type d -printf '%p %m %U:%G\n' -o -printf '%p %y %m %U:%G %n %s %Ts %l\n' \) | sort
     find . -type f | sort | xargs sha256sum
     find . -type f | sort | xargs getfattr --dump";
 
-/// One kind of stored state, with the functions that produce and check it.
+/// One kind of upgrade test fixture, such as DRBD metadata, with the functions that produce it with an old
+/// release and check it with the current build.
 pub struct Kind {
     name: &'static str,
     servers: &'static [&'static str],
-    /// The directories that are archived besides [`RECORDED`], relative to the root.
+    /// The directories that are archived in the fixture besides [`RECORDED`], relative to the lab server's
+    /// root.
     paths: &'static str,
-    /// Produces the state with the old release, which is installed; returns with no daemon running.
+    /// Produces the fixture's on-disk state with the old release, which is already installed. No daemon is
+    /// running when it returns.
     write: fn(&Site, &Path),
-    /// Opens the restored state with this build, and asserts its contents.
+    /// Runs the current build on the restored fixture, and asserts that all data and settings are intact.
     check: fn(&Site),
 }
 
@@ -52,7 +56,7 @@ impl Kind {
         directory.join(format!("{}-{}.tar.gz", self.name, server.name()))
     }
 
-    /// Produces the state with the executable `old` and archives it in `directory`.
+    /// Produces this fixture on lab servers with the executable `old`, and archives it in `directory`.
     pub(super) fn store(&self, old: &Path, directory: &Path) {
         std::fs::create_dir_all(directory).expect("a directory for the archives");
         let site = Site::boot(self.servers, Init::Tiny);
@@ -64,10 +68,11 @@ impl Kind {
         site.servers().for_each(|server| server.download(&pack, &self.archive(directory, server)));
     }
 
-    /// Restores the archives in `directory` on new servers and checks them with the executable under test.
+    /// Restores the fixture's archives in `directory` on new lab servers and checks them with the executable
+    /// under test.
     ///
     /// # Panics
-    /// If the state does not open intact.
+    /// If the executable does not find the stored data and settings intact.
     pub fn open(&self, directory: &Path) {
         let site = Site::boot(self.servers, Init::Tiny);
         for server in site.servers() {
@@ -78,7 +83,7 @@ impl Kind {
     }
 }
 
-/// Cuts the power of all servers at once, and boots them again.
+/// Cuts the power of all lab servers at once, and boots them again.
 fn crash(site: &Site) {
     std::thread::scope(|scope| {
         for server in site.servers() {
@@ -88,13 +93,15 @@ fn crash(site: &Site) {
     site.servers().for_each(|server| server.power_on());
 }
 
-/// Saves a script's output under a name, for `assert_recorded`.
+/// Saves a script's output in the fixture under `name`, so that the current build's output can later be
+/// compared with it.
 #[track_caller]
 fn record(server: Server<'_>, name: &str, script: &str) {
     server.run(&format!("({script}) > {RECORDED}/{name}; test -s {RECORDED}/{name}"));
 }
 
-/// Asserts that the script prints what it printed under the old release.
+/// Asserts that the script prints what it printed under the old release, whose output the fixture holds under
+/// `name`.
 #[track_caller]
 fn assert_recorded(server: Server<'_>, name: &str, script: &str) {
     server.run(&format!("({script}) | diff {RECORDED}/{name} -"));
@@ -118,7 +125,8 @@ fn record_disk(server: Server<'_>) {
     server.run(&format!("dd if=/dev/xvdb1 of={RECORDED}/disk bs=64k conv=sparse"));
 }
 
-/// Copies the recorded image to the disk. A sparse copy suffices, because a new disk is zeroed.
+/// Copies the fixture's disk image to the lab server's disk. A sparse copy suffices, because a new disk is
+/// zeroed.
 fn restore_disk(server: Server<'_>) {
     server.run(&format!("dd if={RECORDED}/disk of=/dev/xvdb1 bs=64k conv=sparse,fsync"));
 }

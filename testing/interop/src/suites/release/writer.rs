@@ -4,22 +4,23 @@ use std::collections::BTreeSet;
 
 use super::site::{Server, Site};
 
-/// The path of the writer's script on a server.
+/// The path on a lab server of the test script that keeps writing records and notes which were acknowledged.
 pub const PROGRAM: &str = "/root/writer.py";
 
-/// The file that receives the writers' errors.
+/// The file on a lab server that receives the errors of the test's background writers.
 pub const LOG: &str = "/root/writer.log";
 
-/// How many new acknowledgements count as progress.
+/// How many further acknowledged writes show that a background writer is making progress.
 const PROGRESS: usize = 3;
 
-/// Installs the writer's script on all servers.
+/// Installs the script of the test's background writer on all lab servers.
 pub fn install(site: &Site) {
     site.servers().for_each(|server| server.write(PROGRAM, include_str!("writer.py")));
     site.all(&format!("touch /root/acked {LOG}"));
 }
 
-/// Starts a writer in a mounted directory. Under systemd it runs as a service, so that a shutdown stops it.
+/// Starts a background test process that keeps writing records to a mounted directory. Under systemd it runs
+/// as a service, so that a shutdown stops it.
 #[track_caller]
 pub fn start(server: Server<'_>, directory: &str) {
     server.run(&format!(
@@ -33,7 +34,7 @@ pub fn start(server: Server<'_>, directory: &str) {
     progresses(server, directory);
 }
 
-/// Stops all of a server's writers and asserts that none has failed.
+/// Stops all background writers on a lab server and asserts that none has failed.
 #[track_caller]
 pub fn stop(server: Server<'_>) {
     server.run("pkill -x python3");
@@ -41,7 +42,7 @@ pub fn stop(server: Server<'_>) {
     assert_no_error(server);
 }
 
-/// Waits until a writer has had further writes acknowledged.
+/// Waits until the background writer on this lab server has had further writes to `directory` acknowledged.
 #[track_caller]
 pub fn progresses(server: Server<'_>, directory: &str) {
     let wanted: usize = acknowledged(server, directory).len() + PROGRESS;
@@ -58,7 +59,8 @@ fn acknowledged(server: Server<'_>, directory: &str) -> Vec<String> {
     server.run(&format!("sed -n 's|^{directory} ||p' /root/acked")).lines().map(str::to_owned).collect()
 }
 
-/// The names of the records that have been acknowledged in a directory so far.
+/// The names of the test records whose writes to a directory have been acknowledged to the background writers
+/// so far.
 pub struct Acknowledged(Vec<String>);
 
 impl Acknowledged {
@@ -71,7 +73,8 @@ impl Acknowledged {
         Self(records)
     }
 
-    /// Asserts that `reader` finds every record in `directory`, both in a log and as a file.
+    /// Asserts that the lab server `reader` finds every acknowledged test record in `directory`, both as a
+    /// line in a log and as a file.
     #[track_caller]
     pub fn assert_in(&self, reader: Server<'_>, directory: &str) {
         let found: String = reader.run(&format!("cd {directory}; cat log-*; cd records; grep -H '' *"));

@@ -224,7 +224,8 @@ fn handles_that_were_swapped_are_not_followed() {
     assert_untouched(&outside);
 }
 
-/// A device would be the server's own, and opening a FIFO would block the thread.
+/// The brick must refuse to open devices and FIFOs: a device would be the server's own, and opening a FIFO
+/// would block the thread.
 #[test]
 fn devices_and_pipes_are_not_opened_here() {
     let Some((_test_brick, mut client, _)) = brick_with_outside("devices_and_pipes_are_not_opened_here")

@@ -21,10 +21,10 @@ use super::{Committed, Event, RaftDriver, RaftHost, RaftStorage, TICK, new_raw_n
 
 const SERVERS: usize = 5;
 
-/// The number of random steps in one run.
+/// The number of random actions in one run of the Raft simulation.
 const STEPS: usize = 1500;
 
-/// The ticks allowed for all servers to converge after the faults end.
+/// The number of Raft ticks within which all simulated servers must agree after fault injection ends.
 const CONVERGENCE_TICKS: usize = 500;
 
 /// A message in flight: its recipient, whether it is a snapshot, and its bytes.
@@ -47,14 +47,16 @@ struct World {
     members: Vec<Option<RaftDriver>>,
     outbox: (Sender<Envelope>, Receiver<Envelope>),
     in_flight: Vec<Envelope>,
-    /// The servers that are partitioned from all others.
+    /// For each simulated server, whether a network partition separates it from all others.
     is_partitioned: [bool; SERVERS],
-    /// The proposed peer names, each with the channel for its result.
+    /// The test changes proposed so far in the simulation, each of which adds a name to a peer: that name,
+    /// and the channel for the result.
     proposed: Vec<(String, Receiver<Result<(), Refusal>>)>,
     confirmed: Vec<String>,
-    /// The configuration at each log index, as first observed.
+    /// The pool's configuration at each Raft log index, as the first simulated server to reach that index had
+    /// it.
     agreed: BTreeMap<u64, Arc<Pool>>,
-    /// Whether servers can lose their logs in this run.
+    /// Whether simulated servers can lose their Raft logs in this run, as if they were reinstalled.
     reinstalls: bool,
 }
 
@@ -163,7 +165,7 @@ impl World {
         }
     }
 
-    /// The log that a server would recover from the servers that it can reach.
+    /// The Raft log that a simulated server would rebuild from the logs of the servers that it can reach.
     fn recovered(&self, server: usize) -> Result<RaftStorage, Refusal> {
         let others = (0..SERVERS).filter(|other| *other != server && !self.is_partitioned[*other]);
         let members = others.filter_map(|other| self.members[other].as_ref());
@@ -172,8 +174,8 @@ impl World {
         RaftStorage::recovered(&self.path(server), id(server), &copies)
     }
 
-    /// Replaces a server's log by a recovered one, if recovery is possible. All messages in flight are
-    /// delivered first.
+    /// Simulates reinstalling a server: replaces its Raft log with one rebuilt from the other servers' logs,
+    /// if that is possible. All messages in flight are delivered first.
     fn reinstall(&mut self, server: usize) {
         self.members[server] = None;
         self.tick();
@@ -182,7 +184,8 @@ impl World {
         }
     }
 
-    /// Performs one random action: a proposal, a fault, a repair, a tick or a delivery.
+    /// Performs one random action in the Raft simulation: a proposal, a fault, a repair, a clock tick or a
+    /// message delivery.
     fn step(&mut self, step: usize) {
         let server = self.rng.usize(..SERVERS);
         match self.rng.u8(..100) {
@@ -214,7 +217,7 @@ impl World {
         }
     }
 
-    /// Ends all faults, then asserts that the servers converge and have every confirmed change.
+    /// Ends all simulated faults, then asserts that the servers converge and have every confirmed change.
     fn assert_convergence(&mut self) {
         self.is_partitioned = [false; SERVERS];
         for server in 0..SERVERS {

@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::{Committed, Consensus, RaftHost, RaftStorage, raft_id};
 
-/// Far longer than an election takes.
+/// How long the test waits for a server to publish a configuration. It is far longer than a Raft election
+/// takes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 type Servers = Arc<Mutex<HashMap<u64, Arc<Consensus>>>>;

@@ -76,8 +76,8 @@ impl RaftStorage {
         Self::from_pool(path, raft_id(id), pool)
     }
 
-    /// Creates a new log from this one's configuration, including uncommitted entries, with this server as
-    /// the only voter (`--force-new-pool`). Other servers rejoin by a probe.
+    /// Creates a new Raft log from this one's configuration, including uncommitted entries, with this server
+    /// as the only voter (`--force-new-pool`). Other servers rejoin through `peer probe`.
     pub fn into_new_pool(self) -> Self {
         let mut pool = (*self.pool).clone();
         for entry in &self.entries {
@@ -231,7 +231,8 @@ impl RaftStorage {
         self.hard_state.commit = index;
     }
 
-    /// Enters `term` with this server's vote already spent, because a lost log may have held a vote in it.
+    /// Enters the Raft term `term` as if this server had already voted in it, because the log that it lost
+    /// may have recorded such a vote.
     pub(super) const fn resume_in_term(&mut self, term: u64) {
         (self.hard_state.term, self.hard_state.vote) = (term, self.raft_id);
     }

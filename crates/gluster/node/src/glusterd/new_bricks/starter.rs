@@ -15,7 +15,8 @@ use crate::glusterd::{brick_path, replicas};
 /// The interval between attempts to mark an empty brick for healing.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// Starts bricks, and remembers the delayed empty ones, each with its volume's id.
+/// Starts this server's bricks. It remembers the empty ones, each with its volume's id, whose start must wait
+/// until their replicas have marked them for healing.
 #[derive(Debug, Default)]
 pub struct BrickStarter(Vec<(Uuid, Brick)>);
 
@@ -67,8 +68,8 @@ impl BrickStarter {
         }
     }
 
-    /// Waits for the next configuration, retrying the delayed bricks in the meantime. Returns `None` when the
-    /// channel is closed.
+    /// Waits for the pool's next configuration. Meanwhile, retries starting the empty bricks that their
+    /// replicas have not yet marked for healing. Returns `None` when the channel is closed.
     pub fn next_configuration(
         &mut self,
         glusterd: &Glusterd,

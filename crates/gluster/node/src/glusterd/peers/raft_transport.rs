@@ -10,7 +10,8 @@ use super::{PeerConnection, RAFT};
 /// The queue length per peer. Further messages are dropped, and Raft retransmits them.
 const QUEUE_LENGTH: usize = 64;
 
-/// After a failure, messages are dropped for this long. Most of them are heartbeats.
+/// After a failed delivery to a peer, further Raft messages to it are dropped for this long. Most of them are
+/// heartbeats.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The services that the delivery threads need from the daemon.
@@ -18,7 +19,8 @@ pub trait PeerConnector: Send + Sync + 'static {
     /// Connects to the server with this Raft id.
     fn open(&self, number: u64) -> std::io::Result<PeerConnection>;
 
-    /// Reports a failed delivery, or the outcome of a snapshot's.
+    /// Reports that a Raft message to the server with this id was lost, or whether a snapshot has arrived
+    /// there.
     fn sent(&self, number: u64, has_arrived: bool, was_snapshot: bool);
 }
 

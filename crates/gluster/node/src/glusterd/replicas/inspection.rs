@@ -14,25 +14,27 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Shorter than the time for which the requesting server waits.
+/// The time limit for scanning a brick's heal index. It is shorter than the time for which the requesting
+/// server waits.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How many example paths a refusal lists.
 const EXAMPLES_MAX: usize = 3;
 
-/// More levels than fit in `PATH_MAX`, which means that the handles form a loop.
+/// The maximum number of directory handles to follow. More levels than this do not fit in `PATH_MAX`, and
+/// mean that the handles form a loop.
 const DEPTH_MAX: usize = 2048;
 
 /// The files for which one brick blames another.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct PendingHeals {
-    /// The number of files and directories.
+    /// The number of files and directories for which the brick is blamed.
     pub count: u64,
-    /// The paths of the first few.
+    /// The paths of the first few files that need healing.
     pub examples: Vec<String>,
 }
 
-/// The state of one brick, as read by its server.
+/// The heal state of one brick, as its server reads it directly from the brick's disk.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Inspection {
     /// The brick's process is running.

@@ -5,10 +5,10 @@ use observe::text::count;
 
 use super::Inspection;
 
-/// The result of trying to inspect a brick.
+/// The result of asking a brick's server for the brick's heal state.
 #[derive(Clone, Debug)]
 pub enum Presence {
-    /// The brick's server has replied.
+    /// The brick's server has replied with the brick's heal state.
     Inspected(Inspection),
     /// The server is up but `glusterd` is not, so the brick may still be serving clients.
     Unmanaged,
@@ -16,7 +16,7 @@ pub enum Presence {
     Lost,
 }
 
-/// One brick of a replica set, with the result of its inspection.
+/// One brick of a replica set, with the heal state that its server reported, if any.
 #[derive(Clone, Debug)]
 pub struct Replica<'a> {
     pub brick: &'a Brick,
@@ -35,7 +35,7 @@ pub struct Hazard {
 }
 
 impl Replica<'_> {
-    /// The inspection, if the brick's server replied.
+    /// The brick's heal state, if the brick's server replied.
     pub const fn inspection(&self) -> Option<&Inspection> {
         match &self.presence {
             Presence::Inspected(inspection) => Some(inspection),
@@ -58,8 +58,8 @@ impl Replica<'_> {
         }
     }
 
-    /// Describes the changes that this brick lacks according to its set, and whether the brick that blames it
-    /// is running.
+    /// Describes the changes that this brick lacks according to the changelogs in its replica set. Also
+    /// returns whether the brick that blames it is running.
     fn missing_changes(&self, set: &[Replica<'_>]) -> Option<(String, bool)> {
         let witnesses = || set.iter().filter_map(|other| Some((other.brick, other.inspection()?)));
         let blames =
@@ -93,8 +93,8 @@ impl Replica<'_> {
     }
 }
 
-/// Unless a majority of the set was inspected, an unmanaged brick can hold writes that no inspected brick
-/// knows of.
+/// Fails if a brick selected by `matters` is on a live server without `glusterd`, unless a majority of the
+/// replica set has reported its heal state. Such a brick could hold writes that no reporting brick knows of.
 fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Result<(), Hazard> {
     let witnesses: usize = set.iter().filter_map(Replica::inspection).count();
     let unmanaged = set.iter().find(|one| matches!(one.presence, Presence::Unmanaged) && matters(one.brick));
@@ -163,7 +163,7 @@ mod tests {
         })
     }
 
-    /// A running brick that has files and blames the given bricks.
+    /// Test data: the heal state of a running brick that has files and blames the given bricks.
     fn up(blamed: &[&str]) -> Inspection {
         let pending = |id: &&str| ((*id).to_owned(), PendingHeals { count: 2, examples: vec!["/f".into()] });
         let pending = blamed.iter().map(pending).collect();
@@ -183,7 +183,8 @@ mod tests {
         bricks.iter().zip(found).map(replica).collect()
     }
 
-    /// The reason why the first brick of a started volume cannot be removed, if any.
+    /// A test helper: why the first brick of a started volume cannot be removed when its replica set has
+    /// these heal states, or `None` if it can.
     fn first_leaves(found: &[Option<Inspection>], has_arbiter: bool) -> Option<String> {
         let bricks = bricks();
         check_removal(&set(&bricks, found, has_arbiter), &[&bricks[0]], true)

@@ -8,10 +8,11 @@ use super::{Kind, RECORDED, assert_recorded, crash, record};
 
 const PATHS: &str = "etc/corosync var/lib/corosync var/lib/pacemaker";
 
-/// Two nodes and a witness, after several changes of membership and configuration.
+/// An upgrade test fixture: a cluster of two nodes and a witness, after several changes of membership and
+/// configuration.
 pub const CLUSTER: Kind = Kind { name: "cluster", servers: SERVERS, paths: PATHS, write, check };
 
-/// The same servers, with a CIB whose settings the old release accepted without effect.
+/// An upgrade test fixture: a cluster whose CIB has settings that the old release accepted without effect.
 pub const CIB_UNSUPPORTED: Kind = Kind {
     name: "cib-unsupported",
     servers: SERVERS,
@@ -24,19 +25,20 @@ const SLEEP: &str = "ocf:lockstep:anything params binfile=/bin/sleep";
 
 const CONFIGURATION: &str = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
 
-/// A sed script that applies the corrections made on reading a CIB of release 0432d6f, which violated
-/// Pacemaker's schema.
+/// A sed script that makes the same corrections as Lockstep makes when it reads a CIB written by release
+/// 0432d6f. That release's CIB violated Pacemaker's schema.
 const CORRECTIONS: &str = r#"s/id="2-instance_attributes/id="nodes-2/
     /<rsc_order /s/ score="INFINITY"\(.*\)\/>/\1 kind="Mandatory"\/>/"#;
 
-/// The highest view number that a server has stored.
+/// The highest cluster membership sequence number that this lab server has stored on disk.
 fn last_view(server: Server<'_>) -> u64 {
     let number: String =
         server.run("tail -qn +2 /var/lib/corosync/lockstep-* | cut -d ' ' -f 1 | sort -n | tail -n 1");
     number.trim().parse().expect("a view's number")
 }
 
-/// Waits until exactly these services, named by their `sleep` arguments, run on a node.
+/// Waits until exactly these test services run on a cluster node. Each service is a `sleep` process,
+/// identified by its argument.
 #[track_caller]
 fn await_services(node: Server<'_>, services: &str) {
     node.wait_for(

@@ -6,12 +6,13 @@ use super::super::drbd::{self, PAIR};
 use super::super::site::Site;
 use super::{Kind, assert_recorded, crash, record, record_disk, restore_disk};
 
-/// Two disks, one of them with a dirty bitmap and an active extent in its activity log.
+/// An upgrade test fixture: two DRBD disks, one of them with a dirty bitmap and an active extent in its
+/// activity log.
 pub const DRBD: Kind = Kind { name: "drbd", servers: PAIR, paths: "var/lib/drbd", write, check };
 
 const DISK_MIB: u32 = 32;
 
-/// Test blocks of 64 KiB: the word that fills each, and its offset in MiB.
+/// A test block of 64 KiB that both DRBD nodes have: the word that fills it, and its offset in MiB.
 const REPLICATED: (&str, u32) = ("both", 0);
 const IN_BITMAP: (&str, u32) = ("bits", 8);
 const IN_ACTIVITY_LOG: (&str, u32) = ("last", 20);

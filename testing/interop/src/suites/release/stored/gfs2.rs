@@ -5,7 +5,7 @@ use std::path::Path;
 use super::super::site::Site;
 use super::{FILL, Kind, assert_tree, crash, record_disk, record_tree, restore_disk};
 
-/// A file system whose last changes are only in its journal.
+/// An upgrade test fixture: a GFS2 whose last changes are only in its journal.
 pub const GFS2: Kind = Kind { name: "gfs2", servers: &["a"], paths: "", write, check };
 
 const DISK_MIB: u32 = 48;

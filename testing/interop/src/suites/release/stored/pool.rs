@@ -8,10 +8,12 @@ use super::{FILL, Kind, assert_recorded, assert_tree, crash, record, record_tree
 
 const PATHS: &str = "var/lib/glusterd bricks";
 
-/// Three servers with a replicated volume that needs healing, a distributed one, and one that is stopped.
+/// An upgrade test fixture: three servers with a replicated volume that needs healing, a distributed volume,
+/// and a stopped volume.
 pub const POOL: Kind = Kind { name: "pool", servers: SERVERS, paths: PATHS, write, check };
 
-/// One server whose volumes have options that the old release accepted without effect.
+/// An upgrade test fixture: one server whose volumes have options that the old release accepted without
+/// effect.
 pub const POOL_UNSUPPORTED: Kind = Kind {
     name: "pool-unsupported",
     servers: &["a"],
@@ -20,7 +22,7 @@ pub const POOL_UNSUPPORTED: Kind = Kind {
     check: check_unsupported,
 };
 
-/// Each test volume with its unsupported option.
+/// The name of each test volume, with the unsupported option that is set on it.
 const UNSUPPORTED: [(&str, &str); 3] =
     [("tls", "server.ssl"), ("quota", "features.quota"), ("nfs", "nfs.disable")];
 
