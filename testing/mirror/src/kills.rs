@@ -8,42 +8,46 @@ use crate::load::Load;
 use crate::pair::{Pair, PairOptions};
 use crate::random::SplitMix64;
 
-/// Longer than a worker takes to restart and reconnect to its peer.
+/// How long the test waits for the next acknowledged write. It is longer than a killed DRBD worker takes to
+/// restart and reconnect to its peer.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Allows for the supervisor's restart delay of up to five seconds after repeated crashes.
+/// How long the test waits for a killed DRBD worker to be replaced. It allows for the supervisor's restart
+/// delay of up to five seconds after repeated crashes.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// A pause before every fifth kill on a server, because the supervisor gives up after ten workers that each
-/// ran for less than ten seconds.
+/// How long the test pauses before every fifth kill of a server's DRBD worker. Without the pause, the
+/// supervisor would give up after ten workers that each ran for less than ten seconds.
 const REST: Duration = Duration::from_secs(12);
 const KILLS_BEFORE_REST: usize = 5;
 
 /// A shell command that prints the process id of a server's DRBD worker.
 pub const WORKER: &str = "pgrep -f 'lockstep drbd worker$'";
 
-/// How a worker is terminated.
+/// How a test terminates a DRBD worker process: by a kill or by an upgrade.
 #[derive(Clone, Copy, Debug)]
 pub enum Death {
-    /// With SIGKILL.
+    /// The worker is killed with SIGKILL.
     Kill,
-    /// With `lockstep drbd upgrade`.
+    /// The worker is replaced by running `lockstep drbd upgrade`.
     Upgrade,
 }
 
-/// A random schedule of SIGKILLs, two thirds of them on the Primary.
+/// A random test schedule of SIGKILLs for DRBD workers, two thirds of them on the Primary.
 pub fn kills(rounds: usize, random: &mut SplitMix64) -> Vec<(&'static str, Death)> {
     (0..rounds).map(|_| (if random.below(3) == 0 { "drbd1" } else { "drbd0" }, Death::Kill)).collect()
 }
 
-/// Waits until the worker's process id differs from `before`.
+/// Waits until the DRBD worker on a lab server has been replaced, so that its process id differs from
+/// `before`.
 #[track_caller]
 fn await_successor(lab: &TestLab, server: &str, before: &str) {
     let is_new = format!("now=$({WORKER}) && test \"$now\" != {before}");
     lab.wait_until(RESTART_TIMEOUT, server, &is_new);
 }
 
-/// Terminates workers in turn while records are appended to a file, then checks every record.
+/// Kills or upgrades DRBD workers on lab servers, one after the other as `deaths` lists them, while records
+/// are appended to a file on DRBD. Then checks every record.
 ///
 /// # Panics
 /// If the writer stalls, a record is missing or duplicated, or the disks differ.

@@ -9,19 +9,21 @@ use std::collections::HashMap;
 
 use crate::stamp::{BLOCK_BYTES, Found, find};
 
-/// The last acknowledged stamp of each block, and the last one that was flushed.
+/// A test's record of the writes that a disk must contain. Each write is identified by a number (its stamp);
+/// for each block, the ledger holds the last acknowledged write and the last flushed one.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     acknowledged: HashMap<u64, u64>,
     flushed: HashMap<u64, u64>,
-    /// For each flush in progress, the stamps that were acknowledged when it started.
+    /// For each flush in progress, the last acknowledged write of each block at the time when the flush
+    /// started.
     flushing: HashMap<u64, HashMap<u64, u64>>,
     /// The numbers of acknowledged writes and flushes.
     pub counts: (u64, u64),
 }
 
 impl Ledger {
-    /// Records one complete line of the writer's output.
+    /// Records the write or flush that one complete output line of the load generator `mirror-load` reports.
     ///
     /// # Panics
     /// If the line is malformed.
@@ -54,13 +56,15 @@ impl Ledger {
         }
     }
 
-    /// Drops the unflushed writes, which may be lost if all nodes lose power at once.
+    /// Stops expecting the acknowledged writes that were never flushed, because they may be lost if all nodes
+    /// lose power at once.
     pub fn forget_unflushed(&mut self) {
         self.acknowledged = self.flushed.clone();
         self.flushing.clear();
     }
 
-    /// Describes each block of `disk` that lacks its acknowledged write.
+    /// Checks a disk image against the acknowledged test writes, and returns one message for each block that
+    /// holds neither its last acknowledged write nor a later one.
     pub fn faults(&self, disk: &[u8]) -> Vec<String> {
         let mut faults = Vec::new();
         for (&block, &owed) in &self.acknowledged {

@@ -41,10 +41,10 @@ impl Load {
         Self { child, lines }
     }
 
-    /// Waits for at least one line, and returns all lines not yet collected.
+    /// Waits until the load generator has printed at least one line, and returns all lines not yet collected.
     ///
     /// # Panics
-    /// If none arrives within `timeout`, or the writer has exited.
+    /// If none arrives within `timeout`, or the load generator has exited.
     #[track_caller]
     pub fn next_lines(&mut self, timeout: Duration) -> Vec<String> {
         match self.lines.recv_timeout(timeout) {
@@ -54,7 +54,7 @@ impl Load {
         }
     }
 
-    /// Collects the lines that arrive during `time`.
+    /// Collects the acknowledgement lines that the load generator prints for the duration `time`.
     pub fn lines_during(&mut self, time: Duration) -> Vec<String> {
         let end = Instant::now() + time;
         let mut output = Vec::new();
@@ -72,7 +72,7 @@ impl Load {
         text
     }
 
-    /// Stops the writer and returns its remaining lines.
+    /// Stops the load generator and returns the output lines that have not been collected yet.
     ///
     /// # Panics
     /// If it failed.
@@ -85,7 +85,7 @@ impl Load {
         output
     }
 
-    /// Returns the writer's remaining lines after its server has lost power.
+    /// Returns the load generator's remaining output lines after its lab server has lost power.
     ///
     /// # Panics
     /// If it does not exit.

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use crate::load::LOAD;
 use testing_lab::TestLab;
 
-/// The servers' names. They are those of the tutorial, so the servers get its addresses.
+/// The names of the two lab servers. They are the names used in the DRBD tutorial, so that the servers also
+/// get the tutorial's IP addresses.
 pub const SERVERS: [&str; 2] = ["drbd0", "drbd1"];
 
-/// The tutorial's resource definition, verbatim.
+/// The DRBD resource definition from the tutorial that the lab reproduces, verbatim.
 pub const TUTORIAL_RES: &str = r#"    resource r0 {
       protocol C;
         net {
@@ -34,26 +35,26 @@ pub const TUTORIAL_RES: &str = r#"    resource r0 {
 }
 "#;
 
-/// How long to wait for an expected state.
+/// How long a test waits for a lab server to reach an expected DRBD state.
 const STATE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The parameters of a [`Pair`].
+/// The image, machine size and disks of the two lab servers in a DRBD test.
 #[derive(Clone, Copy, Debug)]
 pub struct PairOptions {
-    /// Part of the lab's name.
+    /// The test's name, which becomes part of the name of the lab that it runs in.
     pub test: &'static str,
-    /// Image of the servers.
+    /// The name of the lab image that the two servers boot from.
     pub image: &'static str,
-    /// Flavor of the servers; 2 has 512 MiB of memory.
+    /// The lab's flavor (machine size) for the two servers. Flavor 2 has 512 MiB of memory.
     pub flavor: &'static str,
-    /// Type of the volumes.
+    /// The lab's volume type for the servers' disks, such as `SATA`.
     pub volume_type: &'static str,
     /// Size of the partitions that are mirrored.
     pub partition_mib: u32,
 }
 
 impl PairOptions {
-    /// A small pair with 64 MiB partitions, for fast tests.
+    /// Options for two small lab servers with 64 MiB partitions, for fast tests.
     pub fn small(test: &'static str) -> Self {
         Self { test, image: "This system", flavor: "2", volume_type: "SATA", partition_mib: 64 }
     }
@@ -66,7 +67,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Boots the servers with partitioned disks and `mirror-load` installed. DRBD is not configured yet.
+    /// Boots the two lab servers of a DRBD test, with partitioned disks and the load generator `mirror-load`
+    /// installed. DRBD is not configured yet.
     ///
     /// # Panics
     /// If a lab command fails.
@@ -75,7 +77,8 @@ impl Pair {
         Self::with_files(options, &["--file", &format!("{LOAD}={mirror_load}")])
     }
 
-    /// Like [`booted`](Self::booted), but without `mirror-load`.
+    /// Boots the two lab servers of a DRBD test with partitioned disks, but without the load generator
+    /// `mirror-load`. DRBD is not configured yet.
     ///
     /// # Panics
     /// If a lab command fails.
@@ -104,7 +107,7 @@ impl Pair {
         Self { lab }
     }
 
-    /// Writes the resource definition to both servers.
+    /// Writes the DRBD resource definition `resource` to the configuration of both lab servers.
     ///
     /// # Panics
     /// If a command fails.
@@ -127,7 +130,8 @@ impl Pair {
         self.lab.inside(server, &script);
     }
 
-    /// Boots a pair whose resource is up and in sync, with `drbd0` as Primary.
+    /// Boots two lab servers and brings a DRBD resource between them up and in sync, with the server `drbd0`
+    /// as Primary.
     ///
     /// # Panics
     /// If that state is not reached.
@@ -138,7 +142,8 @@ impl Pair {
         pair
     }
 
-    /// Configures the resource, brings it up, promotes `drbd0` and waits for the initial resync.
+    /// Writes the resource definition to both lab servers, brings the resource up, promotes the server
+    /// `drbd0` and waits for the initial resync.
     ///
     /// # Panics
     /// If that state is not reached.
@@ -159,7 +164,8 @@ impl Pair {
         answer.text().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Waits until a server reports exactly these states.
+    /// Waits until a lab server reports exactly this DRBD connection state, these roles and these disk
+    /// states.
     ///
     /// # Panics
     /// On timeout.

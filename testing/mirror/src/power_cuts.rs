@@ -7,18 +7,21 @@ use crate::load::Load;
 use crate::pair::{Pair, PairOptions, SERVERS};
 use crate::random::SplitMix64;
 
-/// Longer than it takes to detect the loss of the peer.
+/// How long the power cut test waits for the next acknowledged write. It is longer than DRBD takes to detect
+/// the loss of its peer.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Victim {
     Primary,
     Secondary,
-    /// Both servers, the Primary first: writes that it made alone would be on no other disk.
+    /// The test cuts the power of both servers. The Primary goes first, because otherwise it could
+    /// acknowledge writes that are on no other disk.
     Both,
 }
 
-/// A shuffled schedule in which each kind of victim occurs equally often.
+/// Chooses which server loses power in each test round. The Primary, the Secondary and both occur equally
+/// often, in random order.
 fn victims(rounds: usize, random: &mut SplitMix64) -> Vec<Victim> {
     let kinds = [Victim::Primary, Victim::Secondary, Victim::Both];
     let mut victims: Vec<Victim> = kinds.into_iter().cycle().take(rounds).collect();
@@ -29,16 +32,17 @@ fn victims(rounds: usize, random: &mut SplitMix64) -> Vec<Victim> {
     victims
 }
 
-/// The parameters of a power cut run.
+/// The parameters of a lab test that repeatedly cuts the power of DRBD servers under write load.
 #[derive(Clone, Copy, Debug)]
 pub struct PowerCuts {
-    /// Part of the lab's name.
+    /// The test's name, which becomes part of the name of the lab that it runs in.
     pub name: &'static str,
-    /// Type of the volumes.
+    /// The lab's volume type for the servers' disks, such as `volatile`, which loses unflushed writes in a
+    /// power cut.
     pub volume_type: &'static str,
     /// Number of rounds. Each cuts the power of one server or both.
     pub rounds: usize,
-    /// Seed of the random sequence.
+    /// Seed of the test's random choices, such as which server loses power in each round.
     pub seed: u64,
 }
 

@@ -38,8 +38,8 @@ colocation site-with-data inf: site disks:Master
 order data-before-site inf: disks:promote site:start
 ";
 
-/// Additional configuration for stacks in which the third server is a full node and lost nodes must be
-/// fenced.
+/// Additional cluster configuration for the test setups in which the third server is a full node instead of a
+/// witness, so that lost nodes must be fenced.
 const THREE_NODE_CONFIG: &str = "
 primitive cloud stonith:fence_openstack params auth_url=http://127.0.0.1:5000/v3 username=lab password=lab pcmk_host_list=\"drbd0 drbd1 w\"
 location disks-not-there disks -inf: w
@@ -47,40 +47,46 @@ location site-not-there site -inf: w
 property stonith-action=off
 ";
 
-/// The combination of membership layer and resource manager.
+/// The cluster software that a failover test runs: a membership layer and a resource manager, each Lockstep's
+/// or upstream's.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stack {
-    /// Lockstep, with a witness.
+    /// The test cluster runs Lockstep's own membership layer and resource manager, with a witness on the
+    /// third server.
     Ours,
-    /// Lockstep with a witness, using Lockstep's resource agents instead of Debian's.
+    /// The test cluster runs Lockstep with a witness, and uses Lockstep's resource agents instead of
+    /// Debian's.
     OursAlone,
-    /// Lockstep's resource manager on Corosync.
+    /// The test cluster runs Lockstep's resource manager, with Corosync as its membership layer.
     OursOnCorosync,
-    /// Pacemaker on Corosync, with Lockstep's DRBD agent.
+    /// The test cluster runs Pacemaker on Corosync, with Lockstep's DRBD resource agent.
     Pacemaker,
 }
 
 impl Stack {
-    /// Whether the third server is a witness rather than a node.
+    /// Whether the test cluster's third server is a witness, which only votes, rather than a full node.
     fn has_witness(self) -> bool {
         matches!(self, Self::Ours | Self::OursAlone)
     }
 }
 
-/// The client script. It appends the number and time of each acknowledged record to /var/log/acked.
+/// The shell script of the test's HTTP client, which uploads numbered records to the web site. It appends the
+/// number and time of each acknowledged record to /var/log/acked.
 const CLIENT: &str = "i=0; while test ! -e /run/enough; do i=$((i+1));
   curl -sf -m 0.5 -X PUT -d $i http://172.16.16.99/r/$i -o /dev/null && echo $i $(date +%s%N) >> /var/log/acked; sleep 0.01; done";
 
-/// A running site: two servers, and a third that is the client and the witness or third node.
+/// A test fixture that runs a highly available web site on DRBD. Two lab servers can host the site. A third
+/// runs the HTTP client and is the cluster's witness or third node.
 pub struct Site {
     stack: Stack,
     _cloud: CloudApi,
-    /// The two servers that can host the site.
+    /// The two lab servers that mirror a disk with DRBD and can each host the test's web site.
     pub pair: Pair,
 }
 
 impl Site {
-    /// Starts the cluster, its resources and the client.
+    /// Boots the lab servers and starts the cluster, its resources (a web site on DRBD) and the HTTP client
+    /// that uploads to it.
     ///
     /// # Panics
     /// If anything fails to start.
@@ -153,12 +159,14 @@ impl Site {
         }
     }
 
-    /// The command that prints the cluster's status.
+    /// The `crm_mon` command line that prints the test cluster's status once: Pacemaker's program or
+    /// Lockstep's, whichever manages the cluster.
     fn mon(&self) -> &'static str {
         if self.stack == Stack::Pacemaker { "/usr/sbin/crm_mon -1" } else { "crm_mon -1" }
     }
 
-    /// Starts the resource manager, or the witness, on a server.
+    /// Starts the cluster's resource manager on a lab server, or the witness if that is the server's part in
+    /// the test.
     fn start_manager(&self, server: &str) {
         let lab = &self.pair.lab;
         match self.stack {
@@ -169,8 +177,8 @@ impl Site {
         }
     }
 
-    /// The server that answers at the site's address. Asks over HTTP, because a hung server may also hold the
-    /// address.
+    /// The lab server that currently serves the test's web site at the floating IP address. It is found with
+    /// an HTTP request, because a hung server may also hold the address.
     ///
     /// # Panics
     /// If no server answers.
@@ -181,13 +189,14 @@ impl Site {
         SERVERS.into_iter().find(|server| *server == name.trim()).expect("a server answers at the address")
     }
 
-    /// The server that is not hosting the site.
+    /// The passive one of the two lab servers, which is not serving the test's web site at the moment.
     pub fn other(&self) -> &'static str {
         let active = self.active();
         SERVERS[usize::from(active == SERVERS[0])]
     }
 
-    /// The number of each acknowledged record, with its time in nanoseconds.
+    /// The uploads that were acknowledged to the test's HTTP client: each one's number, and its time in
+    /// nanoseconds.
     fn acknowledged(&self) -> Vec<(u64, u64)> {
         let text = self.pair.lab.inside("w", "cat /var/log/acked");
         let pair = |line: &str| {
@@ -197,7 +206,7 @@ impl Site {
         text.lines().filter_map(pair).collect()
     }
 
-    /// Waits until ten records beyond the first `since` have been acknowledged.
+    /// Waits until the test's HTTP client has had `since` + 10 uploads acknowledged in total.
     fn await_progress(&self, since: usize) {
         let began = Instant::now();
         while self.acknowledged().len() < since + 10 {
@@ -206,7 +215,7 @@ impl Site {
         }
     }
 
-    /// Asserts that the active server has every acknowledged record.
+    /// Asserts that the active web server has every upload that was acknowledged to the test's HTTP client.
     fn assert_no_record_lost(&self) {
         let acknowledged = self.acknowledged();
         let there = self.pair.lab.inside(self.active(), "cd /srv/site/r && grep -H . *");
@@ -216,7 +225,8 @@ impl Site {
         assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
     }
 
-    /// Waits until both servers are online and in sync, with one of them promoted.
+    /// Waits until both web servers of the test cluster are online and their DRBD disks in sync, with one of
+    /// them promoted.
     fn await_healthy(&self) {
         self.await_healthy_with(self.mon());
     }
@@ -229,11 +239,12 @@ impl Site {
         }
     }
 
-    /// Injects a fault, checks that the site keeps serving, repairs the fault and checks that the cluster
-    /// recovers. Returns the longest time without an acknowledgement.
+    /// Injects a fault into the test cluster, checks that its web site keeps serving, repairs the fault and
+    /// checks that the cluster recovers. Returns the longest time in which no upload of the HTTP client was
+    /// acknowledged.
     ///
     /// # Panics
-    /// If the site does not recover or a record is lost.
+    /// If the web site does not recover or an acknowledged upload is lost.
     #[track_caller]
     pub fn survives(&self, fault: &Fault) -> Duration {
         let (active, other) = (self.active(), self.other());
@@ -255,8 +266,8 @@ impl Site {
         gap
     }
 
-    /// Checks that a configuration change survives the loss of the node that accepted it, and that the nodes
-    /// agree when it returns.
+    /// Checks that a change to the cluster configuration survives the loss of the node that accepted it, and
+    /// that the nodes agree when that node returns.
     ///
     /// # Panics
     /// If a change is lost.
@@ -278,11 +289,11 @@ impl Site {
         self.inside(active, "crm configure delete told");
     }
 
-    /// Hands the running resources from Pacemaker to Lockstep and back. Returns the longest time without an
-    /// acknowledgement.
+    /// Hands the test cluster's running resources from Pacemaker to Lockstep and back. Returns the longest
+    /// time in which no upload of the HTTP client was acknowledged.
     ///
     /// # Panics
-    /// If the new manager does not adopt the resources or a record is lost.
+    /// If the new manager does not adopt the resources or an acknowledged upload is lost.
     #[track_caller]
     pub fn hand_over_and_back(&self) -> Duration {
         let before = self.acknowledged().len();
@@ -324,7 +335,8 @@ impl Site {
         }
     }
 
-    /// The longest interval between acknowledgements after the first `records`.
+    /// The longest time that the test's HTTP client waited between two acknowledged uploads, ignoring the
+    /// gaps among the first `records` uploads.
     fn gap_since(&self, records: usize) -> Duration {
         let times: Vec<u64> = self.acknowledged()[records - 1..].iter().map(|(_, at)| *at).collect();
         let gap = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max();
@@ -340,7 +352,8 @@ impl Site {
         self.start_manager(server);
     }
 
-    /// Repairs all faults and, if the server was fenced, restarts its cluster stack.
+    /// Repairs all faults injected into the lab. If `server` was fenced, restarts Corosync and the resource
+    /// manager on it.
     fn revive(&self, server: &str) {
         self.fault(&["heal", "--all"]);
         if self.pair.lab.ssh(server, "pgrep -x corosync").status != 0 {

@@ -5,23 +5,24 @@
 
 use crate::random::SplitMix64;
 
-/// Size of a stamped block.
+/// Size of a test block, whose contents identify the write that produced it.
 pub const BLOCK_BYTES: usize = 4096;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"stampedB");
 
-/// The contents of a block.
+/// What a test found in a disk block: zeroes, one complete test write, or a torn write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Found {
-    /// All zeroes.
+    /// The block holds only zeroes, so no test write has reached it.
     Nothing,
-    /// The complete block written with this stamp.
+    /// The block holds one complete test write, which this number (its stamp) identifies.
     Stamp(u64),
     /// A torn, misplaced or otherwise invalid block.
     Torn,
 }
 
-/// Fills `bytes` with the contents for a block number and stamp.
+/// Fills `bytes` with a verifiable test pattern derived from the block's number and from `stamp`, the number
+/// that identifies this write.
 ///
 /// # Panics
 /// If `bytes` is not exactly one block long.
@@ -36,7 +37,8 @@ pub fn fill(bytes: &mut [u8], block: u64, stamp: u64) {
     }
 }
 
-/// Classifies the contents of the block with the number `block`.
+/// Determines whether `bytes`, read from block number `block` of a test disk, hold zeroes, one complete test
+/// write, or a torn write.
 pub fn find(bytes: &[u8], block: u64) -> Found {
     if bytes.iter().all(|&byte| byte == 0) {
         return Found::Nothing;

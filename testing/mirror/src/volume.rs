@@ -8,27 +8,28 @@ use testing_lab::TestLab;
 
 use crate::load::LOAD;
 
-/// Servers with bricks.
+/// The names of the two lab servers that hold the GlusterFS test volume's bricks.
 pub const BRICKS: [&str; 2] = ["brick0", "brick1"];
 
-/// The server that has the volume mounted.
+/// The name of the lab server that has the GlusterFS test volume mounted.
 pub const CLIENT: &str = "client";
 
-/// The client's mount point.
+/// The path at which the lab's client server mounts the GlusterFS test volume.
 pub const MOUNT: &str = "/mnt/v";
 
-/// A generous timeout for steps whose duration depends on the machine.
+/// A generous timeout for the steps of a GlusterFS lab test whose duration depends on the machine.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The servers, with the volume `v` mounted.
+/// A test fixture: lab servers that run the replicated GlusterFS volume `v`, and a client that has it
+/// mounted.
 #[derive(Debug)]
 pub struct Volume {
     pub lab: TestLab,
 }
 
 impl Volume {
-    /// Creates and mounts the volume, on disks that lose unflushed writes. With the image `Originals`, the
-    /// servers run upstream GlusterFS.
+    /// Boots lab servers, then creates and mounts a replicated GlusterFS volume on disks that lose unflushed
+    /// writes in a power cut. With the image `Originals`, the servers run upstream GlusterFS.
     ///
     /// # Panics
     /// If a command fails.
@@ -66,10 +67,11 @@ impl Volume {
         if answer.status == 0 { Ok(answer.text()) } else { Err(format!("{server}: {}", answer.stderr)) }
     }
 
-    /// Waits until the client and both bricks have identical contents, including every acknowledged file.
+    /// Waits until the GlusterFS client and both bricks have identical contents, including every acknowledged
+    /// file.
     ///
-    /// Entries that a brick acknowledged but lost before they were durable are not marked for healing, so
-    /// such faults need `full_heal`.
+    /// With `full_heal`, it also requests a full heal. That is needed after a brick has lost entries that it
+    /// had acknowledged but not made durable, because those are not marked for healing.
     ///
     /// # Panics
     /// On timeout.

@@ -10,18 +10,18 @@ use crate::volume::{BRICKS, CLIENT, MOUNT, TIMEOUT, Volume};
 /// The pgrep(1) pattern for a brick process.
 const BRICK: &str = "'^[^ ]*glusterfsd '";
 
-/// A fault injected into one server.
+/// A fault that the GlusterFS volume test injects into the brick servers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
     /// The brick process gets SIGKILL, and `volume start force` restarts it.
     BrickKilled,
     /// `glusterd` gets SIGKILL and systemd restarts it. The brick keeps running.
     GlusterdKilled,
-    /// One server loses power for a while.
+    /// One brick server loses power for a while.
     PowerCut,
-    /// Both servers lose power.
+    /// Both brick servers lose power.
     AllPowerCut,
-    /// One server is disconnected from the network while the configuration changes.
+    /// One brick server is disconnected from the network while the volume's configuration changes.
     LinkDown,
     /// The server's disk fails, and is then repaired and remounted.
     DiskFails,
@@ -29,7 +29,7 @@ pub enum Fault {
     ClockJumps,
 }
 
-/// Every kind of fault.
+/// Every kind of fault that the GlusterFS volume test injects.
 pub const FAULTS: [Fault; 7] = [
     Fault::BrickKilled,
     Fault::GlusterdKilled,
@@ -40,8 +40,8 @@ pub const FAULTS: [Fault; 7] = [
     Fault::ClockJumps,
 ];
 
-/// Injects a fault and repairs it after `meanwhile`, which lets the client make progress and returns an
-/// increasing number.
+/// Injects a fault into a brick server, calls `meanwhile`, and repairs the fault. `meanwhile` lets the
+/// GlusterFS client make progress and returns a number that increases with each call.
 fn inject(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() -> usize) {
     let lab = &volume.lab;
     match fault {
@@ -101,7 +101,8 @@ fn inject(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
     }
 }
 
-/// Injects the faults in turn, each into a randomly chosen server.
+/// Tests a GlusterFS volume while a client writes files: injects `faults` one after the other, each into a
+/// randomly chosen brick server.
 ///
 /// # Panics
 /// If an fsynced file is missing anywhere, the bricks differ, or the client gets an error while a brick is

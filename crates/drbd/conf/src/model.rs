@@ -32,7 +32,7 @@ pub struct Sections {
     pub options: Vec<Setting>,
     pub net: Vec<Setting>,
     pub disk: Vec<Setting>,
-    /// The `startup` section, without the two statements that have their own fields.
+    /// The options of the `startup` section, except for `become-primary-on` and `stacked-timeouts`.
     pub startup: Vec<Setting>,
     /// The hosts named by `become-primary-on` in the `startup` section, or `both`.
     pub become_primary_on: Vec<Word>,
@@ -57,7 +57,6 @@ impl Sections {
     }
 }
 
-/// The `global` section.
 #[derive(Clone, Debug, Default)]
 pub struct Global {
     /// Skip the check that this machine has each resource's local address.
@@ -77,11 +76,11 @@ pub struct Global {
 /// Where a volume's meta-data is stored.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum MetaDisk {
-    /// At the end of the backing device.
+    /// The meta-data is stored at the end of the backing device.
     Internal,
-    /// On a separate device that holds nothing else.
+    /// The meta-data is stored on a separate device that holds nothing else.
     Flexible(Word),
-    /// In a numbered 128 MiB slot of a separate device.
+    /// The meta-data is stored in a numbered 128 MiB slot of a separate device.
     Indexed(Word, u32),
 }
 
@@ -177,9 +176,9 @@ impl fmt::Display for Address {
 /// How a host section selects the nodes that it applies to.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum HostSelector {
-    /// `on HOST…`: by host name.
+    /// An `on HOST…` section, which selects its nodes by host name.
     Named,
-    /// `floating ADDRESS`: the node that has this address.
+    /// A `floating ADDRESS` section, which applies to the node that has this address.
     Floating,
     /// `stacked-on-top-of RESOURCE`: the nodes of the lower resource, whose devices become the backing
     /// devices.

@@ -22,7 +22,8 @@ pub enum Section {
 }
 
 impl Section {
-    /// The section's keyword, or the command's name.
+    /// The keyword that opens this section in drbd.conf. For options that exist only on a command line, it is
+    /// the name of that command.
     pub fn name(self) -> &'static str {
         match self {
             Self::Net => "net",
@@ -54,7 +55,7 @@ pub enum Kind {
     Flag {
         /// The value if the option is not set.
         default: bool,
-        /// DRBD 8.3 spelled the negative form `no-NAME;`.
+        /// Whether DRBD 8.3 turned this option off with the statement `no-NAME;`.
         negated_83: bool,
     },
     /// One of these keywords, each with upstream's numeric value. The first is the default.

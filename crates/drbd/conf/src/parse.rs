@@ -28,7 +28,8 @@ pub(super) struct Parser<'a> {
     previous: Span,
     include_stack: Vec<PathBuf>,
     pub(super) read_files: HashSet<PathBuf>,
-    /// Set during a survey, which tolerates the syntax of other DRBD versions.
+    /// Set when parsing leniently for analysis, which tolerates the syntax of other DRBD versions. It
+    /// collects the syntax errors and unsupported statements.
     pub(super) tolerance: Option<Tolerance>,
     pub(super) unique: Unique,
     pub(super) findings: Vec<Diagnostic>,

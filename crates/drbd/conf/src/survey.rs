@@ -13,7 +13,8 @@ use super::parse::{Parser, default_includes};
 use super::statements;
 use super::value::{Scale, number};
 
-/// The result of [`survey`].
+/// A DRBD configuration that was parsed leniently for analysis, with the errors and unsupported statements
+/// found in it.
 #[derive(Debug)]
 pub struct Survey {
     /// The part of the configuration that could be parsed.
@@ -37,7 +38,8 @@ pub struct Unsupported {
     pub span: Span,
 }
 
-/// What the parser collects in a survey.
+/// The syntax errors and unsupported statements that the parser collects when it loads a configuration
+/// leniently for analysis.
 #[derive(Default)]
 pub(super) struct Tolerance {
     pub(super) syntax_errors: Vec<Diagnostic>,
@@ -67,7 +69,7 @@ pub fn survey(files: &dyn Files) -> Result<Survey, ReadError> {
     Ok(Survey { config, syntax_errors, errors, unsupported, included })
 }
 
-/// Whether 8.3 or 9 accepts a value that 8.4 does not.
+/// Whether DRBD 8.3 or DRBD 9 accepts this value for the option, although DRBD 8.4 does not.
 pub(super) fn is_valid_elsewhere(option: &OptionDef, value: &str) -> bool {
     let within = |min, max| number(value, Scale::One).is_some_and(|number| (min..=max).contains(&number));
     match option.name {
@@ -80,14 +82,16 @@ pub(super) fn is_valid_elsewhere(option: &OptionDef, value: &str) -> bool {
 }
 
 impl Parser<'_> {
-    /// In a survey, records an unsupported statement and returns true. Otherwise returns false.
+    /// When parsing leniently for analysis, records the statement at `span` as unsupported and returns true.
+    /// In a normal parse, returns false.
     pub(super) fn tolerates(&mut self, span: Span) -> bool {
         let Some(tolerance) = &mut self.tolerance else { return false };
         tolerance.unsupported.push(Unsupported { resource: None, span });
         true
     }
 
-    /// Consumes the first token of the next statement. A survey skips unsupported statements.
+    /// Consumes the first token of the next statement. When parsing leniently for analysis (a survey), it
+    /// first skips any unsupported statements.
     pub(super) fn keyword(&mut self) -> Result<Token, Diagnostic> {
         loop {
             let token = self.next();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use conf::{Diagnostic, Span};
 
-/// The first use of each name that must be unique.
+/// Detects duplicates in a configuration by remembering where each name that must be unique was first used.
 #[derive(Debug, Default)]
 pub struct Unique {
     uses: HashMap<String, Span>,

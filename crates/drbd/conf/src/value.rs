@@ -6,7 +6,7 @@ use super::options::{Kind, OptionDef};
 /// converted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scale {
-    /// Bytes, or a plain count.
+    /// The option's number is unscaled: it counts bytes, or is a plain count.
     One,
     /// Units of 1024 bytes.
     Kib,
@@ -27,7 +27,6 @@ impl Scale {
 /// Why a value is invalid for its option.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BadValue {
-    /// The error message.
     pub message: String,
     /// A description of the valid values.
     pub help: String,

@@ -18,7 +18,8 @@ pub struct DeviceNames {
 }
 
 impl DeviceNames {
-    /// The device node of `minor`, without symlinks.
+    /// Creates the set of names for `minor` under the directory `dev`. At first it holds only the device
+    /// node, without symlinks.
     pub fn new(dev: &Path, minor: u32) -> Self {
         Self { dev: dev.to_owned(), minor, links: Vec::new() }
     }
@@ -118,8 +119,8 @@ impl DeviceNames {
         std::fs::rename(&staged, &path).inspect_err(|_| drop(std::fs::remove_file(&staged)))
     }
 
-    /// Replaces the node of a lost loop device with a placeholder, so that it cannot lead to that device's
-    /// next user.
+    /// Replaces the /dev node of a minor whose loop device was lost with a placeholder that cannot be opened.
+    /// Otherwise the node would give access to whatever that loop device is bound to next.
     pub fn replace_stale_node(&self) {
         if self.node().symlink_metadata().is_ok_and(|found| found.file_type().is_block_device()) {
             self.reserve();

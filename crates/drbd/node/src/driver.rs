@@ -27,9 +27,11 @@ pub use ports::{Area, Chunk, DiskOp, DiskToken, Ports};
 /// behind it.
 #[derive(Debug)]
 pub struct Driver<P> {
-    /// The state machine that makes all decisions.
+    /// The state machine that makes all DRBD decisions for this resource. The driver only executes its
+    /// actions.
     pub engine: Resource,
-    /// The real or simulated I/O.
+    /// The clock, disks, network and frontends that the driver acts on: real ones in the daemon, simulated
+    /// ones in the simulator.
     pub ports: P,
     layouts: HashMap<u16, Layout>,
     payloads: HashMap<Payload, Rc<Buffer>>,
@@ -39,8 +41,8 @@ pub struct Driver<P> {
     /// the same block.
     job_order: HashMap<u16, VecDeque<Tag>>,
     sockets: HashMap<SocketId, PacketDecoder>,
-    /// A read request that was already buffered when the engine became busy. Its socket is not read until the
-    /// engine accepts it.
+    /// A read request from the peer that had already been received when the engine became busy. Its socket is
+    /// not read again until the engine accepts the request.
     deferred: Option<(SocketId, ReceivedPacket)>,
     agreed: Agreed,
     integrity: Integrity,
@@ -139,7 +141,8 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Delivers the deferred packet and those behind it, once the engine accepts data again.
+    /// Once the engine accepts data again, passes it the packet that was held back while it was busy, and the
+    /// packets buffered behind that one.
     fn deliver_deferred(&mut self) {
         if self.deferred.as_ref().is_none_or(|(socket, _)| !self.accepts_from(*socket)) {
             return;

@@ -16,7 +16,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 struct State {
     /// The most recent changes, oldest first.
     changes: VecDeque<StateChange>,
-    /// Number of changes since the worker started.
+    /// Number of DRBD state changes logged since this worker process started.
     count: u64,
     is_closed: bool,
 }
@@ -62,7 +62,7 @@ impl EventLog {
         (state.count, first.map(|first| state.changes.range(first..).cloned().collect()))
     }
 
-    /// Number of changes since the worker started.
+    /// Number of DRBD state changes logged since this worker process started.
     pub fn count(&self) -> u64 {
         self.lock().count
     }

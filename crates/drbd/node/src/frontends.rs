@@ -19,7 +19,7 @@ use failing::FailingFrontend;
 #[derive(Clone, Copy, Debug)]
 pub struct Geometry {
     pub size_bytes: u64,
-    /// Logical block size.
+    /// The device's logical block size.
     pub block_bytes: u32,
     /// Whether the device supports discards.
     pub discards: bool,
@@ -28,9 +28,9 @@ pub struct Geometry {
 /// How a resumed device handles requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ServiceMode {
-    /// Requests go to the engine.
+    /// The resumed device passes its requests to the DRBD engine as usual.
     Normal,
-    /// Every request fails with an I/O error.
+    /// The resumed device fails every request with an I/O error.
     Failing,
 }
 

@@ -26,7 +26,7 @@ pub struct HandoverStore {
 /// The hand-over record of a resource: the configuration that the administrator has set.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct ResourceRecord {
-    /// Always "lockstep drbd resource".
+    /// Identifies the type of the hand-over record. Always "lockstep drbd resource".
     pub magic: String,
     /// Format version of this record.
     pub version: u32,
@@ -35,7 +35,8 @@ pub struct ResourceRecord {
     pub options: ResourceOptions,
     /// For each minor, its volume number and the `Attach` command of its disk, if one is attached.
     pub minors: BTreeMap<u32, (u16, Option<Command>)>,
-    /// Minors of an implicit volume, whose by-res link is the resource's name without a volume number.
+    /// Minors whose volume is defined without a `volume` section. Their by-res symlink is the resource's name
+    /// without a volume number.
     #[serde(default)]
     pub implicit: BTreeSet<u32>,
     /// File names from `device /dev/drbd_NAME`, by minor.
@@ -136,16 +137,17 @@ impl ResourceRecord {
 /// The inherited descriptors of one minor's frontends, each with the record needed to resume it.
 #[derive(Debug)]
 pub struct InheritedFrontends {
-    /// The FUSE session.
+    /// The hand-over record and the /dev/fuse descriptor of the minor's FUSE session.
     pub fuse: (Vec<u8>, OwnedFd),
     pub device: (Vec<u8>, OwnedFd),
-    /// The listening NBD socket.
+    /// The hand-over record and the descriptor of the minor's listening NBD socket, if it has one.
     pub nbd: Option<(Vec<u8>, OwnedFd)>,
 }
 
 impl InheritedFrontends {
-    /// Closes the descriptors. `forget` must make the supervisor close its copies; it runs before the loop
-    /// device is closed, because the FUSE session has to end first.
+    /// Closes the inherited descriptors of a minor's frontends instead of resuming them. The callback
+    /// `forget` must make the supervisor close its copies. It runs before the loop device is closed, because
+    /// the FUSE session has to end first.
     pub fn abandon(self, forget: impl FnOnce()) {
         drop(self.fuse);
         forget();
@@ -178,7 +180,8 @@ impl HandoverStore {
         }
     }
 
-    /// Stores data and descriptors under `name`, replacing any earlier record.
+    /// Stores data and descriptors with the supervisor under `name`, for the next worker. Replaces any
+    /// earlier record of that name.
     pub fn store(&self, name: &str, data: &[u8], fds: &[BorrowedFd<'_>]) {
         self.with_supervisor(|supervisor| supervisor.store(name, data, fds));
     }

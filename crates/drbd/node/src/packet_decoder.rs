@@ -63,7 +63,8 @@ impl PacketDecoder {
         }
     }
 
-    /// The incomplete packet, if enough of its payload is missing for a direct read.
+    /// The partly received packet, if so much of its payload is missing that the rest is read directly into
+    /// its own buffer.
     fn direct(&mut self) -> Option<&mut PartialPacket> {
         self.partial.as_mut().filter(|p| p.buffer.len() - p.filled >= DIRECT_BYTES_MIN)
     }

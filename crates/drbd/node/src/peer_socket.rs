@@ -42,9 +42,9 @@ pub struct PeerSocket {
     pub full: bool,
     /// The events currently registered with epoll.
     pub watched: Interest,
-    /// The engine was last notified that sending is blocked.
+    /// Whether the last notification to the engine said that sending is blocked.
     reported_blocked: bool,
-    /// The kernel has accepted bytes since the engine was last notified.
+    /// Whether the kernel has accepted bytes from the send queue since the engine was last notified.
     made_progress: bool,
 }
 

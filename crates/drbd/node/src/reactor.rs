@@ -62,7 +62,7 @@ pub enum Completion {
     /// A disk operation has finished.
     Disk {
         token: DiskToken,
-        /// A successful read returns its buffer.
+        /// The result of the disk operation. A successful read returns its buffer.
         outcome: Result<Option<Buffer>, IoFault>,
     },
     /// The descriptor registered under this key is ready. Level-triggered: it is reported until it is no
@@ -70,7 +70,8 @@ pub enum Completion {
     Ready(u64),
 }
 
-/// The index of a finished operation's entry, and the number of bytes that its system call transferred.
+/// A finished disk operation: its index in the reactor's table, and the number of bytes that its system call
+/// transferred or the error.
 type CallResult = (usize, io::Result<usize>);
 
 enum Entry {

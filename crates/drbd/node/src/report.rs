@@ -15,7 +15,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Returns one status subject per volume.
+    /// Describes each volume of the resource as one entry (subject) of `lockstep status`.
     pub fn subjects(&mut self, resource: &ResourceStatus) -> Vec<Subject> {
         let devices = &resource.devices;
         self.split_brains
@@ -32,7 +32,8 @@ impl Reporter {
     }
 }
 
-/// Publishes the volumes of a resource, and withdraws those that it no longer has.
+/// Publishes a resource's volumes to `lockstep status`, and withdraws the entries of volumes that the
+/// resource no longer has.
 pub fn publish(resource: &str, volumes: Vec<Subject>) {
     observe::withdraw(|old| {
         old.properties["resource"] == resource && volumes.iter().all(|new| new.name != old.name)

@@ -69,8 +69,8 @@ impl ConnectAttempt {
 
 /// The real implementation of [`Ports`]: the disks, sockets and frontends of one resource.
 struct SystemPorts {
-    /// The start time on `CLOCK_BOOTTIME`. That clock counts time in suspend, so a write lease expires during
-    /// a suspend.
+    /// The time at which the resource's thread started, on `CLOCK_BOOTTIME`. That clock keeps running while
+    /// the machine is suspended, so a write lease expires during a suspend.
     started_ns: u64,
     reactor: Reactor,
     disks: HashMap<u16, VolumeDisks>,
@@ -121,7 +121,8 @@ pub struct ResourceThread {
     draining: Vec<Sender<()>>,
     stopping: Option<Sender<()>>,
     event_log: Option<Arc<EventLog>>,
-    /// The engine's state digest at the last entry in the event log.
+    /// A digest of the engine's state when the last change was added to the event log. A different digest
+    /// reveals a new change.
     published_digest: u64,
 }
 

@@ -21,8 +21,8 @@ use crate::driver::is_zero;
 /// Size of each read or write when zeroes have to be written explicitly.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Discards shorter than this are always verified by reading, because disks tend to ignore small ones. The
-/// engine issues no longer discards.
+/// A discard shorter than this is always verified by reading the range back, because disks tend to ignore
+/// small discards. The engine never issues a discard longer than this.
 const TRUSTED_BYTES: u64 = EXTENT_SECTORS * units::SECTOR_BYTES;
 
 /// Size of the block used to test whether discarded blocks read as zeroes.
@@ -130,7 +130,8 @@ impl ZeroableDisk for File {
 #[derive(Debug, Default)]
 pub struct Zeroing {
     granules: OnceLock<Option<Granules>>,
-    /// The probe's result: whether a block that held data read as zeroes after a discard.
+    /// Whether a block that held data read as zeroes after a discard on this disk. Unset until that has been
+    /// tested.
     discards_leave_zeroes: OnceLock<bool>,
 }
 

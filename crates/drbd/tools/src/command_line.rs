@@ -78,7 +78,8 @@ pub fn option_arguments(verb: &'static Verb) -> impl Iterator<Item = Arg> {
 
 /// Reads the first line of a file, or of standard input if `path` is `-`.
 fn read_secret(path: &str) -> io::Result<String> {
-    /// Bounds the read. The much lower limit on a secret's length is checked later.
+    /// Maximum number of bytes read from a file that holds a shared secret. The much lower limit on a
+    /// secret's length is checked later.
     const LINE_BYTES_MAX: u64 = 4096;
     let source: Box<dyn Read> =
         if path == "-" { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(path)?) };

@@ -29,10 +29,10 @@ struct CommandLine {
     device: Option<String>,
     /// internal, flex-external, or the number of a 128 MiB slot
     index: Option<String>,
-    /// The operation to perform
+    /// The operation to perform on the metadata
     #[arg(value_parser = Keywords::of(COMMANDS))]
     command: Option<String>,
-    /// The command's arguments
+    /// Arguments of the operation, such as the identifiers for set-gi
     arguments: Vec<String>,
     #[command(flatten)]
     options: Options,

@@ -57,7 +57,8 @@ pub struct MetaDisk {
     placement: Placement,
     /// The DRBD minor that the meta-data belongs to, if known.
     minor: Option<u32>,
-    /// Size of the data device, which differs from `bytes` only with external meta-data.
+    /// Size of the data device. It differs from the size of the meta-data device only with external
+    /// meta-data.
     data_bytes: u64,
 }
 
@@ -164,7 +165,7 @@ impl MetaDisk {
 
 /// Checks that the device is large enough to hold a superblock at its position.
 fn check_size(path: &Path, placement: Placement, bytes: u64) -> Result<(), Failed> {
-    /// The amount read from the start of the device to detect existing data.
+    /// The smallest device that is accepted. This much is read from its start to detect existing data.
     const BYTES_MIN: u64 = 68 << 10;
     const SLOT_BYTES: u64 = 128 << 20;
     let path = path.display();

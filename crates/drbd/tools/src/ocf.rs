@@ -19,12 +19,13 @@ const RUNNING_PROMOTED: u8 = 8;
 /// How long `start` waits for the peer, because a disconnected node gets a lower promotion score.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval between status checks while waiting.
+/// Interval at which the resource agent checks the DRBD status while it waits.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// Promotion scores for UpToDate data with an unknown and a known peer state, as in ocf:linbit:drbd's
-/// `adjust_master_score`.
+/// The promotion score of a Secondary that has UpToDate data but does not know its peer's state, as in
+/// ocf:linbit:drbd's `adjust_master_score`.
 const SCORE_ALONE: i32 = 1000;
+/// The promotion score of a node with UpToDate data that is Primary or knows its peer's state.
 const SCORE_CERTAIN: i32 = 10_000;
 
 /// The XML that the agent prints for the `meta-data` action.
@@ -95,8 +96,8 @@ fn monitor(resource: &str) -> u8 {
     }
 }
 
-/// Whether the worker was just restarted. The devices are still in use, and the resource will soon be Primary
-/// again or fail.
+/// Whether the DRBD worker was just restarted and is still restoring this resource. Its devices are still in
+/// use, and it will soon be Primary again or fail.
 fn is_recovering(status: &ResourceStatus) -> bool {
     status.devices.iter().any(|device| device.is_recovering)
 }
@@ -170,8 +171,8 @@ fn peers(resource: &str) -> Vec<String> {
     names.filter(|name| *name != own_name()).collect()
 }
 
-/// Whether the cluster manager reports no active peer. That is reliable, because an absent node is fenced or
-/// has no write lease.
+/// Whether the cluster manager reports that none of the resource's peers is active. That is reliable, because
+/// a node that has left the cluster is fenced or has no write lease.
 fn is_alone(resource: &str) -> bool {
     let active = std::env::var("OCF_RESKEY_CRM_meta_notify_active_uname").unwrap_or_default();
     let is_there = |peer: &String| active.split_whitespace().any(|node| node == peer);

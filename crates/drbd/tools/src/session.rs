@@ -17,7 +17,7 @@ use crate::service_manager::{self, UNIT, UnitFailed};
 /// How long to wait for the daemon to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for a newly started daemon.
+/// How long a tool waits for a DRBD daemon that it has just started to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Interval between connection attempts while the daemon starts.
@@ -32,7 +32,6 @@ pub enum SessionError {
     /// Communication over the control socket failed.
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// The daemon could not be started.
     #[error("cannot start the daemon: {0}")]
     Start(StartError),
     /// The daemon's reply is of the wrong kind for the command.

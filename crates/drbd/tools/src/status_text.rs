@@ -314,7 +314,7 @@ fn write_peer_device(out: &mut Wrapped, device: &DeviceStatus, style: Style, is_
 /// The colour classes of drbdsetup. Local states are shown in bold.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Shade {
-    /// A temporary state.
+    /// The colour class for a temporary state.
     Transitional,
     Normal,
     Primary,

@@ -19,10 +19,10 @@ pub const EXIT_TIMEOUT: u8 = 5;
 /// Exit status if the minor does not exist.
 const EXIT_NO_MINOR: u8 = 20;
 
-/// Interval between status checks.
+/// Interval at which a waiting command asks the daemon for the DRBD status.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// The condition to wait for.
+/// What a waiting command waits for: a connection to the peer, or also the end of any resync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum WaitCondition {
     /// The handshake with the peer has completed.

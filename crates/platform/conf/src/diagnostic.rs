@@ -9,7 +9,7 @@ use crate::sources::{Sources, Span};
 /// An error or warning about a configuration: a message, its position, related positions and advice.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Diagnostic {
-    /// Boxed to keep `Result`s small.
+    /// The diagnostic's fields, boxed to keep `Result`s small.
     content: Box<Content>,
 }
 

@@ -11,7 +11,6 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// The number of insertions, deletions, substitutions and adjacent transpositions between two words
 #[cfg(test)]
 mod tests {
     use super::nearest;

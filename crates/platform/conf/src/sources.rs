@@ -19,9 +19,9 @@ pub struct FileId(u32);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Span {
     pub file: FileId,
-    /// Offset of the first byte.
+    /// The span's first byte, as an offset into its file.
     pub start: usize,
-    /// Offset after the last byte.
+    /// The end of the span, as the offset of the byte after it in its file.
     pub end: usize,
 }
 
@@ -53,7 +53,7 @@ pub enum ReadError {
 struct Source {
     path: PathBuf,
     text: String,
-    /// The offset of each line but the first.
+    /// The byte offset at which each line of the file starts, except for the first line.
     line_starts: Vec<usize>,
 }
 
@@ -127,7 +127,7 @@ impl Sources {
         &self.files[file.0 as usize].path
     }
 
-    /// A file's unmasked text.
+    /// A configuration file's text, without any secrets masked.
     pub fn text(&self, file: FileId) -> &str {
         &self.files[file.0 as usize].text
     }

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crate::peer::Peer;
 use crate::role::Role;
 
-/// Any local user can cause refusals, and must not be able to fill the disk with them.
+/// Maximum number of refused requests written to the audit log per minute. Any local user can cause refusals,
+/// and must not be able to fill the disk with them.
 const REFUSALS_PER_WINDOW_MAX: u64 = 30;
 const WINDOW: Duration = Duration::from_secs(60);
 
@@ -33,7 +34,8 @@ impl Refusals {
         Self(Mutex::new((Instant::now(), 0)))
     }
 
-    /// Logs a refusal, unless this window's limit has been reached.
+    /// Writes a refused request to the audit log, unless the limit of logged refusals per minute has been
+    /// reached.
     pub fn log(&self, uid: u32, pid: u32, request: &str, needed: Role) {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.0.elapsed() > WINDOW {

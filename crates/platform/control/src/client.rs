@@ -27,7 +27,7 @@ pub enum Answer<R> {
     RoleRequired {
         /// The role that the request requires.
         needed: Role,
-        /// The client's role.
+        /// The access role that the client has, which is too low for the request.
         held: Role,
     },
 }

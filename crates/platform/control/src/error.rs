@@ -27,7 +27,7 @@ pub enum ControlError {
     /// A system call on the socket or its path failed.
     #[error("{} {}: {source}", step, path.display())]
     System {
-        /// The failed operation, as a verb phrase.
+        /// The operation that failed, as a verb phrase for the error message.
         step: &'static str,
         path: PathBuf,
         source: io::Error,
@@ -61,11 +61,11 @@ pub enum ControlError {
     /// The two sides have no protocol version in common.
     #[error("peer speaks control protocol {theirs}, this program {ours}: update the older of the two")]
     Version {
-        /// The versions that the peer supports.
+        /// The control protocol versions that the other side supports.
         theirs: Versions,
         ours: Versions,
     },
-    /// This user has no role.
+    /// The daemon refused the connection, because this user has no access role.
     #[error("{PERMISSION_DENIED}: this needs at least the view role; {}", Role::View.advice())]
     NotPermitted,
     /// This user's role is too low for the request.
@@ -73,13 +73,13 @@ pub enum ControlError {
     RoleRequired {
         /// The role that the request requires.
         needed: Role,
-        /// The user's role.
+        /// The access role that the user has, which is too low for the request.
         held: Role,
     },
     /// The daemon has reached its limit of clients for this role.
     #[error("the daemon has too many clients; try again")]
     TooManyClients,
-    /// A frame exceeds the size limit.
+    /// A message on the control socket exceeds the size limit.
     #[error("{what} of {length_bytes} bytes exceeds the limit of {limit_bytes}")]
     TooLarge {
         /// The kind of message, such as "request" or "answer".

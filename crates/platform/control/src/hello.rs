@@ -20,7 +20,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions of this release. Each release must still support the newest version of the previous one.
+    /// The control protocol versions that this release supports. Each release must still support the newest
+    /// version of the previous one.
     pub const OURS: Self = Self { oldest: 1, newest: 1 };
 
     /// The highest version in both ranges, if they overlap.
@@ -63,11 +64,11 @@ impl fmt::Display for Versions {
 pub enum Verdict {
     /// The client may send requests.
     Welcome = 0,
-    /// There is no common protocol version.
+    /// The client is refused, because the two sides have no control protocol version in common.
     Version = 1,
-    /// The client's user has no sufficient role.
+    /// The client is refused, because its user has no sufficient access role.
     NotPermitted = 2,
-    /// The limit of clients has been reached.
+    /// The client is refused, because the server already has its maximum number of clients.
     TooManyClients = 3,
 }
 

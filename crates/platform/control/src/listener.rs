@@ -55,8 +55,8 @@ pub fn bind_exclusive(path: &Path) -> Result<UnixListener, ControlError> {
     bound
 }
 
-/// Takes a lock on a file that each holder removes before unlocking, retrying if the file was removed
-/// meanwhile.
+/// Opens and locks the lock file at `path`. Each holder removes the file before unlocking it, so this retries
+/// if the file was removed while it waited.
 fn lock(path: &Path) -> io::Result<File> {
     loop {
         let file = File::options().append(true).create(true).mode(0o600).open(path)?;

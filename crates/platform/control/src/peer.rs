@@ -6,7 +6,8 @@ use std::os::unix::net::UnixStream;
 
 use crate::role::Role;
 
-/// Read directly, because a hung name service must not lock root out of a storage daemon.
+/// The file from which group names are read. It is read directly rather than through the name service,
+/// because a hung name service must not lock root out of a storage daemon.
 const GROUP_FILE: &str = "/etc/group";
 
 /// A client that has been granted a role.
@@ -14,7 +15,7 @@ const GROUP_FILE: &str = "/etc/group";
 pub struct Peer {
     /// The process id, or 0 if the client is in a PID namespace that the daemon cannot see.
     pub pid: u32,
-    /// The effective user id.
+    /// The client's effective user id.
     pub uid: u32,
     /// The role that determines which requests the client may make.
     pub role: Role,
@@ -22,11 +23,11 @@ pub struct Peer {
 
 /// The identity of a connected process, which may have no role.
 pub struct Credentials {
-    /// The process id, or 0 if it is in another PID namespace.
+    /// The client's process id, or 0 if it is in another PID namespace.
     pub pid: u32,
     /// The effective user id.
     pub uid: u32,
-    /// `None` if the user may make no requests.
+    /// The client's access role, or `None` if its user may make no requests.
     pub role: Option<Role>,
 }
 

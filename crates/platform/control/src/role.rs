@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Read state and configuration, without secrets.
+    /// May read state and configuration, but no secrets.
     View,
-    /// Start, stop and move configured services, but nothing that names a path or a program, or discards
-    /// data.
+    /// May start, stop and move configured services, but may make no request that names a path or a program,
+    /// or that discards data.
     Operate,
-    /// Everything. Equivalent to root.
+    /// May make every request to the daemon, as root may.
     Admin,
 }
 
@@ -52,7 +52,7 @@ impl Role {
         })
     }
 
-    /// How to get this role, for error messages.
+    /// Advice for error messages on how a user can obtain this access role.
     pub(crate) fn advice(self) -> String {
         format!("run as root, or join the group (usermod -aG {} USER) and log in again", self.group())
     }
@@ -73,7 +73,8 @@ impl fmt::Display for Role {
 pub struct Access {
     /// The lowest role that may make the request.
     pub role: Role,
-    /// Other daemons send this request periodically, so it is logged only when refused.
+    /// Whether other daemons send this request periodically. Such a request is written to the audit log only
+    /// when it is refused.
     pub is_periodic: bool,
 }
 

@@ -274,7 +274,8 @@ struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    /// The kernel restarts the send timeout for each buffer of about this size.
+    /// Maximum number of bytes per write to the control socket. The kernel restarts the send timeout for each
+    /// buffer of about this size, so a longer write could overrun the deadline.
     const WRITE_BYTES_MAX: usize = 32 << 10;
 
     fn on(stream: &'a UnixStream) -> Self {

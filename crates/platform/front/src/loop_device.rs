@@ -47,7 +47,7 @@ pub enum LoopError {
     /// A system call failed.
     #[error("cannot {action} `{path}`: {source}")]
     Io {
-        /// The failed operation, as a verb phrase.
+        /// The operation that failed, as a verb phrase for the error message.
         action: &'static str,
         path: PathBuf,
         #[source]
@@ -79,7 +79,7 @@ pub struct LoopDevice {
     device: File,
     number: u32,
     node: PathBuf,
-    /// A failed flush does not prevent the release.
+    /// Whether the loop device may be released even if its final flush fails.
     ignores_flush_errors: bool,
 }
 
@@ -288,8 +288,8 @@ impl LoopDevice {
         }
     }
 
-    /// Fails if a mounted file system or a volume manager has claimed the device. Checked first, so that such
-    /// a user never sees it briefly read-only.
+    /// Fails if a mounted file system or a volume manager has claimed the loop device. A release checks this
+    /// before it makes the device read-only, so that such a user never sees it read-only.
     fn check_unclaimed(&self) -> Result<(), LoopError> {
         match OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&self.node) {
             Err(e) if Errno::from_io_error(&e) == Some(Errno::BUSY) => {

@@ -27,7 +27,7 @@ const CONNECTIONS_MAX: usize = 64;
 
 const NAME_BYTES_MAX: usize = 4096;
 
-/// The epoll keys of the listener and the wake-up eventfd. Connections use higher keys.
+/// The epoll key of the listening NBD socket. Client connections use higher keys.
 const LISTENER: u64 = 0;
 const WAKE: u64 = 1;
 
@@ -77,9 +77,11 @@ pub struct NbdServer {
     with_replies: BTreeSet<u64>,
     /// Flushes that implement FUA for completed requests, to be returned by the next `poll`.
     follow_ups: Vec<Request>,
-    /// Connections that have buffered commands and have dropped below their limits again.
+    /// NBD connections that were throttled, have dropped below their limits again, and have buffered commands
+    /// left to parse.
     resumed: Vec<u64>,
-    /// An eventfd that is readable while `follow_ups` or `resumed` is not empty.
+    /// An eventfd that is readable while the server has work that no socket signals: flushes to issue for
+    /// FUA, or buffered commands of connections that are no longer throttled.
     wake: OwnedFd,
 }
 

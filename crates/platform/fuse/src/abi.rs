@@ -14,9 +14,10 @@ pub use trim::{FITRIM, TrimRange};
 
 /// The major version of the protocol (`FUSE_KERNEL_VERSION`).
 pub const MAJOR: u32 = 7;
-/// The oldest supported minor version. From this version on, every structure here has its current size.
+/// The oldest minor version of the FUSE protocol that this crate supports. From this version on, every
+/// structure here has its current size.
 pub const MINOR_MIN: u32 = 31;
-/// The newest supported minor version.
+/// The newest minor version of the FUSE protocol that this crate supports.
 pub const MINOR_MAX: u32 = 45;
 /// The node id of the root directory (`FUSE_ROOT_ID`).
 pub const ROOT_ID: u64 = 1;

@@ -110,7 +110,7 @@ impl EntryOut {
 }
 
 impl AttrOut {
-    /// Attributes that may be cached for `valid`.
+    /// Creates a FUSE reply with an inode's attributes, which the kernel may cache for the duration `valid`.
     pub fn new(attr: Attr, valid: Duration) -> Self {
         Self { attr_valid: valid.as_secs(), attr_valid_nsec: valid.subsec_nanos(), dummy: 0, attr }
     }

@@ -19,7 +19,7 @@ use crate::session::{Message, answer};
 /// Answers to FORGET and BATCH_FORGET are discarded. INTERRUPT gets a reply only if one is given explicitly.
 #[derive(Debug)]
 pub struct Call {
-    /// `None` once the request has been answered.
+    /// The bytes of the FUSE request, or `None` once it has been answered.
     message: Option<Message>,
     channel: ReplyChannel,
     reply_state: ReplyState,
@@ -28,16 +28,16 @@ pub struct Call {
 /// Where the reply is sent.
 #[derive(Debug)]
 pub(crate) enum ReplyChannel {
-    /// To the /dev/fuse descriptor that delivered the request.
+    /// The reply is written to the /dev/fuse descriptor that delivered the request.
     Device(Arc<Device>),
-    /// To the io_uring thread that received the request, together with the request's buffer.
+    /// The reply goes to the io_uring thread that received the request, together with the request's buffer.
     Ring(Arc<Slot>),
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum ReplyState {
     Pending,
-    /// A reply is optional.
+    /// The FUSE request may be answered but does not have to be, as is the case for INTERRUPT.
     Optional,
     Sent,
 }

@@ -28,8 +28,8 @@ impl Unique {
         self.0 & UNIQUE_RESEND != 0
     }
 
-    /// The id without the resend bit. It is equal for a request and its resends, and never reused on this
-    /// mount.
+    /// The FUSE request id without the bit that marks a resend. It is equal for a request and its resends,
+    /// and never reused on this mount.
     pub const fn number(self) -> u64 {
         self.0 & !UNIQUE_RESEND
     }
@@ -43,18 +43,18 @@ pub enum Malformed {
     Short {
         /// The opcode, or 0 if the header is incomplete.
         opcode: u32,
-        /// Number of bytes available.
+        /// Number of bytes that the truncated FUSE request has.
         have: usize,
-        /// Number of bytes required.
+        /// Number of bytes that the FUSE request needs to be complete.
         need: usize,
     },
     /// The header's length is not the number of bytes read.
     #[error("FUSE opcode {opcode}: the header says {len} bytes, {have} were read")]
     Length {
         opcode: u32,
-        /// The length given in the header.
+        /// The request length in bytes that the FUSE header declares.
         len: u32,
-        /// Number of bytes read.
+        /// Number of bytes that were actually read from the kernel for this request.
         have: usize,
     },
     /// A name is empty or does not end with NUL.
@@ -88,11 +88,11 @@ pub struct Request<'a> {
 /// The kernel's version and capabilities, as sent in INIT.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Offer {
-    /// The kernel's ABI major.
+    /// The major version of the FUSE protocol that the kernel speaks.
     pub major: u32,
-    /// The kernel's ABI minor.
+    /// The minor version of the FUSE protocol that the kernel speaks.
     pub minor: u32,
-    /// Read-ahead limit in bytes.
+    /// The kernel's read-ahead limit in bytes.
     pub max_readahead: u32,
     /// The features that the kernel supports.
     pub flags: InitFlags,
@@ -107,15 +107,16 @@ pub enum Operation<'a> {
     Access(&'a AccessIn),
     BatchForget(&'a [ForgetOne]),
     Bmap(&'a BmapIn),
-    /// The answer is a `WriteOut`.
+    /// COPY_FILE_RANGE: copies a byte range from one open file to another. The reply is a `WriteOut`.
     CopyFileRange(&'a CopyFileRangeIn),
-    /// The answer is a `CopyFileRangeOut`.
+    /// COPY_FILE_RANGE_64: copies a byte range from one open file to another. The reply is a
+    /// `CopyFileRangeOut`, whose count has 64 bits.
     CopyFileRange64(&'a CopyFileRangeIn),
     Create(&'a CreateIn, &'a OsStr),
     Destroy,
     Fallocate(&'a FallocateIn),
     Flush(&'a FlushIn),
-    /// The number of lookups to forget. Like `BatchForget`, it gets no reply.
+    /// FORGET: the kernel drops this many of its lookup references to the inode. It expects no reply.
     Forget(u64),
     Fsync(&'a FsyncIn),
     Fsyncdir(&'a FsyncIn),
@@ -126,7 +127,7 @@ pub enum Operation<'a> {
     /// The caller of the given request was interrupted. A reply is optional: ENOSYS disables interrupts, and
     /// EAGAIN makes the kernel resend this one.
     Interrupt(Unique),
-    /// The arguments and `in_size` bytes of input.
+    /// IOCTL, with its arguments and the ioctl's input data.
     Ioctl(&'a IoctlIn, &'a [u8]),
     /// Creates a hard link to `old_node` in the directory `Request::node`.
     Link {
@@ -160,7 +161,8 @@ pub enum Operation<'a> {
     Setlk(&'a LkIn),
     /// A blocking lock request. It may wait indefinitely; an INTERRUPT must end it with EINTR.
     Setlkw(&'a LkIn),
-    /// `flags` are those of setxattr(2), `setxattr_flags` are `SETXATTR_*`, 0 without `InitFlags::SETXATTR_EXT`.
+    /// Sets an extended attribute. `flags` are those of setxattr(2). `setxattr_flags` holds `SETXATTR_*`
+    /// bits, and is 0 unless `InitFlags::SETXATTR_EXT` was negotiated.
     Setxattr {
         name: &'a OsStr,
         value: &'a [u8],
@@ -180,7 +182,8 @@ pub enum Operation<'a> {
     Unlink(&'a OsStr),
     /// An opcode that this crate does not decode. Reply with ENOSYS.
     Unknown(u32),
-    /// The arguments and the `size` bytes of data, which `Message::into_payload` can take without a copy.
+    /// WRITE, with its arguments and the data to write. `Message::into_payload` can take the data without a
+    /// copy.
     Write(&'a WriteIn, &'a [u8]),
 }
 

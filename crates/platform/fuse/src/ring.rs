@@ -52,7 +52,7 @@ struct Command {
     padding: [u8; 6],
 }
 
-/// The commands of `enum fuse_uring_cmd`.
+/// The io_uring command that registers a queue entry with FUSE (from `enum fuse_uring_cmd`).
 const REGISTER: u32 = 1;
 const COMMIT_AND_FETCH: u32 = 2;
 
@@ -100,8 +100,8 @@ struct Reply {
 }
 
 impl Slot {
-    /// Replies with the first bytes of `payload`, the request's own buffer. `outcome` is their number or an
-    /// error.
+    /// Replies to a FUSE request with data that is already in `payload`, the request's own buffer. `outcome`
+    /// is the number of bytes to send from its start, or an error.
     pub fn reply_in_place(&self, payload: Buffer, outcome: Result<usize, Errno>) {
         let (body_bytes, error) = match outcome {
             Ok(len) if len <= payload.capacity() => (len, 0),
@@ -244,7 +244,8 @@ unsafe fn exchange(ring: &mut IoUring<squeue::Entry128>, command: &squeue::Entry
     }
 }
 
-/// Reassembles a request in the layout of /dev/fuse: header, argument structure, payload.
+/// Reassembles a FUSE request that arrived through io_uring in the layout of /dev/fuse: header, argument
+/// structure, payload.
 fn message(taken: &Headers, mut payload: Buffer, negotiated: Negotiated) -> Message {
     const HEADER_BYTES: usize = size_of::<InHeader>();
     let len = InHeader::read_from_prefix(&taken.in_out).map_or(0, |(header, _)| header.len as usize);

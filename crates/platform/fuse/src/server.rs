@@ -19,7 +19,7 @@ use crate::session::{InitOptions, Message, Negotiated, Received, Session};
 /// another request, so extra threads are started whenever all are busy.
 const THREADS: std::ops::RangeInclusive<usize> = 8..=16;
 
-/// Bounds on the number of threads per CPU queue with io_uring.
+/// Minimum and maximum number of threads that serve each per-CPU queue when FUSE runs over io_uring.
 const QUEUE_THREADS: std::ops::RangeInclusive<usize> = 2..=8;
 
 /// A FUSE session with one descriptor for each thread that will serve it.

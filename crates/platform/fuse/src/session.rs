@@ -34,10 +34,9 @@ const SMALL_BYTES: usize = 32 << 10;
 /// How long to wait for INIT, which the kernel queues during mount(2).
 const INIT_TIMEOUT: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
 
-/// The result of one read from the transport.
+/// The outcome of one read from the FUSE transport: a request, nothing pending, or the end of the session.
 #[derive(Debug)]
 pub enum Received {
-    /// A request was received.
     Message(Message),
     /// No request is pending on a non-blocking transport.
     Nothing,
@@ -51,7 +50,7 @@ pub enum Received {
 pub struct Session<T: Transport = Device> {
     transport: T,
     negotiated: Negotiated,
-    /// The buffers for the next read (see [`SMALL_BYTES`]).
+    /// The buffer that receives the start of the next FUSE request. Most requests fit into it completely.
     small: Option<Buffer>,
     large: Option<Buffer>,
 }
@@ -115,7 +114,8 @@ impl<T: Transport> Session<T> {
         &self.transport
     }
 
-    /// A notifier that borrows this session's transport.
+    /// Returns a sender of FUSE notifications, such as cache invalidations, that borrows this session's
+    /// transport.
     pub fn notifier(&self) -> Notifier<&T> {
         Notifier::new(&self.transport)
     }
@@ -153,7 +153,8 @@ impl<T: Transport> Session<T> {
         self.transport.receive(&mut parts)
     }
 
-    /// Combines the `len` bytes read by `receive_once` into one buffer.
+    /// Combines the `len` bytes of the FUSE request just read, which may span the small and the large receive
+    /// buffer, into one buffer.
     fn message(&mut self, len: usize) -> Message {
         let in_small = WRITE_HEADROOM_BYTES + SMALL_BYTES;
         if len <= in_small {

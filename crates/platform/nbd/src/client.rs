@@ -22,15 +22,15 @@ use crate::proto::{
 /// Maximum number of concurrent requests. Each uses its own connection.
 const CONNECTIONS_MAX: usize = 16;
 
-/// Limits on the number and size of the replies to `NBD_OPT_GO`, well above what a server needs.
+/// Maximum number of replies to `NBD_OPT_GO` that the client accepts, well above what a server needs.
 const OPTION_REPLIES_MAX: usize = 16;
 const OPTION_REPLY_BYTES_MAX: u32 = 16 << 10;
 
 /// The largest TRIM request: a whole number of blocks that fits the 32-bit length field.
 const DISCARD_BYTES_MAX: u64 = 1 << 30;
 
-/// Number of attempts per request, and the pause between them. They bridge the restart of the server's
-/// worker.
+/// Number of attempts per NBD request. With the pause between them, they last long enough to bridge a restart
+/// of the server's worker.
 const ATTEMPTS_MAX: usize = 250;
 const PAUSE: Duration = Duration::from_millis(20);
 

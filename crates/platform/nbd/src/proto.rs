@@ -12,7 +12,8 @@ pub const REQUEST_MAGIC: u32 = 0x2560_9513;
 pub const SIMPLE_REPLY_MAGIC: u32 = 0x6744_6698;
 pub const STRUCTURED_REPLY_MAGIC: u32 = 0x668e_33ef;
 
-/// Handshake flags. The server's 16-bit and the client's 32-bit field use the same values.
+/// The NBD handshake flag for fixed newstyle negotiation. It has the same value in the server's 16-bit and
+/// the client's 32-bit flags field.
 pub const FLAG_FIXED_NEWSTYLE: u16 = 1 << 0;
 pub const FLAG_NO_ZEROES: u16 = 1 << 1;
 

@@ -19,7 +19,8 @@ const NAME_BYTES_MAX: usize = 255;
 const DATA_BYTES_MAX: usize = 64 << 10;
 pub(crate) const FDS_MAX: usize = 16;
 
-/// The fixed part of a message. The record's name and data follow it.
+/// The fixed-size start of a message between worker and supervisor. The name and the data of a hand-over
+/// record follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Header {

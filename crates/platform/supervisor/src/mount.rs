@@ -48,12 +48,12 @@ impl Traffic {
         }
     }
 
-    /// Number of requests counted so far.
+    /// Number of FUSE requests that the mount has served so far.
     pub fn requests(&self) -> u64 {
         self.requests.load(Relaxed)
     }
 
-    /// Describes the mount and these counters for `lockstep status`.
+    /// Describes a mount and its request and byte counters as one entry (subject) of `lockstep status`.
     pub fn subject(&self, directory: &Path, fs_type: &str, source: &str) -> Subject {
         let mut subject =
             Subject::new(Kind::Filesystem, directory.to_string_lossy(), format!("{fs_type} {source}"));

@@ -52,11 +52,13 @@ pub enum WorkerExit {
 /// What to do when a crashed worker has a thread stuck in the kernel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StuckPolicy {
-    /// Wait for the thread before starting a new worker, because its last write may still be in flight.
+    /// Wait for the old worker's stuck thread to exit before starting a new worker, because its last write
+    /// may still be in flight.
     Wait,
-    /// Start the new worker now. It frees the thread by answering the request that the thread waits for.
+    /// Start the new worker at once. The old worker's stuck thread is waiting for a request to be answered,
+    /// and the new worker frees it by answering.
     Restart,
-    /// Start the new worker if the thread is still stuck after this time.
+    /// Wait at most this long for the old worker's stuck thread to exit, then start the new worker.
     RestartAfter(Duration),
 }
 

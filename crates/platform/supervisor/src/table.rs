@@ -27,7 +27,8 @@ pub struct Table<const WORDS: usize> {
     capacity: usize,
     /// One past the highest slot in use.
     end: usize,
-    /// Unused slots below `end`. The lowest is reused first, which lets the table shrink.
+    /// The unused slots below the highest one in use. The lowest is reused first, which lets the table
+    /// shrink.
     free: BTreeSet<usize>,
 }
 

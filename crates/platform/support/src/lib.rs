@@ -42,7 +42,8 @@ pub struct Unsupported {
 }
 
 impl Support {
-    /// Returns the finding for a use of `setting` if it is unsupported, and `None` otherwise.
+    /// Returns a description of `setting` with its risk and reason if this support level is `Unsupported`,
+    /// and `None` otherwise.
     pub fn check(self, setting: impl fmt::Display) -> Option<Unsupported> {
         match self {
             Self::Implemented | Self::NoEffect(_) => None,

@@ -15,9 +15,9 @@ use mirror::volume_faults::{self, FAULTS};
 #[derive(Parser)]
 #[command(name = "mirror-campaign")]
 struct Arguments {
-    /// The kind of fault
+    /// The kind of fault to inject in each round
     what: What,
-    /// Number of rounds
+    /// Number of rounds of fault injection
     #[arg(long, default_value_t = 6)]
     count: usize,
     /// Seed of the random sequence; taken from the clock by default

@@ -22,19 +22,21 @@ Usage: mirror-load stamps DEVICE SEED FIRST-STAMP [BLOCKS]
   append  appends numbered records to a file, each with fsync
   files   makes numbered files, each written, renamed and entered into a log, all of it with fsync";
 
-/// Number of writer threads of `stamps`. Each slot belongs to one thread.
+/// Number of writer threads of `mirror-load stamps`. Each thread writes only to its own regions of the
+/// device.
 const THREADS: u64 = 4;
 
-/// Size of a slot, which is also the largest write.
+/// Size in blocks of the regions into which the load generator divides the device. It is also the size of the
+/// largest write.
 const SLOT_BLOCKS: u64 = 16;
 
-/// On average, one write in this many is followed by a flush.
+/// On average, the load generator follows one write in this many with a flush.
 const WRITES_PER_FLUSH: u64 = 8;
 
-/// `files` starts a new directory after this many files.
+/// `mirror-load files` starts a new subdirectory after this many files.
 const FILES_PER_DIRECTORY: u64 = 16;
 
-/// Set when stdin has been closed.
+/// Set when stdin has been closed, which tells the load generator to stop writing.
 static ENDING: AtomicBool = AtomicBool::new(false);
 
 fn main() -> ExitCode {
@@ -97,7 +99,8 @@ fn stamps(device: &str, seed: u64, first: u64, blocks_max: u64) -> io::Result<()
     })
 }
 
-/// Writes to random slots of one thread until stdin is closed.
+/// Runs one writer thread of the load generator: writes test blocks at random to the regions of the device
+/// that belong to `thread`, until stdin is closed.
 fn stamp_slots(
     file: &File,
     blocks: u64,

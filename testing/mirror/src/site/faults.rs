@@ -4,13 +4,16 @@ use testing_lab::cluster;
 
 use super::Site;
 
-/// A fault on the active or the passive server, with its repair.
+/// A fault that the failover test injects into the active or the passive web server, together with the
+/// function that repairs it.
 pub struct Fault {
     /// The name by which the fault is reported and selected.
     pub name: &'static str,
-    /// Injects the fault, given the site, the active server and the other server.
+    /// Injects the fault. Its arguments are the test fixture and the names of the active and the passive
+    /// server.
     pub(super) inject: fn(&Site, &str, &str),
-    /// Repairs the fault. Takes the same arguments as `inject`.
+    /// Repairs the fault. Its arguments are the test fixture and the names of the active and the passive
+    /// server at the time of the fault.
     pub(super) repair: fn(&Site, &str, &str),
 }
 
@@ -18,12 +21,12 @@ const fn fault(name: &'static str, inject: fn(&Site, &str, &str), repair: fn(&Si
     Fault { name, inject, repair }
 }
 
-/// The repair for faults that the cluster recovers from by itself.
+/// A repair function that does nothing, for faults that the cluster recovers from by itself.
 const NO_REPAIR: fn(&Site, &str, &str) = |_, _, _| {};
 
 const HEAL_ALL: fn(&Site, &str, &str) = |site, _, _| site.fault(&["heal", "--all"]);
 
-/// All faults that a site must survive.
+/// All faults that the failover test injects, and that its clustered web site must survive.
 pub const FAULTS: &[Fault] = &[
     fault(
         "power-cut",

@@ -10,12 +10,14 @@ const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
 const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
 
-/// The fencing configuration of drbd.conf(5), which is the same for the kernel's DRBD.
+/// The drbd.conf text that enables fencing through the cluster. It follows drbd.conf(5), and is the same for
+/// the kernel's DRBD.
 const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  disk { fencing resource-and-stonith; ";
 
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct status=none";
 
-/// DRBD detects a lost peer within two seconds, and the cluster sooner.
+/// Time allowed for writes to resume after the test partitions the network. DRBD detects a lost peer within
+/// two seconds, and the cluster manager sooner.
 const FAILOVER_MAX: Duration = Duration::from_secs(6);
 
 #[test]

@@ -26,11 +26,11 @@ fn the_daemon_dies_under_a_mounted_ext4() {
     kills::run("dies", &deaths, &mut random, MIRROR_LOAD);
 }
 
-/// The servers' memory limit, small enough that twice as much is quickly dirtied.
+/// The lab servers' memory limit. It is small, so that the test can quickly dirty twice as much page cache.
 const MEMORY_MIB: u64 = 128;
 
-/// Bounds the write, because a deadlocked daemon would block every sync on the machine until the lab is
-/// removed.
+/// Timeout for the test's large write. It is needed because a deadlocked daemon would block every sync on the
+/// machine until the lab is removed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]

@@ -5,11 +5,11 @@ use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// Adds the tutorial's fstab entry.
+/// A shell command that adds the tutorial's GFS2 mount to /etc/fstab.
 const FSTAB: &str =
     "echo '/dev/drbd0  /clustered  gfs2    noatime 0   0' >> /etc/fstab && mkdir -p /clustered";
 
-/// Writes files of various sizes and prints their checksums.
+/// A shell command that writes files of various sizes to the GFS2 mount and prints their checksums.
 const WRITE: &str = "cd /clustered && cp -r /etc/security . && dd if=/dev/urandom of=big bs=1M count=8 status=none && \
                      find . -type f | sort | xargs sha256sum";
 
@@ -77,8 +77,8 @@ fn gfs2_while_both_daemons_are_upgraded() {
     lab.inside("drbd0", "umount /clustered && fsck.gfs2 -nq /dev/drbd0");
 }
 
-/// With the tutorial's two Primaries, each node can mount after the other, regardless of what its page cache
-/// holds.
+/// With DRBD in dual-primary mode, each node can mount GFS2 after the other has unmounted it, regardless of
+/// what its page cache holds.
 #[test]
 fn gfs2_on_one_of_two_primaries_after_the_other() {
     if !can_run("gfs2_on_one_of_two_primaries_after_the_other") {

@@ -12,7 +12,7 @@ const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=64 oflag=direc
 
 const WITHOUT_DISK: (&str, &str, &str) = ("Connected", "Primary/Secondary", "Diskless/UpToDate");
 
-/// Heals the disk, attaches it again and waits for the resync.
+/// Ends the injected disk hang on the lab server `drbd0`, attaches the disk again and waits for the resync.
 fn reattach(pair: &Pair) {
     pair.lab.fault(&["heal", "--all"]);
     // The hung operations keep the disk open until they complete.

@@ -6,7 +6,7 @@ use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// Two rounds each for the Primary, the Secondary and both.
+/// Number of power cuts in the test: two each of the Primary, the Secondary and both servers.
 const ROUNDS: usize = 6;
 
 fn cuts(test: &str, name: &'static str, volume_type: &'static str) {

@@ -9,16 +9,18 @@ use testing_lab::{TestLab, can_run};
 const SERVER: &str = "node";
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Part of every secret in `security/start.sh`.
+/// A marker contained in every secret that the test's `security/start.sh` configures, so that a leaked secret
+/// can be recognized.
 const PLANTED: &str = "planted-secret";
 
 /// A control client's greeting, for printf(1).
 const HELLO: &str = r"LKSTPctl\000\001\000\001";
 
-/// In ascending order; `nothing` is a group that gives no role.
+/// The access roles that the test tries, in ascending order. `nothing` is a group that gives no role.
 const ROLES: [&str; 4] = ["nothing", "view", "operate", "admin"];
 
-/// The lowest role that may run a command, the command, and its exit status for the role below.
+/// The commands whose access control is tested. Each entry has the lowest role that may run the command, the
+/// command line, and its exit status when the next lower role runs it.
 const COMMANDS: &[(&str, &str, i32)] = &[
     ("view", "drbdadm status", 20),
     ("view", "drbdadm role r0", 20),
@@ -51,7 +53,8 @@ const COMMANDS: &[(&str, &str, i32)] = &[
     ("admin", "gluster system:: getspec v", 1),
 ];
 
-/// Command lines, for pgrep(1), and the number of processes that have each.
+/// The daemons that run on the test server. Each entry has a command line pattern for pgrep(1) and the
+/// expected number of matching processes.
 const DAEMONS: &[(&str, usize, Daemon)] = &[
     ("drbd (daemon|worker)$", 2, Daemon::Drbd),
     ("cluster daemon$", 1, Daemon::Cluster),
@@ -124,7 +127,8 @@ impl Server {
         }
     }
 
-    /// Talks to the sockets directly, because the tools also hide secrets.
+    /// Checks that the daemons withhold secrets from roles below admin. It queries their sockets directly,
+    /// because the command-line tools also hide secrets and would mask a leak.
     fn sockets_keep_secrets(&self) {
         let ask = |role, socket: &str, json: &str| {
             let socat = with_role(role, &format!("socat -t 60 - UNIX:{socket}"));

@@ -26,7 +26,8 @@ impl Server<'_> {
         self.run(&format!("setsid {line} > /root/{log} 2>&1 < /dev/null &"));
     }
 
-    /// Waits until `lockstep status` exits with `status` and prints these texts in order.
+    /// Waits until `lockstep status` exits with the code `status` and its output contains all of `texts`, in
+    /// that order.
     #[track_caller]
     fn shows(&self, status: i32, texts: &[&str]) {
         let deadline = Instant::now() + TIMEOUT;
@@ -62,7 +63,7 @@ impl Server<'_> {
             .to_string()
     }
 
-    /// Waits until a log contains these patterns in order.
+    /// Waits until the file `log` in the lab server's /root contains all of `patterns`, in that order.
     #[track_caller]
     fn logs(&self, log: &str, patterns: &[&str]) {
         self.until(&format!("cat /root/{log}; grep -zq '{}' /root/{log}", patterns.join(".*")));

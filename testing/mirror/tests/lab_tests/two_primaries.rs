@@ -12,12 +12,13 @@ const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16
 const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  \
                        disk { fencing resource-and-stonith; ";
 
-/// Less than the 30 s after which a peer would be fenced.
+/// How long the test waits for writes to resume after a DRBD worker dies. It is less than the 30 s after
+/// which a peer would be fenced.
 const RECOVERY_MAX: Duration = Duration::from_secs(25);
 
 const BLOCK_BYTES: usize = 4096;
 
-/// Each server writes to its own part of the device.
+/// Number of blocks in the part of the DRBD device that each server writes to. The two parts do not overlap.
 const BLOCKS_PER_SERVER: usize = 8000;
 
 /// Promotes both nodes and starts writing numbered blocks on each. /run/acked lists the acknowledged ones.

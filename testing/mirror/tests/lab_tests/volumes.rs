@@ -9,7 +9,8 @@ use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
-/// The definitions of r0, with volumes 0 and 7, and r1, with one implicit volume.
+/// The drbd.conf text of the test's two resources: r0 with volumes 0 and 7, and r1 with one volume and no
+/// `volume` section.
 fn resources(extra_net: &str) -> String {
     let hosts = |volumes: &dyn Fn(&str) -> String, port: u16| {
         let host = |(name, disk, ip): (&str, &str, &str)| {

@@ -10,7 +10,8 @@ use drbd_format::meta::Layout;
 use super::Driver;
 use super::ports::{Area, Chunk, DiskOp, DiskToken, Ports};
 
-/// A sequence of meta-data steps. Each step starts when all operations of the previous one have completed.
+/// A sequence of steps that update a volume's on-disk meta-data. Each step starts when all disk operations of
+/// the previous one have completed.
 #[derive(Debug)]
 pub(super) struct MetaJob {
     volume: u16,

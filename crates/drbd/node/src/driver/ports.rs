@@ -31,7 +31,7 @@ impl DiskToken {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Area {
     Data,
-    /// With internal meta-data, this is the same device as `Data`.
+    /// The meta-data device. With internal meta-data, it is the same device as the data device.
     Meta,
 }
 

@@ -72,7 +72,7 @@ impl Disk {
         }
     }
 
-    /// Makes the call on a pool thread and passes its result to `on_done`.
+    /// Performs a read, write or flush system call on a pool thread and passes its result to `on_done`.
     pub(super) fn transfer(
         &self,
         call: Transfer,

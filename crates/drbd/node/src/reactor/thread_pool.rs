@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-/// A small stack suffices, because jobs keep their buffers on the heap.
+/// Stack size of a disk I/O thread. A small stack suffices, because jobs keep their buffers on the heap.
 const STACK_BYTES: usize = 256 << 10;
 
 type Job = Box<dyn FnOnce() + Send>;

@@ -10,10 +10,11 @@ use io_uring::{IoUring, opcode, squeue, types};
 use super::CallResult;
 use super::disk::Transfer;
 
-/// Size of the submission queue. Further operations wait in the backlog.
+/// Size of the io_uring submission queue. Operations that do not fit wait in the process until there is room.
 const ENTRIES: u32 = 256;
 
-/// `user_data` of the poll for the epoll instance.
+/// The io_uring `user_data` value that marks the completion of the poll on the epoll instance, as opposed to
+/// a disk transfer.
 const WATCH: u64 = u64::MAX;
 
 /// An io_uring that only its creating thread may submit to.

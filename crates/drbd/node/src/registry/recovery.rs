@@ -24,7 +24,8 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// I/O on these minors waits until each has [`recovered`](Self::recovered) or [`failed`](Self::failed).
+    /// Marks `minors` as waiting to be promoted again after a worker restart. I/O on each waits until it has
+    /// [`recovered`](Self::recovered) or [`failed`](Self::failed).
     pub fn begin(&self, minors: BTreeSet<u32>) {
         lock(&self.state).waiting = minors;
     }
@@ -45,7 +46,8 @@ impl Recovery {
         self.changed.notify_all();
     }
 
-    /// The minors whose I/O is waiting for the promotion.
+    /// The minors that were Primary before the worker restarted, and whose I/O waits until they are promoted
+    /// again.
     pub fn waiting(&self) -> BTreeSet<u32> {
         lock(&self.state).waiting.clone()
     }
@@ -55,12 +57,13 @@ impl Recovery {
         lock(&self.state).failed.contains(&minor)
     }
 
-    /// Makes the takeover fail the minors that are still waiting.
+    /// Tells the new worker to stop trying to promote the minors that were Primary before the restart. Those
+    /// that are not yet Primary again then fail all I/O.
     pub fn give_up(&self) {
         lock(&self.state).is_given_up = true;
     }
 
-    /// Whether [`give_up`](Self::give_up) was called.
+    /// Whether the worker was told to stop trying to promote the minors that were Primary before its restart.
     pub fn is_given_up(&self) -> bool {
         lock(&self.state).is_given_up
     }

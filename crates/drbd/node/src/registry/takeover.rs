@@ -21,27 +21,29 @@ use crate::frontends::{self, Frontends, ServiceMode};
 use crate::handover::{InheritedFrontends, InheritedState, ResourceRecord};
 use crate::resource_thread::{self, Outcome};
 
-/// How long commands are held back, so that they rarely see a partial takeover. Shorter than the tools' 5 s
-/// connection timeout.
+/// The longest time for which a new worker delays commands while it restores the previous worker's resources,
+/// so that they rarely see a half-restored state. Shorter than the tools' 5 s connection timeout.
 const COMMAND_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// How long to retry a disk that the previous worker's last operations still hold open.
 const DISK_CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a promotion waits for a resync to this node. A Primary that loses its sync source midway has no
-/// usable data.
+/// How long a restarted worker waits for a resync to this node to finish before it promotes the node again. A
+/// Primary that loses its sync source midway has no usable data.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a promotion waits for the peer before the fencing policy applies. Longer than the default
 /// `connect-int`.
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A device whose minor is not Primary after this time fails all I/O.
+/// How long a restarted worker tries to make a minor Primary again. After this time, the minor's device fails
+/// all I/O.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// The takeover of one resource, which runs on its own thread.
+/// Restores one resource in a new worker after a crash or an upgrade. Each resource is restored on its own
+/// thread.
 struct Takeover {
     registry: Arc<Registry>,
     entry: ResourceEntry,
@@ -157,7 +159,8 @@ impl Takeover {
         }
     }
 
-    /// Attaches the recorded disks. If one fails, its minor stays diskless and can still use the peer's data.
+    /// Attaches the disks that the previous worker had attached. If one fails, its minor stays diskless and
+    /// can still use the peer's data.
     fn attach_disks(&self) {
         for (&minor, (_, attach)) in &self.record.minors {
             let Some(attach) = attach else { continue };
@@ -171,8 +174,8 @@ impl Takeover {
         }
     }
 
-    /// Whether promoting before the handshake would be harmful: it would fence a healthy peer, or cause a
-    /// split brain with a peer that is also Primary.
+    /// Whether a restarted worker must wait for the handshake with the peer before it promotes `minor` again.
+    /// Promoting earlier could fence a healthy peer, or cause a split brain with a peer that is also Primary.
     fn needs_peer(&self, minor: u32) -> bool {
         let fences: bool = self.record.minors.values().any(
             |(_, attach)| matches!(attach, Some(Command::Attach { options, .. }) if options.fencing != 0),
@@ -185,8 +188,8 @@ impl Takeover {
         self.began.elapsed() >= RECOVERY_MAX || self.entry.recovery.is_given_up()
     }
 
-    /// Tries once to promote the minor. May wait for the fence-peer handler, but not beyond the takeover's
-    /// deadline.
+    /// Tries once to promote a minor that was Primary before the worker restarted. May wait for the
+    /// fence-peer handler, but not beyond the deadline for restoring the resource.
     fn promote(&self, minor: u32, volume: u16) -> bool {
         let (reply, response) = channel();
         let promotion = AdminCommand::Primary { volume, force: false };
@@ -223,8 +226,8 @@ impl Takeover {
         entry.recovery.recovered(minor);
     }
 
-    /// Leaves the minor Secondary and makes its device fail permanently, because its users' caches may become
-    /// stale from now on.
+    /// Gives up promoting a minor after a worker restart. The minor stays Secondary and its block device
+    /// fails all I/O permanently, because the caches of the device's users may become stale from now on.
     fn fail(&mut self, minor: u32, volume: u16) {
         tracing::error!(minor, "the new worker did not become Primary; the device fails all I/O");
         let entry: ResourceEntry = self.entry.clone();
@@ -249,8 +252,8 @@ impl Takeover {
     }
 }
 
-/// Demotes a minor whose promotion succeeds only after its device was failed, which would leave an unused
-/// Primary.
+/// Waits for the result of a promotion that the restarted worker has already given up on, and demotes the
+/// minor if it succeeded after all. Otherwise the minor would be Primary with a device that fails all I/O.
 fn undo_late_promotion(entry: &ResourceEntry, minor: u32, volume: u16, response: &Receiver<Outcome>) {
     if matches!(response.recv(), Ok(Ok(_))) {
         entry.recovery.wait_until_done();
@@ -261,7 +264,8 @@ fn undo_late_promotion(entry: &ResourceEntry, minor: u32, volume: u16, response:
     }
 }
 
-/// Whether to attempt a promotion, given the time `elapsed` since the takeover began.
+/// Whether a restarted worker should now try to promote a formerly Primary device, or keep waiting for the
+/// peer or a resync. `elapsed` is the time since it began to restore the resource.
 fn should_promote(device: &DeviceStatus, elapsed: Duration) -> bool {
     if device.connection.is_connected() {
         return matches!(device.disk, DiskState::UpToDate | DiskState::Diskless) || elapsed >= RESYNC_TIMEOUT;

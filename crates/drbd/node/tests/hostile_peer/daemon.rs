@@ -20,13 +20,13 @@ use drbd_format::wire::{
 use drbd_node::attach;
 use drbd_node::resource_thread::{OpenDisk, ResourceThread, ThreadCommand, ThreadHandle};
 
-/// A timeout far longer than any step needs.
+/// A timeout far longer than any step of these tests needs.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Size of the test disk, including its meta-data.
 const DISK_BYTES: u64 = 16 << 20;
 
-/// The current UUID of the test disk.
+/// The DRBD current UUID (data generation) in the test disk's meta-data.
 const CURRENT: u64 = 0x1234_5678_0000;
 
 /// A resource that waits for its peer on loopback. Nothing listens at the peer's address.
@@ -47,7 +47,7 @@ fn free_address() -> SocketAddr {
 }
 
 impl Daemon {
-    /// Starts a diskless resource.
+    /// Starts the DRBD resource under test, without a disk.
     pub fn start() -> Self {
         Self::start_with(None)
     }

@@ -46,7 +46,6 @@ pub struct Cli {
     pub require_private_config: bool,
     /// The drbd.conf options given on the command line, to pass on to drbdsetup.
     pub setup: Vec<SetupOption>,
-    /// The subcommand.
     pub verb: Verb,
     /// The positional arguments: `RESOURCE`, `RESOURCE/VOLUME` or `all`.
     pub resources: Vec<String>,
@@ -163,14 +162,15 @@ impl Cli {
     }
 }
 
-/// The result of parsing a command line.
+/// What drbdadm does after parsing its command line: run a command, or print a text and exit.
 #[derive(Debug)]
 pub enum Parsed {
-    /// Run this command.
+    /// The command line is valid, and drbdadm runs this command.
     Run(Box<Cli>),
     /// Print help, a version or an error, and exit.
     Exit {
-        /// Goes to stdout if `status` is 0, and to stderr otherwise.
+        /// The help, version or error text. It goes to stdout if the exit status is 0, and to stderr
+        /// otherwise.
         text: String,
         status: u8,
     },

@@ -67,7 +67,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Executes the plan for the selected resources and returns the exit status.
+    /// Runs the steps of the drbdadm command for each selected resource and returns the exit status.
     pub fn run(&mut self, plan: &Plan<'_>, selected: &[Selected<'_>]) -> Result<u8, u8> {
         self.always_use_volume_number = plan.always_use_volume_number();
         if self.cli.verb == Verb::Up || self.cli.verb.is_adjust() {

@@ -10,7 +10,7 @@ use super::verb::Verb;
 #[derive(Clone, Copy, Debug)]
 pub struct Selected<'c> {
     pub resource: &'c Resource,
-    /// `None` selects all volumes.
+    /// The selected volume's number, or `None` for all volumes of the resource.
     pub volume: Option<u16>,
 }
 

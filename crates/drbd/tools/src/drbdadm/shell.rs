@@ -12,8 +12,9 @@ use super::plan::Plan;
 use super::step::VolumeRef;
 use super::verb::{Group, Verb};
 
-/// The bounds of the module's `minor_count` (`DRBD_MINOR_COUNT_DEF` and `DRBD_MINOR_COUNT_MAX`).
+/// The default of the kernel module's `minor_count` parameter (`DRBD_MINOR_COUNT_DEF`).
 const MINOR_COUNT_DEFAULT: usize = 32;
+/// The upper limit of the kernel module's `minor_count` parameter (`DRBD_MINOR_COUNT_MAX`).
 const MINOR_COUNT_MAX: usize = 255;
 
 /// The output of an `sh-*` command that covers the whole configuration, or `None` for other commands.

@@ -17,17 +17,18 @@ use super::step::{Step, VolumeRef};
 /// The steps for all resources, grouped by stage. Each stage runs for all resources before the next begins.
 #[derive(Debug, Default)]
 pub struct Stages<'c> {
-    /// Creates resources and, for `up`, minors. For `adjust`, removes what is no longer configured.
+    /// The first steps to run. They create resources and, for `up`, minors. For `adjust`, they also remove
+    /// what is no longer configured.
     pub prerequisites: Vec<Step<'c>>,
-    /// Changes resource options.
+    /// The steps that change resource options.
     pub resource: Vec<Step<'c>>,
-    /// For `adjust`, creates minors.
+    /// The steps with which `adjust` creates minors before their disks are attached.
     pub disk_prerequisites: Vec<Step<'c>>,
-    /// Attaches disks and changes their options.
+    /// The steps that attach disks and change their options.
     pub disk: Vec<Step<'c>>,
-    /// Disconnects connections whose addresses have changed.
+    /// The steps that disconnect connections whose addresses have changed.
     pub net_prerequisites: Vec<Step<'c>>,
-    /// Connects and changes network options.
+    /// The steps that connect to the peer and change network options.
     pub net: Vec<Step<'c>>,
 }
 

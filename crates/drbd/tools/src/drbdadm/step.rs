@@ -135,7 +135,7 @@ pub enum Step<'c> {
     ChangeNet(Endpoints<'c>, &'c [SetupOption]),
     /// Applies the command line's resource options on top of the running ones.
     ChangeResource(&'c Resource, &'c [SetupOption]),
-    /// Connects, with options that apply only to the next handshake.
+    /// Connects to the peer, with options that apply only to the next handshake.
     Connect(Endpoints<'c>, ConnectParams),
     /// Resets the resource options to those in the configuration.
     ResourceOptions(&'c Resource),
@@ -146,11 +146,11 @@ pub enum Step<'c> {
     DisconnectOld(&'c Resource, [SocketAddr; 2]),
     /// Resets the network options to those in the configuration.
     NetOptions(Endpoints<'c>),
-    /// Disconnects. The flag is `--force`, which skips asking the peer.
+    /// Disconnects from the peer. The boolean is `--force`, which skips asking the peer.
     Disconnect(Endpoints<'c>, bool),
-    /// Detaches. The flag is `--force`, which does not wait for the disk.
+    /// Detaches a volume's backing disk. The boolean is `--force`, which does not wait for the disk.
     Detach(VolumeRef<'c>, bool),
-    /// Promotes. The flag is `--force`, which allows it without UpToDate data.
+    /// Promotes a volume to Primary. The boolean is `--force`, which allows it without UpToDate data.
     Primary(VolumeRef<'c>, bool),
     Secondary(VolumeRef<'c>),
     Down(&'c Resource),
@@ -161,7 +161,7 @@ pub enum Step<'c> {
     Sync(VolumeRef<'c>, &'static str),
     /// Starts an online verify of the given range.
     Verify(VolumeRef<'c>, VerifyRange),
-    /// Resizes, with the options from the command line.
+    /// Resizes a volume, with the options from the command line.
     Resize(VolumeRef<'c>, &'c [SetupOption]),
     /// Resizes an attached volume, or moves the meta-data of a detached one.
     CheckResize(VolumeRef<'c>, &'c [SetupOption]),

@@ -13,7 +13,8 @@ use crate::{drbdsetup, status_json};
 const VOLUME_VERBS: [&str; 8] =
     ["role", "cstate", "dstate", "primary", "secondary", "verify", "pause-sync", "resume-sync"];
 
-/// Whether the command can run without the configuration, whose loading failed with `diagnostics`.
+/// Whether a drbdadm command can run without drbd.conf, for a user who may not read it. `diagnostics` is the
+/// error text from the failed attempt to load it.
 pub fn applies(cli: &Cli, diagnostics: &str) -> bool {
     let verb = cli.verb.word();
     let is_denied = diagnostics.contains(&io::Error::from(rustix::io::Errno::ACCESS).to_string());
@@ -21,7 +22,8 @@ pub fn applies(cli: &Cli, diagnostics: &str) -> bool {
     is_denied && is_plain && (verb == "status" || VOLUME_VERBS.contains(&verb.as_str()))
 }
 
-/// Runs the command without the configuration and returns its exit status.
+/// Runs a drbdadm command for a user who may not read drbd.conf, looking up resource names in the daemon's
+/// status instead. Returns the exit status.
 pub fn run(cli: &Cli) -> Result<u8, SessionError> {
     let up = Session::open()?.map_or(Ok(Vec::new()), |mut session| session.status(None))?;
     let mut selected = if cli.resources.is_empty() { up.clone() } else { Vec::new() };

@@ -207,7 +207,7 @@ impl Verb {
         )
     }
 
-    /// Whether the command requires a single volume.
+    /// Whether this drbdadm command must be given a single volume rather than a whole resource.
     pub fn needs_volume(self) -> bool {
         matches!(self, Self::SetGi | Self::ShUdev | Self::NewCurrentUuid)
             || (self.is_handler() && !matches!(self, Self::FencePeer | Self::UnfencePeer))

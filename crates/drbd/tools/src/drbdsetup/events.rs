@@ -12,7 +12,8 @@ use drbd_api::status::ResourceStatus;
 use super::follower::Follower;
 use crate::session::{Session, SessionError};
 
-/// The subject of one line: a device and its state, or a resource that has no devices.
+/// What one line of `drbdsetup events` reports: a device's name and state, or the name of a resource that has
+/// no devices.
 type EventSubject = (String, Option<String>);
 
 /// Prints the states of one resource, one minor or all, then follows their changes until stdout is closed.
@@ -86,7 +87,8 @@ fn subjects(resources: &[ResourceStatus], name: &str) -> Vec<EventSubject> {
 mod tests {
     use super::line;
 
-    /// The expected lines were captured from drbdsetup with the kernel's DRBD.
+    /// Checks the format of `drbdsetup events` lines. The expected lines were captured from drbdsetup with
+    /// the kernel's DRBD.
     #[test]
     fn lines_match_drbd_utils() {
         let state = "cs:Connected ro:Primary/Secondary ds:UpToDate/Inconsistent r---";

@@ -17,11 +17,12 @@ use crate::status_text::{self, yes_no};
 /// When a field of an object is printed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum FieldKind {
-    /// A state field: a change produces a line that includes it.
+    /// A field that holds a state, such as a role. When it changes, `events2` prints a line that includes it.
     State,
-    /// With `--statistics`, included in a line about the object if it has changed.
+    /// With `events2 --statistics`, the field is printed in a line about its object only if its value has
+    /// changed.
     Changed,
-    /// With `--statistics`, included in every line about the object.
+    /// With `events2 --statistics`, the field is printed in every line about its object.
     Always,
 }
 
@@ -109,7 +110,8 @@ fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<St
     lines
 }
 
-/// All objects of a resource. With `is_dump`, includes an unconfigured connection, which has no name.
+/// The objects that `events2` reports for a resource: the resource itself, its devices, its connection and
+/// its peer devices. With `is_dump`, an unconfigured connection is included too, without a name.
 fn objects(resource: &ResourceStatus, is_dump: bool) -> Vec<Object> {
     let name = &resource.name;
     let is_configured = resource.connection != ConnectionState::StandAlone;

@@ -18,12 +18,13 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A copy of the daemon's state that is updated by long polling and survives daemon restarts.
 pub struct Follower {
     session: Option<Session>,
-    /// Number of the current worker's changes that have been fetched.
+    /// Number of state changes that have been fetched from the daemon's current worker process.
     seen: u64,
-    /// The caller has already seen the empty state that stands for "no daemon".
+    /// Whether the caller has already been shown the empty list of resources that means that no daemon is
+    /// running.
     absence_reported: bool,
     states: Vec<ResourceStatus>,
-    /// Changes that were fetched but not yet applied to `states`.
+    /// State changes that were fetched from the daemon but not yet applied to the local copy of its state.
     pending: VecDeque<StateChange>,
 }
 
@@ -46,7 +47,7 @@ impl Follower {
         Ok(new)
     }
 
-    /// All resources, sorted by name.
+    /// The status of every DRBD resource, sorted by name.
     pub fn states(&self) -> &[ResourceStatus] {
         &self.states
     }
@@ -83,8 +84,8 @@ impl Follower {
         }
     }
 
-    /// Fetches the full state. The change count is read first, so no change is missed; applying one twice is
-    /// harmless.
+    /// Fetches the status of all resources from the daemon. The daemon's count of state changes is read
+    /// first, so no change is missed; applying one twice is harmless.
     fn reload(&mut self) -> Result<(), SessionError> {
         if let Some(session) = &mut self.session {
             self.seen = session.follow(None)?.0;

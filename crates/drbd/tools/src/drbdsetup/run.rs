@@ -146,7 +146,8 @@ pub fn no_such_device() -> u8 {
     EXIT_OTHER
 }
 
-/// Prints the state of a device that `verb` asks for, and returns the exit status.
+/// Prints the state of `device` that the drbdsetup command `verb` reports, such as its role, and returns the
+/// exit status.
 fn print_state(verb: &str, device: &DeviceStatus) -> u8 {
     let flags = MetaFlags(device.md_flags);
     if verb == "state" {

@@ -15,7 +15,7 @@ pub struct Verb {
     pub section: Option<Section>,
     /// The options that exist only on the command line.
     pub extras: &'static [ExtraOption],
-    /// The argument is optional and defaults to `all`.
+    /// Whether the command's argument is optional and defaults to `all`.
     pub may_be_all: bool,
 }
 
@@ -95,7 +95,7 @@ const fn verb(name: &'static str, arguments: &'static [&'static str], help: &'st
     Verb { name, help, arguments, section: None, extras: &[], may_be_all: false }
 }
 
-/// Defines a command whose argument defaults to `all`.
+/// Defines a drbdsetup command whose argument is optional and defaults to `all`.
 const fn listing(name: &'static str, arguments: &'static [&'static str], help: &'static str) -> Verb {
     Verb { may_be_all: true, ..verb(name, arguments, help) }
 }
@@ -227,8 +227,8 @@ mod tests {
 
     const ORIGINAL: &str = "/lib/drbd/drbdsetup-84";
 
-    /// Two differences are expected: `status --json` is Lockstep's addition, and `connect` has more arguments
-    /// in 9.22.
+    /// Compares each command's usage text with that of the installed drbdsetup. Two differences are expected:
+    /// `status --json` is Lockstep's addition, and `connect` has more arguments in drbd-utils 9.22.
     #[test]
     fn usages_match_drbd_utils() {
         if !Path::new(ORIGINAL).exists() {

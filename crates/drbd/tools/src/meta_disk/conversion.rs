@@ -71,7 +71,8 @@ impl ForeignMetaData {
         Err(Failed { status: 1 })
     }
 
-    /// Erases the old superblock, unless the new one has overwritten it.
+    /// Erases the superblock of the other DRBD version's meta-data, unless the new superblock has overwritten
+    /// it.
     pub fn wipe(&self, disk: &MetaDisk, layout: &Layout) -> Result<(), Failed> {
         if self.offset_bytes == layout.md_offset_bytes {
             return Ok(());

@@ -21,7 +21,6 @@ pub fn create_md(disk: &MetaDisk, force: bool, era2013: bool) -> Result<(), Fail
     NewMetaData { force, era2013, al: AlSize::DEFAULT, peer_max_bio_bytes: 0 }.create(disk)
 }
 
-/// The parameters of `create-md`.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMetaData {
     /// Do not ask for confirmation.

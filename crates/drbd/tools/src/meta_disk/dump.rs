@@ -143,7 +143,8 @@ fn write_bitmap(
 /// `N times`.
 #[derive(Default)]
 struct BitmapPrinter {
-    /// The current run: its repeated 32-bit value, its length in lines, and its first line number.
+    /// The repeated bitmap lines that have not been printed yet: their 32-bit value, the number of lines, and
+    /// the first line's number.
     run: Option<(u32, u64, u64)>,
     lines: u64,
     bits_set: u64,

@@ -4,7 +4,7 @@ use drbd_format::meta::{Layout, Placement};
 
 use super::{Failed, MetaDisk, is_confirmed};
 
-/// Number of bytes at the start of a device that are examined.
+/// Number of bytes at the start of a device that are examined for file systems and other existing data.
 const PROBE_BYTES: usize = 68 * 1024;
 
 /// drbdmeta's exit status if the meta-data would corrupt existing data.
@@ -22,13 +22,13 @@ const TRUNCATED: &str = "Device size would be truncated, which\n\
 /// What the start of a device contains.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Contents {
-    /// Only zeroes.
+    /// The examined start of the device holds only zeroes.
     Nothing,
-    /// Data without a known signature.
+    /// The device holds data without a known signature.
     SomeData,
     /// A file system that occupies `bytes` bytes.
     FileSystem { name: &'static str, bytes: u64 },
-    /// A known signature whose size cannot be determined.
+    /// The device holds data with a known signature, but the size of that data cannot be determined.
     Unsized { name: &'static str },
 }
 

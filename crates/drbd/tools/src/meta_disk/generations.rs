@@ -4,7 +4,7 @@ use drbd_format::meta::{Layout, Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock}
 
 use super::{Failed, MetaDisk, is_confirmed, size_text};
 
-/// The flags in the order in which they are printed after the identifiers.
+/// The meta-data flags in the order in which they are printed after the generation identifiers.
 const SHOWN_FLAGS: [MetaFlags; 7] = [
     MetaFlags::CONSISTENT,
     MetaFlags::WAS_UP_TO_DATE,
@@ -225,7 +225,8 @@ mod tests {
 
     use super::{explained, line, parse};
 
-    /// The expected texts were captured from drbdmeta 9.22.
+    /// Checks how `show-gi` describes the meta-data flags. The expected texts were captured from drbdmeta
+    /// 9.22.
     #[test]
     fn flags_in_words() {
         for (flags, expected) in [

@@ -18,9 +18,9 @@ const DIRECTORY: &str = "/var/lib/drbd";
 /// The contents of a minor's .lkbd file: the last known properties of its disk.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LastKnown {
-    /// The disk's size.
+    /// The size that the disk had when it was last seen.
     pub bytes: u64,
-    /// The disk's path, unless the file was truncated before it.
+    /// The disk's path, or `None` if the .lkbd file was truncated before that field.
     pub path: Option<PathBuf>,
     /// The device UUID, or 0 if unknown.
     pub device_uuid: u64,
@@ -110,7 +110,7 @@ impl LastKnown {
 mod tests {
     use super::LastKnown;
 
-    /// A file that drbdmeta 9.22 wrote.
+    /// The contents of a .lkbd file that upstream's drbdmeta 9.22 wrote.
     const THEIRS: &str = "67108864\t/dev/loop0\nuuid:\t123456789ABCDEF0\n";
 
     #[test]

@@ -22,7 +22,7 @@ const TEXT_BYTES_MAX: u64 = 2 << 30;
 pub struct Dump {
     block: SuperBlock,
     layout: Layout,
-    /// The bitmap as runs of (repeat count, word).
+    /// The out-of-sync bitmap, run-length encoded as pairs of a repeat count and a 64-bit word.
     bitmap: Vec<(u64, u64)>,
     is_too_long: bool,
 }
@@ -45,7 +45,7 @@ pub enum DumpError {
     ActivityLogSize(AlSize),
     #[error("{}: {error}", .path.display())]
     TooSmall { path: PathBuf, error: TooSmall },
-    /// A warning could not be written.
+    /// A warning about the dump could not be written to the output.
     #[error("{}", super::system_text(.0))]
     Notes(io::Error),
 }

@@ -71,7 +71,8 @@ fn dumps_match_installed_drbd_utils() {
     }
 }
 
-/// Compares with the golden files, which omit the trailing space that drbd-utils prints on one line.
+/// Compares the text and XML dumps of the configuration `name` with the recorded output of drbdadm. The
+/// recordings omit the trailing space that drbd-utils prints on one line.
 fn check(name: &str) {
     let golden = |suffix: &str| {
         let path = format!("{}/tests/conf/{name}.{suffix}", env!("CARGO_MANIFEST_DIR"));

@@ -35,7 +35,8 @@ fn dumped(path: &Path, force: bool) -> Result<String, Failed> {
     Ok(String::from_utf8(text).unwrap())
 }
 
-/// A dump without its header of time and command, and without the lines that went to stderr.
+/// Strips `dump-md` output for comparison: removes the header with the time and command line, and the lines
+/// that went to stderr.
 fn body(text: &str) -> String {
     let lines = text.lines().skip(3).filter(|line| !line.starts_with("Found meta data is"));
     lines.map(|line| format!("{line}\n")).collect()

@@ -10,7 +10,7 @@ use drbd_format::meta::{AlSize, Placement};
 use drbd_tools::meta_disk::last_known::LastKnown;
 use drbd_tools::meta_disk::{MetaDisk, apply_al, check_resize, create_md, dump_md, restore_md, verify_dump};
 
-/// Minors that nothing else uses.
+/// The minor number under which this test runs Lockstep's meta-data commands. Nothing else uses it.
 const OURS: u32 = 4051;
 const THEIRS: u32 = 4052;
 

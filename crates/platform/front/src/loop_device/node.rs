@@ -12,7 +12,7 @@ use super::{LoopError, failed};
 /// A device number that no driver can have, so opening a node with it fails with `ENXIO`.
 const NO_DEVICE: u64 = 0;
 
-/// The mode and group that udev's default rules give to a disk's node.
+/// The permissions that udev's default rules give to a disk's device node.
 const MODE: u32 = 0o660;
 const GROUP: &str = "disk";
 

@@ -26,7 +26,7 @@ pub(super) struct Handshake {
 /// What the connection must do after feeding bytes to the negotiation.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Step {
-    /// Keep negotiating.
+    /// The NBD negotiation is not finished and needs more bytes from the client.
     More,
     /// Enter the transmission phase, with or without structured replies.
     Transmission { structured: bool },

@@ -6,8 +6,8 @@ use std::os::fd::AsFd;
 /// Size of the read-ahead buffer.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// A client that sends a payload this large will probably send more. They are read directly into their
-/// buffers instead of being copied.
+/// From this payload size on, an NBD client is expected to send more large payloads. Those are read directly
+/// into their own buffers instead of being copied from the read-ahead buffer.
 const LONG_PAYLOAD_BYTES: usize = 16 << 10;
 
 /// Bytes that have been received but not yet parsed.

@@ -30,7 +30,7 @@ impl Part {
 #[derive(Debug, Default)]
 pub(super) struct Output {
     parts: VecDeque<Part>,
-    /// Bytes of the first part that have already been sent.
+    /// Number of bytes of the first queued buffer that have already been sent.
     sent: usize,
     bytes: usize,
 }

@@ -28,7 +28,8 @@ fn export() -> Export {
     }
 }
 
-/// A server that runs until it is dropped. The listening socket outlives it, as it would with a supervisor.
+/// An NBD test server that runs until it is dropped. The listening socket outlives it, as it would with a
+/// supervisor.
 struct Server {
     stop: Option<OwnedFd>,
     thread: Option<JoinHandle<()>>,

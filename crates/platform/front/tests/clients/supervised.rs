@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal};
 use crate::machine::{can_bind, has_programs, run};
 
 const KILLS: u32 = 5;
-/// Records written and synced between two kills.
+/// Number of records that the test writes and syncs between two kills of the worker process.
 const RECORDS_BETWEEN: u32 = 40;
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -83,12 +83,12 @@ impl InitFlags {
         self.0 & other.0 == other.0
     }
 
-    /// The bits set in both.
+    /// The flags that are set in both `self` and `other`.
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
-    /// The bits set in either.
+    /// The flags that are set in `self` or in `other`.
     pub const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }

@@ -12,7 +12,7 @@ pub struct Message {
     /// Number of bytes by which the request starts before the buffer's payload. For a WRITE it is
     /// `WRITE_HEADROOM_BYTES`.
     headroom: usize,
-    /// Length of the whole request.
+    /// Length of the whole FUSE request in bytes, including its header.
     len: usize,
     /// The negotiated features, which determine some structure layouts.
     flags: InitFlags,

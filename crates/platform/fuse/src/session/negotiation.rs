@@ -28,9 +28,9 @@ pub struct InitOptions {
 /// The outcome of INIT. It must be handed over to resume a session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Negotiated {
-    /// The lower of the kernel's and this crate's minor version.
+    /// The negotiated minor version of the FUSE protocol: the lower of the kernel's and this crate's.
     pub minor: u32,
-    /// The features that are enabled.
+    /// The FUSE features that were negotiated and are in effect.
     pub flags: InitFlags,
     /// Largest WRITE in bytes.
     pub max_write_bytes: u32,

@@ -184,7 +184,8 @@ fn layouts_follow_what_was_agreed() {
     assert_eq!(groups(InitFlags::SECURITY_CTX), []);
 }
 
-/// The labels are synthesized, because the recording was made without a security module.
+/// Decodes the security labels of a FUSE request. The labels are synthesized, because the requests were
+/// recorded on a kernel without a security module.
 #[test]
 fn security_labels() {
     let label = |name: &str, value: &str| {

@@ -49,7 +49,8 @@ fn finish(directory: &Path, server: JoinHandle<std::io::Result<()>>) {
     server.join().unwrap().unwrap();
 }
 
-/// A single lock. Waiting requests are kept as calls until it is free or they are interrupted.
+/// The state of the test file system's only file lock. Blocked lock requests stay unanswered until the lock
+/// is free or they are interrupted.
 #[derive(Default)]
 struct Locks {
     owner: Option<u64>,

@@ -27,7 +27,7 @@ const PROMOTION_PAUSE: Duration = Duration::from_secs(1);
 struct Waiting<'c> {
     of: VolumeRef<'c>,
     options: WaitOptions,
-    /// `None` means to wait forever.
+    /// When to stop waiting for the volume's peer, or `None` to wait forever.
     deadline: Option<Instant>,
 }
 

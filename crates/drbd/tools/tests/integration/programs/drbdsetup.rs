@@ -110,7 +110,8 @@ fn states_match_drbd_utils() {
     assert_eq!(checked, 31);
 }
 
-/// The expected texts were captured from drbdsetup-84 with nothing configured.
+/// Checks drbdsetup's errors for unknown minors, resources and connections. The expected texts were captured
+/// from drbdsetup-84 with nothing configured.
 #[test]
 fn errors_for_unknown_objects_match_drbd_utils() {
     let addresses = ["ipv4:172.16.16.104:7788", "ipv4:172.16.16.105:7788"];
