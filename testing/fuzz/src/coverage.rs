@@ -38,7 +38,8 @@ macro_rules! comparisons {
                 record_comparison(a.into(), b.into());
             }
 
-            /// Records the operands of a comparison with the constant `a`.
+            /// SanitizerCoverage callback: records the operands of a comparison of `b` with the constant `a`,
+            /// for the fuzzer's mutator.
             #[unsafe(no_mangle)]
             extern "C" fn $constant(a: $type, b: $type) {
                 record_comparison(a.into(), b.into());
@@ -61,8 +62,8 @@ extern "C" fn __sanitizer_cov_trace_cmp1(_: u8, _: u8) {}
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_trace_const_cmp1(_: u8, _: u8) {}
 
-/// Records `value` with one case of a `match`. `cases` holds the number of cases, their bit width, and then
-/// their values.
+/// SanitizerCoverage callback for a `match`: records a comparison of `value` with one of the cases. `cases`
+/// holds the number of cases, their bit width, and then their values.
 #[unsafe(no_mangle)]
 extern "C" fn __sanitizer_cov_trace_switch(value: u64, cases: *const u64) {
     // SAFETY: the compiler generates the table, which starts with the count.
@@ -79,7 +80,8 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Returns empty coverage, or `None` if the program was built without instrumentation.
+    /// Creates a record of fuzzing coverage with no edges seen yet. Returns `None` if the program was built
+    /// without coverage instrumentation.
     pub fn of_this_program() -> Option<Self> {
         let count = COUNT.load(Relaxed);
         (count > 0).then(|| Self { seen: vec![0; count] })
@@ -127,7 +129,8 @@ fn merge(seen: &mut [u8], counted: &[u8]) -> bool {
     is_new
 }
 
-/// Returns the operands of the recent comparison selected by `choice`, unless they are equal.
+/// Returns the operands of a comparison that the fuzz target made recently, or `None` if they are equal.
+/// `choice` selects the comparison.
 pub fn compared(choice: usize) -> Option<[u64; 2]> {
     let [a, b] = &COMPARED[choice % COMPARISONS];
     let pair = [a.load(Relaxed), b.load(Relaxed)];

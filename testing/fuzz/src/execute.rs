@@ -18,7 +18,7 @@ pub fn processor_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
-/// The result of running one input.
+/// The result of running one fuzz input: either the target handled it cleanly, or it failed.
 pub enum Verdict {
     /// The target accepted or rejected the input cleanly.
     Fine,
@@ -26,20 +26,21 @@ pub enum Verdict {
     Failed(String),
 }
 
-/// The input being run and its sequence number, for the watchdog thread.
+/// The fuzz input that is running and its sequence number, from which the watchdog thread detects a hang.
 struct Current {
     input: Vec<u8>,
     number: u64,
 }
 
-/// Runs inputs through one target, under a watchdog.
+/// Runs fuzz inputs through one fuzz target, while a watchdog thread detects hangs.
 pub struct Executor {
     target: &'static Target,
     current: Arc<Mutex<Current>>,
 }
 
 impl Executor {
-    /// Starts the watchdog thread, and silences panic output, which the verdict carries instead.
+    /// Prepares to run inputs through the fuzz target. Starts the watchdog thread, and silences panic output,
+    /// because each run returns the panic's message instead.
     pub fn new(target: &'static Target) -> Self {
         std::panic::set_hook(Box::new(|_| {}));
         let current = Arc::new(Mutex::new(Current { input: Vec::new(), number: 0 }));
@@ -75,7 +76,8 @@ impl Executor {
     }
 }
 
-/// Saves the input and exits the process if it runs too long, since a looping thread cannot be stopped.
+/// The fuzzer's watchdog thread. If one input runs too long, saves that input and exits the process, since a
+/// looping thread cannot be stopped.
 fn watch(target: &str, watched: &Mutex<Current>) {
     let (mut number, mut since) = (0, processor_time());
     loop {

@@ -131,7 +131,8 @@ impl Mutator {
         input.extend_from_slice(&other[from..][..(other.len() - from).min(self.bytes_max)]);
     }
 
-    /// Tries to satisfy a recent comparison, by replacing an occurrence of one operand with the other.
+    /// Helps the fuzzer past a comparison that the target made recently, by replacing an occurrence of one
+    /// operand in `input` with the other operand.
     fn satisfy(&mut self, input: &mut [u8]) {
         let Some(mut pair) = coverage::compared(self.random.below(usize::MAX)) else { return };
         if self.random.below(2) == 0 {

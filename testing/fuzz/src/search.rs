@@ -8,7 +8,7 @@ use crate::mutate::Mutator;
 use crate::targets::Target;
 use crate::{corpus, reduce};
 
-/// Runs inputs, counts them, and tracks their coverage.
+/// The fuzzing loop's runner: executes inputs, counts them, and tracks the code coverage that they reach.
 struct Explorer {
     executor: Executor,
     coverage: Option<Coverage>,

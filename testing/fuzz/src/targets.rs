@@ -24,7 +24,7 @@ mod nbd_option;
 pub struct Target {
     /// The name on the command line, and of the corpus directory.
     pub name: &'static str,
-    /// A description of the input, for `--list`.
+    /// A description of the kind of input that the fuzz target parses, shown by `--list`.
     pub reads: &'static str,
     /// Maximum input length. Longer inputs only cost time.
     pub bytes_max: usize,

@@ -7,22 +7,23 @@ use anyhow::{Context, bail, ensure};
 use crate::event::{Event, EventKind, FileOperation, Outcome};
 use crate::linear::{Object, Span, linearize};
 
-/// An operation and its outcome, which is `None` if the worker failed before it returned.
+/// A test operation and its outcome. The outcome is `None` if the worker failed before the operation
+/// returned.
 type Completed = (FileOperation, Option<Outcome>);
 
 /// The times of an operation's call and, if it returned, its return.
 type Times = (u64, Option<u64>);
 
-/// The number of operations in a checked history.
+/// The numbers of finished and unfinished operations in a test run that was checked for linearizability.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
-    /// Number of operations that returned.
+    /// Number of operations in the checked test run that returned.
     pub done: usize,
     /// Number of operations that never returned, and may or may not have taken effect.
     pub unknown: usize,
 }
 
-/// The model of an object that holds a single value.
+/// The linearizability checker's model of a shared file that holds a single value.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Register(u64);
 
@@ -48,7 +49,8 @@ impl Object for Register {
     }
 }
 
-/// The model of a directory: a map from names to values.
+/// The linearizability checker's model of a directory of symbolic links: a map from each name's number to the
+/// value in its target.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 struct Names(BTreeMap<u32, u64>);
 
@@ -87,8 +89,8 @@ impl Object for Names {
     }
 }
 
-/// Checks that the history is linearizable. The workers listed in `broken` may fail or leave operations
-/// unfinished.
+/// Checks that the file operations that the test workers logged in `events` are linearizable. The workers
+/// listed in `broken` may fail or leave operations unfinished.
 ///
 /// # Errors
 /// A description of the first violation found.
@@ -130,7 +132,8 @@ pub fn check(events: &[Event], broken: &[u32]) -> anyhow::Result<Summary> {
     Ok(Summary { done: spans.len() - unknown, unknown })
 }
 
-/// Describes a violation at operation `at`, listing the operations just before it and concurrent with it.
+/// Builds the error for a linearizability violation at `spans[at]` on shared object `number`. It lists the
+/// operations just before that one and concurrent with it.
 fn contradiction(spans: &[Span<Completed>], at: usize, number: u32) -> anyhow::Error {
     const SHOWN: usize = 12;
     let end = spans[at].returned_ns.unwrap_or(u64::MAX);
@@ -175,8 +178,8 @@ fn spans(events: &[Event], broken: &[u32]) -> anyhow::Result<Vec<Span<Completed>
     Ok(spans)
 }
 
-/// Checks the append log: each value appears once, in an order consistent with real time, and each read sees
-/// a prefix with all appends that preceded it.
+/// Checks the test operations on the shared append-only file: each value appears once, in an order consistent
+/// with real time, and each read sees a prefix with all appends that preceded it.
 fn log(spans: &[Span<Completed>]) -> anyhow::Result<()> {
     let reads = spans.iter().filter_map(|span| match &span.operation {
         (FileOperation::ReadLog, Some(Outcome::Values(values))) => Some((span, values)),

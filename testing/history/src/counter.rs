@@ -8,7 +8,8 @@ fn ticks() -> u64 {
     unsafe { core::arch::x86_64::_rdtsc() }
 }
 
-/// A stub, because User Mode Linux runs only on x86.
+/// Stands in for reading the time stamp counter on other architectures, and returns 0. Only User Mode Linux
+/// nodes need that counter, and they run only on x86.
 #[cfg(not(target_arch = "x86_64"))]
 fn ticks() -> u64 {
     0
@@ -22,7 +23,7 @@ pub fn khz(watched: Duration) -> u64 {
     (u128::from(after - before) * 1_000_000 / elapsed.as_nanos()) as u64
 }
 
-/// The counter's current value in nanoseconds, given its frequency.
+/// Reads the CPU's time stamp counter and converts it to nanoseconds. `khz` is the counter's frequency.
 pub(crate) fn ns(khz: u64) -> u64 {
     (u128::from(ticks()) * 1_000_000 / u128::from(khz.max(1))) as u64
 }

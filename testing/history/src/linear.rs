@@ -15,7 +15,7 @@ pub trait Object: Clone + Eq + Hash {
 /// An operation and the time interval in which it ran.
 #[derive(Clone, Debug)]
 pub struct Span<T> {
-    /// The time of the call.
+    /// The time at which the operation was called, in nanoseconds.
     pub called_ns: u64,
     /// The time of the return, or `None` if it never returned and may or may not have taken effect.
     pub returned_ns: Option<u64>,

@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::counter;
 use crate::event::{Event, EventKind, FileOperation, LOG_RECORD_BYTES, LockKind, Outcome};
 
-/// A workload: one family of operations on one kind of shared object.
+/// A workload of the linearizability test: one family of operations on files or names that all workers share.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Kind {
     /// Write and read whole one-page files
@@ -39,7 +39,8 @@ pub enum Kind {
     Locks,
 }
 
-/// The parameters of one worker.
+/// The settings of one worker of the linearizability test, whose threads run random operations on shared
+/// files.
 #[derive(Args, Clone, Debug)]
 pub struct Work {
     /// The shared directory, which must have been prepared
@@ -78,7 +79,8 @@ struct Thread<'a> {
     log: &'a (dyn Fn(&Event) + Sync),
     number: u32,
     values: u64,
-    /// The entries that this thread has created in the listed directory.
+    /// The values that name the files which this test thread has created in the shared directory that the
+    /// workers list.
     entered: Vec<u64>,
     readers: Vec<File>,
     mapped: Vec<Mapped>,
@@ -112,7 +114,8 @@ impl Work {
         self.top.join(format!("{name}-{number}"))
     }
 
-    /// Creates the shared files. Call it once, before any worker starts.
+    /// Creates the files in `top` that the workers of the linearizability test share. Call it once, before
+    /// any worker starts.
     ///
     /// # Errors
     /// If a file cannot be created or synced.
@@ -349,8 +352,8 @@ impl<'a> Thread<'a> {
     }
 }
 
-/// Takes or releases the lock, waiting if necessary. Uses open file description locks, because plain fcntl(2)
-/// locks do not distinguish threads.
+/// Takes a lock on `file` if `is_wanted` is set, waiting if necessary, and otherwise releases it. A
+/// byte-range lock is an open file description lock, because plain fcntl(2) locks do not distinguish threads.
 fn lock(file: &File, lock_kind: LockKind, is_wanted: bool) -> io::Result<()> {
     match lock_kind {
         LockKind::Whole if is_wanted => Ok(flock(file, FlockOperation::LockExclusive)?),

@@ -14,8 +14,9 @@ use fuse::{Answer, Errno};
 use crate::node::{Body, State, now};
 use crate::{CACHE_TIMEOUT, MemoryFs, Outcome, REQUESTS_ATTRIBUTE};
 
-/// The new value of one timestamp in a SETATTR: now if the bit `present` is set, `at` if the bit `given` is
-/// set, otherwise `None`.
+/// Returns the new value of one timestamp in a SETATTR request. `given` and `present` are bits of
+/// `set.valid`: with `present` the result is the current time, with only `given` it is `at`, and with neither
+/// it is `None`.
 fn time(set: &SetattrIn, given: u32, present: u32, at: (u64, u32)) -> Option<Duration> {
     match set.valid & (given | present) {
         0 => None,

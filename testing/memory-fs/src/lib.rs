@@ -182,7 +182,8 @@ impl MemoryFs {
         Ok(Answer::Opened(OpenOut { open_flags, ..OpenOut::default() }))
     }
 
-    /// Reports a huge size, since the only real limit is memory.
+    /// Builds the STATFS reply. It reports a huge size, since the only real limit of this file system is
+    /// memory.
     fn usage(&self) -> StatfsOut {
         let blocks = 1 << 28;
         StatfsOut {

@@ -25,10 +25,11 @@ use perform::Performer;
 
 pub use survival::check_survival;
 
-/// Number of steps in a turn. All files are closed at its end, so that another mount can continue.
+/// Number of operations in a turn, which is one batch of the random test workload. All files are closed at
+/// the end of a turn, so that another mount can run the next one.
 pub const TURN_STEPS: u64 = 500;
 
-/// A seeded sequence of operations, and the model of the tree after the current step.
+/// A seeded sequence of random test operations, and the model of the tree after those generated so far.
 pub struct History {
     seed: u64,
     random: Rng,
@@ -36,31 +37,34 @@ pub struct History {
     step: u64,
 }
 
-/// A generated operation and its expected result.
+/// A randomly generated test operation, and the result that the model of the tree predicts for it.
 struct Drawn {
     operation: Operation,
     expected: Result<(), Errno>,
 }
 
 impl History {
-    /// Starts the sequence for `seed` at step 0, with an empty tree.
+    /// Starts the sequence of random test operations for `seed`, with an empty tree and no operation applied
+    /// yet.
     pub fn new(seed: u64) -> Self {
         Self { seed, random: Rng::with_seed(seed), model: model::Model::default(), step: 0 }
     }
 
-    /// The number of steps taken so far.
+    /// The number of random test operations generated so far.
     pub fn step(&self) -> u64 {
         self.step
     }
 
-    /// Advances the model to step number `step`, without touching a file system.
+    /// Advances the model of the test tree until `step` random operations have been applied in total, without
+    /// touching a file system.
     pub fn advance_to(&mut self, step: u64) {
         while self.step < step {
             self.next();
         }
     }
 
-    /// The expected manifest after the current step.
+    /// The manifest (listing of all paths and their attributes) that the test tree must have after the
+    /// operations generated so far.
     pub fn manifest(&self) -> Manifest {
         self.model.manifest()
     }
@@ -75,7 +79,8 @@ impl History {
         Drawn { operation, expected }
     }
 
-    /// Checks that the tree at `top` matches the model after the current step.
+    /// Checks that the real tree at `top` matches what the model predicts after the operations generated so
+    /// far.
     pub fn check(&self, top: &Path) -> anyhow::Result<()> {
         let mut text = Vec::new();
         scan(top, &mut text)?;
@@ -86,7 +91,7 @@ impl History {
             .with_context(|| format!("seed {}, after step {}", self.seed, self.step))
     }
 
-    /// Takes the next step in the model and on the real tree, and compares the results.
+    /// Applies the next random test operation to the model and to the real tree, and compares the results.
     fn perform(&mut self, performer: &mut Performer) -> anyhow::Result<Operation> {
         // A read does not change the model, so it can be compared afterwards.
         let Drawn { operation, expected } = self.next();
@@ -115,8 +120,9 @@ impl History {
     }
 }
 
-/// Runs the given turns on the tree at `top`, checking the whole tree before and after. Earlier turns must
-/// have been applied already. After each sync, writes the step's number to the file `stable`.
+/// Runs the given turns (batches of `TURN_STEPS` random operations) on the tree at `top`, checking the whole
+/// tree before and after. Earlier turns must have been applied already. After each sync, writes the number of
+/// operations so far to the file `stable`.
 pub fn churn(top: &Path, seed: u64, turns: Range<u64>, stable: Option<&Path>) -> anyhow::Result<()> {
     let mut history = History::new(seed);
     history.advance_to(turns.start * TURN_STEPS);

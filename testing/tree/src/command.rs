@@ -30,18 +30,18 @@ pub enum Command {
     },
     /// Apply random operations to a tree, and check it before and after
     Churn {
-        /// The root of the tree, which must be empty before turn 0
+        /// The root of the tree, which must be empty before the first batch of operations (turn 0)
         top: PathBuf,
         /// The seed for the sequence of operations
         #[arg(long)]
         seed: u64,
-        /// The first turn to run; earlier turns must have been applied already
+        /// The first turn (batch of operations) to run; earlier turns must have been applied already
         #[arg(long, default_value_t = 0)]
         from: u64,
-        /// Number of turns to run
+        /// Number of turns (batches of operations) to run
         #[arg(long, default_value_t = 1, help = format!("How many turns of {TURN_STEPS} steps"))]
         turns: u64,
-        /// Write the number of the last durable step to this file
+        /// Write the number of the last operation that is known to be durable to this file
         #[arg(long, value_name = "FILE")]
         stable: Option<PathBuf>,
     },

@@ -23,7 +23,8 @@ pub type Fields = BTreeMap<String, String>;
 /// printable ASCII are escaped as in Rust byte strings.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Manifest {
-    /// The fields stay unparsed until needed, because a manifest may have 100,000 lines.
+    /// For each path, the text of its fields. The fields stay unparsed until needed, because a manifest may
+    /// have 100,000 lines.
     lines: BTreeMap<String, String>,
 }
 
@@ -82,7 +83,7 @@ impl Manifest {
         }
     }
 
-    /// The number of paths, including the root.
+    /// The number of paths in the manifest, including the root directory.
     pub fn len(&self) -> usize {
         self.lines.len()
     }

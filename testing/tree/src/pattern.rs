@@ -1,7 +1,8 @@
 //! Deterministic test data. Each byte depends on a stamp and on its file offset, so misplaced data is
 //! detected.
 
-/// Fills `into` with the pattern `stamp`, starting at file offset `offset`.
+/// Fills `into` with the deterministic test data that the seed `stamp` generates for a file, starting at file
+/// offset `offset`.
 pub fn fill(stamp: u64, offset: u64, into: &mut [u8]) {
     let mut word = [0; 8];
     for (index, byte) in into.iter_mut().enumerate() {
@@ -13,7 +14,7 @@ pub fn fill(stamp: u64, offset: u64, into: &mut [u8]) {
     }
 }
 
-/// Returns the first `length` bytes of the pattern `stamp`.
+/// Returns the first `length` bytes of the deterministic test data that the seed `stamp` generates.
 pub fn bytes(stamp: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fill(stamp, 0, &mut bytes);

@@ -14,7 +14,7 @@ use anyhow::Context;
 
 use crate::pattern;
 
-/// The parameters of `populate`.
+/// The seed and the largest directory size for filling a test file system with every kind of file.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// The seed for file contents.
@@ -36,10 +36,10 @@ pub fn populate(top: &Path, plan: Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates files and directories below the root, giving each write its own pattern.
+/// Creates the files and directories of a test tree, generating different data for each write.
 struct Filler {
     top: PathBuf,
-    /// The stamp of the most recent write, incremented for each new one.
+    /// The seed of the test data for the most recent write. It is incremented for each new write.
     next_stamp: u64,
     block_bytes: usize,
 }
@@ -61,7 +61,8 @@ impl Filler {
         Ok(full)
     }
 
-    /// Creates a file with `bytes` bytes of a new pattern.
+    /// Creates a file at `path` in the test tree, and writes `bytes` bytes of newly generated test data to
+    /// it.
     fn file(&mut self, path: &str, bytes: usize) -> anyhow::Result<File> {
         let file = OpenOptions::new()
             .read(true)
@@ -73,7 +74,7 @@ impl Filler {
         Ok(file)
     }
 
-    /// Overwrites a range of a file with a new pattern.
+    /// Overwrites `bytes` bytes of `file` at `offset` with newly generated test data.
     fn write(&mut self, file: &File, mut offset: u64, mut bytes: usize) -> anyhow::Result<()> {
         const PART_BYTES: usize = 1 << 20;
         self.next_stamp += 1;

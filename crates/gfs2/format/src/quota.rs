@@ -90,9 +90,9 @@ pub struct StatfsChange {
 )]
 #[repr(C)]
 pub struct InumRange {
-    /// The next unused number of the range.
+    /// The next unused inode number of the reserved range.
     pub start: U64,
-    /// The count of numbers left in the range.
+    /// The number of inode numbers left in the reserved range.
     pub length: U64,
 }
 

@@ -86,7 +86,7 @@ impl RgrpRun {
         self.addr + self.groups * u64::from(self.distance)
     }
 
-    /// The `rindex` entry for the run's resource group number `index`.
+    /// Builds the `rindex` entry for resource group number `index` of this sequence of equally sized groups.
     pub fn entry(&self, index: u64) -> RindexEntry {
         let addr = self.addr + index * u64::from(self.distance);
         RindexEntry {
@@ -108,7 +108,8 @@ fn bitmap_capacities(block: BlockSize) -> (u32, u32) {
     (each(size_of::<RgrpHeader>()), each(HEADER_BYTES))
 }
 
-/// The number of blocks reserved for header and bitmap in a resource group of `distance` blocks.
+/// The number of blocks reserved for header and bitmap in a resource group whose start is `distance` blocks
+/// before the next group's.
 fn reserved_header_blocks(block: BlockSize, distance: u32) -> u32 {
     let (first, more) = bitmap_capacities(block);
     let mut further = 0;

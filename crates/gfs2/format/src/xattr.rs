@@ -88,8 +88,8 @@ pub struct Attribute<'a> {
     pub offset: usize,
     /// Byte offset of the preceding record, or `None` for the first record.
     pub previous: Option<usize>,
-    /// `None` if the record is unused. An unused record can still point to blocks that have not been freed
-    /// yet.
+    /// The attribute's namespace, or `None` if the record is unused. An unused record can still point to
+    /// blocks that have not been freed yet.
     pub namespace: Option<Namespace>,
     /// The attribute's name without its namespace prefix.
     pub name: &'a [u8],

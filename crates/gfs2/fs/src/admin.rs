@@ -72,7 +72,7 @@ pub enum Request {
         stripe_width: u32,
         /// Size of one disk's chunk in blocks, or 0.
         stripe_unit: u32,
-        /// Only report the result, without changing anything.
+        /// Only report how much the file system would grow, without changing anything.
         #[serde(rename = "is_dry")]
         is_dry_run: bool,
     },

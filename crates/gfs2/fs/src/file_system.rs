@@ -35,7 +35,8 @@ pub struct FileSystem {
     core: Mutex<Core>,
     /// Signalled when a freeze ends. Used with the `core` mutex.
     thawed: Condvar,
-    /// The reason for the first withdraw. Once it is set, `core` fails.
+    /// The reason why the file system first withdrew. Once it is set, locking the in-core state with `core`
+    /// fails.
     withdrawn: OnceLock<String>,
 }
 

@@ -35,16 +35,17 @@ use crate::transaction::data_write::{DataWrite, WriteSource};
 /// Size of each of the two record areas. A transaction is committed once it fills half of its area.
 const AREA_BYTES: u64 = 16 << 20;
 
-/// Writes within a page are atomic if the process is killed. The file has one page for the `FileHeader`, one
-/// for the threads' request IDs and one for inherited request IDs, followed by the two areas.
+/// The page size of the redo log's file. A write within one page is atomic even if the process is killed. The
+/// file has one page for the `FileHeader`, one for the threads' request IDs and one for inherited request
+/// IDs, followed by two areas for records.
 const PAGE_BYTES: u64 = 4096;
 const THREAD_SLOTS_OFFSET: u64 = PAGE_BYTES;
 const INHERITED_IDS_OFFSET: u64 = 2 * PAGE_BYTES;
 const AREAS_OFFSET: u64 = 3 * PAGE_BYTES;
 const _: () = assert!(THREAD_SLOTS * size_of::<u64>() == PAGE_BYTES as usize);
 
-/// Changed ranges separated by fewer unchanged bytes than this are merged, since a new step would take more
-/// space.
+/// Changed byte ranges of a block that are separated by fewer unchanged bytes than this are merged in a redo
+/// record, since the header of a separate change would take more space.
 const GAP_BYTES: usize = size_of::<StepHeader>();
 
 /// A log of uncommitted operations in a memfd. The supervisor keeps a copy of the descriptor and passes it to
@@ -56,7 +57,8 @@ pub struct RedoLog {
     record: Vec<u8>,
 }
 
-/// The transaction being recorded, and the number of bytes that its records occupy.
+/// The part of the redo log that is being filled: the sequence number of its journal transaction, and the
+/// number of bytes that its records occupy.
 #[derive(Clone, Copy, Debug, Default)]
 struct Area {
     sequence: u64,
@@ -78,11 +80,12 @@ const LAYOUT: u32 = 2;
 struct RecordHeader {
     /// Nonzero once the record's data writes have reached the device. Set later, so the checksum excludes it.
     is_written: u32,
-    /// CRC-32 of the rest of the header and of the steps.
+    /// CRC-32 of the rest of the redo record's header and of the changes that follow it.
     checksum: u32,
     sequence: u64,
     request: u64,
-    /// The `ThreadSlot` of the thread that ran the operation.
+    /// The index of the slot in the redo log where the thread that ran the operation stores its last request
+    /// ID.
     thread_slot: u64,
     statfs: StatfsChange,
     steps_bytes: u64,
@@ -90,7 +93,8 @@ struct RecordHeader {
 
 const UNSUMMED_BYTES: usize = 8;
 
-/// The header of one step of a record. `len` bytes of data follow, except for `REVOKE` and `ZEROES`.
+/// The header of one change within a redo record. `len` bytes of data follow, except for the kinds `REVOKE`
+/// and `ZEROES`.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct StepHeader {
@@ -105,12 +109,13 @@ struct StepHeader {
 const REVOKE: u32 = 0;
 const METADATA: u32 = 1;
 const DATA: u32 = 2;
-/// Flag for `METADATA` or `DATA`: the block is new, and starts out as zeroes.
+/// A flag on a `METADATA` or `DATA` change in a redo record: the block is newly allocated, and starts out as
+/// zeroes.
 const NEW: u32 = 4;
 const WRITE: u32 = 8;
 const ZEROES: u32 = 9;
 
-/// One parsed step of a redo record, for the next daemon to reapply.
+/// One parsed change from a redo record, for the next mount daemon to reapply.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum RedoOp {
     Revoke(u64),
@@ -179,8 +184,8 @@ impl RedoLog {
         WriteMarker(Arc::clone(&self.memory))
     }
 
-    /// Returns whether the current area is more than half full, in which case the transaction should be
-    /// committed.
+    /// Returns whether the running transaction's records fill more than half of their space in the redo log,
+    /// in which case the transaction should be committed.
     pub(crate) fn is_half_full(&self) -> bool {
         self.area.bytes > AREA_BYTES / 2
     }
@@ -190,7 +195,7 @@ impl RedoLog {
         self.record.extend_from_slice(bytes);
     }
 
-    /// Starts a new record, discarding any unfinished one.
+    /// Starts the redo record of a new operation, discarding any unfinished record.
     pub(crate) fn begin(&mut self) {
         self.record.clear();
         self.record.resize(size_of::<RecordHeader>(), 0);
@@ -365,8 +370,8 @@ fn next_difference(before: Option<&[u8]>, after: &[u8], from: usize) -> Option<s
     Some(start..end)
 }
 
-/// Parses a record's steps, omitting data writes if `is_written` is set. Returns `None` if they are
-/// malformed.
+/// Parses the changes in a redo record, omitting data writes if `is_written` is set. Returns `None` if they
+/// are malformed.
 fn parse_steps(mut bytes: &[u8], is_written: bool) -> Option<Vec<RedoOp>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {

@@ -31,7 +31,8 @@ struct Completed<T> {
 }
 
 enum Undo {
-    /// The buffer that was cached at this address before the attempt, if any.
+    /// A block address, and the buffer that was cached for it before the attempt, if any. A rollback restores
+    /// that buffer.
     Block(u64, Option<Buffer>),
     Revoked(u64),
 }
@@ -47,8 +48,8 @@ pub(crate) struct Transaction<'a> {
     writes: Vec<DataWrite>,
     attempt: u64,
     undo: Vec<Undo>,
-    /// The inode whose dinode was accessed last. Its glock is taken to protect every block accessed next,
-    /// except resource group blocks.
+    /// The inode whose dinode was accessed last. Blocks accessed after it are assumed to be protected by this
+    /// inode's glock, except for resource group blocks.
     inode: u64,
 }
 
@@ -76,7 +77,8 @@ impl Transaction<'_> {
         result
     }
 
-    /// Checks glocks and journal space for the attempt's changes, and appends them to the redo log.
+    /// Checks that this node has the glocks and the journal space for the operation's changes, and appends
+    /// the changes to the redo log.
     fn admit(&mut self) -> Attempt<Option<(u64, WriteMarker)>> {
         self.require_glocks_for_changes()?;
         let Core { log: Some(log), redo, cache, statfs, geometry, .. } = &mut *self.core else {

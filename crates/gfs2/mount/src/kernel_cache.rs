@@ -15,8 +15,8 @@ pub struct KernelCache {
 }
 
 impl KernelCache {
-    /// Probes whether the kernel can expire dentries, by expiring them all. Call it before anything is
-    /// cached.
+    /// Creates the invalidator of the kernel's caches. It finds out whether the kernel can expire dentries by
+    /// asking it to expire them all, so call it before anything is cached.
     pub fn new(notifier: Notifier<Arc<Device>>, root: u64) -> Self {
         let can_expire_dentries = notifier.expire_all().is_ok();
         Self { notifier, root, can_expire_dentries }

@@ -56,7 +56,8 @@ pub struct LowSpace {
 }
 
 impl LowSpace {
-    /// Creates the state, and the receiver to pass to `Handler::answer_deferred_getattrs`.
+    /// Creates the detector of low free space, and the channel of deferred GETATTR requests to pass to
+    /// `Handler::answer_deferred_getattrs`.
     pub fn new(notifier: Notifier<Arc<Device>>, has_writeback_cache: bool) -> (Self, Receiver<Call>) {
         let (deferred, receiver) = channel();
         // Leave a margin: the kernel caches more data while earlier writes are still being allocated.
@@ -111,8 +112,8 @@ impl LowSpace {
         }
     }
 
-    /// Handles the result of a WRITE. For writeback while space is low, records any error and invalidates the
-    /// attributes.
+    /// Handles the result of a FUSE WRITE. If it came from the writeback cache while space is low, records
+    /// any error for the application and invalidates the kernel's cached attributes of the file.
     pub fn written(&self, fs: &FileSystem, node: u64, ino: u64, write: &WriteIn, done: &Result<(), Error>) {
         if write.write_flags & WRITE_CACHE == 0 || !self.is_low(fs) {
             return;
@@ -146,7 +147,7 @@ impl LowSpace {
         let _ = deferred.as_ref().map(|deferred| deferred.send(call));
     }
 
-    /// Closes the channel of deferred requests, which ends its thread.
+    /// Closes the channel of deferred GETATTR requests, which ends the thread that answers them.
     pub fn shut_down(&self) {
         self.deferred.lock().unwrap_or_else(PoisonError::into_inner).take();
     }

@@ -41,7 +41,7 @@ pub enum RemountFailure {
     Kernel(io::Error),
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// The daemon's own `RemountFailure`, as the helper receives it.
+    /// The mount daemon refused the remount. Holds the daemon's error message.
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -53,8 +53,8 @@ pub enum RemountFailure {
     Supervisor(io::Error),
 }
 
-/// Applies a remount in the kernel and in the daemon. The kernel goes first for read-only, and last
-/// otherwise.
+/// Applies a remount in the kernel and in the mount daemon. For a read-only remount the kernel is changed
+/// first; otherwise the daemon is.
 pub fn remount(request: &MountRequest) -> Result<(), RemountFailure> {
     let kernel = || fuse::remount(&request.directory, request.flags).map_err(RemountFailure::Kernel);
     let daemon = || {

@@ -9,7 +9,8 @@ use rustix::mount::MountFlags;
 use crate::handler::Handler;
 use crate::options::MountRequest;
 
-/// How often the state is sampled, which bounds the delay of events for a withdraw, low space or a freeze.
+/// How often the mount's state is sampled for status reports. This bounds the delay of events for a withdraw,
+/// low space or a freeze.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Registers the daemon for status queries. `lock_table` is given only for a shared mount.

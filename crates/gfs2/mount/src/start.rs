@@ -25,7 +25,7 @@ pub const NOT_RESTARTABLE: &str = "alone";
 /// resolved once, so that all workers of a mount use the same path to the data.
 pub const DRBD_SOCKET_VARIABLE: &str = "LOCKSTEP_GFS2_MIRROR";
 
-/// The first argument of the supervisor process, and of the worker process.
+/// The first command-line argument that makes `mount.gfs2` run as the supervisor process.
 const SUPERVISOR: &str = "--holder";
 const WORKER: &str = "--worker";
 

@@ -44,7 +44,7 @@ pub struct UnlinkedInodes {
 }
 
 impl UnlinkedInodes {
-    /// Creates the tracker, and the receiver to pass to `run_delete_worker`.
+    /// Creates an empty tracker of unlinked inodes, and the task channel to pass to `run_delete_worker`.
     pub fn new() -> (Self, Receiver<Task>) {
         let (tasks, receiver) = channel();
         let tasks = Mutex::new(Some(tasks));

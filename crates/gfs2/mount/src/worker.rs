@@ -37,7 +37,8 @@ use crate::remount::{Controller, REMOUNTED_OPTIONS};
 use crate::start::{DRBD_SOCKET_VARIABLE, NOT_RESTARTABLE};
 use crate::unlinked::UnlinkedInodes;
 
-/// The names under which the supervisor stores the FUSE session, the redo log and the control socket.
+/// The name under which the supervisor keeps the FUSE session for the next worker. The following constants
+/// name the redo log and the control socket.
 const SESSION: &str = "session";
 const REDO: &str = "redo";
 const CONTROL_SOCKET: &str = "admin";
@@ -53,7 +54,9 @@ struct Inherited {
 }
 
 impl Inherited {
-    /// Fetches the stored state. The first worker, or one without a supervisor, gets only `request`.
+    /// Fetches the FUSE session, redo log, control socket and remounted options that the previous worker
+    /// stored with the supervisor. Without a previous worker or a supervisor, the result contains only
+    /// `request`.
     fn restore(supervisor: Option<&mut Supervisor>, request: &MountRequest) -> Result<Self, WorkerError> {
         let mut inherited: Self =
             Self { session: None, redo: None, control_socket: None, request: request.clone() };

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use gfs2_fs::admin::Account;
 
-/// getent(1) resolves names through NSS, which includes network directories such as LDAP.
+/// The program that looks up users and groups. getent(1) resolves names through NSS, which includes network
+/// directories such as LDAP.
 const PROGRAM: &str = "getent";
 
 /// A name that NSS does not know.

@@ -30,7 +30,7 @@ enum Command {
         /// A block number, an absolute path in the file system, or a system file: master, root, rindex,
         /// journal0, statfs, quota, … [default: superblock]
         what: Option<String>,
-        /// Print JSON
+        /// Print the decoded block as JSON instead of text
         #[arg(long)]
         json: bool,
     },

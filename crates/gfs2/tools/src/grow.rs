@@ -19,7 +19,7 @@ use crate::mounted;
 /// The exit status if the file system did not grow; upstream returns -1.
 const NOT_GROWN: u8 = 255;
 
-/// The verbosity levels of gfs2-utils (`MSG_*`).
+/// The lowest verbosity level at which errors are printed. The levels are those of gfs2-utils (`MSG_*`).
 const ERROR: i32 = 3;
 const NOTICE: i32 = 5;
 const INFO: i32 = 6;

@@ -20,7 +20,7 @@ const QUOTA_CHANGE_MIB: std::ops::RangeInclusive<u32> = 1..=64;
 /// The default journal size of gfs2-utils (`LGFS2_DEFAULT_JSIZE`).
 const DEFAULT_JOURNAL_MIB: u32 = 128;
 
-/// The exit statuses for a usage error and for a failure (upstream's -1).
+/// The exit status of `gfs2_jadd` for a usage error.
 const USAGE: u8 = 1;
 const FAILED: u8 = 255;
 

@@ -90,7 +90,8 @@ impl From<PlanError> for LayoutError {
 /// The default journal size in MiB for a file system of `blocks` blocks, or `None` if it is too small for its
 /// journals.
 pub fn default_journal_mib(block: BlockSize, blocks: u64, journals: u32) -> Option<u32> {
-    /// Pairs of an upper bound on the blocks per journal and the journal size in blocks below that bound.
+    /// The default journal sizes, as pairs of a limit and a size in blocks. The first pair whose limit
+    /// exceeds the file system's blocks per journal applies.
     const SIZES: [(u64, u64); 5] =
         [(512 << 10, 4096), (2 << 20, 8192), (4 << 20, 16384), (256 << 20, 32768), (2560 << 20, 131_072)];
     const BIGGEST: u64 = 262_144;
@@ -113,7 +114,7 @@ pub enum Step {
     Group(u64),
     /// Writing the system files and the root directory.
     SystemFiles,
-    /// Flushing everything else, then writing the superblock.
+    /// The last stage of mkfs: flushing all earlier writes, then writing the superblock.
     Superblock,
 }
 

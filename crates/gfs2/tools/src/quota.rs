@@ -43,7 +43,7 @@ pub enum Command {
         /// Show only this group, by name or number
         #[arg(long, value_parser = accounts::group, conflicts_with = "user")]
         group: Option<Account>,
-        /// Print JSON
+        /// Print the quotas as JSON instead of text
         #[arg(long)]
         json: bool,
     },

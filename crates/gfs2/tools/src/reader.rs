@@ -36,9 +36,10 @@ pub enum ReadError {
     /// The argument is not a block number, an absolute path or the name of a system file.
     #[error("{what}: not a block number, an absolute path, or one of {names}")]
     Unknown {
-        /// The argument as given.
+        /// The user's argument that names neither a block nor a file, as it was given.
         what: String,
-        /// The valid system file names, separated by commas.
+        /// The names of the system files that the user could have given, separated by commas, for the error
+        /// message.
         names: String,
     },
     /// A directory has no entry with this name.
@@ -60,7 +61,7 @@ pub struct Reader<'a> {
 pub struct Inode {
     /// The block address, which is also the inode number.
     pub addr: u64,
-    /// The fixed part of the block.
+    /// The fixed-size fields at the start of the dinode block.
     pub dinode: Dinode,
     /// The rest of the block: stuffed data, pointers or directory entries.
     pub body: Vec<u8>,

@@ -6,8 +6,8 @@ use cluster_engine::{Config, Event, Membership, Witness};
 use cluster_format::Heartbeat;
 use units::Instant;
 
-/// Checks that a decoded heartbeat survives a round trip, and that a node and a witness handle it without
-/// panicking.
+/// Fuzz target: checks that a cluster heartbeat decoded from the input is unchanged by encoding and decoding,
+/// and that a node and a witness handle it without panicking.
 pub fn run(input: &[u8]) {
     let Ok(beat) = Heartbeat::decode(input) else { return };
     assert_eq!(Heartbeat::decode(&beat.encode()), Ok(beat.clone()));

@@ -5,8 +5,8 @@ use cluster_format::dlm::{Body, Packet, lockspace_id};
 
 const SPACE: &str = "test";
 
-/// Decodes a stream of packets, checks that each survives a round trip, and feeds it to a lock manager in
-/// recovery.
+/// Fuzz target: decodes the input as DLM packets, checks that each is unchanged by encoding and decoding, and
+/// feeds it to a lock manager that is in recovery.
 pub fn run(input: &[u8]) {
     let (mut ours, mut out) = (Manager::new(1), Vec::new());
     ours.handle_request(1, ClientRequest::Join(SPACE.to_owned()), &mut out);

@@ -3,7 +3,8 @@
 use control::frame;
 use drbd_api::admin::{Command, Response};
 
-/// Receives one frame, and decodes it both as a command and as a response.
+/// Fuzz target: reads one control socket frame from the input, and decodes it both as a DRBD command and as a
+/// response.
 pub fn run(mut input: &[u8]) {
     if let Ok(bytes) = frame::receive(&mut input, "a command", None) {
         if let Ok(command) = frame::decode::<Command>("a command", &bytes) {

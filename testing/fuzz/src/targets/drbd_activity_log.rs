@@ -2,14 +2,14 @@
 
 use drbd_format::activity_log::{BLOCK_BYTES, Transaction, replay};
 
-/// The number of blocks in the ring that drbdmeta creates: one stripe of 32 KiB.
+/// The number of blocks in the activity log that drbdmeta creates: one stripe of 32 KiB.
 const BLOCKS_MAX: usize = 8;
 
 /// Offset of `crc32c` in `struct al_transaction_on_disk`.
 const CHECKSUM_AT: usize = 8;
 
-/// Replays the input as a ring of transactions: first unchanged, then with corrected checksums to reach the
-/// code behind that check.
+/// Fuzz target: replays the input as DRBD's on-disk activity log, first unchanged and then with corrected
+/// checksums, to reach the code behind the checksum test.
 pub fn run(input: &[u8]) {
     let blocks = input.len().div_ceil(BLOCK_BYTES).clamp(1, BLOCKS_MAX);
     let mut ring = vec![0; blocks * BLOCK_BYTES];

@@ -5,7 +5,8 @@ use drbd_format::bitmap::Bitmap;
 /// The maximum bitmap size in bits, which covers a 1 GiB device.
 const BITS_MAX: u64 = 1 << 18;
 
-/// Decodes the runs into a bitmap, and checks that the bitmap survives a round trip.
+/// Fuzz target: decodes the input as a run-length encoded DRBD bitmap, and checks that encoding and decoding
+/// that bitmap again gives the same bits.
 pub fn run(input: &[u8]) {
     let Some((&[low, high, encoding], code)) = input.split_first_chunk() else { return };
     let bits = u64::from(u16::from_be_bytes([high, low])) * 5 % BITS_MAX;

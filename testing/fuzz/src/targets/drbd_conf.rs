@@ -54,7 +54,8 @@ impl Files for MemoryFiles {
     }
 }
 
-/// Loads the configuration, and renders either its resources or its errors.
+/// Fuzz target: loads the input as a DRBD configuration, and formats either its resources or its errors as
+/// text.
 pub fn run(input: &[u8]) {
     match load_from(&MemoryFiles::of(input), Path::new(MAIN)) {
         Ok(config) => {

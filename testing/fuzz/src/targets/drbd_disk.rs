@@ -13,7 +13,8 @@ use drbd_node::attach;
 /// The length of the superblock's fields. The rest of its block must be zero.
 const SUPER_BLOCK_HEAD_BYTES: usize = 96;
 
-/// Reads the meta-data from the simulated disk, and attaches it to an engine.
+/// Fuzz target: reads DRBD meta-data from a simulated disk built from the input, and attaches that disk to a
+/// DRBD engine.
 pub fn run(input: &[u8]) {
     let Some((choice, rest)) = input.split_first() else { return };
     let placement = match choice % 4 {

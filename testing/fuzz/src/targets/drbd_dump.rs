@@ -10,7 +10,7 @@ use drbd_tools::meta_disk::{Dump, MetaDisk};
 /// The size of the disk against which dumps are validated.
 const DISK_BYTES: u64 = 64 << 20;
 
-/// An empty disk, of which the parser uses only the size.
+/// An empty meta-data disk for fuzzing the DRBD dump parser, which uses only the disk's size.
 fn disk() -> &'static MetaDisk {
     static DISK: OnceLock<MetaDisk> = OnceLock::new();
     DISK.get_or_init(|| {
@@ -22,7 +22,7 @@ fn disk() -> &'static MetaDisk {
     })
 }
 
-/// Parses the input as a meta-data dump.
+/// Fuzz target: parses the input as a DRBD meta-data dump, as `drbdmeta restore-md` does.
 pub fn run(input: &[u8]) {
     let _ = Dump::parse(disk(), &String::from_utf8_lossy(input), &mut io::sink());
 }

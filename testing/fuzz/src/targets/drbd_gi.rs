@@ -3,7 +3,8 @@
 use drbd_format::meta::MetaFlags;
 use drbd_tools::meta_disk::generations::{line, parse};
 
-/// Checks that any accepted text survives being printed and parsed again.
+/// Fuzz target: parses the input as DRBD generation identifiers, and checks that accepted ones are unchanged
+/// by printing and parsing them again.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let before = ([1, 2, 3, 4], MetaFlags::AL_CLEAN);

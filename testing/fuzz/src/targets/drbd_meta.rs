@@ -2,7 +2,8 @@
 
 use drbd_format::meta::{SUPER_BLOCK_BYTES, SuperBlock};
 
-/// Decodes the input, also padded with zeroes to a full block, and checks the round trip.
+/// Fuzz target: decodes the input as a DRBD meta-data superblock, both as given and padded to a full block.
+/// An accepted block must be unchanged by encoding and decoding it again.
 pub fn run(input: &[u8]) {
     let mut block = [0; SUPER_BLOCK_BYTES];
     let length = input.len().min(SUPER_BLOCK_BYTES);

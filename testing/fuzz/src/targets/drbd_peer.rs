@@ -18,13 +18,15 @@ use honest::Peer;
 use node::{Node, Outgoing};
 use script::Script;
 
-/// Maximum number of well-behaved rounds before the scripted steps.
+/// Maximum number of rounds in which the simulated DRBD peer answers all packets correctly, before the fuzz
+/// input starts to direct it.
 const HONEST_ROUNDS_MAX: usize = 40;
 
-/// Maximum number of times that one step repeats a packet.
+/// Maximum number of times that one action of the fuzz input makes the simulated DRBD peer repeat a packet.
 const REPEATED_MAX: usize = 64;
 
-/// Runs the input as a script, then disconnects and checks that the node releases its buffers.
+/// Fuzz target: lets the input direct a misbehaving peer of a DRBD node, then disconnects and checks that the
+/// node releases its buffers.
 pub fn run(input: &[u8]) {
     play(input).shut_down();
 }
@@ -166,7 +168,8 @@ fn order(script: &mut Script<'_>) -> AdminCommand {
     }
 }
 
-/// Builds an unsolicited packet from plausible fields, and returns whether it goes to the meta socket.
+/// Builds an unsolicited DRBD packet with plausible fields that the fuzz input chooses. The returned flag is
+/// true if the packet goes to the meta socket.
 fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
     let sector = script.sector();
     let blksize = script.bytes_count();

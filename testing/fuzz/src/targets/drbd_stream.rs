@@ -9,7 +9,8 @@ use drbd_node::{PacketDecoder, ReceivedPacket};
 /// on fragmentation.
 type Read = (Vec<ReceivedPacket>, bool);
 
-/// Checks that a stream decodes to the same packets however it is fragmented.
+/// Fuzz target: checks that a DRBD byte stream decodes to the same packets whether it arrives whole or in
+/// fragments.
 pub fn run(input: &[u8]) {
     let Some((&[choice, digest, cut], stream)) = input.split_first_chunk() else { return };
     let agreed = Agreed { protocol: 86 + u32::from(choice % 16), features: u32::from(choice >> 4) };

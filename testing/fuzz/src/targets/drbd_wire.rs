@@ -3,8 +3,8 @@
 
 use drbd_format::wire::{Agreed, Features, Header, Packet, Sizes, body_bytes};
 
-/// Decodes packets until a header is invalid or the input ends. Each accepted packet must survive a round
-/// trip.
+/// Fuzz target: decodes DRBD packets until a header is invalid or the input ends. Each accepted packet must
+/// be unchanged by encoding and decoding it again.
 pub fn run(input: &[u8]) {
     let Some((choice, mut bytes)) = input.split_first() else { return };
     let features = |protocol| Features { protocol_min: 86, feature_flags: 15, protocol_max: protocol };

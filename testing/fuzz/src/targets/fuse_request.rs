@@ -8,7 +8,8 @@ use fuse::abi::InitFlags;
 const EXTENDED: InitFlags =
     InitFlags::SETXATTR_EXT.or(InitFlags::SECURITY_CTX).or(InitFlags::CREATE_SUPP_GROUP);
 
-/// Parses the input as one request: unchanged, and again with the header's length corrected.
+/// Fuzz target: parses the input as one FUSE request, first unchanged and then with the length in its header
+/// corrected.
 pub fn run(input: &[u8]) {
     let mut bytes = Buffer::copy_of(input);
     let _ = Request::parse(&bytes, EXTENDED);

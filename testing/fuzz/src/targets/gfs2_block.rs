@@ -8,7 +8,7 @@ use gfs2_format::xattr::attributes;
 use gfs2_format::{BlockSize, Geometry, HEADER_BYTES, Superblock};
 use zerocopy::FromBytes;
 
-/// Pads or truncates the input to one block, and passes it to every parser.
+/// Fuzz target: pads or truncates the input to one block, and passes it to every GFS2 metadata parser.
 pub fn run(input: &[u8]) {
     let Ok(superblock) = Superblock::read(input) else { return blocks(input, 4096) };
     blocks(input, superblock.block_size().bytes());

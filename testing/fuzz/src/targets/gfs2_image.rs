@@ -174,8 +174,8 @@ fn template(disk: &Disk) -> Template {
     Template { bytes, metadata }
 }
 
-/// Applies the corruptions and exercises the file system. It may return errors or withdraw, but must not
-/// panic.
+/// Fuzz target: corrupts a GFS2 image as the input directs, then exercises the file system on it. The file
+/// system may return errors or withdraw, but must not panic.
 pub fn run(input: &[u8]) {
     static BELOW: OnceLock<[Arc<Vec<u8>>; 2]> = OnceLock::new();
     let Some((choice, changes)) = input.split_first() else { return };

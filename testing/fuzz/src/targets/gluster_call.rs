@@ -9,7 +9,8 @@ use gluster_format::program::{self, Fop};
 use gluster_format::rpc::Message;
 use gluster_format::xdr::{Reader, Xdr};
 
-/// Decodes the input as an RPC call, and checks that whatever is accepted survives a round trip.
+/// Fuzz target: decodes the input as a GlusterFS RPC call, and checks that an accepted call is unchanged by
+/// encoding and decoding it again.
 pub fn run(input: &[u8]) {
     let mut from = Reader::new(input);
     let Ok(Message::Call(call)) = Message::read(&mut from) else { return };

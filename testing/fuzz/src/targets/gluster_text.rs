@@ -3,7 +3,8 @@
 use gluster_format::store::StoreFile;
 use gluster_format::volfile;
 
-/// Parses the input in both formats, and checks that whatever is accepted survives a round trip.
+/// Fuzz target: parses the input as a GlusterFS volfile and as a glusterd store file, and checks that
+/// whatever is accepted is unchanged by printing and parsing it again.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(volumes) = volfile::parse(&text) {

@@ -13,16 +13,19 @@ use front::{Access, Frontend, Op};
 const EXPORT_BYTES: u64 = 1 << 20;
 
 thread_local! {
-    /// One server for all inputs, to also detect a client that breaks it for the next one.
+    /// The NBD server that all fuzz inputs share, so that fuzzing also detects a client that breaks the
+    /// server for the next client.
     static SERVER: RefCell<Option<(NbdServer, SocketAddr)>> = const { RefCell::new(None) };
 }
 
-/// Sends the input as one client and disconnects, completing every request that it makes.
+/// Fuzz target: sends the input to the NBD server as one client and disconnects, completing every I/O request
+/// that results.
 pub fn run(input: &[u8]) {
     requests(input);
 }
 
-/// Sends the input to the server, and returns the number of I/O requests that it produced.
+/// Sends the fuzz input to the NBD server as one client, and returns the number of I/O requests that
+/// resulted.
 fn requests(input: &[u8]) -> usize {
     SERVER.with_borrow_mut(|server| {
         let (server, address) = server.get_or_insert_with(start);
@@ -50,7 +53,8 @@ fn start() -> (NbdServer, SocketAddr) {
     (NbdServer::new(listener.into(), export).expect("a server"), address)
 }
 
-/// Completes requests until the server has no more, asserting that each lies within the export.
+/// Completes the fuzzed NBD server's I/O requests until it has no more, and returns their number. Asserts
+/// that each lies within the export.
 fn answer_all(server: &mut NbdServer) -> usize {
     let mut requests = Vec::new();
     let mut answered = 0;

@@ -38,7 +38,7 @@ const fn scenario(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>)
     Scenario { name, quick: false, needs: NEEDS, run }
 }
 
-/// Defines a scenario that is part of the quick selection.
+/// Defines a test scenario that is also included when only the quick scenarios are selected.
 const fn quick(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>) -> Scenario<Stage> {
     Scenario { name, quick: true, needs: NEEDS, run }
 }

@@ -130,8 +130,8 @@ impl KernelCluster {
         Ok(Self { nodes, directory, khz: counter::khz(CALIBRATION) })
     }
 
-    /// Runs one workload on both nodes and checks its history. `differs` describes a known violation, which
-    /// is printed instead of failing.
+    /// Runs one workload on both kernel nodes and checks that the recorded operations are linearizable.
+    /// `differs` describes a known violation, which is printed instead of failing the test.
     fn run_workload(&mut self, kind: Kind, differs: Option<&str>) -> anyhow::Result<()> {
         let interop = std::env::current_exe()?;
         let interop = interop.display();

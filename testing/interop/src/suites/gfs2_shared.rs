@@ -29,14 +29,15 @@ const NEEDS: &[Need] = &[
 
 const ALL: &[Kind] = &[Kind::Data, Kind::Mapped, Kind::Log, Kind::Names, Kind::Listing, Kind::Locks];
 
-/// The cluster and kernel reader that a scenario can reuse from the previous one.
+/// The running test cluster, and the kernel node that reads its disk, which a scenario can reuse from the
+/// previous scenario.
 #[derive(Default)]
 struct Reusable {
     stage: Option<Stage>,
     reader: Option<KernelReader>,
 }
 
-/// Defines a scenario without a fault.
+/// Defines a test scenario in which several servers work on the same files, and no fault is injected.
 macro_rules! together {
     ($name:literal, $quick:literal, $nodes:literal, $kinds:expr) => {
         Scenario {

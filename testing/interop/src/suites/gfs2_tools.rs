@@ -21,7 +21,7 @@ use crate::uml::Segment;
 const MKFS: &str = "mkfs.gfs2";
 const TUNE: &str = "tunegfs2";
 
-/// The position and size of the superblock on the device.
+/// The byte offset of the GFS2 superblock on the device.
 const SUPERBLOCK_OFFSET: u64 = 65_536;
 const SUPERBLOCK_BYTES: usize = 512;
 
@@ -250,7 +250,8 @@ fn transcript(mut command: Command, scratch: &Path, line: &str, typed: &str) -> 
     Ok(combined.replace(&scratch.display().to_string(), "FOLDER"))
 }
 
-/// Runs the same command line with gfs2-utils and with Lockstep, and requires identical output and status.
+/// Runs `program` from gfs2-utils and from Lockstep, with the arguments `line` and the standard input
+/// `typed`. Fails unless output and exit status are identical.
 fn compare(scratch: &TempDir, program: &str, line: &str, typed: &str) -> anyhow::Result<()> {
     let mut original = Command::new(format!("/usr/sbin/{program}"));
     original.arg0(program);

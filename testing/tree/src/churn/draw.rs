@@ -6,7 +6,8 @@ use rustix::fs::IFlags;
 use super::model::{Id, Model, TOP};
 use super::operation::{NewKind, Operation, RenameMode, Target, WriteMode};
 
-/// The limit on data in all files. Above it, only truncations and unlinks are generated.
+/// The limit on the data in all files of the random test workload. Above it, only truncations and unlinks are
+/// generated.
 const WRITTEN_BYTES_MAX: u64 = 24 << 20;
 
 /// Maximum number of files held open at once.
@@ -18,7 +19,8 @@ const BLOCK_BYTES_MAX: u64 = 4096;
 /// The path length above which no deeper entries are created.
 const PATH_BYTES_MAX: usize = 1_000;
 
-/// Generates the next operation for the model's current tree. `stamp` seeds any data that it writes.
+/// Generates a random test operation for the model's current tree. `stamp` is the seed of any data that the
+/// operation writes.
 pub fn draw(random: &mut Rng, model: &Model, stamp: u64) -> Operation {
     if model.written_bytes() > WRITTEN_BYTES_MAX {
         return match file(random, model) {
@@ -170,7 +172,8 @@ fn is_protected(model: &Model, path: &str) -> bool {
     model.find(path).is_ok_and(|id| model.may_write(id, false).is_err())
 }
 
-/// Walks randomly down from the root, and returns the path and ID where it stops.
+/// Walks randomly down from the root of the modeled test tree, and returns the path and inode ID where it
+/// stops.
 fn walk(random: &mut Rng, model: &Model) -> (String, Id) {
     let (mut path, mut id) = (String::new(), TOP);
     while let Some(names) = model.names(id) {
@@ -184,7 +187,7 @@ fn walk(random: &mut Rng, model: &Model) -> (String, Id) {
     (path, id)
 }
 
-/// Picks an existing path, or the nonexistent name `nothing` if the tree is empty.
+/// Picks a random path in the model of the test tree, or the nonexistent name `nothing` if the tree is empty.
 fn path(random: &mut Rng, model: &Model) -> String {
     match walk(random, model).0 {
         path if path.is_empty() => "nothing".to_owned(),
@@ -192,7 +195,8 @@ fn path(random: &mut Rng, model: &Model) -> String {
     }
 }
 
-/// Picks the path of a regular file, giving up after ten tries.
+/// Picks the path of a random regular file in the model of the test tree. Returns `None` if ten tries find
+/// none.
 fn file(random: &mut Rng, model: &Model) -> Option<String> {
     (0..10).find_map(|_| {
         let (path, id) = walk(random, model);

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use crate::content::{Digest, PIECE_BYTES};
 use crate::pattern;
 
-/// The expected content of a file, stored as the stamp of each written range.
+/// The expected content of a test file, stored as the seed from which the data of each written range is
+/// generated.
 #[derive(Clone, Debug, Default)]
 pub struct Extents {
     size: u64,
-    /// Maps each extent's start to its end and stamp. Extents do not overlap.
+    /// The written ranges of the modeled file. Maps each start offset to the end offset and the seed of the
+    /// data. The ranges do not overlap.
     written: BTreeMap<u64, (u64, u64)>,
-    /// The cached digest of the current content.
+    /// The hash of the modeled file's current content, computed on first use.
     digest: OnceCell<String>,
 }
 
@@ -27,7 +29,8 @@ impl Extents {
         self.written.iter().map(|(start, (end, _))| end - start).sum()
     }
 
-    /// Records a write of the pattern `stamp`, extending the file if necessary.
+    /// Records in the model that `bytes` bytes of test data, generated from the seed `stamp`, were written at
+    /// `start`. Extends the file if necessary.
     pub fn write(&mut self, start: u64, bytes: u64, stamp: u64) {
         if bytes == 0 {
             return;

@@ -12,13 +12,13 @@ use super::operation::{NewKind, Operation, Target, WriteMode};
 use crate::manifest::{ANYTHING, Fields, Manifest, attribute_field, digest_of, flag_letters};
 use crate::pattern;
 
-/// Identifies an inode in the model.
+/// Identifies an inode in the test workload's model of the tree.
 pub type Id = u32;
 
 /// The ID of the root directory.
 pub const TOP: Id = 0;
 
-/// The type of an inode in the model, with its content.
+/// The type and content of an inode in the test workload's model of the tree.
 #[derive(Clone, Debug)]
 pub enum Body {
     /// A regular file and its data.
@@ -34,7 +34,7 @@ pub enum Body {
     Device,
 }
 
-/// An inode of any type in the model.
+/// An inode of any type in the test workload's model of the tree.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub body: Body,
@@ -45,7 +45,8 @@ pub struct Node {
     mtime: Option<(i64, i64)>,
     /// The chattr(1) flags, as `FS_*_FL` bits.
     flags: u32,
-    /// Extended attributes by name, each as the stamp and length of its value.
+    /// The expected extended attributes by name, each as the seed from which its value is generated and the
+    /// value's length.
     attributes: BTreeMap<String, (u64, usize)>,
 }
 
@@ -119,7 +120,7 @@ impl Model {
         self.held.len() as u32
     }
 
-    /// Returns whether the file at `path` is held open.
+    /// Returns whether the test workload is keeping the file at `path` open.
     pub fn is_held(&self, path: &str) -> bool {
         self.find(path).is_ok_and(|id| self.held.contains(&id))
     }
@@ -162,13 +163,14 @@ impl Model {
         }
     }
 
-    /// Closes all held files, and drops those that are unlinked.
+    /// Closes, in the model, all files that the test workload kept open, and drops those that are unlinked.
     pub fn release(&mut self) {
         self.held.clear();
         self.nodes.retain(|_, node| node.links > 0);
     }
 
-    /// Applies one operation, or returns the system call's error and changes nothing.
+    /// Applies one test operation to the model of the tree. If the real system call must fail, returns its
+    /// error and changes nothing.
     pub fn apply(&mut self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::Make { path, new, mode } => self.make(path, new, *mode),

@@ -1,11 +1,12 @@
 //! The operations that the random workload applies to a tree.
 
-/// The file on which a data operation acts.
+/// The file that a read, write or other data operation of the random test workload acts on.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Target {
     /// The file at this path from the root.
     Path(String),
-    /// The held file with this index, which may have been unlinked since it was opened.
+    /// The file with this index among those that the test workload keeps open. It may have been unlinked
+    /// since it was opened.
     Held(u32),
 }
 
@@ -32,7 +33,7 @@ pub enum RenameMode {
     Exchange,
 }
 
-/// The system calls that perform a write.
+/// The system calls with which the random test workload performs a write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum WriteMode {
     /// A pwrite(2) at the given offset.
@@ -43,7 +44,7 @@ pub enum WriteMode {
     Synced,
 }
 
-/// One step of the workload. Modes are permission bits, as for chmod(1).
+/// One operation of the random test workload. The `mode` fields are permission bits, as for chmod(1).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
     /// Creates a new inode at `path`.
@@ -68,11 +69,11 @@ pub enum Operation {
         to: String,
         how: RenameMode,
     },
-    /// Opens a file and keeps it open until the end of the turn.
+    /// Opens a file and keeps it open until the end of the current batch of `TURN_STEPS` operations.
     Hold {
         path: String,
     },
-    /// Writes `bytes` bytes of the pattern `stamp`.
+    /// Writes `bytes` bytes of test data, generated from the seed `stamp`, to `file` at `offset`.
     Write {
         file: Target,
         offset: u64,
@@ -111,13 +112,14 @@ pub enum Operation {
         user: u32,
         group: u32,
     },
-    /// Sets the modification time as given, and the access time to 1.
+    /// Sets the modification time of `path` to `s` seconds and `ns` nanoseconds, and its access time to one
+    /// second after the Unix epoch.
     SetTimes {
         path: String,
         s: i64,
         ns: i64,
     },
-    /// Sets an extended attribute to `bytes` bytes of the pattern `stamp`.
+    /// Sets an extended attribute to `bytes` bytes of test data generated from the seed `stamp`.
     SetAttribute {
         path: String,
         name: String,
@@ -133,6 +135,6 @@ pub enum Operation {
         path: String,
         flags: u32,
     },
-    /// Makes all earlier steps durable with syncfs(2).
+    /// Makes all earlier operations of the test workload durable with syncfs(2).
     Sync,
 }

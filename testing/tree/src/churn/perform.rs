@@ -15,20 +15,21 @@ use crate::pattern;
 /// The major and minor number of the device nodes that the workload creates.
 const DEVICE: (u32, u32) = (1, 3);
 
-/// Executes operations below a directory, and keeps the held files open.
+/// Executes the random test workload's operations on a real directory tree, and owns the files that the
+/// workload keeps open.
 pub struct Performer {
     top: PathBuf,
     held: Vec<OwnedFd>,
 }
 
 impl Performer {
-    /// Prepares to work below `top`. Clears the process's umask.
+    /// Prepares to execute test operations in the directory tree at `top`. Clears the process's umask.
     pub fn new(top: &Path) -> Self {
         rustix::process::umask(Mode::empty());
         Self { top: top.to_owned(), held: Vec::new() }
     }
 
-    /// Closes all held files.
+    /// Closes all files that the test workload has kept open.
     pub fn release(&mut self) {
         self.held.clear();
     }
@@ -42,7 +43,8 @@ impl Performer {
         rustix::fs::open(self.path(path), flags, Mode::empty())
     }
 
-    /// Calls `act` with a descriptor of `file`, opening it with `flags` unless it is held.
+    /// Calls `act` with a descriptor of `file`. Opens the file with `flags`, unless the test workload already
+    /// keeps it open.
     fn with<T>(
         &self,
         file: &Target,

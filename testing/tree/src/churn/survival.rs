@@ -9,8 +9,9 @@ use crate::manifest::{Comparison, Manifest};
 /// The manifest fields that depend on file data, which reaches the disk independently of the journal.
 const OF_CONTENT: &[&str] = &["content", "size", "mtime"];
 
-/// Checks that `found` matches some step between the durable step `stable` and the next sync, apart from file
-/// data, and that every file unchanged in that interval is intact.
+/// Checks the tree `found` after a power cut during the random workload for `seed`. Apart from file data, it
+/// must match the model at some point between operation `stable`, which was durable, and the next sync. Every
+/// file unchanged in that interval must be intact.
 pub fn check_survival(found: &Manifest, seed: u64, stable: u64) -> anyhow::Result<()> {
     let mut history = History::new(seed);
     history.advance_to(stable);

@@ -13,7 +13,8 @@ use super::Filler;
 /// The maximum depth of a directory hash table (`GFS2_DIR_MAX_DEPTH`).
 const DEPTH_MAX: u32 = 17;
 
-/// More maximum-length names than fit into one leaf at the largest block size.
+/// The number of maximum-length names that the test creates to force a chain of directory leaves. It is more
+/// than fit into one leaf at the largest block size.
 const CHAINED_NAMES: usize = 45;
 
 pub fn fill(filler: &mut Filler, entries: u32) -> anyhow::Result<()> {

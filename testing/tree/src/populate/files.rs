@@ -17,7 +17,7 @@ pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
     journaled(filler)
 }
 
-/// Creates files with sizes at and around each boundary, such as the block size.
+/// Adds files to the test tree whose sizes are at and around each layout boundary, such as the block size.
 fn sizes(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("sizes")?;
     let (block, stuffed) = (filler.block_bytes, filler.stuffed_bytes_max());
@@ -95,7 +95,8 @@ fn fragmented(filler: &mut Filler) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates files with journaled data, by their own flag and by inheritance from their directory.
+/// Adds files with journaled data to the test tree: some have the flag set directly, and others inherit it
+/// from their directory.
 fn journaled(filler: &mut Filler) -> anyhow::Result<()> {
     let directory = filler.directory("journaled")?;
     let file = filler.file("journaled/by-its-own-flag", 0)?;

@@ -26,7 +26,7 @@ pub trait LockModule: Send + Sync {
     /// is granted locks.
     fn is_recovered(&self) -> bool;
 
-    /// Blocks until `is_recovered` is true.
+    /// Blocks until the journals of all failed nodes have been recovered.
     fn wait_for_recovery(&self);
 
     /// Requests a lock that this node does not hold in exclusive mode, without waiting.

@@ -186,8 +186,9 @@ impl FileSystem {
         core
     }
 
-    /// Asks the lock manager for a stronger mode, and returns the mode held afterwards. That is `before` if
-    /// pages must be invalidated first, and `None` if a node failed meanwhile.
+    /// Asks the lock manager to raise the glock from the mode `before` to `mode`, and returns the mode held
+    /// afterwards. Returns `before` if the kernel's cached pages must be invalidated first, and `None` if a
+    /// node failed meanwhile.
     fn promote(
         &self,
         locks: &dyn LockModule,

@@ -19,7 +19,8 @@ thread_local! {
 #[derive(Default)]
 struct ReplyGlocks {
     names: Vec<LockName>,
-    /// No other node is waiting for any of the glocks, so the kernel may cache the reply.
+    /// No other node is waiting for any glock that the operation used, so the kernel may cache the FUSE
+    /// reply.
     is_cacheable: bool,
 }
 

@@ -37,9 +37,10 @@ enum PageCacheState {
     Cached,
     /// An invalidation is in progress.
     Invalidating {
-        /// Pages were read after the invalidation began, so it must be repeated.
+        /// The kernel read pages of the inode after their invalidation began, so the invalidation must be
+        /// repeated.
         has_new_pages: bool,
-        /// The invalidation has been repeated at least once.
+        /// The invalidation of the inode's cached pages has been repeated at least once.
         is_retry: bool,
     },
 }
@@ -65,7 +66,7 @@ struct Glock {
     granted_at: Option<Instant>,
     /// The time of the last check for active use. Set only while another node wants the glock.
     checked_at: Option<Instant>,
-    /// An attempt has used the glock since `checked_at`.
+    /// A file system operation has used the glock since the last check for active use (`checked_at`).
     is_used: Cell<bool>,
 }
 
@@ -170,7 +171,7 @@ impl GlockTable {
         self.waiters = self.waiters.saturating_add(1);
     }
 
-    /// Balances one call of `add_waiter`.
+    /// Records that a thread has stopped waiting for a glock to change.
     pub(super) fn remove_waiter(&mut self) {
         self.waiters = self.waiters.saturating_sub(1);
     }

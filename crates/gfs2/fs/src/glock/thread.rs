@@ -21,7 +21,7 @@ pub(super) fn add_thread_holder(name: LockName) {
     HELD_BY_THREAD.with_borrow_mut(|counts| *counts.entry(name).or_default() += 1);
 }
 
-/// Balances one call of `add_thread_holder`.
+/// Records that the current thread has dropped one of its holders of the glock.
 pub(super) fn remove_thread_holder(name: LockName) {
     HELD_BY_THREAD.with_borrow_mut(|counts| {
         let count = counts.get_mut(&name).expect("the holder is registered for this thread");

@@ -9,7 +9,8 @@ use crate::glock::name::LockMode;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LockState {
-    /// Number of shared holders, or `EXCLUSIVE`.
+    /// Number of threads that hold the inode's I/O lock shared, or the constant `EXCLUSIVE` if one holds it
+    /// exclusively.
     holders: u32,
     /// Number of threads waiting for exclusive access. New readers wait behind them.
     waiting_writers: u32,

@@ -29,7 +29,8 @@ struct MasterStatfs {
 #[repr(C)]
 struct MergeMarker {
     jid: U64,
-    /// The sequence number of that journal's newest header at the time of the merge.
+    /// The sequence number of the newest log header in the merged journal, at the time when its statfs
+    /// changes were merged.
     sequence: U64,
 }
 
@@ -140,8 +141,9 @@ impl FileSystem {
         self.device.flush()
     }
 
-    /// Moves the journal named by the merge marker to the front, so that it is marked clean before the marker
-    /// is overwritten.
+    /// Orders dirty journals for recovery. The `statfs` file has a marker that names the journal whose statfs
+    /// changes were merged last. That journal comes first, so that it is marked clean before the marker is
+    /// overwritten.
     pub(crate) fn sort_for_recovery<'n>(
         &self,
         mut dirty: Vec<(&'n NodeFiles, LogHeader)>,

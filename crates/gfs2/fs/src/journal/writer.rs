@@ -33,7 +33,7 @@ impl FlushGuard<'_> {
 /// after its file data has been written, as in `data=ordered` mode.
 #[derive(Debug, Default)]
 pub(crate) struct JournalWriter {
-    /// `None` on a spectator mount.
+    /// The location of this node's journal on the device, or `None` on a spectator mount.
     journal: Option<Journal>,
     /// The flush lock. Its value is the number of the last durable transaction.
     durable: Mutex<u64>,
@@ -44,7 +44,7 @@ pub(crate) struct JournalWriter {
     flushes: AtomicU64,
     /// A background thread flushes the journal. Otherwise operations do that themselves.
     has_thread: AtomicBool,
-    /// Wakes the background thread. Used with the mutex of the in-core state.
+    /// Wakes the thread that flushes the journal in the background. Used with the mutex of the in-core state.
     due: Condvar,
 }
 
@@ -74,7 +74,8 @@ impl JournalWriter {
         *self.data_writes().entry(generation).or_default() += 1;
     }
 
-    /// Balances one call of `begin_data_writes`, whether or not the writes succeeded.
+    /// Records that an operation's file data writes have ended, successfully or not, so that they no longer
+    /// delay the commit of transaction `generation`.
     pub fn end_data_writes(&self, generation: u64) {
         let mut writes: MutexGuard<'_, BTreeMap<u64, usize>> = self.data_writes();
         if let Some(count) = writes.get_mut(&generation) {
@@ -118,7 +119,8 @@ impl JournalWriter {
         device.flush()
     }
 
-    /// The number of flushes started so far. A later, higher count means that earlier writes are covered.
+    /// The number of device cache flushes started so far. If the count has risen since a write completed, a
+    /// flush that covers that write has started.
     pub fn flush_count(&self) -> u64 {
         self.flushes.load(Relaxed)
     }
@@ -128,7 +130,8 @@ impl JournalWriter {
         self.has_thread.store(true, Relaxed);
     }
 
-    /// Wakes the background thread. Returns false if there is none, in which case the caller must flush.
+    /// Wakes the thread that flushes the journal in the background. Returns false if there is none, in which
+    /// case the caller must flush the journal.
     pub fn wake_thread(&self) -> bool {
         let has_thread: bool = self.has_thread.load(Relaxed);
         if has_thread {
@@ -137,12 +140,14 @@ impl JournalWriter {
         has_thread
     }
 
-    /// Wakes the background thread after the log was stopped, so that it exits.
+    /// Wakes the thread that flushes the journal in the background after the log was stopped, so that the
+    /// thread exits.
     pub fn notify_stopped(&self) {
         self.due.notify_all();
     }
 
-    /// Blocks the background thread while `is_idle` holds, for at most `timeout`.
+    /// Blocks the thread that flushes the journal in the background while `is_idle` returns true, for at most
+    /// `timeout`.
     pub fn wait_while<'a, T>(
         &self,
         core: MutexGuard<'a, T>,

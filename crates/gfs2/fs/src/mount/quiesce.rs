@@ -30,7 +30,8 @@ impl FileSystem {
         Ok(self.core()?.record_frozen(true)?)
     }
 
-    /// Syncs quotas and statfs, closes the write gate, and marks the journal clean.
+    /// Syncs quotas and statfs, stops accepting changes for the given reason (frozen or read-only), and marks
+    /// the journal clean.
     pub(crate) fn quiesce(&self, closure: Closure) -> Result<(), Error> {
         for tries_left in (0..STATFS_SYNC_TRIES).rev() {
             let mut core = self.core()?;

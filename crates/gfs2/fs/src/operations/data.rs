@@ -154,7 +154,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Runs `operation` with the largest step count that fits into the journal.
+    /// Calls `operation` with a limit on the amount of work per transaction. Halves the limit and retries as
+    /// long as the changes do not fit into the journal.
     fn in_steps<T>(&self, mut operation: impl FnMut(u32) -> Result<T, Error>) -> Result<T, Error> {
         let mut steps = FREE_STEPS_MAX;
         loop {

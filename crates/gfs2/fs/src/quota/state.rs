@@ -45,7 +45,8 @@ pub(crate) struct Quotas {
     cached: FxHashMap<QuotaId, Quota>,
     /// The number of journals, which bounds the number of nodes that can be allocating.
     journals: i64,
-    /// The IDs that have used up this node's share of their remaining quota, and must be synced now.
+    /// The users and groups for which this node has allocated its share of the remaining quota. Their usage
+    /// must be synced to the shared `quota` file now.
     needs_sync: Vec<QuotaId>,
 }
 
@@ -54,12 +55,14 @@ impl Quotas {
         self.mode
     }
 
-    /// Changes the mode. `load_changes` must have been called before accounting starts.
+    /// Changes the quota mode. This node's `quota_change` file must have been loaded with `load_changes`
+    /// before accounting starts.
     pub(super) fn set_mode(&mut self, mode: QuotaMode) {
         self.mode = mode;
     }
 
-    /// Sets the number of nodes that `check_need_sync` assumes to be allocating.
+    /// Sets the number of journals, which is taken as the number of nodes that may be allocating when
+    /// deciding whether quota usage must be synced early.
     pub fn set_journal_count(&mut self, journals: usize) {
         self.journals = journals as i64;
     }
@@ -120,7 +123,8 @@ impl Quotas {
         }
     }
 
-    /// Resets the per-attempt state at the start of an attempt.
+    /// Prepares for a new attempt at an operation: forgets which `quota_change` records the previous attempt
+    /// assigned, and which IDs it marked for a sync.
     pub fn begin(&mut self) {
         self.new_records.clear();
         self.needs_sync.clear();
@@ -131,8 +135,8 @@ impl Quotas {
         std::mem::take(&mut self.needs_sync)
     }
 
-    /// Drops the cached record at `index` of the `quota` file. Returns its ID if it has a limit and this node
-    /// tracks changes for it.
+    /// Drops the cached copy of record number `index` of the `quota` file. Returns the record's user or group
+    /// if that has a hard limit and a record in this node's `quota_change` file.
     pub fn invalidate(&mut self, index: u64) -> Option<QuotaId> {
         let id = self.cached.keys().copied().find(|id| id.index() == index)?;
         let quota = self.cached.remove(&id)?;

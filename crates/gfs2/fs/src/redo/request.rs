@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 /// Number of request IDs that fit into one 4 KiB page of the redo log.
 pub(super) const THREAD_SLOTS: usize = 4096 / size_of::<u64>();
 
-/// The index at which a thread stores the ID of its last request. It is reusable when the thread exits, since
-/// that request has been answered by then.
+/// The index of the slot in the redo log where a thread stores the ID of its last FUSE request. Another
+/// thread may reuse the slot once this one exits, since that request has been answered by then.
 struct ThreadSlot(usize);
 
 static FREE_SLOTS: Mutex<Vec<usize>> = Mutex::new(Vec::new());

@@ -14,10 +14,11 @@ use super::reservation::Reservations;
 #[derive(Debug, Default)]
 pub(crate) struct ResourceGroups {
     all: Vec<ResourceGroup>,
-    /// The index matches the current contents of the `rindex` file.
+    /// The in-memory resource group index matches the current contents of the `rindex` file.
     is_loaded: bool,
     pub reservations: Reservations,
-    /// The resource group in which the last subdirectory of a top-level directory was placed.
+    /// The resource group in which the last subdirectory of the root or of a `chattr +T` directory was
+    /// placed.
     next_spread: usize,
     /// On a shared mount, this node's journal ID and the number of journals. They select the resource groups
     /// that it prefers.
@@ -77,7 +78,8 @@ impl ResourceGroups {
         self.all[number].longest_free_run = u32::MAX;
     }
 
-    /// Marks the index as stale, so that the next attempt rereads the `rindex` file.
+    /// Marks the in-memory resource group index as stale, so that the next attempt at an operation rereads
+    /// the `rindex` file.
     pub fn invalidate(&mut self) {
         self.is_loaded = false;
     }

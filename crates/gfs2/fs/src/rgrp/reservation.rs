@@ -24,9 +24,10 @@ impl BlockRun {
 
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
-    /// Maps each window's first block to its end and its owning inode. Windows do not overlap.
+    /// Maps the first block of each block reservation to its end and its owning inode. Reservations do not
+    /// overlap.
     windows: BTreeMap<u64, (u64, u64)>,
-    /// Maps each owning inode to the first block of its window.
+    /// Maps each inode with a block reservation to the first reserved block.
     owners: FxHashMap<u64, u64>,
 }
 

@@ -23,8 +23,9 @@ pub(crate) struct AllocRequest {
 }
 
 impl Transaction<'_> {
-    /// Returns the first free run that satisfies the request, searching from `from` and wrapping, or else the
-    /// longest one. `all` includes other inodes' reservations.
+    /// Searches resource group `group` for a free run, starting at `from` and wrapping around. Returns the
+    /// first run that satisfies `request`, or else the longest one. If `all` is set, blocks reserved for
+    /// other inodes count as free.
     fn find_run(
         &mut self,
         group: usize,

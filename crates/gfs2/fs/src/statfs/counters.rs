@@ -24,7 +24,7 @@ pub struct Statistics {
 pub(crate) struct Statfs {
     master: StatfsChange,
     local: StatfsChange,
-    /// The value of `local` last written to this node's `statfs_change` file.
+    /// This node's unsynced statfs changes, as last written to its `statfs_change` file.
     recorded: StatfsChange,
 }
 
@@ -40,17 +40,19 @@ impl Statfs {
         self.local.dinodes = I64::new(self.local.dinodes.get() + dinodes);
     }
 
-    /// This node's changes that are not in the shared file yet, for a redo record.
+    /// This node's statfs changes that are not in the shared `statfs` file yet, for storing in a redo record.
     pub fn local(&self) -> StatfsChange {
         self.local
     }
 
-    /// Continues with the changes from the previous daemon's last redo record.
+    /// Restores this node's unsynced statfs changes after a daemon restart, from the previous daemon's last
+    /// redo record.
     pub fn restore(&mut self, local: StatfsChange) {
         self.local = local;
     }
 
-    /// Returns whether all of this node's changes are in the shared file.
+    /// Returns whether all of this node's changes to the statfs counters have been added to the shared
+    /// `statfs` file.
     pub fn is_synced(&self) -> bool {
         self.local == StatfsChange::default()
     }
@@ -65,8 +67,8 @@ impl Statfs {
         self.recorded
     }
 
-    /// Adds this node's changes to the shared file's contents `shared`, and returns the sum to write back.
-    /// `blocks` is the number of allocatable blocks in all resource groups.
+    /// Adds this node's statfs changes to `shared`, the contents of the shared `statfs` file, and returns the
+    /// sum to write back. `blocks` is the number of allocatable blocks in all resource groups.
     pub fn merge(&mut self, shared: &StatfsChange, blocks: i64) -> StatfsChange {
         let mut total: StatfsChange = add_counters(shared, &self.local);
         // Like `adjust_fs_space`. The node that added resource groups may have failed before counting them.

@@ -193,7 +193,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Reapplies the steps of a redo record from a previous daemon.
+    /// Reapplies the changes in a redo record that a previous mount daemon left uncommitted.
     pub fn apply_redo(&mut self, steps: &[RedoOp]) -> Attempt<()> {
         for step in steps {
             match step {

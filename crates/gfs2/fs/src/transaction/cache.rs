@@ -76,7 +76,7 @@ impl BufferCache {
         }
     }
 
-    /// The number of blocks above which `shrink` evicts.
+    /// The buffer cache's capacity in blocks. `shrink` evicts blocks while the cache holds more.
     pub fn limit(&self) -> usize {
         self.blocks_max
     }
@@ -125,8 +125,8 @@ impl BufferCache {
         Some(before)
     }
 
-    /// Moves `addr` from glock `before` to glock `after` in the index. An outer `None` means that the block
-    /// is not cached.
+    /// Moves the block at `addr` from glock `before` to glock `after` in the cache's index of blocks by
+    /// glock. `None` means that the block is not cached, and `Some(None)` that its glock is not known yet.
     fn update_glock_index(
         &mut self,
         addr: u64,

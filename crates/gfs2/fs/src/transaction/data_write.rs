@@ -11,7 +11,7 @@ pub(crate) struct DataWrite {
     pub source: WriteSource,
 }
 
-/// The data for a `DataWrite`.
+/// The source of the bytes for a queued write of file data.
 #[derive(Debug)]
 pub(crate) enum WriteSource {
     Bytes(Vec<u8>),

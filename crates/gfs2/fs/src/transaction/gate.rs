@@ -4,10 +4,10 @@ use rustix::io::Errno;
 
 use crate::error::{Abort, Attempt};
 
-/// The reason for which the gate is closed.
+/// The reason why the file system currently accepts no changes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Closure {
-    /// Changes block until the thaw.
+    /// The file system is frozen, so operations that would change it wait until the thaw.
     Freeze,
     /// Changes fail with EROFS.
     ReadOnly,
@@ -32,7 +32,8 @@ impl WriteGate {
         self.is_read_only
     }
 
-    /// Aborts an attempt that wants to modify a block while the gate is closed.
+    /// Checks that an operation may modify a block now. Aborts it if the file system is frozen, and fails it
+    /// with EROFS if the file system is read-only.
     pub fn admit(&self) -> Attempt<()> {
         if self.is_frozen {
             Err(Abort::Frozen)
@@ -43,7 +44,7 @@ impl WriteGate {
         }
     }
 
-    /// Checks that the gate is open, as a precondition for closing it.
+    /// Checks that the file system accepts changes, as a precondition for freezing it or making it read-only.
     ///
     /// # Errors
     /// EROFS if the file system is read-only; EBUSY if it is frozen.
@@ -57,12 +58,14 @@ impl WriteGate {
         }
     }
 
-    /// Stops admitting changes until `lift` is called with the same reason.
+    /// Stops operations from modifying the file system, for the given reason (frozen or read-only), until
+    /// `lift` is called with the same reason.
     pub fn close(&mut self, closure: Closure) {
         *self.flag(closure) = true;
     }
 
-    /// Removes one reason for refusing changes, and returns whether it applied.
+    /// Removes one reason (frozen or read-only) for refusing changes to the file system, and returns whether
+    /// it was in effect.
     pub fn lift(&mut self, closure: Closure) -> bool {
         std::mem::take(self.flag(closure))
     }

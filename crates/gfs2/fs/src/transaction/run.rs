@@ -33,7 +33,8 @@ impl FileSystem {
         self.run_with(&[], operation)
     }
 
-    /// Runs an operation like `run`, then writes the parts of `payload` that it mapped to disk locations.
+    /// Runs an operation, retrying it after fetching any blocks, glocks or journal space that it lacked. Then
+    /// performs the file data writes that the operation queued, which may refer to ranges of `payload`.
     pub(crate) fn run_with<T>(
         &self,
         payload: &[u8],

@@ -25,7 +25,8 @@ use crate::statfs::counters::Statfs;
 pub(crate) struct SystemInodes {
     /// The master directory, which contains all system files.
     pub master: u64,
-    /// The resource group index. It is 0 until the last step of mounting, which loads the index.
+    /// The dinode address of the `rindex` file. It is 0 until the last step of mounting, which loads that
+    /// file.
     pub rindex: u64,
     pub statfs: u64,
     pub quota: u64,
@@ -59,7 +60,8 @@ pub(crate) struct Core {
     pub(super) log: Option<Log>,
     /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
     pub(super) redo: Option<RedoLog>,
-    /// Number of attempts so far. Serves as an ID, so that an attempt saves each block for undo only once.
+    /// Number of attempts at operations so far. It also identifies the current attempt, so that an attempt
+    /// saves each block for undo only once.
     attempts: u64,
 }
 
@@ -81,7 +83,7 @@ impl Core {
         }
     }
 
-    /// Discards all state, after a journal replay has made it stale.
+    /// Resets the mount's in-core state, including the block cache, after a journal replay has made it stale.
     pub fn reset(&mut self) {
         *self = Self::new(self.geometry.clone(), self.cache.limit());
     }
@@ -115,7 +117,8 @@ impl Core {
         self.redo.as_ref().map_or(Ok(()), |redo| redo.set_frozen(is_frozen))
     }
 
-    /// Adopts this node's system files and counters. Pins the `statfs_change` block, which a commit updates.
+    /// Stores the addresses of this node's system files and its statfs counters during a mount. Pins the
+    /// `statfs_change` block in the cache, because commits update it.
     pub fn load_system_files(&mut self, inodes: SystemInodes, statfs: Statfs) {
         (self.system_inodes, self.statfs) = (inodes, statfs);
         self.cache.pin(inodes.statfs_change);
@@ -155,8 +158,8 @@ impl Core {
         self.wants_commit() || self.log.as_ref().is_some_and(Log::wants_checkpoint)
     }
 
-    /// Modifies a per-node block outside any attempt, while the running transaction is being closed. Uses the
-    /// journal's spare blocks. Returns false if the block is not cached.
+    /// Modifies one of this node's own system file blocks as part of a commit, outside any operation. It uses
+    /// journal space that is kept in reserve for this. Returns false if the block is not cached.
     fn update_during_commit(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
         let Some(log) = self.log.as_mut() else { return false };
         let Some(buffer) = self.cache.get(addr) else { return false };

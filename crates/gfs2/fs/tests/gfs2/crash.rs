@@ -12,7 +12,8 @@ use gfs2_fs::{
 use crate::disk::{Disk, Event};
 use crate::fsck;
 
-/// Names of the operations that `perform` applies to the files `a` and `b`, or to new files.
+/// The names of the directory operations that the power failure test applies to its files `a` and `b`, or to
+/// new files.
 const NAMESPACE_OPERATIONS: [&str; 5] = ["create", "rename", "replace", "unlink", "mkdir"];
 const DATA_OPERATIONS: [&str; 5] = ["append", "overwrite", "truncate", "xattr", "allocate"];
 
@@ -91,8 +92,8 @@ fn is_bulk(event: &Event) -> bool {
     matches!(event, Event::Write { bytes, .. } if bytes.len() >= 1 << 16)
 }
 
-/// Runs and syncs each operation, then checks the disk as of every write. Each write since the last flush
-/// survives at random.
+/// Tests power failures: runs and syncs each operation, then checks the disk as it would be after a failure
+/// at every write. Each write since the last flush is kept or lost at random.
 fn run(prepared: &Disk, operations: &[&str], rng: &mut Rng, has_fsck: bool) {
     let disk = prepared.fork();
     let fs = mount(&disk);

@@ -41,7 +41,7 @@ fn a_clean_image_of_the_kernel() {
     compare(&manifest(&fs), &expected("nolock-clean"));
 }
 
-/// The image comes from a kernel node that lost power while writing.
+/// Tests that Lockstep replays the journal of an image from a kernel node that lost power while writing.
 #[test]
 fn a_journal_of_the_kernel_is_replayed() {
     let disk = Disk::image("dlm-unclean");

@@ -270,7 +270,8 @@ fn another_node_fails_during_recovery() {
     close_and_fsck(&disk, [first]);
 }
 
-/// Node 1 fails after each write of its recovery in turn, and node 4 must complete the recovery.
+/// Tests that node 4 completes a journal recovery that node 1 began. The test is repeated with node 1 failing
+/// after each write of that recovery.
 #[test]
 fn an_interrupted_recovery_is_completed_by_another_node() {
     let ready = {

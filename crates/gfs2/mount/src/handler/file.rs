@@ -9,7 +9,7 @@ use gfs2_fs::{Error, Flags, Seek};
 use super::{Handler, Outcome, errno_of};
 use crate::privileges;
 
-/// The modes of fallocate(2).
+/// The `FALLOC_FL_KEEP_SIZE` mode bit of fallocate(2): the file size does not change.
 const FALLOC_KEEP_SIZE: u32 = 1;
 const FALLOC_PUNCH_HOLE: u32 = 2;
 

@@ -17,7 +17,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Computes the shape of a journal with `blocks` content blocks.
+    /// Computes the number of blocks at each level of the block map of a journal with `blocks` content
+    /// blocks.
     pub fn new(geometry: &Geometry, blocks: u64) -> Self {
         let mut levels = vec![blocks];
         while levels[0] > geometry.dinode_pointers as u64 {
@@ -27,12 +28,12 @@ impl Shape {
         Self { levels }
     }
 
-    /// The number of blocks at all levels, including the dinode.
+    /// The total number of blocks that the journal occupies: its dinode, indirect blocks and content.
     pub fn total(&self) -> u64 {
         self.levels.iter().sum()
     }
 
-    /// The number of content blocks.
+    /// The number of blocks in the journal's content, excluding its dinode and indirect blocks.
     pub fn content(&self) -> u64 {
         self.levels[self.levels.len() - 1]
     }

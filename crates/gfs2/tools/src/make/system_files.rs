@@ -24,7 +24,7 @@ const QUOTA_FORMAT: u32 = 1500;
 /// The content of one system file block. Bulky content is generated only when it is written.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// The complete block.
+    /// The block's complete content, already serialized.
     Bytes(Vec<u8>),
     /// An empty block of a `quota_change` file.
     QuotaChange,
@@ -40,11 +40,13 @@ pub struct SystemFiles<'a> {
     blocks: BTreeMap<u64, Content>,
 }
 
-/// The planned system files and root directory.
+/// The system files and root directory of a new file system, built in memory with their block addresses
+/// assigned.
 pub struct Placed<'a> {
     /// The content of each block, by address.
     pub blocks: BTreeMap<u64, Content>,
-    /// The allocator, with all these blocks marked as used.
+    /// The block allocator, in which the blocks of the system files and the root directory are marked as
+    /// used.
     pub space: Allocator<'a>,
     /// The master directory, which contains the system files.
     pub master: Inum,

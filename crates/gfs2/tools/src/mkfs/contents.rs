@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 
-/// wipefs(8) from util-linux recognizes file systems, RAID members and partition tables.
+/// The program that probes a device's contents. wipefs(8) from util-linux recognizes file systems, RAID
+/// members and partition tables.
 const PROGRAM: &str = "wipefs";
 
 /// The reason why a device could not be probed.
@@ -32,7 +33,8 @@ pub fn probe(device: &Path) -> Result<Option<String>, ProbeError> {
     Ok(describe(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// Builds the sentence from the `USAGE TYPE` lines of wipefs, preferring a file system to a partition table.
+/// Builds the mkfs warning "It appears to contain…" from the `USAGE TYPE` lines of wipefs, preferring a file
+/// system to a partition table.
 fn describe(lines: &str) -> Option<String> {
     let mut found: Vec<_> =
         lines.lines().filter_map(|line| line.trim().rsplit_once(char::is_whitespace)).collect();

@@ -18,7 +18,7 @@ pub struct Progress {
     is_terminal: bool,
     journals: u64,
     groups: u64,
-    /// The current stage's heading, and when its counter was last printed.
+    /// The heading of the mkfs stage in progress, and when its progress counter was last printed.
     current: Option<(&'static str, Option<Instant>)>,
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::page::Page;
 use crate::reader::{ReadError, Reader, nonzero_pointers};
 
-/// Adds a table of the attributes in one attribute block.
+/// Adds a table to `page` that lists the extended attributes in one attribute block.
 pub fn block(page: &mut Page, block: &[u8]) {
     let rows = rows(page, block);
     table(page, rows);

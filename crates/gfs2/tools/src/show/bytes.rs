@@ -6,7 +6,7 @@ use super::page::Page;
 
 const LINE_BYTES: usize = 16;
 
-/// Adds a hex dump of `bytes`, omitting each line that repeats the previous one.
+/// Adds a hex dump of `bytes` to `page`, omitting each line that repeats the previous one.
 pub fn dump(page: &mut Page, bytes: &[u8]) {
     let mut before = None;
     let mut rows = Vec::new();

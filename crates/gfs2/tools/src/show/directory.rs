@@ -27,7 +27,8 @@ fn kind(number: u16) -> Value {
         .map_or(json!(number), |(_, name)| json!(name))
 }
 
-/// Adds a table of the directory entries in `bytes`, and reports wrong hashes or a number other than `count`.
+/// Adds a table to `page` that lists the directory entries in `bytes`. Reports a fault for each wrong name
+/// hash, and if the number of entries is not `count`.
 pub fn names(page: &mut Page, bytes: &[u8], count: u32) {
     let mut rows = Vec::new();
     for entry in entries(bytes) {
@@ -65,7 +66,8 @@ pub fn leaf(page: &mut Page, block: &[u8]) {
     names(page, rest, leaf.entries.get().into());
 }
 
-/// Adds a table of hash table entries, numbered from `first`, merging those that point to the same leaf.
+/// Adds a table to `page` that shows a directory's hash table entries, numbered from `first`. Entries that
+/// point to the same leaf share a row.
 pub fn hash_table(page: &mut Page, pointers: &[u8], first: u64) {
     let mut rows: Vec<(u64, u64, u64)> = Vec::new();
     for (place, leaf) in nonzero_pointers(pointers, first) {

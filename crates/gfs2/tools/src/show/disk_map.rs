@@ -9,12 +9,12 @@ use crate::reader::{Inode, ReadError, Reader};
 /// A lower bound on a resource group's size, which limits how much of a damaged `rindex` is read.
 const GROUP_BLOCKS_MIN: u64 = 1024;
 
-/// A system file or directory.
+/// The path and dinode address of a GFS2 system file or directory, such as `rindex` or a journal.
 #[derive(Clone, Debug)]
 pub struct SystemFile {
     /// The path relative to the master directory.
     pub path: String,
-    /// The address of its dinode.
+    /// The block address of the system file's dinode.
     pub addr: u64,
 }
 
@@ -30,7 +30,7 @@ pub struct DiskMap<'a> {
 /// The role of a block address in the file system's layout.
 #[derive(Clone, Debug)]
 pub enum BlockRole {
-    /// The address of the superblock.
+    /// The block is at the superblock's fixed position on the device.
     Superblock,
     /// A resource group's header (part 0) or one of its further bitmap blocks.
     RgrpHeader(RindexEntry, u32),
@@ -153,7 +153,7 @@ impl BlockRole {
         }
     }
 
-    /// Describes the role for the `place` field of the output.
+    /// Describes the block's role in the file system, for the `place` field that `lockstep gfs2 show` prints.
     pub fn describe(&self) -> String {
         let of = |group: &RindexEntry| format!("resource group at {}", group.addr);
         match self {

@@ -55,7 +55,8 @@ fn check_counts(page: &mut Page, map: &DiskMap<'_>, group: &RgrpHeader, entry: &
     }
 }
 
-/// Adds a table of one bitmap block, as runs of blocks in the same state.
+/// Adds a table to `page` that shows one bitmap block of a resource group, with one row per run of blocks in
+/// the same allocation state.
 pub fn bitmap(page: &mut Page, block: &[u8], entry: &RindexEntry, part: u32, geometry: &Geometry) {
     let (first, bytes) = entry.bitmap_part(part, geometry);
     let bitmap = &block[bytes];

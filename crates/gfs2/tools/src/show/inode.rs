@@ -143,8 +143,8 @@ pub fn indirect(page: &mut Page, map: &DiskMap<'_>, block: &[u8]) {
     pointers(page, map, &block[HEADER_BYTES..], 0);
 }
 
-/// Adds a table of pointers, merged into contiguous runs. `height` is the inode's tree height, or 0 if
-/// unknown.
+/// Adds a table to `page` that shows block pointers, merged into contiguous runs. `height` is the height of
+/// the inode's pointer tree, or 0 if unknown.
 fn pointers(page: &mut Page, map: &DiskMap<'_>, pointers: &[u8], height: u16) {
     let mut runs: Vec<(u64, u64, u64)> = Vec::new();
     for (place, block) in nonzero_pointers(pointers, 0) {

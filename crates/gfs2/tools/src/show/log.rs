@@ -42,7 +42,8 @@ const FLAGS: &[(u32, &str)] = &[
     (0x0400_0000, "for logd_ail_flush_reqd"),
 ];
 
-/// Shows a log header. `at` is its block number in its journal, if known.
+/// Adds the decoded fields of a log header to the output of `lockstep gfs2 show`. `at` is the header's block
+/// number in its journal, if known.
 pub fn header(page: &mut Page, block: &[u8], at: Option<u32>) {
     let Ok((header, _)) = LogHeader::ref_from_prefix(block) else { return };
     page.check(LogHeader::read(block, at.unwrap_or(header.block.get())));
@@ -101,7 +102,8 @@ struct Run {
     at: u32,
     blocks: u32,
     what: &'static str,
-    /// For a descriptor, its addresses. For headers, the first and last sequence numbers and the flags.
+    /// The details shown in this row of the journal summary. For a log descriptor, the block addresses that
+    /// it lists. For log headers, the first and last sequence numbers and the flags.
     details: Vec<Value>,
 }
 
@@ -168,8 +170,8 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
     Ok(())
 }
 
-/// Adds a header to the summary, merging consecutive sequence numbers, since `mkfs.gfs2` fills a journal with
-/// headers.
+/// Adds a log header to the rows of a journal's summary. Headers with consecutive sequence numbers share one
+/// row, since `mkfs.gfs2` fills a journal with headers.
 fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
     let (number, flags) = (header.sequence.get(), flags(header.flags.get(), FLAGS));
     if let Some(run) = runs.last_mut()
@@ -184,7 +186,8 @@ fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
     runs.push(Run { at, blocks: 1, what: HEADER, details: vec![json!(number), json!(number), flags] });
 }
 
-/// Adds a stale block from an earlier pass around the ring to the summary.
+/// Adds journal block `at`, which is left over from an earlier pass around the ring, to the rows of a
+/// journal's summary.
 fn add_rest(runs: &mut Vec<Run>, at: u32) {
     const REST: &str = "left over";
     match runs.last_mut() {

@@ -49,7 +49,8 @@ impl Page {
         self.faults.push(fault.into());
     }
 
-    /// Returns the value of a successful check, or records its error as a fault.
+    /// Returns the value of a successful validation. Otherwise adds the error to the inconsistencies reported
+    /// for the decoded block, and returns `None`.
     pub fn check<T>(&mut self, checked: Result<T, Malformed>) -> Option<T> {
         checked.map_err(|malformed| self.fault(malformed.to_string())).ok()
     }

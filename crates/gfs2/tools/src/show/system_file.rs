@@ -105,7 +105,7 @@ fn quotas(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Rea
     Ok(())
 }
 
-/// Shows the used records in one block of a `quota_change` file.
+/// Adds the used records in one block of a `quota_change` file to the output of `lockstep gfs2 show`.
 pub fn changes(page: &mut Page, block: &[u8]) {
     page.check(BlockKind::QuotaChange.check(block));
     let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());

@@ -44,7 +44,8 @@ fn open(file: File) -> FileDevice {
     FileDevice::of(file).unwrap()
 }
 
-/// Returns the JSON output of `show` for the argument `what`.
+/// Returns the JSON that `lockstep gfs2 show` prints for `what`, which is a block number, a path or a system
+/// file name.
 fn shown(device: &FileDevice, what: &str) -> Value {
     let map = DiskMap::new(Reader::new(device).unwrap());
     let addr = find(&map, what).unwrap();
@@ -98,7 +99,7 @@ fn damage_is_named() {
     }
 }
 
-/// Random corruption causes neither a panic nor an endless loop.
+/// Tests that `lockstep gfs2 show` neither panics nor loops endlessly on randomly corrupted blocks.
 #[test]
 fn any_damage_is_shown() {
     let (device, image) = file_system();

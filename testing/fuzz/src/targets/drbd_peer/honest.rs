@@ -13,7 +13,7 @@ use super::script::Script;
 /// The result code of a successful state change (`SS_SUCCESS`).
 const SUCCESS: i32 = 1;
 
-/// How the peer's data generation relates to the node's.
+/// How the data generation of the simulated DRBD peer relates to that of the node under test.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Relation {
     Same,
@@ -22,22 +22,23 @@ enum Relation {
     Unrelated,
 }
 
-/// The state of the simulated well-behaved peer.
+/// A simulated DRBD peer that follows the protocol, with which the fuzzed node communicates.
 pub struct Peer {
     relation: Relation,
     features: Features,
     role: Role,
     disk: DiskState,
-    /// The device size that the node announced.
+    /// The device size in sectors that the DRBD node under test announced to this simulated peer.
     sectors: u64,
-    /// Number of writes received since the last barrier.
+    /// Number of writes that the simulated DRBD peer has received since the last barrier packet.
     epoch: u32,
     /// The peer has sent its initial state on this connection.
     has_sent_state: bool,
 }
 
 impl Peer {
-    /// Creates a peer whose role, disk state, data generation and protocol version come from the script.
+    /// Creates a simulated DRBD peer whose role, disk state, data generation and protocol version the fuzz
+    /// input chooses.
     pub fn new(script: &mut Script<'_>) -> Self {
         let (choice, protocol) = (script.byte(), script.byte());
         let relation =
@@ -56,14 +57,15 @@ impl Peer {
         Self { relation, features, role, disk, sectors: 0, epoch: 0, has_sent_state: false }
     }
 
-    /// Resets the per-connection state for a new connection.
+    /// Resets the simulated DRBD peer for a new connection: it has received no writes and has not sent its
+    /// state yet.
     pub fn reset_connection(&mut self) {
         self.epoch = 0;
         self.has_sent_state = false;
     }
 
-    /// Returns the peer's replies to a packet with `payload_bytes` of payload, each with whether it goes to
-    /// the meta socket.
+    /// Returns the simulated DRBD peer's replies to a packet with `payload_bytes` of payload. The flag of
+    /// each reply is true if it goes to the meta socket.
     pub fn answers(&mut self, packet: &Packet, payload_bytes: usize) -> Vec<(bool, Outgoing)> {
         let blksize = payload_bytes as u32;
         let ack = |sector, block_id, blksize| BlockAck { sector, block_id, blksize, seq_num: 0 };
@@ -133,7 +135,7 @@ impl Peer {
         }
     }
 
-    /// The bitmap packets that the peer sends as sync source.
+    /// The bitmap packets that the simulated DRBD peer sends when it is the sync source.
     fn bitmap(&self) -> Vec<Packet> {
         let agreed = Agreed { protocol: self.features.protocol_max, features: 0 };
         let mut bitmap = Bitmap::of_device(self.sectors);

@@ -11,7 +11,7 @@ use units::SectorRange;
 /// Number of sectors tracked, which exceeds the size of the test device.
 const SECTORS: usize = 20_000;
 
-/// The logical time of the last write to each sector.
+/// For each sector of the fuzzed DRBD device, the logical time of the last write to it.
 struct WriteTimes(Vec<u32>);
 
 impl Default for WriteTimes {
@@ -35,27 +35,30 @@ impl WriteTimes {
     }
 }
 
-/// Tracks writes and acknowledgements, and panics on an acknowledgement without a write.
+/// Tracks the writes and acknowledgements of the fuzzed DRBD node, and panics if it acknowledges a write that
+/// has not happened.
 #[derive(Default)]
 pub struct Invariants {
     count: u32,
-    /// When each sector was last written to the node's disk.
+    /// For each sector, the logical time at which it was last written to the disk of the fuzzed DRBD node.
     here: WriteTimes,
-    /// When each sector was last written to the node's disk or acknowledged by the peer.
+    /// For each sector, the logical time at which it was last written to the disk of the fuzzed DRBD node or
+    /// acknowledged by its peer.
     anywhere: WriteTimes,
-    /// The logical times at which the peer sent each write, by sector and block ID.
+    /// The logical times at which the simulated DRBD peer sent each write, keyed by sector and block ID.
     received: BTreeMap<(u64, u64), VecDeque<u32>>,
     submitted: BTreeMap<IoRequestId, (IoRequest, u32)>,
     two_primaries: bool,
-    /// The frontend has submitted at least one write.
+    /// The simulated application has submitted at least one write to the fuzzed DRBD node.
     front_writes: bool,
     /// Protocol C is in use, so a write completes only after the peer's acknowledgement.
     waits_for_peer: bool,
-    /// The peer has sent arbitrary bytes, which may have contained acknowledgements.
+    /// The simulated DRBD peer has sent raw fuzz bytes, which may have contained acknowledgements that this
+    /// checker did not see.
     has_arbitrary_input: bool,
 }
 
-/// The sectors that a frontend request modifies, if any.
+/// The sectors that an application's I/O request to the fuzzed DRBD node modifies, if any.
 fn changed(op: IoRequest) -> Option<SectorRange> {
     match op {
         IoRequest::Read(_) | IoRequest::Flush => None,
@@ -70,19 +73,20 @@ fn range(sector: u64, bytes: u32) -> SectorRange {
 }
 
 impl Invariants {
-    /// Records the connection's replication protocol and dual-primary setting.
+    /// Records the replication protocol and dual-primary setting of the fuzzed DRBD node's connection.
     pub fn replication(&mut self, protocol: ReplicationProtocol, two_primaries: bool) {
         self.waits_for_peer = protocol == ReplicationProtocol::C;
         // With two primaries, one of two conflicting writes may be dropped, so the checks are disabled.
         self.two_primaries |= two_primaries;
     }
 
-    /// Records that the peer sent bytes that this checker cannot interpret.
+    /// Records that the simulated DRBD peer sent raw fuzz bytes, which the invariant checker cannot
+    /// interpret.
     pub fn received_arbitrary_bytes(&mut self) {
         self.has_arbitrary_input = true;
     }
 
-    /// Records a packet from the peer, with its payload length.
+    /// Records a packet that the fuzzed DRBD node received from its simulated peer, with its payload length.
     pub fn received(&mut self, packet: &Packet, payload_bytes: usize) {
         self.count += 1;
         match packet {
@@ -103,8 +107,8 @@ impl Invariants {
         }
     }
 
-    /// Records the peer's acknowledgement of `sector`. It counts for the whole of any write containing that
-    /// sector, since a faulty peer's length cannot be trusted.
+    /// Records that the simulated DRBD peer acknowledged `sector`. This counts for the whole of any write
+    /// containing that sector, since the length that a faulty peer reports cannot be trusted.
     fn peer_acknowledged(&mut self, sector: u64) {
         let Self { submitted, anywhere, count, .. } = self;
         for (op, _) in submitted.values() {
@@ -114,7 +118,7 @@ impl Invariants {
         }
     }
 
-    /// Records a completed write to the node's data disk.
+    /// Records that a write has completed on the simulated data disk of the fuzzed DRBD node.
     pub fn written_locally(&mut self, op: &DiskOp) {
         self.count += 1;
         let (offset, bytes) = match op {
@@ -127,7 +131,8 @@ impl Invariants {
         self.anywhere.note(range, self.count);
     }
 
-    /// Asserts that a write which the node acknowledges to the peer is on the node's disk.
+    /// Asserts that a write which the fuzzed DRBD node acknowledges to its peer is on the node's simulated
+    /// disk.
     pub fn acknowledged(&mut self, packet: &Packet) {
         let (Packet::WriteAck(ack) | Packet::RsWriteAck(ack)) = packet else { return };
         let sent_at = self.received.get_mut(&(ack.sector, ack.block_id)).and_then(VecDeque::pop_front);
@@ -137,20 +142,21 @@ impl Invariants {
         assert!(is_done || self.two_primaries, "{packet:?} is not on the disk");
     }
 
-    /// Records a request that the frontend has submitted.
+    /// Records an I/O request that the simulated application has submitted to the fuzzed DRBD node.
     pub fn submitted(&mut self, request: IoRequestId, op: IoRequest) {
         self.count += 1;
         self.front_writes |= changed(op).is_some();
         self.submitted.insert(request, (op, self.count));
     }
 
-    /// Returns whether any frontend request is still unanswered.
+    /// Returns whether any I/O request that the simulated application submitted to the DRBD node is still
+    /// unanswered.
     pub fn front_waits(&self) -> bool {
         !self.submitted.is_empty()
     }
 
-    /// Checks a frontend completion: a read must have the right length, and a protocol C write must be on
-    /// some disk.
+    /// Checks a request that the fuzzed DRBD node completed to the application: a read must have the right
+    /// length, and a protocol C write must be on the node's or the peer's disk.
     pub fn completed(&mut self, request: IoRequestId, outcome: Result<Option<u64>, RequestError>) {
         let (op, since) = self.submitted.remove(&request).expect("an answer to what was asked, once");
         let Ok(bytes) = outcome else { return };

@@ -28,19 +28,23 @@ use super::script::Script;
 /// The size of the backing disk, including internal meta-data.
 const DISK_BYTES: u64 = 9 << 20;
 
-/// The approximate usable size of the device.
+/// The approximate usable size of the fuzzed DRBD device in sectors: its backing disk without the internal
+/// meta-data.
 pub const DEVICE_SECTORS: u64 = DISK_BYTES / 512 - 80;
 
-/// Maximum number of unanswered packets from the node to keep. Older ones are dropped.
+/// Maximum number of packets from the fuzzed DRBD node that are kept for the simulated peer to answer. Older
+/// ones are dropped.
 const UNANSWERED_MAX: usize = 512;
 
-/// Maximum number of disk operations after the peer has disconnected. More indicates a loop.
+/// Maximum number of disk operations that the fuzzed DRBD node may issue after its peer has disconnected.
+/// More indicates a loop.
 const OPERATIONS_MAX: usize = 20_000;
 
-/// Maximum number of timer events at one instant. More indicates a loop.
+/// Maximum number of timer events that the fuzzed DRBD engine may request without its clock advancing. More
+/// indicates a loop.
 const TIMER_TURNS_MAX: usize = 50;
 
-/// A packet that the peer sends, with a payload of zeroes.
+/// A packet that the simulated peer sends to the fuzzed DRBD node, with a payload of zeroes.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     /// The volume number in the packet's header.
@@ -50,16 +54,18 @@ pub struct Outgoing {
     pub payload_bytes: usize,
 }
 
-/// Bytes in flight to the node: an encoded packet, then a run of zeroes.
+/// Bytes that the simulated peer has sent and the fuzzed DRBD node has not read yet: an encoded packet, then
+/// a run of zeroes.
 struct Segment {
     head: VecDeque<u8>,
     zeroes: usize,
 }
 
-/// A packet that the node sent: volume, packet and payload length.
+/// A packet that the DRBD node under test sent: its volume number, the packet, and its payload length.
 type SentPacket = (u16, Packet, usize);
 
-/// The simulated environment behind the node's ports, which records what the node requests.
+/// The simulated clock, disks, network and handler scripts of the fuzzed DRBD node. Records the disk
+/// operations, packets and handler runs that the node requests.
 struct World {
     now: Instant,
     agreed: Agreed,
@@ -111,7 +117,8 @@ impl Ports for World {
     fn log(&mut self, _level: Level, _text: String) {}
 }
 
-/// The node under test and its two connections from the peer.
+/// The fuzzed DRBD node: the real engine and driver, with the data and meta connections from its simulated
+/// peer.
 pub struct Node {
     shell: Driver<World>,
     /// The data socket and the meta socket, each with its unread bytes.
@@ -123,7 +130,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a disconnected node, with a disk whose state the script chooses.
+    /// Creates a disconnected DRBD node to fuzz, with a disk whose state the fuzz input chooses.
     pub fn new(script: &mut Script<'_>) -> Self {
         let mut seed = 1_u64;
         let entropy = Box::new(move |bytes: &mut [u8]| {
@@ -185,18 +192,18 @@ impl Node {
         self.end_disk_operations();
     }
 
-    /// The resource's status, as the tools would show it.
+    /// The status of the fuzzed node's DRBD resource, as the DRBD tools would show it.
     pub fn status(&self) -> ResourceStatus {
         self.shell.engine.status()
     }
 
-    /// Passes an event to the node, then lets it read pending packets.
+    /// Passes an event to the fuzzed DRBD node, then lets the node read the packets waiting on its sockets.
     pub fn handle(&mut self, event: Event) {
         self.shell.handle(event);
         self.read();
     }
 
-    /// Sends an administrative command to the node.
+    /// Sends an administrative command, such as connect or primary, to the fuzzed DRBD node.
     pub fn order(&mut self, command: AdminCommand) {
         self.tickets += 1;
         if let AdminCommand::Connect { options, .. } = &command {
@@ -206,7 +213,8 @@ impl Node {
         self.handle(Event::Admin { ticket: CommandId(self.tickets), command });
     }
 
-    /// Opens the data and meta sockets, and sends the peer's initial packet on each.
+    /// Opens the data and meta sockets of the fuzzed DRBD node, and sends the simulated peer's initial packet
+    /// on each.
     pub fn connect(&mut self) {
         self.shell.ports.agreed = Agreed::NOTHING;
         self.shell.ports.sent.clear();
@@ -218,7 +226,8 @@ impl Node {
         }
     }
 
-    /// Closes the sockets whose bit in `choice` is clear, from the peer's side.
+    /// Simulates the DRBD peer closing its sockets: the data socket if bit 0 of `choice` is clear, and the
+    /// meta socket if bit 1 is clear.
     pub fn hang_up(&mut self, choice: u8) {
         for at in 0..2 {
             if choice & 1 << at == 0 {
@@ -228,7 +237,8 @@ impl Node {
         self.read();
     }
 
-    /// Delivers a packet from the peer on the data socket, or on the meta socket if `on_meta` is set.
+    /// Delivers a packet from the simulated peer to the fuzzed DRBD node: on the data socket, or on the meta
+    /// socket if `on_meta` is set.
     pub fn deliver(&mut self, on_meta: bool, outgoing: Outgoing) {
         let Outgoing { volume, packet, payload_bytes } = outgoing;
         let agreed = self.shell.ports.agreed;
@@ -253,7 +263,8 @@ impl Node {
         self.read();
     }
 
-    /// Delivers arbitrary bytes from the peer.
+    /// Delivers raw bytes to the DRBD node under test as if its peer had sent them: on the meta socket if
+    /// `on_meta` is set, otherwise on the data socket.
     pub fn deliver_bytes(&mut self, on_meta: bool, bytes: &[u8]) {
         self.shell.ports.invariants.received_arbitrary_bytes();
         let segment = Segment { head: bytes.iter().copied().collect(), zeroes: 0 };
@@ -261,7 +272,8 @@ impl Node {
         self.read();
     }
 
-    /// Has the peer answer all pending packets correctly, and lets all running handlers succeed.
+    /// Makes the simulated DRBD peer answer all pending packets correctly, and lets all handler scripts that
+    /// the node has started succeed.
     pub fn answer_all(&mut self, peer: &mut Peer) {
         while !self.shell.ports.handlers.is_empty() {
             self.end_handler(0);
@@ -274,8 +286,8 @@ impl Node {
         }
     }
 
-    /// Has the peer answer one pending packet. `lie` gives the position and new value of a byte to corrupt in
-    /// the reply's body.
+    /// Makes the simulated DRBD peer answer one packet that the node under test has sent. `lie` gives the
+    /// position and new value of a byte to corrupt in the reply's body.
     pub fn answer_one(&mut self, peer: &mut Peer, lie: Option<(usize, u8)>, script: &mut Script<'_>) {
         let outgoing = &mut self.shell.ports.sent;
         let choice = usize::from(script.byte());
@@ -303,7 +315,7 @@ impl Node {
         }
     }
 
-    /// Lets the node read from both sockets until it accepts no more.
+    /// Lets the fuzzed DRBD node read from its data and meta sockets until it accepts no more bytes.
     fn read(&mut self) {
         let mut reads = true;
         while reads {
@@ -323,7 +335,8 @@ impl Node {
         }
     }
 
-    /// Completes up to 64 pending disk operations successfully, including follow-up ones.
+    /// Completes up to 64 pending requests to the fuzzed DRBD node's simulated disk successfully, including
+    /// requests that those completions cause.
     pub fn end_disk_operations(&mut self) {
         for _ in 0..64 {
             if self.shell.ports.operations.is_empty() {
@@ -333,7 +346,8 @@ impl Node {
         }
     }
 
-    /// Completes the pending disk operation selected by `which`, with success or an I/O error.
+    /// Completes one pending request to the simulated disk, with success or an I/O error. `which` is its
+    /// index, modulo the number of pending requests.
     pub fn end_disk_operation(&mut self, which: usize, succeeds: bool) {
         let operations = &mut self.shell.ports.operations;
         let which = which % operations.len().max(1);
@@ -350,8 +364,8 @@ impl Node {
         self.read();
     }
 
-    /// Advances the clock to the engine's deadline if `tenths` is below 128, otherwise by that many tenths of
-    /// a second.
+    /// Advances the simulated clock of the fuzzed DRBD node. If `tenths` is below 128 and a timer is set, the
+    /// clock moves to that timer's deadline. Otherwise it advances by `tenths` tenths of a second.
     pub fn let_time_pass(&mut self, tenths: u8) {
         let now = self.shell.ports.now;
         self.shell.ports.now = match self.shell.engine.deadline() {
@@ -360,8 +374,8 @@ impl Node {
         };
     }
 
-    /// Disconnects and completes all disk operations and handlers. Asserts that buffers remain only for
-    /// pending frontend requests.
+    /// Ends a fuzz run: disconnects the DRBD node and completes all its disk operations and handler scripts.
+    /// Asserts that it keeps payload buffers only if an application request is still pending.
     pub fn shut_down(&mut self) {
         // Include sockets that the peer replaced without closing.
         for socket in 1..=self.sockets {
@@ -379,7 +393,7 @@ impl Node {
         panic!("the disk is never done");
     }
 
-    /// Fires the engine's timer while it is due, and panics if that never ends.
+    /// Fires the fuzzed DRBD engine's timer for as long as it is due, and panics if it never stops being due.
     pub fn check_timer(&mut self) {
         let now = self.shell.ports.now;
         for _ in 0..TIMER_TURNS_MAX {
@@ -391,7 +405,7 @@ impl Node {
         panic!("the timer is asked for again and again");
     }
 
-    /// Submits a frontend I/O request to the node.
+    /// Submits an application's I/O request to the fuzzed DRBD node.
     pub fn submit(&mut self, op: IoRequest) {
         let size = self.status().devices.first().map_or(0, |device| device.size_sectors);
         let range = match op {
@@ -411,20 +425,23 @@ impl Node {
         self.handle(Event::Submit { volume: 0, request, op, payload });
     }
 
-    /// Completes the oldest running handler with the exit status `status`.
+    /// Simulates the exit, with `status`, of the oldest DRBD handler script that the node under test has
+    /// started.
     pub fn end_handler(&mut self, status: u8) {
         if let Some(run) = self.shell.ports.handlers.pop_front() {
             self.handle(Event::HandlerExited { run, status });
         }
     }
 
-    /// Reports a socket as congested or as writable again, as `choice` selects.
+    /// Tells the fuzzed DRBD node that a socket is congested or writable again. Bit 0 of `choice` selects the
+    /// socket, and bit 1 means congested.
     pub fn stall(&mut self, choice: u8) {
         let socket = self.connections[usize::from(choice & 1)].0;
         self.handle(Event::SendBlocked { socket, waits: choice & 2 != 0 });
     }
 
-    /// Returns the block ID of one of the node's pending requests, or a made-up ID, as `choice` selects.
+    /// Returns a block ID for a fuzzed DRBD packet. Depending on `choice`, it is that of a request for which
+    /// the node awaits an answer, or a made-up one.
     pub fn known_id(&self, choice: u8) -> u64 {
         let ids = self.shell.ports.sent.iter().filter_map(|(_, packet, _)| match packet {
             Packet::Data(data) | Packet::Trim { data, .. } => Some(data.block_id),

@@ -2,7 +2,8 @@
 
 use super::node::DEVICE_SECTORS;
 
-/// The unread part of the input. After its end, every choice is 0.
+/// The unread part of the fuzz input, whose bytes decide the choices of a simulated DRBD run. Once it is
+/// exhausted, every choice is 0.
 pub struct Script<'i>(&'i [u8]);
 
 impl<'i> Script<'i> {
@@ -10,19 +11,19 @@ impl<'i> Script<'i> {
         Self(input)
     }
 
-    /// Returns whether the whole input has been consumed.
+    /// Returns whether the whole fuzz input has been consumed.
     pub fn is_over(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Consumes one byte as the next choice.
+    /// Consumes one byte of the fuzz input, to decide the next choice. Returns 0 once the input is exhausted.
     pub fn byte(&mut self) -> u8 {
         let Some((&byte, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         byte
     }
 
-    /// Consumes a length byte and then up to 63 raw bytes.
+    /// Consumes a length byte from the fuzz input, and then returns up to 63 further bytes of it.
     pub fn bytes(&mut self) -> &'i [u8] {
         let count = usize::from(self.byte() % 64).min(self.0.len());
         let (bytes, rest) = self.0.split_at(count);
@@ -30,7 +31,8 @@ impl<'i> Script<'i> {
         bytes
     }
 
-    /// Chooses a sector: usually aligned and on the device, sometimes at or beyond its end, or unaligned.
+    /// Lets the fuzz input choose the sector of a DRBD request: usually aligned and on the device, sometimes
+    /// at or beyond its end, or unaligned.
     pub fn sector(&mut self) -> u64 {
         match self.byte() {
             block @ 0..=199 => u64::from(block) * 8,
@@ -44,7 +46,8 @@ impl<'i> Script<'i> {
         }
     }
 
-    /// Chooses a request length in bytes: usually valid, sometimes zero, unaligned or too large.
+    /// Lets the fuzz input choose the length in bytes of a DRBD request: usually valid, sometimes zero,
+    /// unaligned or too large.
     pub fn bytes_count(&mut self) -> u32 {
         match self.byte() {
             0..=99 => 4096,

@@ -19,13 +19,14 @@ use super::stage::{Implementation, Stage};
 /// Computes the device offset of the byte to corrupt.
 type Find = fn(&Reader<'_>) -> Result<u64, ReadError>;
 
-/// A bit to flip, and the command that runs into it.
+/// A corruption test case: a metadata bit to flip on disk, and a shell command that must fail because of it.
 pub struct Flip {
     /// Locates the byte whose lowest bit is flipped.
     find: Find,
-    /// The mount options to use.
+    /// The options with which this corruption test mounts the file system.
     options: &'static str,
-    /// A shell command that runs before the failure, and whose effect must persist.
+    /// A shell command that the test runs before the one that must fail. Its changes to the file system must
+    /// persist.
     before: &'static str,
     /// The shell command that must fail. If it is empty, the mount itself must fail.
     failing_command: &'static str,
@@ -41,7 +42,7 @@ touch $top/attributed
 setfattr -n user.wide -v "$(seq -s , 200)" $top/attributed
 echo first >$top/first"#;
 
-/// A shell command that checksums everything that `FILL` created.
+/// A shell command that checksums all the files that the corruption test created before flipping a bit.
 const SUM: &str =
     "{ cat $top/large $top/first; ls $top/names; getfattr -d --absolute-names $top/attributed; } | cksum";
 
@@ -133,7 +134,8 @@ fn flip_bit(disk: &Path, at: u64) -> anyhow::Result<()> {
     Ok(file.write_all_at(&[byte[0] ^ 1], at)?)
 }
 
-/// Flips a bit while Lockstep uses the disk, then restores it and verifies all data with the kernel.
+/// Tests corruption: flips a metadata bit while Lockstep uses the disk, then restores the bit and verifies
+/// all data with the kernel's GFS2.
 pub fn survived(stage: &mut Stage, flip: &Flip) -> anyhow::Result<()> {
     stage.make(64, MKFS_OPTIONS)?;
     let sum = stage.mounted(Implementation::Kernel, "rw", &format!("{FILL}\n{SUM}"))?;
@@ -187,7 +189,8 @@ fn committed(reader: &Reader<'_>) -> Result<u64, ReadError> {
         .ok_or_else(|| ReadError::NotFound("a log header".to_owned()))
 }
 
-/// With a corrupt header in a dirty journal, both implementations must refuse to mount.
+/// Tests that both the kernel's GFS2 and Lockstep refuse to mount when a dirty journal has a corrupt log
+/// header.
 pub fn journal(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(64, MKFS_OPTIONS)?;
     stage.run(

@@ -13,7 +13,8 @@ use super::stage::{Implementation, Stage};
 
 const SEED: u64 = 41;
 
-/// Number of workload steps before the copy, and again after it.
+/// Number of random workload operations to wait for before the frozen disk is copied, and again after the
+/// thaw.
 const STEPS: u64 = 300;
 
 /// Freezes and copies the disk during random operations, and checks the copy with both implementations.
@@ -42,7 +43,8 @@ pub fn copied(stage: &mut Stage) -> anyhow::Result<()> {
     check_survival(&kernel, SEED, before)
 }
 
-/// Returns the path of the copy, and the last step that was durable before it was made.
+/// Freezes the file system, copies its disk image, and thaws it. Returns the path of the copy, and the number
+/// of the last workload operation that was durable before the copy.
 fn copy_frozen(stage: &mut Stage, stable: &Path) -> anyhow::Result<(PathBuf, u64)> {
     // Allow time for the workload to report a sync that finished just before the freeze.
     stage.run(Implementation::Ours, "$lockstep gfs2 freeze $top && sleep 0.3")?;

@@ -18,8 +18,8 @@ if grep -v "No space left on device\|records in\|records out\|bytes .* copied" $
     )
 }
 
-/// Fills the disk through Lockstep twice. The kernel deletes the files the first time, and Lockstep the
-/// second.
+/// Tests ENOSPC by filling the disk through Lockstep twice, with the shell command `with`. The kernel's GFS2
+/// deletes the files the first time, and Lockstep the second.
 pub fn filled_with(stage: &mut Stage, with: &str) -> anyhow::Result<()> {
     stage.make(64, "-J 8 -c 1")?;
     let empty = stage.mounted(Implementation::Ours, "rw", STATFS_SCRIPT)?;

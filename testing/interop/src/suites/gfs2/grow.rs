@@ -48,8 +48,8 @@ fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, ReadError> {
     Ok(blocks)
 }
 
-/// Both implementations must print the same output and write the same blocks when growing a disk, and each
-/// must be able to use the other's new space.
+/// Tests that gfs2-utils on a kernel mount and Lockstep print the same output and write the same blocks when
+/// growing a file system, and that each can use the space that the other added.
 pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     stage.make(96, "-J 8")?;
     larger(stage, 400)?;
@@ -84,7 +84,7 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each implementation adds journals, and both then mount with them.
+/// Tests that journals added by either the kernel's GFS2 or Lockstep can be mounted by both.
 pub fn journals_added(stage: &mut Stage) -> anyhow::Result<()> {
     let mut output = Vec::new();
     for maker in Implementation::ALL {

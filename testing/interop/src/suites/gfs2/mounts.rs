@@ -80,7 +80,7 @@ struct InvalidMount {
     mkfs_options: &'static str,
     /// A shell command that damages the disk after mkfs.
     before: &'static str,
-    /// The options of the failing mount.
+    /// The mount options with which the test attempts the mount that must be refused.
     options: &'static str,
     /// Text that Lockstep's error message must contain.
     message: &'static str,

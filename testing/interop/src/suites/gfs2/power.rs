@@ -11,10 +11,11 @@ use tree::manifest::{Comparison, Manifest};
 use super::images::IGNORED;
 use super::stage::{Implementation, Stage};
 
-/// How long the workload may take to reach the step at which the power is cut.
+/// How long the random workload may take to reach the operation after which the test cuts the power.
 const WORK_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Runs random operations, cuts the power once step number `step` is durable, and checks what survived.
+/// Runs random operations with `maker`, cuts the power once operation number `step` is durable, and checks
+/// what survived.
 pub fn cut_short(
     stage: &mut Stage,
     maker: Implementation,
@@ -41,13 +42,14 @@ pub fn cut_short(
     check_survival(&found, seed, stable)
 }
 
-/// Reads the number of the last durable step from the file that `tree churn --stable` writes.
+/// Reads the number of the random workload's last durable operation from the file that `tree churn --stable`
+/// writes.
 pub fn step(stable: &Path) -> anyhow::Result<u64> {
     fs::read_to_string(stable)?.parse().context("the number of a step")
 }
 
-/// Waits until step `number` is durable. Fails if `tree churn` writes an error to the file `churn` next to
-/// `stable`.
+/// Waits until the file `stable` shows that the random workload has made its operation `number` durable.
+/// Fails on a timeout, or if the workload writes an error to the file `churn` in the same directory.
 pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
     let begun = Instant::now();
     while step(stable).map_or(true, |reached| reached < number) {
@@ -61,8 +63,9 @@ pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has each implementation replay a copy of the disk that `user` left, checks both with fsck.gfs2, and
-/// returns their common manifest.
+/// Has the kernel's GFS2 and Lockstep each replay the journals on a copy of the disk that `user` left after a
+/// power cut. Checks both results with fsck.gfs2, and returns the manifest (tree listing), which must be the
+/// same for both.
 pub fn replayed(stage: &mut Stage, user: Implementation) -> anyhow::Result<Manifest> {
     let (disk, cut) = (stage.disk(), stage.shelf().join("cut.img"));
     fs::rename(&disk, &cut)?;

@@ -12,7 +12,7 @@ const SPEND: &str = r#"spend() {
 }
 "#;
 
-/// Sets a limit with one implementation, and checks that both enforce it.
+/// Sets a quota limit with `setter`, and checks that both the kernel's GFS2 and Lockstep enforce it.
 pub fn limit_holds(stage: &mut Stage, setter: Implementation) -> anyhow::Result<()> {
     stage.make(128, "-J 8 -c 1")?;
     let limit = match setter {

@@ -110,7 +110,8 @@ impl Drop for OurSide {
     }
 }
 
-/// The fixture shared by all scenarios. Each environment boots on first use and is then reused.
+/// The test fixture that all `gfs2` scenarios share: a disk image, and one environment each for the kernel's
+/// GFS2 and for Lockstep. Each environment boots on first use and is then reused.
 pub struct Stage {
     kernel: Option<Node>,
     ours: Option<OurSide>,
@@ -119,7 +120,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Creates the shared directory, without booting either environment.
+    /// Creates the temporary directory that the kernel's and Lockstep's test environments share. Neither
+    /// environment is booted yet.
     pub fn new(segment: Segment) -> anyhow::Result<Self> {
         let directory = tempfile::tempdir()?;
         // User Mode Linux needs a disk to boot. The disks under test are attached later as loop devices.
@@ -132,7 +134,7 @@ impl Stage {
         &self.segment
     }
 
-    /// The directory that scripts on both sides see as `$shelf`.
+    /// The directory that test scripts see as `$shelf`, in both the kernel's and Lockstep's environment.
     pub fn shelf(&self) -> &Path {
         self.directory.path()
     }
@@ -154,7 +156,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Runs a shell script on one side, and returns its status and output whether or not it succeeds.
+    /// Runs a shell script in the test environment of `implementation`, and returns its status and output
+    /// whether or not it succeeds.
     pub fn finish(&mut self, implementation: Implementation, script: &str) -> anyhow::Result<Finished> {
         let interop = std::env::current_exe()?;
         let (shelf, top, internal) = match implementation {
@@ -172,8 +175,8 @@ impl Stage {
         }
     }
 
-    /// Runs a shell script on one side and returns its standard output. A nonzero status is an error that
-    /// includes all output.
+    /// Runs a shell script in the test environment of `implementation` and returns its standard output. A
+    /// nonzero status is an error that includes all output.
     pub fn run(&mut self, implementation: Implementation, script: &str) -> anyhow::Result<String> {
         let finished = self.finish(implementation, script)?;
         ensure!(
@@ -187,7 +190,7 @@ impl Stage {
         Ok(finished.stdout)
     }
 
-    /// Mounts the disk on one side with `options`, runs a script, and unmounts.
+    /// Mounts the test disk with `implementation` and `options`, runs a shell script, and unmounts.
     pub fn mounted(
         &mut self,
         implementation: Implementation,
@@ -202,7 +205,8 @@ impl Stage {
         output
     }
 
-    /// Mounts the disk read-only on one side and returns the manifest of its tree.
+    /// Mounts the test disk read-only with `implementation`, and returns the manifest (listing of all paths
+    /// and their attributes) of its tree.
     pub fn manifest(&mut self, implementation: Implementation) -> anyhow::Result<Manifest> {
         self.mounted(implementation, "ro,acl,lockproto=lock_nolock", "tree manifest $top >$shelf/manifest")?;
         Manifest::parse(&fs::read_to_string(self.shelf().join("manifest"))?)
@@ -225,7 +229,8 @@ impl Stage {
         self.ours.as_ref().map(|ours| &ours.0).context("it was just started")
     }
 
-    /// Kills one side abruptly, so that anything it has not flushed may be lost.
+    /// Simulates a power cut by killing the test environment of `implementation`, so that anything it has not
+    /// flushed may be lost.
     pub fn cut_power(&mut self, implementation: Implementation) -> anyhow::Result<()> {
         match implementation {
             Implementation::Kernel => drop(self.kernel.take()),

@@ -4,8 +4,8 @@ use anyhow::ensure;
 
 use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
-/// After the same workload, both implementations must report the same usage, while mounted and after
-/// remounting.
+/// Tests that the kernel's GFS2 and Lockstep report the same space usage after the same workload, both while
+/// mounted and after remounting.
 pub fn same_after_the_same_work(stage: &mut Stage) -> anyhow::Result<()> {
     let mut outputs = Vec::new();
     for maker in Implementation::ALL {

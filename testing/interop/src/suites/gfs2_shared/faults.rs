@@ -7,9 +7,9 @@ use super::stage::Stage;
 
 /// A fault or administrative action to inject while the servers work.
 pub struct Fault {
-    /// The prefix of the names of the scenarios that use this fault.
+    /// The fault's name. A test scenario uses this fault if its own name starts with this one.
     pub name: &'static str,
-    /// The indexes of the servers whose workers may fail or be killed.
+    /// The indexes of the servers whose test workers may fail or be killed as a result of this fault.
     pub victims: &'static [usize],
     /// Injects the fault. Anything that it leaves broken is healed after the workload.
     pub inject: fn(&Stage),

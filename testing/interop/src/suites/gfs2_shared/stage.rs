@@ -37,7 +37,7 @@ const WITNESS: cluster::Witness<'static> = cluster::Witness { server: "w", addre
 /// The timeout for the cluster to settle after any change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The duration of the workload, and the time from its start to the fault.
+/// How long the test workload runs on each server, in milliseconds.
 const WORK_MS: u64 = 4000;
 const FAULT_DELAY: Duration = Duration::from_secs(1);
 
@@ -68,10 +68,10 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
 /// The size to which a failed disk shrinks, which keeps only the superblock readable.
 const FAILED_DISK_BYTES: u64 = 128 << 10;
 
-/// A running lab cluster with the lock manager started, and one loop device per server on a common disk
-/// image.
+/// A running test cluster of lab servers (containers that stand in for machines), with the lock manager
+/// started. Each server has its own loop device on a common disk image.
 pub struct Stage {
-    /// The lab, whose servers are named `a`, `b` and so on.
+    /// The test lab: containers that stand in for servers, named `a`, `b` and so on.
     pub lab: TestLab,
     fence_agent: Option<&'static str>,
     devices: Vec<LoopDevice>,
@@ -79,7 +79,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Boots the servers that `course` needs, and starts their cluster and lock manager.
+    /// Boots the lab servers (containers that stand in for machines) that the test plan `course` needs, and
+    /// starts their cluster and lock manager.
     pub fn up(course: &TestPlan) -> Self {
         let (nodes, fence_agent) = (course.nodes, course.fault.fence_agent);
         // Not in /tmp: the kernel node that reads the disk has its own /tmp.
@@ -111,7 +112,8 @@ impl Stage {
         stage
     }
 
-    /// Returns whether this cluster has the size and fencing setup that `course` needs.
+    /// Returns whether this running test cluster has the number of servers and the fencing setup that the
+    /// test plan `course` needs, so that it can be reused.
     pub fn is_for(&self, course: &TestPlan) -> bool {
         (self.nodes(), self.fence_agent) == (course.nodes, course.fault.fence_agent)
     }

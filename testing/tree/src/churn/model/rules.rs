@@ -15,7 +15,8 @@ impl Node {
 }
 
 impl Model {
-    /// Resolves `path`, failing with EPERM if the inode's metadata is protected.
+    /// Resolves `path` in the model of the test tree. Fails with EPERM if the inode is immutable or
+    /// append-only.
     pub(super) fn changeable(&self, path: &str) -> Result<Id, Errno> {
         let id = self.find(path)?;
         if self.node(id).is_protected() { Err(Errno::PERM) } else { Ok(id) }

@@ -8,7 +8,7 @@ use crate::glock::name::{LockKind, LockMode, LockName};
 /// The next step of a thread that wants to hold a glock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::glock) enum Acquire {
-    /// A holder was added.
+    /// The thread now holds the glock: a holder was added for it.
     Held,
     /// This is the iopen glock of an inode that is being deleted, so the thread must give up.
     BeingDeleted,
@@ -21,7 +21,7 @@ pub(in crate::glock) enum Acquire {
 /// The next step of a thread that wants a glock exclusively, without any other local user.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::glock) enum Exclusive {
-    /// The thread has the glock.
+    /// The thread now holds the glock exclusively, and need not ask the lock manager.
     Held,
     /// The glock is in use on this node.
     Busy,
@@ -84,8 +84,8 @@ impl GlockTable {
         if glock.mode == Some(LockMode::Exclusive) { Exclusive::Held } else { Exclusive::Request(glock.mode) }
     }
 
-    /// Records the mode granted for a reservation. Unless it is exclusive, ends the reservation and returns
-    /// false.
+    /// Records the mode that the lock manager granted for a glock that is reserved for journal recovery. If
+    /// the mode is not exclusive, ends the reservation and returns false.
     pub(in crate::glock) fn finish_reserve(&mut self, name: LockName, granted: Option<LockMode>) -> bool {
         let glock: &mut Glock = self.changing(name);
         (glock.mode, glock.granted_at, glock.checked_at) = (granted, Some(Instant::now()), None);

@@ -15,7 +15,7 @@ pub(in crate::glock) struct Demotion {
     pub target: Option<LockMode>,
 }
 
-/// The work that the pending demote requests allow now.
+/// What the demote worker can do now about the glocks that other nodes have requested.
 #[derive(Debug, Default)]
 pub(in crate::glock) struct DemotePlan {
     pub demotions: Vec<Demotion>,
@@ -23,7 +23,8 @@ pub(in crate::glock) struct DemotePlan {
     pub page_invalidations: Vec<LockName>,
     /// Another node is freezing the file system, and this node must follow.
     pub must_freeze: bool,
-    /// When to plan again, if a glock is kept because it is in active use.
+    /// How long to wait before examining the demote requests again. Set if a requested glock is kept for now
+    /// because this node is actively using it.
     pub retry_after: Option<Duration>,
 }
 

@@ -51,7 +51,8 @@ impl GlockTable {
         *self.mapped.entry(ino).or_default() += 1;
     }
 
-    /// Balances one call of `add_mapping`.
+    /// Records the closing of an open file through which the inode's pages could be modified by a memory
+    /// mapping.
     pub(in crate::glock) fn remove_mapping(&mut self, ino: u64) {
         if let Some(count) = self.mapped.get_mut(&ino) {
             *count -= 1;

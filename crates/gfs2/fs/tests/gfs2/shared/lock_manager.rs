@@ -48,7 +48,8 @@ impl LockManager {
 }
 
 thread_local! {
-    /// This thread runs recovery, so it may take the locks of failed nodes.
+    /// Set while this thread recovers a journal, so that the test lock manager lets it take the locks of
+    /// failed nodes.
     pub static RECOVERS: Cell<bool> = const { Cell::new(false) };
 }
 
