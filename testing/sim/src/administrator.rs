@@ -40,7 +40,8 @@ impl World {
             && self.rival.as_ref().is_none_or(|(rival, _)| *rival != node)
     }
 
-    /// Starts the workload on the Primary. If there is none, promotes an eligible node first.
+    /// Starts the simulated application on the Primary. If there is no Primary, first promotes a node that
+    /// has all acknowledged writes.
     pub(crate) fn ensure_primary(&mut self) {
         if let Some(node) = self.primary() {
             return self.start_work(node);
@@ -84,11 +85,11 @@ impl World {
         }
     }
 
-    /// Reattaches a detached disk, demoting a Primary where a careful administrator would.
+    /// Reattaches a simulated node's detached disk, demoting a Primary where a careful administrator would.
     ///
     /// A Primary that lost first its disk and then the other Primary would continue from stale data, so it is
-    /// demoted first. So is a Primary that refuses the disk for lacking the exposed UUID, which a disk that
-    /// failed before recording it will never have.
+    /// demoted first. A Primary is also demoted if it refuses the disk for lacking the UUID that applications
+    /// have seen, because a disk that failed before recording that UUID will never have it.
     pub(crate) fn attach_again(&mut self, node: usize) {
         let n = &self.nodes[node];
         let goes_on_alone = n.is_primary() && n.connection() < C::Connected;

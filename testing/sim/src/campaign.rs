@@ -14,13 +14,14 @@ use anyhow::{Context, bail};
 
 use crate::Engine;
 
-/// The number of seeds that a thread takes at a time. An interrupted campaign repeats the unfinished chunks.
+/// The number of simulation seeds that a thread takes at a time. After an interruption, the unfinished
+/// batches are run again.
 const CHUNK: u64 = 100;
 
 /// The interval between progress lines, on a terminal and in a log.
 const PROGRESS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-/// The first line of a state file.
+/// The first line of the file that records which simulation seeds have been run.
 const MAGIC: &str = "lockstep-sim-campaign 1";
 
 /// The summed results of several seeds.
@@ -60,7 +61,7 @@ pub struct Campaign {
     all: Range<u64>,
     jobs: usize,
     file: Option<PathBuf>,
-    /// The results of all seeds below `next`.
+    /// The summed results of the seeds that are finished without a gap, from the start of the range.
     done: Tally,
     next: u64,
 }
@@ -91,8 +92,8 @@ impl Campaign {
         Ok(campaign)
     }
 
-    /// Returns the state file's header. It identifies the build, because a seed gives a different run in
-    /// another build.
+    /// Returns the header of the file that records which seeds have been run. It identifies the build,
+    /// because a seed gives a different run in another build.
     fn heading(&self) -> anyhow::Result<String> {
         let program = fs::read(std::env::current_exe()?)?;
         let build = program.as_chunks().0.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, word| {

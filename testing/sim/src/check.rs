@@ -11,7 +11,8 @@ use crate::stamp;
 /// A failed check: its name and the details.
 pub type Fault = (&'static str, String);
 
-/// Checks that each sector of a read has a stamp that the model allows. A `None` stamp means corrupt content.
+/// Checks that each sector of a read holds the data of a write that the simulation's reference model allows
+/// there. `stamps` identifies the write found in each sector, and is `None` for corrupt content.
 pub fn read_is_permitted(
     model: &Model,
     since: u64,
@@ -31,7 +32,8 @@ pub fn read_is_permitted(
     Ok(())
 }
 
-/// Returns the stamp of each sector in `bytes`.
+/// Returns for each sector in `bytes` the number of the write whose test pattern it holds, or `None` if it is
+/// corrupt.
 pub fn stamps(bytes: &[u8], first_sector: u64) -> impl Iterator<Item = Option<u64>> {
     (first_sector..).zip(bytes.as_chunks().0).map(|(sector, content)| stamp::of(content, sector))
 }

@@ -32,10 +32,10 @@ impl Change {
 #[derive(Debug)]
 enum InFlight {
     Read(u64, Buffer),
-    /// The offset, the data, and whether FUA is set.
+    /// A write to the simulated disk: its offset, its data, and whether FUA is set.
     Write(u64, Chunk, bool),
     Zero(u64, u64),
-    /// Makes the changes up to this number durable.
+    /// A flush of the simulated disk, which makes its cached changes up to this sequence number durable.
     Flush(u64),
 }
 
@@ -68,7 +68,7 @@ impl Kind {
 pub struct Failures {
     /// The number of operations in 10,000 that fail at random.
     pub per_10000: u64,
-    /// Fails this many of the next operations of one kind.
+    /// Makes the simulated disk fail its next operations of one kind: the kind, and how many of them fail.
     pub next: Option<(Kind, u32)>,
 }
 
@@ -143,7 +143,7 @@ impl Disk {
         }
     }
 
-    /// Fills the whole disk durably with `stamp`, bypassing DRBD.
+    /// Fills the whole simulated disk durably with the test pattern numbered `stamp`, bypassing DRBD.
     pub fn fill(&mut self, stamp: u64) {
         let content = Content::Run(stamp, self.visible.sectors().len());
         for image in [&mut self.visible, &mut self.stable] {
@@ -156,7 +156,8 @@ impl Disk {
         self.in_flight.len()
     }
 
-    /// Starts an operation, and returns the number to pass to `finish`.
+    /// Starts an operation on the simulated disk, and returns the number that identifies it until it
+    /// completes.
     pub fn submit(&mut self, area: Area, op: DiskOp) -> u64 {
         self.submitted += 1;
         let kind = Kind::of(area, &op);
@@ -170,7 +171,7 @@ impl Disk {
         self.submitted
     }
 
-    /// Completes or fails an operation. A successful read returns its buffer.
+    /// Completes or fails operation `number` on the simulated disk. A successful read returns its buffer.
     pub fn finish(&mut self, number: u64, rng: &mut Rng) -> Option<Result<Option<Buffer>, IoFault>> {
         let (kind, op) = self.in_flight.remove(&number)?;
         if self.failures.strike(kind, rng) {

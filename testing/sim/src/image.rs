@@ -7,22 +7,22 @@ use std::rc::Rc;
 
 use crate::stamp::{self, SECTOR};
 
-/// The content of one sector.
+/// The content of one sector of a simulated disk.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Sector {
-    /// The pattern that [`stamp::fill`] writes for this stamp.
+    /// The sector holds the workload's test pattern for the write with this identifying number.
     Stamp(u64),
-    /// Any other content, such as metadata.
+    /// Sector content that is not the workload's test pattern, such as metadata.
     Bytes(Rc<[u8; SECTOR]>),
 }
 
 impl Sector {
-    /// Classifies `bytes` as the content of sector number `sector`.
+    /// Classifies `bytes` as the workload's test pattern for sector number `sector`, or as other content.
     fn of(bytes: &[u8; SECTOR], sector: u64) -> Self {
         stamp::of(bytes, sector).map_or_else(|| Self::Bytes(Rc::new(*bytes)), Self::Stamp)
     }
 
-    /// Returns the stamp of the write that produced the sector, or `None` for other content.
+    /// Returns the number of the write whose test pattern the sector holds, or `None` for other content.
     pub fn stamp(&self) -> Option<u64> {
         match self {
             Self::Stamp(stamp) => Some(*stamp),
@@ -30,7 +30,8 @@ impl Sector {
         }
     }
 
-    /// Returns a hash of the content, for the trace hash.
+    /// Returns a hash of the simulated disk's content, which is compared to check that a seed replays
+    /// identically.
     pub fn hash(&self) -> u64 {
         match self {
             Self::Stamp(stamp) => *stamp,
@@ -41,17 +42,19 @@ impl Sector {
     }
 }
 
-/// The data of one write.
+/// The data of one write to a simulated disk.
 #[derive(Debug)]
 pub enum Content {
-    /// A stamp, and the number of consecutive sectors that have it.
+    /// Consecutive sectors that hold the test pattern of one write: the write's identifying number, and the
+    /// sector count.
     Run(u64, usize),
-    /// Sectors with individual content.
+    /// The data of a write that is not one uniform test pattern, stored sector by sector.
     Sectors(Vec<Sector>),
 }
 
 impl Content {
-    /// Converts the bytes of a write that starts at `first_sector`.
+    /// Converts the bytes of a write that starts at `first_sector` to the simulated disk's compact
+    /// representation.
     pub fn of(bytes: &[u8], first_sector: u64) -> Self {
         let (sectors, rest) = bytes.as_chunks();
         assert!(rest.is_empty(), "whole sectors are written, not {} bytes", bytes.len());
@@ -67,7 +70,7 @@ impl Content {
         }
     }
 
-    /// Returns the length in sectors.
+    /// Returns the length of the write's data in sectors.
     pub fn len(&self) -> usize {
         match self {
             Self::Run(_, len) => *len,
@@ -75,7 +78,7 @@ impl Content {
         }
     }
 
-    /// Returns the sector at `index` within the write.
+    /// Returns the content of the sector at `index`, counted from the start of this write.
     pub fn sector(&self, index: usize) -> Sector {
         match self {
             Self::Run(stamp, _) => Sector::Stamp(*stamp),
@@ -127,7 +130,8 @@ impl Image {
 mod tests {
     use super::{Content, Image, SECTOR, stamp};
 
-    /// Covers stamps, zeroes, corrupt sectors and stamps that belong to another sector.
+    /// Covers the workload's test patterns, zeroes, corrupt sectors, and patterns that belong to another
+    /// sector.
     #[test]
     fn an_image_returns_what_was_written() {
         let mut bytes = vec![0; 6 * SECTOR];

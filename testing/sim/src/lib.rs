@@ -39,7 +39,8 @@ pub struct Outcome {
     pub trace_hash: u64,
     /// The number of simulation events processed.
     pub events: u64,
-    /// The number of acknowledged writes and checked reads, or of write leases granted.
+    /// The amount of work in the simulation run: the number of acknowledged writes and checked reads or, in a
+    /// membership simulation, of write leases granted.
     pub requests: u64,
 }
 

@@ -19,7 +19,7 @@ const COMMAND_TIMEOUT: u64 = 120 * S;
 pub type CommandReply = Option<Result<Vec<String>, Refusal>>;
 
 impl World {
-    /// Returns the stamp that fills a node's disk before DRBD uses it.
+    /// Returns the number of the test pattern that fills a simulated node's disk before DRBD uses it.
     fn former_content(&self, node: usize) -> u64 {
         if self.plan.skips_first_sync { 1 } else { 1 + node as u64 }
     }
@@ -128,7 +128,8 @@ impl World {
         self.connect(node, false);
     }
 
-    /// Promotes a node and updates the model. Returns true on success.
+    /// Promotes a simulated node, and tells the reference model that its data is now authoritative, unless
+    /// the other node is Primary too. Returns true on success.
     pub fn promote(&mut self, node: usize, force: bool) -> bool {
         let answer = self.run_command(node, AdminCommand::Primary { volume: VOLUME, force });
         if !matches!(answer, Some(Ok(_))) {
@@ -167,7 +168,8 @@ impl World {
         matches!(self.run_command(node, AdminCommand::Secondary { volume: VOLUME }), Some(Ok(_)))
     }
 
-    /// Tells the model that a node's disk is gone, if the other node has UpToDate data.
+    /// Tells the simulation's reference model that a node has lost its disk. Does nothing after a split
+    /// brain, or unless the other node's disk is UpToDate.
     pub(crate) fn disk_left(&mut self, node: usize) {
         let other = &self.nodes[1 - node];
         if other.disk_state() == D::UpToDate

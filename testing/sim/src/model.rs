@@ -6,15 +6,16 @@
 
 use units::SectorRange;
 
-/// Returns the bit for `node` in a set of nodes.
+/// Returns the bit for `node` in a bit mask of simulated nodes.
 pub fn bit(node: usize) -> u8 {
     1 << node
 }
 
-/// The set that contains both nodes.
+/// The bit mask that selects both simulated nodes.
 pub const BOTH: u8 = 3;
 
-/// The write list of a sector that was never written. Index 0 is the disk's initial content.
+/// The reference model's list of writes for a sector that was never written. Write 0 stands for the disk's
+/// initial content.
 const ORIGINAL: [u32; 1] = [0];
 
 /// An application's write, discard or zeroing request.
@@ -22,18 +23,18 @@ const ORIGINAL: [u32; 1] = [0];
 pub struct Write {
     /// The node on which the application submitted the write.
     pub by: usize,
-    /// The stamp in the write's data, or 0 for zeroes.
+    /// The number that identifies this write in the test pattern of its data, or 0 if it writes zeroes.
     pub stamp: u64,
     pub range: SectorRange,
-    /// The model time of the submission.
+    /// The time of the write's submission, on the reference model's logical clock.
     pub submitted: u64,
-    /// The model time at which the write completed or failed.
+    /// The time at which the write completed or failed, on the reference model's logical clock.
     pub ended: Option<u64>,
     /// The write completed successfully.
     pub acked: bool,
-    /// The set of nodes that hold the write.
+    /// A bit mask of the simulated nodes that hold the write.
     pub held_by: u8,
-    /// The set of nodes on which the write is durable.
+    /// A bit mask of the simulated nodes on which the write is durable.
     pub stable_on: u8,
 }
 
@@ -51,14 +52,16 @@ pub struct Model {
     /// For each sector, the indexes of its writes in submission order. Empty if it was never written.
     sectors: Vec<Vec<u32>>,
     clock: u64,
-    /// The model time of the oldest pending read, which may still return data that was overwritten since.
+    /// The logical time at which the oldest pending read began. That read may still return data that was
+    /// overwritten since.
     pub oldest_read: u64,
-    /// For each node, the model time of its last power cut or disk loss.
+    /// For each node, the logical time of its last power cut or disk loss.
     lost_at: [u64; 2],
 }
 
 impl Model {
-    /// Creates the model of a device whose sectors all have `stamp`, held only by `node`.
+    /// Creates the reference model of a device whose sectors all hold the test pattern `stamp`. Only `node`
+    /// has that data.
     pub fn new(sectors: u64, stamp: u64, node: usize) -> Self {
         let base = Write {
             by: node,
@@ -89,7 +92,7 @@ impl Model {
         self.tick()
     }
 
-    /// Records the submission of a write, and returns its index.
+    /// Records in the reference model that node `by` has submitted a write, and returns the write's index.
     pub fn begin(&mut self, by: usize, stamp: u64, range: SectorRange) -> usize {
         let submitted = self.tick();
         let index = self.writes.len();
@@ -113,7 +116,8 @@ impl Model {
         index
     }
 
-    /// Records that a write was acknowledged, with the nodes that hold it and those on which it is durable.
+    /// Records in the reference model that write `index` was acknowledged. The bit masks name the nodes that
+    /// hold it and those on which it is durable.
     pub fn acked(&mut self, index: usize, held_by: u8, stable_on: u8) {
         let now = self.tick();
         let write = &mut self.writes[index];
@@ -133,7 +137,8 @@ impl Model {
         self.writes[index].ended.get_or_insert(now);
     }
 
-    /// Drops the writes that were overwritten by a write that is durable on both nodes.
+    /// Drops from the reference model the writes that were overwritten by a write that is durable on both
+    /// nodes.
     fn forget_replaced(&mut self, index: usize) {
         let newest = &self.writes[index];
         if newest.stable_on != BOTH || newest.ended.is_none_or(|ended| ended >= self.oldest_read) {
@@ -146,9 +151,9 @@ impl Model {
         }
     }
 
-    /// Records the completion of a flush that `node` submitted at `since`. The nodes in `by` took part, so
-    /// they hold that node's earlier writes durably. Writes from the other node's application become durable
-    /// only on `node`.
+    /// Records in the reference model the completion of a flush that `node` submitted at logical time
+    /// `since`. The nodes in the bit mask `by` took part, so they hold `node`'s earlier writes durably.
+    /// Writes from the other node's application become durable only on `node`.
     pub fn flushed(&mut self, node: usize, since: u64, by: u8) {
         for index in 0..self.writes.len() {
             let write = &mut self.writes[index];
@@ -163,7 +168,8 @@ impl Model {
         }
     }
 
-    /// Ends all of a node's pending writes, which can no longer reach any disk.
+    /// Records in the reference model that all of a node's pending writes have ended, because they can no
+    /// longer reach any disk.
     pub fn end_pending_writes(&mut self, node: usize) {
         let now = self.tick();
         for write in self.writes.iter_mut().filter(|write| write.by == node) {
@@ -179,7 +185,7 @@ impl Model {
         }
     }
 
-    /// Records that a node has lost its disk, and with it all writes.
+    /// Records in the reference model that a node has lost its disk, and with it all writes.
     pub fn disk_left(&mut self, node: usize) {
         self.lost_at[node] = self.tick();
         for write in &mut self.writes {
@@ -188,8 +194,8 @@ impl Model {
         }
     }
 
-    /// Records that both disks are in sync. Writes that ended at or after `doubtful_since` are excluded,
-    /// because they may have completed before the peer got them.
+    /// Records in the reference model that both disks are in sync. Writes that ended at or after the logical
+    /// time `doubtful_since` are excluded, because they may have completed before the peer got them.
     pub fn in_sync(&mut self, doubtful_since: u64) {
         for index in 0..self.writes.len() {
             let write = &mut self.writes[index];
@@ -206,9 +212,9 @@ impl Model {
         }
     }
 
-    /// Makes `node`'s data authoritative. A write that only the other node holds may be lost, unless it is
-    /// durable there. A write of this node's own application may be lost even then, because that application
-    /// never flushed it.
+    /// Makes `node`'s data authoritative in the simulation's reference model. A write that only the other
+    /// node holds may from now on be missing, unless it is durable there. If `node`'s own application
+    /// submitted it, it may be missing even then, because that application never flushed it.
     pub fn fail_over_to(&mut self, node: usize) {
         for write in &mut self.writes {
             if write.held_by & bit(node) == 0 && (write.stable_on == 0 || write.by == node) {
@@ -218,7 +224,8 @@ impl Model {
         }
     }
 
-    /// Gives up every write that `node` does not hold.
+    /// Tells the reference model that only `node`'s copy counts, so that writes which it does not hold may be
+    /// missing from now on.
     pub fn keep_only(&mut self, node: usize) {
         for write in &mut self.writes {
             write.held_by &= bit(node);
@@ -226,17 +233,19 @@ impl Model {
         }
     }
 
-    /// Whether `node` holds every firm write.
+    /// Whether `node` holds every acknowledged write that the reference model requires to be visible.
     pub fn is_current(&self, node: usize) -> bool {
         self.writes.iter().all(|w| !w.is_firm() || w.held_by & bit(node) != 0)
     }
 
-    /// Whether a read that began at `since` may find `stamp` in `sector`.
+    /// Whether a read that began at the logical time `since` may find the data of the write numbered `stamp`
+    /// in `sector`.
     pub fn permits(&self, sector: u64, since: u64, stamp: u64) -> bool {
         self.permitted(sector, since).any(|write| write.stamp == stamp)
     }
 
-    /// Returns the writes whose data a read that began at `since` may find in `sector`.
+    /// Returns the writes whose data a read may legally find in `sector`. `since` is the time at which the
+    /// read began, on the reference model's logical clock.
     pub fn permitted(&self, sector: u64, since: u64) -> impl Iterator<Item = &Write> {
         let touched = &self.sectors[sector as usize];
         let indices = if touched.is_empty() { &ORIGINAL } else { &touched[..] };

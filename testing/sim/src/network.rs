@@ -15,12 +15,13 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Creates an unread segment.
+    /// Creates a packet in transit, of which nothing has been read yet.
     pub fn new(head: Vec<u8>, payload: Option<Chunk>) -> Self {
         Self { head, payload, read: 0 }
     }
 
-    /// Returns the next contiguous unread bytes: the rest of the head, then of the payload. Empty at the end.
+    /// Returns the packet's next unread bytes: the rest of its header and body or, after those, the rest of
+    /// its payload. Empty once the whole packet is read.
     pub fn rest(&self) -> &[u8] {
         match (self.head.get(self.read..), &self.payload) {
             (Some(rest), None) => rest,
@@ -36,10 +37,10 @@ impl Segment {
     }
 }
 
-/// Something in transit to one end of a connection.
+/// A packet or a close notification in transit to one end of a simulated connection.
 #[derive(Debug)]
 pub enum Item {
-    /// A packet's bytes.
+    /// The bytes of one packet in transit.
     Bytes(Segment),
     /// The other end has closed or reset the connection.
     End,
@@ -54,13 +55,14 @@ pub struct End {
     pub socket: SocketId,
     /// The owning node has closed the socket or has stopped.
     pub closed: bool,
-    /// The items in transit to this endpoint.
+    /// The packets and close notifications in transit to this end of the simulated connection.
     pub wire: VecDeque<Item>,
     /// The arrival time of the last item sent to this endpoint. Later items arrive no earlier.
     pub last_arrival: u64,
-    /// The segments that have arrived and are not completely read.
+    /// The packets that have arrived at this end of the simulated connection and are not completely read.
     pub inbox: VecDeque<Segment>,
-    /// The stream ends after the segments in `inbox`.
+    /// The other end has closed the simulated connection, so the stream ends after the packets that have
+    /// already arrived.
     pub ended: bool,
     /// The number of arrivals that a network partition is holding back.
     pub held: u32,

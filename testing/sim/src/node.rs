@@ -27,7 +27,8 @@ pub struct Node {
     pub listening: bool,
     /// The simulated time of the engine's next deadline.
     pub timer: Option<u64>,
-    /// The time of the timer event in the queue, which is no later than `timer`.
+    /// The time of this node's timer event in the simulation's event queue. It is no later than the engine's
+    /// next deadline.
     pub timer_queued: Option<u64>,
     /// The time of the last timer event and how often it has repeated, to detect a busy loop.
     pub timer_turns: (u64, u32),
@@ -76,7 +77,7 @@ impl Node {
         }
     }
 
-    /// Whether the daemon runs.
+    /// Whether the simulated node's daemon is running.
     pub fn is_up(&self) -> bool {
         self.driver.is_some()
     }

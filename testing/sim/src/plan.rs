@@ -10,7 +10,7 @@ use drbd_node::driver::DiskOp;
 use crate::rng::Rng;
 use crate::world::{MS, US};
 
-/// The configuration of one run, derived from its seed.
+/// The sizes, options and speeds of one run of the DRBD simulation, derived from its seed.
 #[derive(Debug)]
 pub struct Plan {
     /// Both disks start with equal content, and the initial sync is skipped.
@@ -27,9 +27,10 @@ pub struct Plan {
     pub flush_ns: (u64, u64),
     /// The maximum number of application requests in flight.
     pub depth: usize,
-    /// The range of pauses between two submissions.
+    /// The range of the simulated application's pauses between two requests, in nanoseconds.
     pub pause_ns: (u64, u64),
-    /// Most requests fall within this many leading sectors, so that they overlap.
+    /// Most simulated requests fall within this many sectors at the start of the device, so that they
+    /// overlap.
     pub hot_sectors: u64,
     /// The number of data packets in 10,000 whose data or digest is corrupted in transit.
     pub altered_per_10000: u64,
@@ -49,7 +50,7 @@ fn digest(rng: &mut Rng) -> &'static str {
 }
 
 impl Plan {
-    /// Derives the plan from `seed`.
+    /// Derives the sizes, options and speeds of a simulation run from `seed`.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 1);
         // Only a large disk has more extents than the smallest activity log, which has seven. Such disks are
@@ -159,7 +160,7 @@ impl Plan {
         (rng.within(MS, 200 * MS), status)
     }
 
-    /// Picks the transit time of a segment.
+    /// Picks a random transit time for a packet on the simulated network.
     pub fn latency(&self, rng: &mut Rng) -> u64 {
         rng.within(self.latency.0, self.latency.1)
     }

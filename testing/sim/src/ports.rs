@@ -49,7 +49,8 @@ pub struct SimPorts {
     /// The size of the node's disk.
     pub disk_bytes: Rc<Cell<u64>>,
     pub clock: Clock,
-    /// The requested operations, in order.
+    /// The operations that the node's driver has requested and the simulation has not performed yet, in
+    /// order.
     pub effects: VecDeque<Effect>,
 }
 

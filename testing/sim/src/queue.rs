@@ -6,8 +6,8 @@ use std::collections::BinaryHeap;
 /// A priority queue of events, ordered by time and then by insertion order.
 #[derive(Debug)]
 pub struct Queue<E> {
-    /// A heap of time, sequence number and index into `events`. Events are large, so the heap does not move
-    /// them.
+    /// A min-heap with each event's time, sequence number and storage index. The events themselves are stored
+    /// separately, because they are too large to move around in the heap.
     planned: BinaryHeap<Reverse<(u64, u64, usize)>>,
     events: Vec<Option<E>>,
     free: Vec<usize>,

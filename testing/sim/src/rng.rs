@@ -5,7 +5,8 @@
 pub struct Rng(u64);
 
 impl Rng {
-    /// Creates the stream for one concern of a seed.
+    /// Creates one of a simulation seed's independent random streams. `concern` selects the stream, such as
+    /// that for the network or for the disks.
     pub fn new(seed: u64, concern: u64) -> Self {
         let mut rng = Self(seed ^ concern.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         rng.next();

@@ -6,18 +6,18 @@ use drbd_format::names::ConnectionState as C;
 use crate::steps::{commands, disks, network, power, split_brain, two_primaries, verify};
 use crate::world::{VOLUME, World};
 
-/// A fault or an administrative action that a run can apply to the pair.
+/// A fault or an administrative action that the DRBD simulation can apply to its pair of nodes.
 #[derive(Clone, Copy)]
 pub struct Step {
-    /// The step's name in the trace.
+    /// The name under which this fault or administrative action appears in the simulation's trace.
     pub name: &'static str,
     pub run: fn(&mut World),
 }
 
-/// A step without a fault, in which only the workload runs.
+/// Lets the simulated workload run for a while without injecting a fault.
 const WORK: Step = Step { name: "work", run: World::pause };
 
-/// The steps that a run picks from, with equal probability.
+/// The faults and administrative actions that a simulation run picks from, with equal probability.
 const STEPS: [Step; 19] = [
     WORK,
     commands::SWAP,
@@ -40,7 +40,8 @@ const STEPS: [Step; 19] = [
     split_brain::SPLIT_BRAIN,
 ];
 
-/// Executes a complete run. The first failed check is left in `world.fault`.
+/// Runs one DRBD simulation from the initial setup through random faults to the final checks. The first
+/// failed check is left in `world.fault`.
 pub fn run(world: &mut World) {
     world.begin();
     world.handlers_refuse = true;

@@ -20,7 +20,7 @@ impl World {
         }
     }
 
-    /// Stops injecting faults, repairs the pair, and waits until it is in sync and idle.
+    /// Stops injecting faults, repairs the simulated pair, and waits until it is in sync and idle.
     pub(crate) fn settle(&mut self) {
         for node in &mut self.nodes {
             node.disk.failures = Failures::default();
@@ -78,7 +78,8 @@ impl World {
         self.promote(0, true);
     }
 
-    /// Checks the idle pair: the disks are identical, hold all firm writes, and nothing has leaked.
+    /// Checks the idle simulated pair: the disks are identical and hold every acknowledged write that no
+    /// fault could have lost, and no buffer, lock or request has leaked.
     pub(crate) fn inspect(&mut self) {
         if self.fault.is_some() {
             return;

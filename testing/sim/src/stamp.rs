@@ -4,7 +4,8 @@
 /// The sector size in bytes.
 pub const SECTOR: usize = 512;
 
-/// Fills `bytes` with the pattern of `stamp`, for a write that starts at `first_sector`.
+/// Fills `bytes` with the test pattern of a write that starts at `first_sector`. Each sector repeats `stamp`,
+/// which identifies the write, and its own sector number. Stamp 0 gives zeroes.
 pub fn fill(bytes: &mut [u8], stamp: u64, first_sector: u64) {
     if stamp == 0 {
         return bytes.fill(0);
@@ -19,7 +20,8 @@ pub fn fill(bytes: &mut [u8], stamp: u64, first_sector: u64) {
     }
 }
 
-/// Returns the stamp in a sector's content, or `None` if the content is corrupt or belongs to another sector.
+/// Returns the number that identifies the write in a sector's test pattern, or `None` if the content is
+/// corrupt or belongs to another sector.
 pub fn of(content: &[u8; SECTOR], sector: u64) -> Option<u64> {
     let word = |at: usize| u64::from_le_bytes(content[at..at + 8].try_into().unwrap_or_default());
     let uniform = content[..SECTOR - 16] == content[16..];

@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// Schedules `item` for delivery to one end of a connection.
+    /// Schedules `item` for delivery to one end of a simulated connection.
     fn put(&mut self, connection: usize, side: usize, item: Item) {
         let arrival = self.now.get() + self.latency() + self.lag[connection % 2];
         let end = &mut self.connections[connection][side];

@@ -15,40 +15,42 @@ use crate::rng::Rng;
 use crate::stamp;
 use crate::world::{Event, MS, VOLUME, World};
 
-/// The number of requests submitted at full speed after a start. Later ones are sparse, so that long waits
-/// stay cheap.
+/// The number of requests that a simulated application submits at full speed after it starts. Later ones are
+/// sparse, so that long waits stay cheap to simulate.
 const BURST: u64 = 20;
 
 /// An application request in flight.
 #[derive(Debug)]
 pub enum Pending {
-    /// A read, with the model time of its submission.
+    /// A read, with the time of its submission on the reference model's logical clock.
     Read(SectorRange, u64),
-    /// A write, with its index in the model and its FUA flag.
+    /// A write by the simulated application, with its index in the reference model and its FUA flag.
     Change(usize, bool),
-    /// A flush, with the model time of its submission.
+    /// A flush, with the time of its submission on the reference model's logical clock.
     Flush(u64),
 }
 
-/// The state of the application on one node.
+/// The state of the simulated application that submits I/O on one node.
 #[derive(Debug, Default)]
 pub struct Application {
     /// The requests in flight.
     pub pending: BTreeMap<IoRequestId, Pending>,
-    /// Incremented at each start, so that events from an earlier start are ignored.
+    /// Incremented whenever the simulated application starts, so that events from an earlier start are
+    /// ignored.
     generation: u64,
     running: bool,
-    /// The queue depth is reached, and the next request waits for a completion.
+    /// The simulated application has reached its queue depth, and submits its next request after a
+    /// completion.
     stalled: bool,
-    /// The number of requests since the last start.
+    /// The number of requests that the simulated application has submitted since it was last started.
     submitted: u64,
 }
 
-/// The applications on both nodes, and their totals.
+/// The simulated applications on both nodes, and the counts of their completed reads and writes.
 #[derive(Debug)]
 pub struct Workload {
     rng: Rng,
-    /// Indexed by node.
+    /// The simulated application on each node, indexed by node.
     pub applications: [Application; 2],
     next_request: u64,
     next_stamp: u64,
@@ -83,7 +85,8 @@ impl World {
         self.after(0, Event::Work { node, generation });
     }
 
-    /// Starts a new burst on each running Primary, so that the next fault hits I/O in flight.
+    /// Makes the simulated application on each Primary submit a new burst of requests, so that the next fault
+    /// hits I/O in flight.
     pub fn stir(&mut self) {
         for node in 0..2 {
             if self.nodes[node].is_primary() && self.work.applications[node].running {
@@ -105,7 +108,8 @@ impl World {
         self.work.applications[node].running = false;
     }
 
-    /// Returns the model for the application on `node`. After a split brain each node has its own.
+    /// Returns the reference model against which the I/O of the simulated application on `node` is checked.
+    /// After a split brain each node has its own.
     pub fn model_of(&mut self, node: usize) -> Option<&mut Model> {
         match &mut self.rival {
             Some((rival, model)) if *rival == node => Some(model),
@@ -154,7 +158,8 @@ impl World {
         self.after(pause, Event::Work { node, generation });
     }
 
-    /// Picks a random range of at most `sectors_max` sectors, usually within the hot region.
+    /// Picks a random range of at most `sectors_max` sectors. It usually lies near the start of the device,
+    /// so that requests overlap.
     fn random_range(&mut self, node: usize, sectors_max: u64) -> SectorRange {
         let size = self.nodes[node].size_sectors;
         let rng = &mut self.work.rng;
@@ -199,7 +204,8 @@ impl World {
         }
     }
 
-    /// Submits `op` on `node` and records it in the model.
+    /// Submits an I/O request from the simulated application on `node`, and records it in the reference
+    /// model.
     pub fn submit(&mut self, node: usize, op: IoRequest) {
         let Self { model, rival, work, .. } = self;
         let model = match rival {
@@ -234,7 +240,8 @@ impl World {
         });
     }
 
-    /// Returns the set of nodes that must hold a write that `node` completes now, according to its state.
+    /// Returns a bit mask of the simulated nodes that must have a write that `node` completes now, judging by
+    /// the disk states that `node` reports.
     fn holders(&self, node: usize) -> u8 {
         let Some(state) = self.nodes[node].driver.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return 0;
@@ -244,7 +251,7 @@ impl World {
         here | if there { bit(1 - node) } else { 0 }
     }
 
-    /// Returns the model time of the oldest read in flight.
+    /// Returns when the oldest read in flight was submitted, on the reference model's logical clock.
     pub(crate) fn oldest_read(&self) -> u64 {
         let pending = self.work.applications.iter().flat_map(|application| application.pending.values());
         let reads = pending.filter_map(|pending| match pending {

@@ -35,7 +35,7 @@ pub const S: u64 = 1_000 * MS;
 /// The number of the simulated resource's only volume.
 pub const VOLUME: u16 = 0;
 
-/// More timer events than this at a single instant count as a busy loop.
+/// More timer events than this at a single simulated instant are reported as a busy loop in the engine.
 const TIMER_TURNS_MAX: u32 = 1000;
 
 /// A scheduled event of the DRBD simulation.
@@ -59,8 +59,8 @@ pub enum Event {
     Work { node: usize, generation: u64 },
 }
 
-/// The complete state of a DRBD run. Steps change it, `run_until` advances it, and checks record the first
-/// failure in `fault`.
+/// The complete state of one run of the DRBD simulation: the clock, the event queue, both nodes, the network
+/// and the reference model.
 pub struct World {
     /// The simulated time in nanoseconds.
     pub now: Rc<Cell<u64>>,
@@ -71,7 +71,8 @@ pub struct World {
     pub connections: Vec<Connection>,
     /// For each node, whether its outgoing traffic is blocked.
     pub cut: [bool; 2],
-    /// The number of upcoming connection attempts that succeed only for the initiator.
+    /// The number of upcoming simulated connection attempts that appear to succeed for the initiator,
+    /// although the other node never accepts them.
     pub lost_accepts: u32,
     /// The extra latency of the connections with even and with odd index.
     pub lag: [u64; 2],
@@ -79,21 +80,22 @@ pub struct World {
     pub disk_rng: Rng,
     /// The random stream for network timing and faults.
     pub net_rng: Rng,
-    /// The random stream for the choice of steps and commands.
+    /// The random stream for choosing the simulation's faults and administrative commands.
     pub rng: Rng,
     /// The random stream for handlers and for suspending I/O.
     pub handler_rng: Rng,
     pub work: Workload,
-    /// The reference model, from the first promotion on.
+    /// The reference model of what each sector may legally hold. It exists from the first promotion on.
     pub model: Option<Model>,
-    /// After a split brain: the node that `model` does not follow, and the model that applies if that node
-    /// wins.
+    /// Set after a split brain: the node whose writes the main reference model does not follow, and a second
+    /// model that applies if that node wins.
     pub rival: Option<(usize, Model)>,
     /// For each node, whether it has completed writes alone since two Primaries were disconnected.
     pub acked_alone: [bool; 2],
     /// Since both nodes were last in sync, a split brain was detected or one node was invalidated.
     pub divergence_known: bool,
-    /// The model time at which the first of the nodes last became Connected.
+    /// The time at which the first of the two nodes last became Connected, on the reference model's logical
+    /// clock.
     pub connected_at: u64,
     /// For each node, its abandoned or failed writes that may still reach the other node.
     pub orphaned_writes: [Vec<usize>; 2],
@@ -107,13 +109,13 @@ pub struct World {
     pub lost_primaries: [bool; 2],
     /// Since the last sync, a disk has failed while no other UpToDate disk was connected.
     pub lost_last_disk: bool,
-    /// The number of packets corrupted in transit. `found_altered` counts the digest mismatches that were
-    /// logged.
+    /// The number of packets that the simulated network has corrupted in transit.
     pub altered: u64,
     pub found_altered: u64,
-    /// Handlers may refuse a resync. Off during the initial sync and at the end.
+    /// Whether the simulated handlers may refuse a resync. False during the initial sync and the final
+    /// checks.
     pub handlers_refuse: bool,
-    /// The first failed check.
+    /// The first check that failed in this simulation run.
     pub fault: Option<Fault>,
     /// Print a trace of the run.
     pub tracing: bool,
@@ -180,7 +182,7 @@ impl World {
         }
     }
 
-    /// Records the result of a check, if it is the first failure.
+    /// Records a failed check as the result of the simulation run, unless an earlier check has failed.
     pub fn expect(&mut self, outcome: Result<(), Fault>) {
         if let Err((check, why)) = outcome
             && self.fault.is_none()
@@ -326,8 +328,8 @@ impl World {
         self.drive(node, |driver| driver.handle(EngineEvent::Timeout));
     }
 
-    /// Calls `what` on a node's driver, then executes the effects, delivers pending input, rearms the timer
-    /// and runs the checks.
+    /// Calls `what` on a simulated node's driver. Then performs the I/O that the driver has requested,
+    /// delivers pending socket input, rearms the timer and checks the node's state.
     pub fn drive(&mut self, node: usize, what: impl FnOnce(&mut Driver<SimPorts>)) {
         let Some(driver) = &mut self.nodes[node].driver else { return };
         what(driver);
@@ -337,7 +339,7 @@ impl World {
         self.observe(node);
     }
 
-    /// Executes the effects that a node's driver has queued.
+    /// Performs the disk, network and other operations that a simulated node's driver has queued.
     pub fn execute(&mut self, node: usize) {
         while let Some(effect) = self.nodes[node].driver.as_mut().and_then(|s| s.ports.effects.pop_front()) {
             match effect {
@@ -408,7 +410,8 @@ impl World {
         }
     }
 
-    /// Checks a node's new state, and updates the model for connection and resync changes.
+    /// Checks that a simulated node's new state is legal, and tells the reference model about connection and
+    /// resync changes.
     fn observe(&mut self, node: usize) {
         let Some(state) = self.nodes[node].driver.as_ref().and_then(|s| s.engine.state(VOLUME)) else {
             return;

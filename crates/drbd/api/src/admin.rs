@@ -111,7 +111,7 @@ pub enum Command {
     },
     /// Suspends application I/O on the whole resource.
     SuspendIo {
-        /// Any device of the resource.
+        /// The minor of any device of the resource. The command applies to the whole resource.
         minor: u32,
     },
     /// Resumes application I/O, whatever the reason for the suspension was.
@@ -151,17 +151,18 @@ pub enum Command {
     /// Long-polls for state changes. The daemon replies at once if `seen` is `None`, and otherwise at the
     /// next change or after a timeout.
     Follow {
-        /// The `count` of the previous [`Response::Changes`].
+        /// The number of state changes that the client has seen, from the `count` of the previous
+        /// [`Response::Changes`].
         seen: Option<u64>,
     },
     /// Queries the state of one resource or of all.
     Status {
-        /// `None` selects all resources.
+        /// The name of the resource to query, or `None` for all resources.
         resource: Option<String>,
     },
     /// Queries the configuration of one resource or of all.
     Show {
-        /// `None` selects all resources.
+        /// The name of the resource to query, or `None` for all resources.
         resource: Option<String>,
     },
     /// Drains I/O and hands the block devices over to a newly started daemon binary.
@@ -195,10 +196,11 @@ pub enum Response {
     Configuration(Vec<Configuration>),
     /// The reply to [`Command::Follow`].
     Changes {
-        /// The total number of changes so far. Pass it as `seen` in the next request.
+        /// The total number of state changes so far. The client passes it as `seen` in its next
+        /// [`Command::Follow`].
         count: u64,
-        /// The changes since `seen`. `None` if the daemon no longer has all of them: the client must query
-        /// the full status.
+        /// The state changes that the client has not seen yet. `None` if the daemon no longer has all of
+        /// them, in which case the client must query the full status.
         changes: Option<Vec<StateChange>>,
     },
 }
@@ -209,9 +211,9 @@ pub struct Configuration {
     pub name: String,
     #[serde(default)]
     pub options: ResourceOptions,
-    /// Sorted by minor.
+    /// The configuration of each of the resource's volumes, sorted by minor.
     pub minors: Vec<ConfiguredMinor>,
-    /// `None` if the resource has no network configuration.
+    /// The resource's network configuration, or `None` if it has none.
     pub connection: Option<ConfiguredConnection>,
 }
 
@@ -221,7 +223,7 @@ pub struct ConfiguredMinor {
     /// The N in /dev/drbdN.
     pub minor: u32,
     pub volume: u16,
-    /// `None` if no backing device is attached.
+    /// The configuration of the backing device, or `None` if none is attached.
     pub disk: Option<ConfiguredDisk>,
 }
 
@@ -241,7 +243,7 @@ pub struct ConfiguredDisk {
 pub struct ConfiguredConnection {
     pub local: SocketAddr,
     pub peer: SocketAddr,
-    /// Includes the shared secret, which must not be displayed.
+    /// The net options. They include the shared secret, which must not be displayed.
     pub options: NetOptions,
 }
 

@@ -17,11 +17,11 @@ pub struct ResourceStatus {
     pub peer_role: Role,
     /// The state of the connection as a whole. Resync states appear only per device.
     pub connection: ConnectionState,
-    /// `None` if the resource has no network configuration.
+    /// The replication protocol, or `None` if the resource has no network configuration.
     pub protocol: Option<ReplicationProtocol>,
     /// The local and the peer's address, if the network is configured.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Sorted by volume number.
+    /// The status of each of the resource's volumes, sorted by volume number.
     pub devices: Vec<DeviceStatus>,
 }
 
@@ -134,7 +134,7 @@ pub enum WriteOrdering {
 /// The progress of a resync or an online verify.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct SyncProgress {
-    /// The amount to process at the start.
+    /// The amount of data that the resync or verify had to process when it started.
     pub total_kib: u64,
     pub left_kib: u64,
     /// The speed over roughly the last 20 seconds.

@@ -36,7 +36,8 @@ pub struct Device {
     pub volume: u16,
     /// The N in /dev/drbdN.
     pub minor: u32,
-    /// Roles and disk states change only through `Resource::transition`, which performs the side effects.
+    /// The device's roles, connection state and disk states. Roles and disk states change only through
+    /// `Resource::transition`, which performs the side effects.
     pub state: State,
     /// The device size, or 0 while it is unknown.
     pub size_sectors: u64,

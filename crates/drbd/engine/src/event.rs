@@ -188,7 +188,8 @@ pub enum Event {
     },
     /// A disk operation has completed.
     IoDone { tag: Tag, outcome: Result<(), IoFault> },
-    /// An [`Action::Inspect`] has completed.
+    /// The driver has finished the digest computation, digest comparison or check for zeroes that an
+    /// [`Action::Inspect`] requested.
     Inspected { tag: Tag, result: InspectionResult },
     /// A TCP connection was established.
     Opened {
@@ -230,7 +231,7 @@ pub enum Event {
     DiskMeasured { volume: u16, sizes: DiskSizes },
     /// An administrator has issued a command.
     Admin {
-        /// Returned in the [`Action::Reply`].
+        /// Identifies the command. The engine returns it in the [`Action::Reply`].
         ticket: CommandId,
         command: AdminCommand,
     },
@@ -244,14 +245,14 @@ pub enum Event {
     /// A `resync-after` dependency has started or stopped blocking this volume's resync.
     ResyncWaits {
         volume: u16,
-        /// The resync must pause.
+        /// True if the resync must pause, and false if it may resume.
         waits: bool,
     },
     /// Reports that a socket's send queue is blocked. Sent again whenever the socket accepts some data, and
     /// when the queue is empty.
     SendBlocked {
         socket: SocketId,
-        /// Data is still queued.
+        /// True while data is still queued for the socket, and false once the queue is empty.
         waits: bool,
     },
     /// A handler program has exited.
@@ -285,12 +286,12 @@ pub enum Inspection {
     IsZero,
 }
 
-/// The result of an [`Inspection`].
+/// The digest that the driver has computed, or the result of its digest comparison or check for zeroes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum InspectionResult {
     /// The payload that holds the computed digest, and its length in bytes.
     Digest(Payload, u32),
-    /// The result of a `HasDigest` or `IsZero` check.
+    /// Whether the data has the expected digest, or is all zeroes, depending on which was asked.
     Is(bool),
 }
 
@@ -358,7 +359,7 @@ pub enum Action {
         tag: Tag,
         volume: u16,
         range: SectorRange,
-        /// Has exactly the length of `range`.
+        /// The data to write, which has exactly the length of the sector range.
         data: Slice,
         /// Force unit access: complete only when the data is durable.
         fua: bool,
@@ -379,7 +380,7 @@ pub enum Action {
     /// Runs a computation on a buffer. Completes with [`Event::Inspected`].
     Inspect {
         tag: Tag,
-        /// `None` if the data could not be read.
+        /// The buffer to examine, or `None` if the data could not be read.
         data: Option<Slice>,
         inspection: Inspection,
     },
@@ -428,7 +429,7 @@ pub enum Action {
     Complete {
         volume: u16,
         request: IoRequestId,
-        /// A successful read carries its data.
+        /// The request's result. A successful read carries its data.
         outcome: Result<Option<Slice>, RequestError>,
     },
     /// Creates a buffer of `len` bytes by concatenating `slices` and padding with zeroes.
@@ -436,7 +437,7 @@ pub enum Action {
         /// The new buffer's handle, derived from a tag like that of a read.
         payload: Payload,
         len: u32,
-        /// At most `len` bytes in total.
+        /// The pieces to concatenate into the new buffer. Together they must not exceed its length.
         slices: Vec<Slice>,
     },
     /// Frees a buffer. The engine will not use the handle again.

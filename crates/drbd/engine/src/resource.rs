@@ -20,7 +20,7 @@ use crate::time::Instant;
 /// The cluster's write lease. Application writes start and complete only while it is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct WriteLease {
-    /// `None` never expires.
+    /// The time at which the write lease expires, or `None` if it never does.
     pub until: Option<Instant>,
 }
 

@@ -82,7 +82,7 @@ impl CramHmac {
         Digest::by_name(name).filter(|&digest| digest != Digest::Crc32c).map(Self)
     }
 
-    /// Returns the length of a response in bytes.
+    /// Returns the length of an authentication response in bytes, which is that of the digest.
     pub const fn bytes(self) -> usize {
         self.0.bytes()
     }

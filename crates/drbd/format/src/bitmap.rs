@@ -144,7 +144,8 @@ impl Bitmap {
         changed
     }
 
-    /// Replaces a word, updates the count and the dirty marks, and returns the number of bits that changed.
+    /// Replaces the 64-bit bitmap word at index `at`, updates the number of set bits, and marks its page
+    /// dirty if it changed. Returns the number of bits that changed.
     fn replace(&mut self, at: usize, word: u64) -> u64 {
         let old = std::mem::replace(&mut self.words[at], word);
         let changed = u64::from((old ^ word).count_ones());

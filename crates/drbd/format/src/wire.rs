@@ -81,7 +81,7 @@ impl Agreed {
         (SOCKET_BUFFER_BYTES - self.header_bytes()) / 8 * 8
     }
 
-    /// Returns the maximum length of the code in a `P_COMPRESSED_BITMAP` packet.
+    /// Returns the maximum length of the encoded runs in a `P_COMPRESSED_BITMAP` packet.
     pub const fn bitmap_code_bytes_max(&self) -> usize {
         SOCKET_BUFFER_BYTES - self.header_bytes() - 1
     }

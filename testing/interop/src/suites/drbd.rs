@@ -76,7 +76,8 @@ const fn net(options: &'static str) -> ResourceConfig {
     ResourceConfig { net: options, ..ResourceConfig::TUTORIAL }
 }
 
-/// The scenarios. A pair of implementations lists `drbd0` first.
+/// The DRBD interoperability scenarios. Where one takes a pair of implementations, the first runs on the host
+/// `drbd0`.
 const SCENARIOS: &[Scenario<Testbed>] = &[
     quick("first-sync-to-us", |t| replication::first_sync(t, MIXED, Host::First)),
     quick("first-sync-from-us", |t| replication::first_sync(t, MIXED, Host::Second)),
@@ -356,7 +357,7 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("live-takeover-of-two-volumes", volumes::takeover),
 ];
 
-/// The suite.
+/// Runs the selected DRBD interoperability scenarios, or only lists them. Running them needs root.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));

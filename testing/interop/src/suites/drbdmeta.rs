@@ -100,7 +100,7 @@ fn comparable(dump: &str) -> String {
         .collect()
 }
 
-/// Checks that both tools create identical metadata, apart from the random device UUID.
+/// Checks that Lockstep and drbdmeta create identical metadata, apart from the random device UUID.
 fn same_bytes(directory: &mut TempDir) -> anyhow::Result<()> {
     for &bytes in DISK_BYTES {
         let theirs = Disk::new(directory.path(), "theirs", bytes)?;

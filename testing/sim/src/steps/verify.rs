@@ -14,7 +14,8 @@ use crate::world::{MS, S, VOLUME, World};
 /// The number of sectors in a bitmap block.
 const BLOCK: u64 = 8;
 
-/// The first of the stamps for planted corruption, which the workload never reaches.
+/// The first test pattern number for deliberately corrupted blocks. The simulated workload's own numbers
+/// never reach it.
 const FOREIGN_STAMPS: u64 = 1 << 40;
 
 fn is_verifying(node: &Node) -> bool {

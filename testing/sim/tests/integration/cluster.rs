@@ -1,7 +1,7 @@
 //! The membership simulation detects a violated invariant, and passes the seeds that once found bugs.
 
-/// With more clock drift than the engine assumes, a vote is given again before the previous holder's lease
-/// has expired.
+/// The simulation must report a fault when clocks drift more than the engine assumes, because a vote is then
+/// given again before the previous holder's write lease has expired.
 #[test]
 fn overlapping_write_leases_are_detected() {
     let faults = (0..400).filter_map(|seed| sim::cluster::run_with_drift(seed, false, 150).fault);
@@ -10,7 +10,7 @@ fn overlapping_write_leases_are_detected() {
     assert!(faults.filter(is_double).count() > 0);
 }
 
-/// In these seeds, a node learned only of the latest view and missed an earlier one.
+/// In these seeds, a node once learned only of the latest cluster membership and missed an earlier one.
 #[test]
 fn regression_seeds_pass() {
     for seed in [23934, 58669, 89954, 99227, 178859, 179472, 956837] {

@@ -11,14 +11,15 @@ fn a_seed_replays() {
     }
 }
 
-/// With more clock drift than the engine assumes, a node still relies on locks that were granted to others.
+/// The simulation must report a fault when clocks drift more than the engine assumes, because a node then
+/// still relies on locks that were granted to others.
 #[test]
 fn conflicting_locks_are_detected() {
     let mut faults = (0..1000).filter_map(|seed| sim::gfs2::run_with_drift(seed, false, 150).fault);
     assert!(faults.any(|fault| fault.contains("which conflicts") || fault.contains("may write in")));
 }
 
-/// The seeds that found bugs in a search over one million.
+/// Runs the seeds that exposed bugs in a search over one million seeds of the GFS2 simulation.
 #[test]
 fn regression_seeds_pass() {
     for seed in [

@@ -5,14 +5,14 @@ use crate::event::CommandId;
 /// A `primary` command in progress.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Promotion {
-    /// Whom to answer.
+    /// The `primary` command to reply to when the promotion has succeeded or failed.
     pub ticket: CommandId,
-    /// Of which volume.
+    /// The volume to promote.
     pub volume: u16,
     /// Declare the local data UpToDate if necessary (`--force`).
     pub force: bool,
-    /// This is the retry after the peer was found to be Primary. The delay gives a dead peer time to be
-    /// detected.
+    /// This is the second attempt at the promotion, after the first found the peer to be Primary. It is
+    /// delayed, so that a dead peer can be detected meanwhile.
     pub is_retry: bool,
 }
 
@@ -30,17 +30,17 @@ pub(crate) struct Demotion {
 pub(crate) enum FenceReason {
     /// A Primary has lost its connection.
     ConnectionLoss,
-    /// This promotion needs the peer to be outdated.
+    /// `fence-peer` runs for this promotion, which needs the peer to be outdated.
     Promotion(Promotion),
 }
 
 /// The result of `fence-peer`, as input to a promotion.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum FenceResult {
-    /// The handler has not been run.
+    /// `fence-peer` has not been run.
     NotRun,
     /// The peer's disk is Outdated or worse.
     Outdated,
-    /// The handler ran, but the peer may still have current data.
+    /// `fence-peer` has run, but the peer may still have current data.
     Failed,
 }

@@ -61,8 +61,8 @@ impl Resource {
         }
     }
 
-    /// Continues a promotion with the given fencing result. Runs `fence-peer` first if only that is missing,
-    /// and asks a connected peer for consent.
+    /// Continues a promotion, given what `fence-peer` has achieved so far. Runs that handler if the only
+    /// obstacle is that the peer is not outdated, and asks a connected peer for consent.
     pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: FenceResult) {
         let Promotion { ticket, volume, .. } = promotion;
         let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };

@@ -45,8 +45,9 @@ impl Barriers {
         Some(barrier)
     }
 
-    /// Returns true, once per epoch, if the peer must be told that a request waits for the newest closed epoch.
-    /// The peer otherwise delays the flush for a full epoch.
+    /// Returns true, once per epoch, if the newest closed epoch is full and the peer must therefore be told
+    /// that a request waits for it. The peer otherwise delays flushing an epoch that has `epoch_writes_max`
+    /// writes.
     pub fn must_urge(&mut self, log: &TransferLog, epoch_writes_max: usize) -> bool {
         let is_due: bool = log.newest_closed() != self.urged && log.newest_closed_len() >= epoch_writes_max;
         if is_due {

@@ -16,14 +16,15 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// Schedules an attempt after a short random delay, so that two nodes do not repeat a failed handshake in
-    /// step.
+    /// Schedules a connection attempt after a short random delay, so that two nodes do not repeat a failed
+    /// handshake in unison.
     pub fn retry_soon(&mut self, ctx: &mut Context) {
         let [random]: [u8; 1] = ctx.random();
         self.next_attempt_at = Some(ctx.now + Duration::from_millis(100 + 4 * u64::from(random)));
     }
 
-    /// Schedules an attempt after `connect-int`, with jitter so that the nodes do not connect in step.
+    /// Schedules a connection attempt after `connect-int`, with jitter so that the nodes do not connect at
+    /// the same time.
     pub fn retry_later(&mut self, ctx: &mut Context, connect_int_s: u32) {
         let base_ms: u64 = u64::from(connect_int_s) * 1000;
         let [random]: [u8; 1] = ctx.random();
@@ -39,12 +40,13 @@ impl Dialer {
         self.next_attempt_at
     }
 
-    /// Returns true, only once, when the scheduled attempt is due.
+    /// Returns true, only once, when the scheduled connection attempt is due.
     pub fn take_due(&mut self, now: Instant) -> bool {
         self.next_attempt_at.take_if(|at| *at <= now).is_some()
     }
 
-    /// Starts an attempt in place of the scheduled one. Returns false if none may start now.
+    /// Records that an outgoing connection attempt starts now, and cancels the scheduled one. Returns false
+    /// if an attempt is already in progress or the peer is fenced.
     pub fn try_start(&mut self) -> bool {
         if self.is_dialling || self.is_peer_fenced {
             return false;
@@ -54,7 +56,7 @@ impl Dialer {
         true
     }
 
-    /// Records that the attempt has succeeded or failed.
+    /// Records that the outgoing connection attempt has succeeded or failed, so that another may start.
     pub fn attempt_ended(&mut self) {
         self.is_dialling = false;
     }

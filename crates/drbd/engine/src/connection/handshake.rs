@@ -28,12 +28,12 @@ const CHALLENGE_BYTES: usize = 64;
 
 /// The progress of the handshake on the current pair of sockets.
 ///
-/// Invariant: every stage between `Sockets` and `Open` has a deadline.
+/// Invariant: once the handshake has started, every stage has a deadline until it is complete.
 #[derive(Debug)]
 pub struct Handshake {
     stage: HandshakeStage,
     stage_deadline: Option<Instant>,
-    /// When both sockets became available, as long as the handshake has not started.
+    /// The time at which both the data and the meta socket were open. Set only until the handshake starts.
     complete_since: Option<Instant>,
     /// The peer's features, if they arrived before the meta socket was identified. The two sockets are not
     /// ordered.
@@ -46,7 +46,7 @@ pub struct Handshake {
 }
 
 impl Handshake {
-    /// The state without sockets.
+    /// The handshake's initial state, in which neither socket is open.
     pub const IDLE: Self = Self {
         stage: HandshakeStage::Sockets,
         stage_deadline: None,
@@ -61,7 +61,7 @@ impl Handshake {
         self.stage
     }
 
-    /// Enters `stage`, which times out at `deadline` unless it is `Open`.
+    /// Enters the handshake stage `stage`, which times out at `deadline` unless it is the final one, `Open`.
     pub fn advance(&mut self, stage: HandshakeStage, deadline: Instant) {
         self.stage = stage;
         self.stage_deadline = (stage != HandshakeStage::Open).then_some(deadline);
@@ -134,7 +134,8 @@ impl Handshake {
         self.peer_is_tentative
     }
 
-    /// Records that the nodes are incompatible, and schedules going StandAlone unless that is done already.
+    /// Records that the handshake found the nodes incompatible, and schedules going StandAlone unless that is
+    /// already scheduled.
     pub fn fail(&mut self, standalone_at: Instant) {
         self.standalone_at.get_or_insert(standalone_at);
     }

@@ -6,7 +6,7 @@ use drbd_api::admin::NetOptions;
 
 use crate::time::{Instant, tenths};
 
-/// The result of [`Keepalive::check`].
+/// Whether the peer counts as alive, is due for a ping, or has failed to answer one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Liveness {
     Alive,

@@ -19,7 +19,7 @@ const FLUSH_EPOCHS_MAX: usize = 64;
 struct PeerEpoch {
     /// The number of the barrier that closed the epoch, or `None` while it is open.
     barrier: Option<u32>,
-    /// The number of writes received.
+    /// The number of writes received in this epoch.
     count: u32,
     /// The number of writes that have not completed on the disk.
     active: u32,
@@ -31,13 +31,13 @@ struct PeerEpoch {
 /// completed. Epoch numbers are never reused, so a write from a lost connection matches no epoch.
 #[derive(Debug)]
 pub struct PeerEpochs {
-    /// The local number of the first entry in `epochs`.
+    /// The local number of the peer's oldest unconfirmed epoch.
     first: u64,
-    /// Oldest first. The last one is open, so the list is never empty.
+    /// The peer's unconfirmed epochs, oldest first. The last one is open, so the list is never empty.
     epochs: VecDeque<PeerEpoch>,
-    /// The flush in flight covers the epochs below this number.
+    /// Set while a flush is in flight. That flush covers the peer's epochs below this number.
     flushing: Option<u64>,
-    /// The number of volumes whose flush has not completed.
+    /// The number of volumes that have not completed the current flush of the peer's epochs.
     flushes_left: u32,
     /// The peer is waiting for the epochs below this number, so their flush must not be delayed.
     urged_below: u64,

@@ -17,14 +17,14 @@ pub enum SocketRole {
     Meta,
 }
 
-/// The result of [`Sockets::identify`].
+/// What became of an accepted socket that announced itself as the data or the meta socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Identified {
-    /// The role was vacant, and the socket has it now.
+    /// There was no data or meta socket of the announced kind yet, and the new socket has become it.
     Adopted,
-    /// The socket has replaced this one, which the caller must close.
+    /// The new socket has replaced this data or meta socket, which the caller must close.
     Replaced(SocketId),
-    /// The existing socket keeps the role, and the caller must close the new one.
+    /// The existing data or meta socket stays in use, and the caller must close the new one.
     Rejected,
 }
 
@@ -75,7 +75,8 @@ impl Sockets {
         self.resolves_conflicts
     }
 
-    /// Gives a socket that this node initiated the first vacant role. Returns `None` if both are taken.
+    /// Makes a socket that this node initiated the data socket or, if that exists, the meta socket. Returns
+    /// `None` if both exist.
     pub fn adopt_outgoing(&mut self, socket: SocketId) -> Option<SocketRole> {
         self.dialled.retain(|&own| self.data == Some(own) || self.meta == Some(own));
         self.dialled.push(socket);
@@ -135,7 +136,7 @@ impl Sockets {
         (now.since(self.unidentified_since()?) >= timeout).then(|| self.unidentified.remove(0).0)
     }
 
-    /// Vacates the role of a socket that was closed.
+    /// Stops using a closed socket as the data or meta socket.
     pub fn vacate(&mut self, socket: SocketId) {
         if self.is_data(socket) {
             self.data = None;

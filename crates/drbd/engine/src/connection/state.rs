@@ -28,7 +28,7 @@ pub struct NetConfig {
     pub local: SocketAddr,
     pub peer: SocketAddr,
     pub options: NetOptions,
-    /// Applies to the next handshake only.
+    /// The flags of the `connect` command, which apply to the next handshake only.
     pub params: ConnectParams,
 }
 
@@ -64,9 +64,9 @@ pub struct Connection {
     pub peer_epochs: PeerEpochs,
     /// The state change that waits for the peer's consent.
     pub pending_change: Option<PendingStateChange>,
-    /// `None` while the resource is StandAlone.
+    /// The network configuration, or `None` while the resource is StandAlone.
     configuration: Option<NetConfig>,
-    /// The options that apply without a configuration.
+    /// The default net options, which apply while the resource has no network configuration.
     defaults: NetOptions,
     connect_count: u64,
     incarnation: u64,
@@ -214,8 +214,8 @@ impl Connection {
         self.incarnation
     }
 
-    /// Closes all sockets, and drops the state that belongs to them. Returns whether there were any. The caller
-    /// must empty the transfer log, and resolve the pending state change and the deferred packets.
+    /// Closes all sockets, and drops the state that belongs to them. Returns whether any socket was open. The
+    /// caller must empty the transfer log, and resolve the pending state change and the deferred packets.
     pub fn reset(&mut self, ctx: &mut Context, drain: bool) -> bool {
         let sockets: Vec<SocketId> = self.sockets.take_all();
         ctx.out.extend(sockets.iter().map(|&socket| Action::Close { socket, drain }));

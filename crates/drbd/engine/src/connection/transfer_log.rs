@@ -206,8 +206,8 @@ mod tests {
         assert!(log.is_empty() && log.sectors_of(0) == 0);
     }
 
-    /// Capture 04b: the kernel confirmed #271 where #269 was expected, because it had rejected writes of #269
-    /// and #270.
+    /// In packet capture 04b, a kernel node confirmed epoch #271 where #269 was expected, because it had
+    /// rejected writes of #269 and #270.
     #[test]
     fn an_epoch_with_writes_that_were_not_taken_is_confirmed_by_a_later_one() {
         let mut log = TransferLog::new();

@@ -17,7 +17,7 @@ use crate::time::Instant;
 struct Slot {
     extent: u32,
     references: u32,
-    /// The slot's key in `idle`: the logical time at which its last reference was released.
+    /// The logical time at which this slot's last reference was released. It orders the idle slots for reuse.
     idle_since: u64,
 }
 
@@ -28,7 +28,8 @@ const COLD_AFTER: Duration = Duration::from_secs(5);
 /// The minimum interval between two transactions that only drop idle extents.
 const COOLING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The transaction that is being written, and the waiters that it admits.
+/// The activity log transaction that is being written, and the waiting writes that may start once it is
+/// durable.
 #[derive(Debug)]
 struct Planned<T> {
     updates: Vec<(u16, u32)>,
@@ -112,8 +113,8 @@ impl<T> ActivityLog<T> {
         slot.references += 1;
     }
 
-    /// References `extents` and returns `waiter` if all are active. Otherwise queues `waiter` until
-    /// `committed` returns it.
+    /// Takes a reference to each of `extents` and returns `waiter`, if all are active in the activity log.
+    /// Otherwise queues `waiter` until a transaction has activated them.
     pub fn acquire(&mut self, extents: &[u32], waiter: T) -> Option<T> {
         let all_hot = extents.iter().all(|e| self.by_extent.contains_key(e));
         if all_hot && self.waiting.is_empty() && !self.being_written(extents) {
@@ -140,8 +141,8 @@ impl<T> ActivityLog<T> {
         self.planned.as_ref().is_some_and(|p| p.updates.iter().any(|(_, e)| extents.contains(e)))
     }
 
-    /// Builds the transaction that admits the first waiters. Returns `None` if there are no waiters, a
-    /// transaction is in flight, or all slots are referenced (see `is_starving`).
+    /// Builds the activity log transaction that activates the extents of the oldest waiting writes. Returns
+    /// `None` if none waits, a transaction is in flight, or all slots are referenced.
     pub fn plan(&mut self) -> Option<AlUpdate> {
         if self.planned.is_some() || self.waiting.is_empty() {
             return None;
@@ -187,7 +188,8 @@ impl<T> ActivityLog<T> {
         Some(AlUpdate { transaction, evicted })
     }
 
-    /// Builds a transaction that drops the extents that have been idle for [`COLD_AFTER`], if one is due.
+    /// Builds an activity log transaction that drops the extents that have been idle for [`COLD_AFTER`], if
+    /// such a transaction is due.
     pub fn plan_cooling(&mut self, now: Instant) -> Option<AlUpdate> {
         if self.next_cooling()? > now {
             return None;
@@ -215,8 +217,9 @@ impl<T> ActivityLog<T> {
         Some(AlUpdate { transaction, evicted })
     }
 
-    /// Returns when `plan_cooling` will next have work. Returns `None` while a transaction is in flight or a
-    /// write waits: that ends with an event of its own, and a deadline in the past would make the timer spin.
+    /// Returns when idle extents should next be dropped from the activity log. Returns `None` while a
+    /// transaction is in flight or a write waits for one: both end with an event of their own, and a deadline
+    /// in the past would make the timer spin.
     pub fn next_cooling(&self) -> Option<Instant> {
         if self.planned.is_some() || !self.waiting.is_empty() {
             return None;
@@ -252,7 +255,8 @@ impl<T> ActivityLog<T> {
         self.planned.is_none() && !self.waiting.is_empty()
     }
 
-    /// Removes and returns all waiters that are not part of the transaction in flight.
+    /// Removes and returns all writes that wait for activity log extents, except those that the transaction
+    /// in flight admits.
     pub fn withdraw(&mut self) -> Vec<T> {
         std::mem::take(&mut self.waiting).into_iter().map(|(_, waiter)| waiter).collect()
     }

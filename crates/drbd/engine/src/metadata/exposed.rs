@@ -5,7 +5,7 @@ fn is_same_generation(a: u64, b: u64) -> bool {
     a & !1 == b & !1
 }
 
-/// The generation that applications have seen. It outlives the disk.
+/// The data generation that applications on this node have seen. It is kept when the disk is detached.
 ///
 /// Invariant: a Primary accepts a disk or a peer only if that holds everything that applications have seen.
 #[derive(Debug, Default)]
@@ -13,11 +13,11 @@ pub struct ExposedData {
     /// The UUID of the data that applications saw last, or 0 (`ed_uuid`).
     uuid: u64,
     /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
-    /// yet. A local disk would lack those writes even if it had the exposed UUID.
+    /// yet. A local disk would lack those writes even if it had the UUID that applications have seen.
     is_overtaken: bool,
-    /// A new UUID whose disk failed before the UUID was durable, and the exposed UUID before it. A disk with
-    /// the new UUID still holds everything that applications saw, unless another UUID was exposed or the
-    /// peer took writes since.
+    /// Set if the disk failed before a new current UUID was durable: that UUID, and the previous one that
+    /// applications have seen. A disk with the new UUID still holds everything that applications saw, unless
+    /// they have seen another UUID or the peer has taken writes since.
     unexposed: Option<(u64, u64)>,
     /// The peer's disk was lost while I/O is suspended. A new UUID is generated if I/O resumes without the
     /// peer (`NEW_CUR_UUID`).
@@ -42,33 +42,37 @@ impl ExposedData {
         !self.is_overtaken && (!self.differs_from(current) || is_unexposed)
     }
 
-    /// Exposes the generation of a local disk that has become Consistent or better.
+    /// Records `current`, the UUID of a local disk that has become Consistent or better, as that of the data
+    /// that applications see.
     pub fn disk_became_consistent(&mut self, current: u64) {
         self.uuid = current;
         self.is_overtaken = false;
     }
 
-    /// Exposes a new generation. It replaces a postponed one: after a second rotation the bitmap UUID would no
-    /// longer match the peer's data.
+    /// Records `current` as the UUID of the data that applications see. This cancels a new UUID that was
+    /// postponed, because after a second rotation the bitmap UUID would no longer match the peer's data.
     pub fn new_generation(&mut self, current: u64) {
         self.uuid = current;
         self.is_new_uuid_due = false;
     }
 
-    /// Returns to `fallback`, because the disk failed before its new UUID `lost` was durable. Applications
-    /// never saw that generation, so a peer with the previous one may serve them.
+    /// Returns to `fallback` as the UUID of the data that applications have seen, because the disk failed
+    /// before its new UUID `lost` was durable. Applications never saw that generation, so a peer with the
+    /// previous one may serve them.
     pub fn roll_back(&mut self, lost: u64, fallback: u64) {
         self.uuid = fallback;
         self.unexposed = Some((lost, fallback));
     }
 
-    /// Exposes the peer's generation when a Primary loses its disk. The peer may have generated a new UUID
-    /// when it agreed to the detach, and sent it while the local disk was still attached.
+    /// Records the peer's current UUID as that of the data that applications see, when a Primary loses its
+    /// disk. The peer may have generated a new UUID when it agreed to the detach, and sent it while the local
+    /// disk was still attached.
     pub fn switch_to_peer(&mut self, peer_current: u64) {
         self.uuid = peer_current;
     }
 
-    /// Records that the peer's disk serves this diskless node, so that no failed local disk is current.
+    /// Records that the peer's disk serves this diskless node's I/O. A local disk that failed before its new
+    /// UUID was durable then no longer counts as current.
     pub fn peer_serves_io(&mut self) {
         self.unexposed = None;
     }
@@ -78,7 +82,8 @@ impl ExposedData {
         self.is_overtaken = true;
     }
 
-    /// Follows the UUID that the peer of a diskless Primary has generated for the writes it receives.
+    /// On a diskless Primary, records the UUID that the peer has generated for this node's writes as that of
+    /// the data that applications see.
     pub fn follow_peer(&mut self, peer_current: u64) {
         self.is_overtaken &= is_same_generation(self.uuid, peer_current);
         self.uuid = peer_current;

@@ -17,7 +17,7 @@ pub const NEW_BITMAP_OFFSET: u64 = 0x0001_0000_0000_0000;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Generations(pub [u64; 4]);
 
-/// Indexes into [`Generations`].
+/// The index of the current UUID in [`Generations`].
 const CURRENT: usize = 0;
 
 const BITMAP: usize = 1;
@@ -145,9 +145,9 @@ pub enum Verdict {
     Unrelated,
     /// The rule that would decide requires a newer protocol version or feature.
     NeedsNewerPeer {
-        /// The minimum protocol version.
+        /// The oldest protocol version with which the UUID comparison could decide.
         protocol: u32,
-        /// The required feature flags, or 0.
+        /// The feature flags that the UUID comparison needs in order to decide, or 0.
         features: u32,
     },
 }
@@ -244,9 +244,9 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput)
 /// Whether a local UUID and one of the peer's descend from the same generation.
 ///
 /// Each resync attempt adds [`NEW_BITMAP_OFFSET`] to the bitmap UUID and can push the common UUID out of the
-/// histories, but the low 48 bits stay. A target has such a UUID as its current one, and a source that
-/// crashed may have lost it. (Upstream checks only for equal history entries and reports unrelated data,
-/// which even an administrator cannot resolve.)
+/// histories, but the low 48 bits stay the same. A sync target has such a derived UUID as its current one,
+/// and a source that crashed may have lost it. (Upstream checks only for equal history entries and reports
+/// unrelated data, which even an administrator cannot resolve.)
 fn share_a_lineage(own: &Generations, peer: &Uuids) -> bool {
     let lineage = |v: u64| v & (NEW_BITMAP_OFFSET - 1) & !1;
     let theirs = [peer.current, peer.bitmap, peer.history[0], peer.history[1]].map(lineage);
@@ -320,8 +320,8 @@ mod tests {
         (compare(&mut own_a, &mut as_packet(b), INPUT).0, compare(&mut own_b, &mut as_packet(a), INPUT).0)
     }
 
-    /// Returns the UUIDs of the source after the resync has started, of the target at that time, and of the
-    /// target at the end.
+    /// Plays through a resync. Returns three sets of UUIDs: the source's after the start, the target's after
+    /// the start, and the target's at the end.
     fn resync(before: Generations, target: Generations) -> (Generations, Generations, Generations) {
         let mut source = before;
         let uuid = source.begin_sync(0xaaaa_0000_0000_0000, target.current());
@@ -333,8 +333,8 @@ mod tests {
         (source, begun, finished)
     }
 
-    /// Pairs of source and target: a source without a bitmap UUID, one that wrote while disconnected, and one
-    /// with a new peer.
+    /// Returns the UUIDs of a source and a target before a resync, for three cases: a source without a bitmap
+    /// UUID, one that wrote while disconnected, and one with a new peer.
     fn initial_states() -> [(Generations, Generations); 3] {
         let (own, common, old) = (0x1111_0000_0000_0000, 0x2222_0000_0000_0000, 0x3333_0000_0000_0000);
         [

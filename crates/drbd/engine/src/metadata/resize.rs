@@ -99,7 +99,7 @@ impl Device {
 }
 
 impl Resource {
-    /// Handles the `resize` command.
+    /// Validates and starts a `resize` command, or queues it behind the resize in progress.
     pub(crate) fn resize(&mut self, ticket: CommandId, volume: u16, params: ResizeParams) {
         let protocol = self.connection.agreed().protocol;
         let Some(device) = self.devices.get_mut(&volume) else { return };

@@ -31,7 +31,8 @@ pub(crate) struct ResizePlan {
 pub(crate) struct PeerSizes {
     pub c_size: u64,
     pub flags: u16,
-    /// The incarnation of the connection that delivered the packet.
+    /// Identifies the connection that delivered the peer's `P_SIZES`. The number grows whenever the sockets
+    /// are closed.
     pub incarnation: u64,
 }
 
@@ -64,7 +65,8 @@ pub struct ResizeState {
     queued: VecDeque<(CommandId, ResizeParams)>,
     /// A command has grown the device, and the peer has not reported its new size (`RESIZE_PENDING`).
     awaits_peer_size: bool,
-    /// The device grew while a disk was detached (`RESYNC_AFTER_NEG`).
+    /// The device grew while a disk was detached, so the resync of the added space waits until both disks are
+    /// attached (`RESYNC_AFTER_NEG`).
     awaits_disks: bool,
 }
 
@@ -88,7 +90,8 @@ impl ResizeState {
         self.job = None;
     }
 
-    /// Returns the plan of a resize whose metadata job has not been issued yet.
+    /// Returns the new size and layout of the resize in progress, if its metadata job has not been issued
+    /// yet.
     pub fn unwritten_plan(&self) -> Option<ResizePlan> {
         self.current.filter(|_| self.job.is_none()).map(|resizing| resizing.plan)
     }
@@ -120,7 +123,8 @@ impl ResizeState {
         self.awaits_peer_size = true;
     }
 
-    /// Stops waiting for the peer's size, and returns whether a resync waited for it.
+    /// Stops waiting for the peer to report its new size. Returns whether the resync of the added space was
+    /// waiting for that.
     pub fn take_resync_after_peer_size(&mut self) -> bool {
         std::mem::take(&mut self.awaits_peer_size)
     }

@@ -11,16 +11,17 @@ pub struct SuperblockSync {
     /// The version of the in-memory superblock, incremented by each change.
     version: u64,
     is_writing: bool,
-    /// The newest version that is known to be on the disk.
+    /// The newest version of the superblock that is known to be on the disk.
     durable: u64,
-    /// The version that carries the newest current UUID.
+    /// The version of the superblock that first carries the newest current UUID.
     uuid_version: u64,
-    /// The exposed UUID to fall back to if the disk fails before `uuid_version` is durable.
+    /// The UUID that applications have seen, to fall back to if the disk fails before the newest current UUID
+    /// is durable.
     fallback_uuid: u64,
 }
 
 impl SuperblockSync {
-    /// Returns the state of a disk that is being attached, whose superblock must be written.
+    /// Returns the tracking state for a disk that is being attached, whose superblock must still be written.
     pub fn dirty() -> Self {
         Self { version: 1, is_writing: false, durable: 0, uuid_version: 0, fallback_uuid: 0 }
     }
@@ -30,7 +31,7 @@ impl SuperblockSync {
         self.version += 1;
     }
 
-    /// Returns the version that includes all changes so far.
+    /// Returns the version number of the in-memory superblock, which includes all changes so far.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -39,12 +40,12 @@ impl SuperblockSync {
         self.durable >= version
     }
 
-    /// Whether all changes so far are durable.
+    /// Whether all changes of the superblock so far are durable.
     pub fn is_clean(&self) -> bool {
         self.is_durable(self.version)
     }
 
-    /// Returns the version to write, or `None` if the superblock is clean or a write is in flight.
+    /// Returns the superblock version to write, or `None` if the superblock is clean or a write is in flight.
     pub fn begin_write(&mut self) -> Option<u64> {
         if self.is_writing || self.version == self.durable {
             return None;
@@ -60,7 +61,9 @@ impl SuperblockSync {
         }
     }
 
-    /// Records a new current UUID. If the previous one is not durable yet either, its fallback stays.
+    /// Marks the superblock dirty because of a new current UUID. `fallback_uuid` is the UUID to return to if
+    /// the disk fails before the new one is durable. If the previous current UUID is not durable either, the
+    /// earlier fallback is kept.
     pub fn new_uuid(&mut self, fallback_uuid: u64) {
         if self.is_durable(self.uuid_version) {
             self.fallback_uuid = fallback_uuid;
@@ -69,7 +72,8 @@ impl SuperblockSync {
         self.uuid_version = self.version;
     }
 
-    /// Returns the version that must become durable before an application write may complete, if any.
+    /// Returns the superblock version that must become durable before an application write may complete, if
+    /// any.
     pub fn blocking_version(&self) -> Option<u64> {
         (!self.is_durable(self.uuid_version)).then_some(self.uuid_version)
     }

@@ -55,8 +55,9 @@ impl UuidExchange {
         self.bits_sent
     }
 
-    /// Compares `own` with the peer's UUIDs, and corrects either set as [`compare`] does. Returns the verdict,
-    /// the number of the rule and the peer's corrected UUIDs.
+    /// Compares `own` with the peer's UUIDs, and corrects either set if a resync's start or end was not
+    /// recorded on both nodes. Returns the verdict, the number of upstream's matching rule and the peer's
+    /// corrected UUIDs, or `None` if the peer has sent no UUIDs.
     pub fn compare_with(
         &mut self,
         own: &mut Generations,
@@ -73,7 +74,7 @@ impl UuidExchange {
         self.peer = self.peer.map(|peer| Uuids { current, bitmap, history: [h0, h1], ..peer });
     }
 
-    /// Records that a resync to the peer starts, and returns the peer's current UUID, or 0.
+    /// Records that a resync to the peer starts. Returns the peer's current UUID, or 0 if it is unknown.
     pub fn begin_sync(&mut self) -> u64 {
         self.last_target = self.peer.map_or(0, |peer| peer.current);
         self.last_target

@@ -44,7 +44,7 @@ pub struct AppRead {
 /// An application flush in flight.
 #[derive(Debug)]
 pub struct AppFlush {
-    /// `None` for the engine's own flush before a demotion.
+    /// The application's flush request, or `None` for the engine's own flush before a demotion.
     pub request: Option<IoRequestId>,
     /// The progress of the local flush.
     pub local: IoState,
@@ -117,8 +117,8 @@ impl AppRequests {
         self.writes.get(&self.fragments.get(&tag)?.request())?.payload
     }
 
-    /// Removes a finished fragment and adds its result to its write. The flag is set for the write's last
-    /// fragment.
+    /// Removes a finished fragment and adds its result to the application write that it belongs to. Returns
+    /// the fragment, and whether it was that write's last one.
     pub fn finish_fragment(&mut self, tag: Tag, state: State) -> Option<(WriteFragment, bool)> {
         let fragment: WriteFragment = self.fragments.remove(&tag)?;
         let is_last: bool = self.writes.get_mut(&fragment.request()).is_some_and(|write| {
@@ -130,7 +130,8 @@ impl AppRequests {
         Some((fragment, is_last))
     }
 
-    /// Fails the peer's half of every fragment that is in flight to it, and returns those fragments.
+    /// Marks the replication of every write fragment in flight to the peer as failed, and returns those
+    /// fragments.
     pub fn fail_remote_writes(&mut self, freeze: bool) -> Vec<Tag> {
         let mut failed: Vec<Tag> = Vec::new();
         for (&tag, fragment) in self.fragments.iter_mut().filter(|(_, f)| f.is_in_flight_to_peer()) {
@@ -140,7 +141,7 @@ impl AppRequests {
         failed
     }
 
-    /// Completes the peer's half of the protocol A fragments that waited for the send queue, and returns them.
+    /// Marks the protocol A fragments that waited for the send queue as replicated, and returns them.
     pub fn send_queue_drained(&mut self) -> Vec<Tag> {
         self.fragments.iter_mut().filter_map(|(&tag, f)| f.send_queue_drained().then_some(tag)).collect()
     }
@@ -166,7 +167,8 @@ impl AppRequests {
         }
     }
 
-    /// Postpones the completion of a finished write until `take_withheld`.
+    /// Postpones the completion of a finished application write while I/O is suspended or the write lease has
+    /// expired.
     pub fn withhold(&mut self, request: IoRequestId) {
         self.withheld.push(request);
     }
@@ -216,7 +218,8 @@ impl AppRequests {
         }
     }
 
-    /// Removes a flush if the local disk is done with it and `is_settled` holds for the epoch that it waits for.
+    /// Removes and returns an application flush if the local disk is done with it and the peer's confirmation
+    /// is not outstanding. `is_settled` tells whether an epoch no longer awaits that confirmation.
     pub fn finish_flush(&mut self, tag: Tag, is_settled: impl FnOnce(u32) -> bool) -> Option<AppFlush> {
         let flush: &AppFlush = self.flushes.get(&tag)?;
         let is_done: bool = flush.local != IoState::Pending && flush.epoch.is_none_or(is_settled);

@@ -47,7 +47,8 @@ impl Resource {
         }
     }
 
-    /// Handles the result of an [`Action::Inspect`].
+    /// Continues the peer read, checksum request or verify for which the driver has computed or compared a
+    /// digest, or checked for zeroes.
     pub(crate) fn inspected(&mut self, tag: Tag, finding: InspectionResult) {
         let Some((volume, kind)) = self.finish_disk_op(tag) else { return };
         match kind {

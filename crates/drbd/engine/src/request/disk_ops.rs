@@ -18,7 +18,7 @@ pub enum DiskOpKind {
     Flush,
     /// Writes all or part of a peer write, or flushes before it.
     PeerWrite {
-        /// The tag of the peer write.
+        /// The tag of the peer write that this disk operation is part of.
         write: Tag,
     },
     /// Serves a read request from the peer.
@@ -30,7 +30,7 @@ pub enum DiskOpKind {
     /// Compares a local block with the peer's digest, for online verify.
     VerifyCompare {
         range: SectorRange,
-        /// The local data.
+        /// The buffer with the block as read from the local disk.
         block: Payload,
         /// The digest that the peer sent.
         digest: Payload,
@@ -43,13 +43,14 @@ pub enum DiskOpKind {
     ResyncWrite { sector: u64 },
     /// Writes a block of a resync that has been aborted since.
     OrphanedResyncWrite {
-        /// Stays locked until the write completes.
+        /// The range being written, which stays locked until the write completes.
         range: SectorRange,
         payload: Option<Payload>,
     },
     /// Flushes the disk before the peer's epochs are confirmed.
     EpochFlush {
-        /// The incarnation of the connection. A late completion must not confirm the epochs of a newer one.
+        /// Identifies the connection whose epochs are flushed. A late completion must not confirm the epochs
+        /// of a newer connection.
         incarnation: u64,
     },
     /// Writes an activity log transaction.
@@ -72,13 +73,14 @@ pub enum DiskOpKind {
     Resize,
 }
 
-/// The disk operations and inspections that were issued to the driver and have not completed.
+/// The disk operations and buffer computations (digests, checks for zeroes) that were issued to the driver
+/// and have not completed.
 ///
 /// Invariant: every operation is finished exactly once, by its completion or by a forced detach.
 #[derive(Debug, Default)]
 pub struct DiskOps {
     operations: BTreeMap<Tag, DiskOpKind>,
-    /// The start times of the metadata jobs among `operations`.
+    /// The start times of the pending metadata jobs, by their tags.
     meta_jobs: BTreeMap<Tag, Instant>,
 }
 
@@ -93,7 +95,8 @@ impl DiskOps {
         self.meta_jobs.insert(tag, now);
     }
 
-    /// Hands the range lock and the payload of an aborted resync's write over to the write's completion.
+    /// Registers a disk write whose resync was aborted, so that its range lock and payload are still released
+    /// when it completes.
     pub fn orphan_resync_write(&mut self, tag: Tag, range: SectorRange, payload: Option<Payload>) {
         self.start(tag, DiskOpKind::OrphanedResyncWrite { range, payload });
     }
@@ -113,7 +116,8 @@ impl DiskOps {
         self.meta_jobs.values().next().copied()
     }
 
-    /// Returns the operations that a hanging disk would block, which are all except the inspections.
+    /// Returns the pending operations that a hanging disk would block. Digest computations and checks for
+    /// zeroes are excluded.
     pub fn at_disk(&self) -> Vec<Tag> {
         self.operations.iter().filter(|(_, kind)| !kind.is_inspection()).map(|(&tag, _)| tag).collect()
     }

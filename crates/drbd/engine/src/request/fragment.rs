@@ -12,11 +12,12 @@ use crate::time::Instant;
 /// The progress of a write on one of the two nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum IoState {
-    /// The write does not go to this node.
+    /// The write is not submitted on this side, local disk or peer.
     None,
     /// Submitted or sent, and not completed yet.
     Pending,
-    /// Protocol A: waits in the send queue, and completes when the socket has accepted it.
+    /// With protocol A: the write waits in the send queue, and counts as replicated when the socket has
+    /// accepted it.
     Queued,
     Done,
     /// The write failed, or the connection was lost.
@@ -176,8 +177,8 @@ impl WriteFragment {
         if self.epoch.is_some() { &[] } else { &self.extents }
     }
 
-    /// Returns the extents to record in the transfer log with the packet for `piece`. The last packet gets
-    /// all of them.
+    /// Returns the activity log extents to record in the transfer log with the packet that carries `piece` of
+    /// this fragment. The last packet gets all extents, and the others none.
     pub fn extents_for_packet(&self, piece: SectorRange) -> Vec<u32> {
         if piece.end() == self.range.end() { self.extents.clone() } else { Vec::new() }
     }
@@ -187,10 +188,11 @@ impl WriteFragment {
         self.extents.clear();
     }
 
-    /// Starts the fragment, and returns whether it goes to the local disk.
+    /// Marks this fragment of an application write as started, and returns whether it goes to the local disk.
     ///
-    /// It holds extents only if there was a disk when it passed the gate. A disk that was attached since
-    /// then, or is still Negotiating, misses this write and must get it by resync.
+    /// It goes there only if it holds activity log extents, which requires that a disk was attached when it
+    /// passed the resync gate. A disk that was attached since then, or is still Negotiating, misses this
+    /// write and must get it by resync.
     pub fn start(&mut self, now: Instant, has_usable_disk: bool) -> bool {
         self.started = true;
         self.started_at = now;
@@ -201,7 +203,8 @@ impl WriteFragment {
         is_local
     }
 
-    /// Starts the peer's half. With protocol A it is done at once, unless the data socket is blocked.
+    /// Starts the fragment's replication. With protocol A it counts as done at once, unless the data socket
+    /// is blocked.
     pub fn start_remote(&mut self, protocol: ReplicationProtocol, is_socket_blocked: bool) {
         self.remote = match protocol {
             ReplicationProtocol::A if is_socket_blocked => IoState::Queued,
@@ -216,7 +219,8 @@ impl WriteFragment {
         self.epoch = Some(epoch);
     }
 
-    /// Completes the peer's half if it only waited for the send queue. Returns whether it did.
+    /// Marks this fragment's replication as done if it only waited for the send queue to drain (protocol A).
+    /// Returns whether it did.
     pub fn send_queue_drained(&mut self) -> bool {
         let was_queued: bool = self.remote == IoState::Queued;
         if was_queued {
@@ -252,14 +256,14 @@ impl WriteFragment {
         true
     }
 
-    /// Fails the peer's half, because there is no connection. With `freeze`, the outcome of the fragment is
-    /// decided only when I/O resumes.
+    /// Marks the fragment's replication as failed, because there is no connection. With `freeze`, the outcome
+    /// of the fragment is decided only when I/O resumes.
     pub fn fail_remote(&mut self, freeze: bool) {
         self.remote = IoState::Failed;
         self.frozen = freeze;
     }
 
-    /// Whether the peer's half is queued or waits for an acknowledgement.
+    /// Whether the fragment is in the send queue or waits for the peer's acknowledgement.
     pub fn is_in_flight_to_peer(&self) -> bool {
         self.remote.is_in_flight()
     }
@@ -291,13 +295,14 @@ impl WriteFragment {
         self.local == IoState::Done && state.disk == D::UpToDate
     }
 
-    /// Whether the peer's half has succeeded.
+    /// Whether the fragment was replicated successfully, as far as the replication protocol requires.
     pub fn reached_peer(&self) -> bool {
         self.remote == IoState::Done
     }
 
-    /// Freezes the fragment unless it reached an UpToDate disk. A peer that is not UpToDate will be
-    /// overwritten by a resync from whichever disk returns.
+    /// Holds back this write fragment's outcome until I/O resumes, unless it has reached an UpToDate disk. A
+    /// peer that is not UpToDate does not count, because a resync from whichever disk returns will overwrite
+    /// it.
     pub fn freeze_if_lost(&mut self, state: State) {
         let is_safe: bool = self.is_safe_locally(state) || (self.reached_peer() && state.pdsk == D::UpToDate);
         self.frozen |= !is_safe;
@@ -308,18 +313,19 @@ impl WriteFragment {
         self.frozen
     }
 
-    /// Lets a frozen fragment finish.
+    /// Lets a fragment finish whose outcome was held back while I/O was suspended.
     pub fn thaw(&mut self) {
         self.frozen = false;
     }
 
-    /// Has the fragment resubmitted to both disks when it finishes.
+    /// Schedules the fragment to be submitted to both disks again once its current attempt has finished.
     pub fn schedule_restart(&mut self) {
         self.needs_restart = true;
     }
 
-    /// Resets the fragment to its state before the activity log, if a restart was scheduled. Returns whether
-    /// it did. The extents of the first attempt stay with that attempt's epoch.
+    /// If a restart was scheduled, resets the fragment so that it acquires its activity log extents and is
+    /// submitted again. Returns whether it did. The extents of the first attempt stay with that attempt's
+    /// epoch.
     pub fn restart_if_scheduled(&mut self) -> bool {
         let restarts: bool = self.needs_restart;
         if restarts {

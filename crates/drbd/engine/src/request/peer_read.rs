@@ -22,7 +22,7 @@ use crate::resync::controller::STEP;
 /// The kinds of positive reply to a peer read.
 #[derive(Clone, Copy, Debug)]
 enum ReadReply {
-    /// The data that was read.
+    /// The reply carries the data that was read.
     Data,
     /// The payload with the data's digest, and its length in bytes.
     Digest(Payload, u32),
@@ -116,9 +116,9 @@ impl Resource {
         self.resume_throttled_reads(volume);
     }
 
-    /// Starts the peer's queued resync reads, only one per controller step while applications use the disk
-    /// (upstream sleeps in `receive_DataRequest`). A Primary peer is not throttled here, because that would
-    /// slow its reads; it throttles itself.
+    /// Starts the peer's queued resync reads. While applications use the disk, only one starts per resync
+    /// controller interval (upstream sleeps in `receive_DataRequest`). A peer that is Primary is not
+    /// throttled here, because that would slow its application reads; it throttles itself.
     pub(crate) fn resume_throttled_reads(&mut self, volume: u16) {
         let now = self.ctx.now;
         while let Some(device) = self.devices.get_mut(&volume) {
@@ -188,7 +188,8 @@ impl Resource {
         }
     }
 
-    /// Returns the inspection that the data needs before the reply can be sent, if any.
+    /// Returns the computation that a peer read needs before its reply can be sent, if any: a digest, a
+    /// digest comparison, or a check for zeroes.
     fn inspection_for(&self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) -> Option<Inspection> {
         let read = self.devices.get(&volume)?.peer_reads.get(tag)?;
         let digest = |name: &str| Digest::by_name(name);
@@ -206,7 +207,8 @@ impl Resource {
         }
     }
 
-    /// Replies to a peer read according to the result of its inspection.
+    /// Replies to a read request from the peer, once the driver has computed the data's digest, compared it,
+    /// or checked the data for zeroes.
     pub(crate) fn peer_read_inspected(&mut self, volume: u16, tag: Tag, result: InspectionResult) {
         let Some(read) = self.devices.get(&volume).and_then(|d| d.peer_reads.get(tag)) else { return };
         let answer = match (read.kind, result) {

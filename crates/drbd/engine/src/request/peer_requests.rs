@@ -53,11 +53,11 @@ pub struct PeerWriteProgress {
 /// What follows the completion of one of a peer write's disk operations.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum NextStep {
-    /// Other operations are still in flight.
+    /// Other disk operations of the peer write are still in flight.
     Wait,
-    /// The preceding flush is done, and the write itself can start.
+    /// The flush that precedes the peer write is done, and the write itself can start.
     Write,
-    /// The write has succeeded or failed.
+    /// The peer write has succeeded or failed, and can be finished.
     Finish,
 }
 
@@ -66,7 +66,8 @@ pub enum NextStep {
 pub struct OrphanedWrites {
     /// The writes that were removed, because they had not reached the disk and the peer does not rely on them.
     pub dropped: Vec<(Tag, PeerWrite)>,
-    /// The writes that waited for their turn in the sequence, including dropped ones.
+    /// The peer's writes that were waiting for acknowledgements with lower sequence numbers when the
+    /// connection was lost, including the writes that were dropped.
     pub early: VecDeque<Tag>,
     /// The writes that waited for the acknowledgement of a local write, including dropped ones.
     pub conflicting: Vec<Tag>,
@@ -74,14 +75,14 @@ pub struct OrphanedWrites {
 
 /// The peer's writes that have not finished on this device.
 ///
-/// Invariant: a write in `early` is admitted only after every acknowledgement with a lower sequence number has
-/// been processed, and in the order of arrival.
+/// Invariant: writes that are queued for their sequence number are admitted in the order of arrival, each
+/// only after every acknowledgement with a lower sequence number has been processed.
 #[derive(Debug, Default)]
 pub struct PeerWrites {
     writes: BTreeMap<Tag, PeerWriteProgress>,
     /// Writes that wait for acknowledgements with earlier sequence numbers.
     early: VecDeque<Tag>,
-    /// When the first of `early` started to wait.
+    /// When the oldest peer write that waits for earlier acknowledgements started to wait.
     early_since: Instant,
     /// The highest sequence number received from the peer (`peer_seq`).
     peer_sequence: u32,
@@ -147,7 +148,8 @@ impl PeerWrites {
         is_due
     }
 
-    /// Records that the write itself was submitted as `steps` disk operations.
+    /// Records that a peer write's data was submitted as `steps` disk operations, and returns whether it is
+    /// finished or must wait for them.
     pub fn submitted(&mut self, tag: Tag, steps: u32) -> NextStep {
         let Some(progress) = self.writes.get_mut(&tag) else { return NextStep::Wait };
         progress.written = true;
@@ -179,7 +181,7 @@ impl PeerWrites {
         }
     }
 
-    /// Queues a write until `next_in_sequence` returns it.
+    /// Queues a peer write until all acknowledgements with lower sequence numbers have been processed.
     pub fn await_sequence(&mut self, tag: Tag, now: Instant) {
         if self.early.is_empty() {
             self.early_since = now;
@@ -208,7 +210,7 @@ impl PeerWrites {
         self.get(tag).is_some_and(|write| unacked.iter().any(|local| local.overlaps(write.range)))
     }
 
-    /// Holds a write back until `take_resolved` returns it.
+    /// Holds a peer write back until it no longer overlaps an unacknowledged local write.
     pub fn await_conflict(&mut self, tag: Tag) {
         self.conflicting.push(tag);
     }
@@ -270,7 +272,7 @@ pub struct PeerRead {
     /// The peer's request identifier, echoed in the reply.
     pub block_id: u64,
     pub kind: ReadKind,
-    /// The incarnation of the connection that delivered the request. No reply is sent on a later one.
+    /// Identifies the connection that delivered the request. No reply is sent on a later connection.
     pub incarnation: u64,
 }
 
@@ -288,7 +290,8 @@ pub struct PeerReads {
 }
 
 impl PeerReads {
-    /// Registers a read. Unless it serves an application, it is queued until `next_throttled` returns it.
+    /// Registers a read request from the peer. A resync or verify read is also queued, so that it can be
+    /// throttled.
     pub fn insert(&mut self, tag: Tag, read: PeerRead) {
         self.reads.insert(tag, read);
         if read.kind != ReadKind::Application {
@@ -316,12 +319,13 @@ impl PeerReads {
         self.reads.values().map(|read| read.range.bytes()).sum::<u64>() - queued
     }
 
-    /// Takes the oldest queued read, unless the queue is paused.
+    /// Takes the peer's oldest queued resync or verify read, unless these are paused in favour of application
+    /// I/O.
     pub fn next_throttled(&mut self, now: Instant) -> Option<Tag> {
         if now < self.throttled_until { None } else { self.throttled.pop_front() }
     }
 
-    /// Pauses the queue in favour of application I/O.
+    /// Pauses the queue of the peer's resync and verify reads in favour of application I/O.
     pub fn throttle_until(&mut self, until: Instant) {
         self.throttled_until = until;
     }
@@ -342,7 +346,7 @@ impl PeerReads {
         self.at_gate.insert(tag);
     }
 
-    /// Records that a read does not wait at the resync gate, and returns it.
+    /// Records that a read from the peer no longer waits at the resync gate, and returns that read.
     pub fn pass_gate(&mut self, tag: Tag) -> Option<PeerRead> {
         self.at_gate.remove(&tag);
         self.get(tag)

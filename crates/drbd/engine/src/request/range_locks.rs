@@ -23,8 +23,8 @@ impl<T> RangeLocks<T> {
         self.held.range(..range.end()).next_back().is_some_and(|(_, &end)| end > range.start)
     }
 
-    /// Locks `range` and returns `owner`, if no holder or waiter overlaps it. Otherwise queues `owner` until
-    /// `unlock` returns it.
+    /// Locks `range` and returns `owner`, if no holder or waiter overlaps it. Otherwise queues `owner`, which
+    /// is returned by the later unlock that frees the range.
     pub fn lock(&mut self, range: SectorRange, owner: T) -> Option<T> {
         if self.is_held(range) || self.waiting.iter().any(|(w, _)| w.overlaps(range)) {
             self.waiting.push_back((range, owner));

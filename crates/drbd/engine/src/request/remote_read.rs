@@ -19,7 +19,8 @@ pub struct RemoteRead {
 }
 
 impl RemoteRead {
-    /// Creates a read whose `pieces` have all been requested.
+    /// Creates the record of an application read that was requested from the peer in these `pieces`, none of
+    /// which is answered yet.
     pub fn new(pieces: &[SectorRange]) -> Self {
         Self { pieces: pieces.iter().map(|&piece| (piece, PieceState::Pending)).collect() }
     }

@@ -192,7 +192,7 @@ impl Resource {
         self.finish_fragment_if_done(volume, tag);
     }
 
-    /// Fails the remote half of every write in flight, after the connection was lost.
+    /// Marks the replication of every application write in flight as failed, after the connection was lost.
     pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
         let freezes: bool = self.waits_for_peer();
         let Some(device) = self.devices.get_mut(&volume) else { return };

@@ -12,7 +12,7 @@ const CATCH_UP_DELAY: Duration = Duration::from_secs(1);
 /// The retry interval while requests of an earlier resync are still pending.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 
-/// The result of [`CatchUp::poll`].
+/// Whether a source in state Ahead should start the resync now, or keep waiting.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CatchUpStep {
     Wait,
@@ -49,7 +49,9 @@ impl CatchUp {
         self.start_at
     }
 
-    /// Advances the schedule of a device in state `conn`. The delay starts once `is_drained` is true.
+    /// Decides whether a device in state Ahead should now start the resync that lets its peer catch up. The
+    /// resync is due a fixed delay after `is_drained` becomes true, and is postponed while an earlier resync
+    /// has requests in flight.
     pub fn poll(&mut self, now: Instant, conn: C, is_drained: bool, has_peer_reads: bool) -> CatchUpStep {
         match self.start_at {
             _ if conn != C::Ahead => self.start_at = None,

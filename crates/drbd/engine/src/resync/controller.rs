@@ -14,44 +14,48 @@ use drbd_api::admin::DiskOptions;
 use crate::metadata::disk::BLOCK_SECTORS;
 use crate::time::Instant;
 
-/// The interval between two steps of the controller (`SLEEP_TIME`).
+/// The interval at which the resync controller recomputes how much may be requested (`SLEEP_TIME`).
 pub const STEP: Duration = Duration::from_millis(100);
 
 const STEPS_PER_S: i64 = 10;
 
-/// Returns the maximum length of a request in blocks, given the remaining allowance.
+/// Returns the maximum length in blocks of a resync request, given how many sectors may still be requested in
+/// this interval.
 ///
-/// With the controller enabled this is one block more than the allowance, because upstream's
-/// `make_resync_request` counts a request's first block last. The controller requests slightly more than has
-/// arrived, so that block accounts for nearly half of its ramp-up.
+/// With the resync controller enabled this is one block more than is allowed, because upstream's
+/// `make_resync_request` counts a request's first block last. The controller requests only slightly more than
+/// has arrived, so that extra block accounts for nearly half of its ramp-up.
 pub fn longest_blocks(allowed_sectors: u64, options: &DiskOptions) -> u64 {
     allowed_sectors / BLOCK_SECTORS + u64::from(options.c_plan_ahead_ds != 0)
 }
 
-/// The state of the resync controller, and the request allowance from its last step.
+/// The state of the controller that sets the resync rate, including how much may still be requested in the
+/// current interval.
 #[derive(Debug)]
 pub struct ResyncController {
-    /// The sectors received since the last step.
+    /// The number of sectors received since the resync controller's last periodic update.
     arrived: i64,
-    /// The sectors requested, minus those that had arrived by the last step.
+    /// The number of sectors requested, minus those that had arrived by the resync controller's last periodic
+    /// update.
     in_flight: i64,
-    /// The planned corrections for the coming steps, nearest first.
+    /// The resync controller's planned corrections to the number of sectors requested in the coming
+    /// intervals, nearest first.
     plan: VecDeque<i64>,
     next_step_at: Instant,
-    /// The sectors that may still be requested in this step.
+    /// The number of sectors that may still be requested in the resync controller's current interval.
     allowed: u64,
-    /// The target rate in KiB per second, as of the last step.
+    /// The rate that the resync controller aims at, in KiB per second, as of its last periodic update.
     wanted: u64,
-    /// The resync is throttled in this step, in favour of application I/O.
+    /// The resync is throttled during the controller's current interval, in favour of application I/O.
     throttled: bool,
-    /// With a fixed rate, the start of the accounting period. `fixed_requested` counts the sectors requested
-    /// since.
+    /// With a fixed resync rate, the start of the period over which the requested sectors are counted against
+    /// that rate.
     fixed_from: Instant,
     fixed_requested: u64,
 }
 
 impl ResyncController {
-    /// Creates a controller with nothing in flight. Its first step is due at once.
+    /// Creates a resync controller with nothing in flight. Its first periodic update is due at once.
     pub fn new(now: Instant) -> Self {
         Self {
             arrived: 0,
@@ -66,7 +70,7 @@ impl ResyncController {
         }
     }
 
-    /// Returns the rate that the controller currently aims at.
+    /// Returns the rate that the resync controller currently aims at.
     pub fn wanted_kib_per_s(&self) -> u64 {
         self.wanted
     }
@@ -76,14 +80,15 @@ impl ResyncController {
         self.arrived += sectors as i64;
     }
 
-    /// Accounts for a new request.
+    /// Counts a newly sent resync or verify request as in flight, and deducts it from what may be requested
+    /// in this controller interval.
     pub fn record_request(&mut self, sectors: u64) {
         self.in_flight += sectors as i64;
         self.allowed = self.allowed.saturating_sub(sectors);
         self.fixed_requested += sectors;
     }
 
-    /// Whether the next step is due.
+    /// Whether the resync controller's next periodic update is due.
     pub fn is_due(&self, now: Instant) -> bool {
         now >= self.next_step_at
     }
@@ -98,8 +103,8 @@ impl ResyncController {
         }
     }
 
-    /// Runs one step of the controller. `throttled` allows no requests in this step. `buffers` is
-    /// `max-buffers`, which limits the data in flight.
+    /// Recomputes how much the resync may request in the next interval. If `throttled` is set, it may request
+    /// nothing. `buffers` is `max-buffers`, which limits the data in flight.
     pub fn step(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
         self.next_step_at = now + STEP;
         self.throttled = throttled;
@@ -115,7 +120,8 @@ impl ResyncController {
         self.allowed = if throttled { 0 } else { sectors.min(room).max(0) as u64 };
     }
 
-    /// Returns the sectors to request in this step, given that `arrived` sectors came in during the last one.
+    /// Returns the number of sectors to request in the resync controller's next interval, given that
+    /// `arrived` sectors came in during the last one.
     fn plan_step(&mut self, options: &DiskOptions, arrived: i64) -> i64 {
         let steps = i64::from(options.c_plan_ahead_ds);
         if self.plan.len() as i64 != steps {
@@ -165,7 +171,8 @@ mod tests {
         DiskOptions { c_plan_ahead_ds: 20, resync_rate_kib_per_s: 30 << 10, ..DiskOptions::default() }
     }
 
-    /// Returns the sectors requested in each step, if every request is answered within its step.
+    /// Returns the sectors requested in each controller interval, if every request is answered within its
+    /// interval.
     fn requests_per_step(options: &DiskOptions, steps: u64) -> Vec<u64> {
         let mut controller = ResyncController::new(Instant(0));
         let mut requests = Vec::new();
@@ -192,8 +199,8 @@ mod tests {
         assert!(requests.iter().all(|&sectors| sectors <= 20480), "at most 100 MiB/s: {requests:?}");
     }
 
-    /// Two kernel nodes took 42.6 s for 512 MiB with the default options, limited only by the controller.
-    /// (Their steps were slightly longer, because they end on a timer tick.)
+    /// Two kernel nodes took 42.6 s to resync 512 MiB with the default options, limited only by the resync
+    /// controller. (Their controller intervals were slightly longer, because they end on a timer tick.)
     #[test]
     fn the_default_ramp_up_matches_upstream() {
         let options = DiskOptions::default();

@@ -31,7 +31,8 @@ impl Device {
 }
 
 impl Resource {
-    /// Target: sends a checksum, thin or plain request for a range whose gate it holds.
+    /// On the sync target: sends a checksum, thin or plain request for a range that is locked in the resync
+    /// gate.
     pub(crate) fn send_resync_request(&mut self, volume: u16, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };

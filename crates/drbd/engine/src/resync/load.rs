@@ -16,7 +16,8 @@ impl ApplicationLoad {
         self.sectors += range.count;
     }
 
-    /// Whether more than [`IDLE_SECTORS`] were recorded since this last returned true.
+    /// Whether applications have done more than [`IDLE_SECTORS`] of I/O since this last returned true. If so,
+    /// the count restarts.
     pub fn take_if_busy(&mut self) -> bool {
         let is_busy: bool = self.sectors > IDLE_SECTORS;
         if is_busy {

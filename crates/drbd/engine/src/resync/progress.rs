@@ -15,9 +15,9 @@ const MARKS: usize = 8;
 /// Samples of the remaining blocks over time, and the time spent paused.
 #[derive(Debug)]
 pub struct Progress {
-    /// The number of blocks to process at the start (`rs_total`).
+    /// The number of blocks that the resync or verify had to process when it started (`rs_total`).
     pub total: u64,
-    /// The start time (`rs_start`).
+    /// When the resync or verify started (`rs_start`).
     pub started_at: Instant,
     /// The recent samples of time and remaining blocks, oldest first.
     marks: Vec<(Instant, u64)>,
@@ -27,12 +27,13 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Starts tracking `total` blocks.
+    /// Starts tracking the progress of a resync or online verify that has `total` blocks to process.
     pub fn new(now: Instant, total: u64) -> Self {
         Self { total, started_at: now, marks: vec![(now, total)], paused_since: None, paused: Duration::ZERO }
     }
 
-    /// Returns the blocks per second since `mark`.
+    /// Returns the blocks processed per second since the sample `mark`, which holds a time and the blocks
+    /// remaining then. `left` is the number remaining now.
     fn speed(mark: (Instant, u64), now: Instant, left: u64) -> u64 {
         let done = mark.1.saturating_sub(left);
         let nanos = u64::try_from(now.since(mark.0).as_nanos()).unwrap_or(u64::MAX).max(1_000_000);

@@ -14,7 +14,8 @@ const PROTOCOL_CHECKSUMS: u32 = 89;
 /// The most that one checksum covers, 128 KiB. All of it is sent if a single byte differs.
 const CHECKSUM_BLOCKS_MAX: u64 = 32;
 
-/// The request types that a resync uses, and the number of blocks that checksums saved.
+/// Whether a resync uses checksum-based or thin requests to save bandwidth, and the number of blocks that
+/// checksums have saved.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Savings {
     /// Requests carry the target's checksum, and the source sends data only if its own differs.

@@ -54,7 +54,7 @@ pub enum DataReply {
     Accepted(SectorRange),
     /// The reply has the wrong length, is a duplicate, or cannot be written.
     Invalid,
-    /// There is no request for the sector.
+    /// No resync request is in flight for the reply's sector.
     Unknown,
 }
 
@@ -73,7 +73,8 @@ pub struct Resync {
     target_is_done: bool,
     /// Target: the bitmap write that precedes the first request.
     preparing: Option<Tag>,
-    /// Target: set once the bitmap is durable. Requests may start when this superblock version is durable too.
+    /// On the sync target: the superblock version that must be durable before the first request. It is set
+    /// once the initial bitmap write has completed.
     ready_at: Option<u64>,
     /// Target: the next bitmap bit to examine.
     position: u64,
@@ -147,7 +148,8 @@ impl Resync {
         self.preparing = job;
     }
 
-    /// Target: if `job` is the awaited bitmap write, makes the first request wait for superblock `version`.
+    /// On the sync target: records that the initial bitmap write `job` has completed. The first resync
+    /// request then waits until superblock `version` is durable. Any other job is ignored.
     pub fn initial_bitmap_written(&mut self, job: Tag, version: u64) {
         if self.preparing == Some(job) {
             self.ready_at = Some(version);
@@ -159,18 +161,21 @@ impl Resync {
         self.ready_at.is_some()
     }
 
-    /// Target: whether the metadata allows requests, and the resync is not ending.
+    /// On the sync target: whether requests may be sent, because the initial bitmap and superblock are
+    /// durable and the resync is not ending.
     pub fn may_request(&self, sync: &SuperblockSync) -> bool {
         self.ready_at.is_some_and(|version| sync.is_durable(version)) && self.ending.is_none()
     }
 
-    /// Target: runs one step of the rate controller.
+    /// On the sync target: lets the resync rate controller recompute how much may be requested in the next
+    /// interval.
     pub fn step_controller(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
         self.controller.step(now, options, buffers, throttled);
     }
 
-    /// Target: picks the next out-of-sync ranges, as many as the rate and the in-flight limit allow, and takes
-    /// the gate for each. The caller must request them. `packet_bytes_max` limits the length of a range.
+    /// On the sync target: picks the next out-of-sync ranges, as many as the rate and the in-flight limit
+    /// allow, and locks each in `gate` against application writes. The caller must request them from the
+    /// source. `packet_bytes_max` limits the length of a range.
     pub fn next_requests(
         &mut self,
         now: Instant,
@@ -233,14 +238,15 @@ impl Resync {
         self.in_flight.values().filter(|request| !request.has_reply()).count()
     }
 
-    /// Records `tag` as the current checksum step, read or digest, of the request at `sector`.
+    /// Records `tag` as the local read or digest computation that the checksum request at `sector` waits for.
     pub fn await_checksum(&mut self, sector: u64, tag: Tag) {
         if let Some(request) = self.in_flight.get_mut(&sector) {
             request.checksum = Some(tag);
         }
     }
 
-    /// Whether `tag` is the current checksum step of the request at `sector`, not one of an aborted resync.
+    /// Whether `tag` is the local read or digest computation that the checksum request at `sector` waits for.
+    /// It is not if it belongs to an aborted resync.
     pub fn awaits_checksum(&self, sector: u64, tag: Tag) -> bool {
         self.in_flight.get(&sector).is_some_and(|request| request.checksum == Some(tag))
     }
@@ -256,7 +262,8 @@ impl Resync {
         Some(request)
     }
 
-    /// Attaches the source's data to the request at `sector`.
+    /// Stores the data that the source has sent for the resync request at `sector`, unless the reply is
+    /// unexpected or there is no usable disk.
     pub fn data_received(
         &mut self,
         sector: u64,
@@ -313,7 +320,8 @@ impl Resync {
         self.remove(sector)
     }
 
-    /// Whether only failed blocks are among the `left` out-of-sync ones, and nothing is in flight.
+    /// Whether the resync may begin to finish: no request is in flight, and all `left` blocks that are still
+    /// out of sync have failed. False once it is finishing.
     pub fn has_copied_all(&self, left: u64) -> bool {
         self.ending.is_none() && self.in_flight.is_empty() && left <= self.failed
     }
@@ -323,17 +331,20 @@ impl Resync {
         self.target_is_done = true;
     }
 
-    /// Source: whether the target's report of the end is still needed. A failed resync does not wait for it.
+    /// On the sync source: whether the target has yet to report the end of the resync. A failed resync does
+    /// not wait for that.
     pub fn awaits_target(&self) -> bool {
         self.failed == 0 && !self.target_is_done
     }
 
-    /// Target: waits for `job` to make the resync's data and bitmap durable.
+    /// On the sync target: records `job` as the metadata job that makes the resync's data and bitmap durable,
+    /// and that the end of the resync waits for.
     pub fn await_end(&mut self, job: Option<Tag>) {
         self.ending = job;
     }
 
-    /// Target: returns true if the resync was waiting for `job` to end.
+    /// On the sync target: records that the metadata job `job` has completed. Returns true if it is the final
+    /// bitmap write that the end of the resync waits for.
     pub fn end_written(&mut self, job: Tag) -> bool {
         self.ending.take_if(|awaited| *awaited == job).is_some()
     }

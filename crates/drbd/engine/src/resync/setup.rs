@@ -12,9 +12,10 @@ use crate::state::State;
 /// What must finish before the sync source writes and sends its bitmap: everything that could still set a bit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum BitmapDue {
-    /// The application writes in flight.
+    /// The bitmap is sent only after the application writes in flight have finished.
     AfterWrites,
-    /// The confirmation of this epoch. With protocols A and B, a completed write can get a NegAck until then.
+    /// The bitmap is sent only after the peer has confirmed this epoch. Until then, a write that has
+    /// completed under protocol A or B can still get a `P_NEG_ACK`.
     AfterEpoch(u32),
     Now,
 }
@@ -36,14 +37,15 @@ pub struct ResyncSetup {
     early_sync_uuid: Option<u64>,
     /// The `before-resync-*` handler that the resync waits for.
     handler: Option<HandlerRun>,
-    /// The attempt that starts once its sync UUID is durable.
+    /// The tag of the resync attempt that starts once its sync UUID is durable.
     attempt: Option<Tag>,
     /// This node has agreed to become the target of a full resync that has not started yet.
     is_invalidated: bool,
 }
 
 impl ResyncSetup {
-    /// Resets the steps that a state change from `os` to `ns` makes obsolete, and arms those that it starts.
+    /// Updates the preparation of a resync for a state change from `os` to `ns`. Entering `WFBitMapS` or
+    /// `WFBitMapT` restarts the bitmap exchange, and any new connection state cancels a pending start.
     pub fn state_changed(&mut self, os: State, ns: State) {
         if os.conn != C::WFBitMapS && ns.conn == C::WFBitMapS {
             self.bitmap_receiver = BitmapReceiver::new();
@@ -80,8 +82,8 @@ impl ResyncSetup {
         next
     }
 
-    /// Has the UUIDs compared at the peer's next state, because it was forced to Primary while both disks were
-    /// Inconsistent.
+    /// Requests a comparison of the UUIDs when the peer's next `P_STATE` arrives. This is needed when the peer
+    /// was forced to Primary while both disks were Inconsistent.
     pub fn request_comparison(&mut self) {
         self.must_compare = true;
     }
@@ -95,12 +97,15 @@ impl ResyncSetup {
         conn == C::WFBitMapS && self.bitmap_due == Some(BitmapDue::AfterWrites)
     }
 
-    /// Records that no write is in flight. `epoch` is the newest one that the peer has not confirmed.
+    /// Records that no application write is in flight, so that the bitmap can be sent once the peer has
+    /// confirmed `epoch`, the newest unconfirmed one. With `None` it can be sent at once.
     pub fn writes_drained(&mut self, epoch: Option<u32>) {
         self.bitmap_due = Some(epoch.map_or(BitmapDue::Now, BitmapDue::AfterEpoch));
     }
 
-    /// Returns true, only once, when nothing can set a bit any more, so that the bitmap can be written and sent.
+    /// Returns true, only once, when the sync source may write its bitmap and send it to the peer, because no
+    /// write in flight can set another bit. `is_settled` tells whether an epoch no longer awaits the peer's
+    /// confirmation.
     pub fn take_bitmap_ready(&mut self, conn: C, is_settled: impl FnOnce(u32) -> bool) -> bool {
         if conn != C::WFBitMapS {
             self.bitmap_due = None;
@@ -116,7 +121,8 @@ impl ResyncSetup {
         is_ready
     }
 
-    /// Waits for the bitmap write `job` instead of any earlier one.
+    /// Records `job` as the bitmap write that the start of the resync waits for. The completion of any
+    /// earlier one is then ignored.
     pub fn await_bitmap_write(&mut self, job: Option<Tag>) {
         self.bitmap_job = job;
     }
@@ -152,7 +158,7 @@ impl ResyncSetup {
         self.handler.is_some()
     }
 
-    /// Returns true if the resync was waiting for the handler `run`.
+    /// Records that the handler `run` has exited. Returns true if the start of the resync was waiting for it.
     pub fn handler_exited(&mut self, run: HandlerRun) -> bool {
         self.handler.take_if(|awaited| *awaited == run).is_some()
     }
@@ -161,7 +167,8 @@ impl ResyncSetup {
         self.attempt = Some(attempt);
     }
 
-    /// Returns true if the resync was waiting for the sync UUID of `attempt`.
+    /// Records that the sync UUID of the resync attempt `attempt` is durable. Returns true if that attempt is
+    /// still the current one.
     pub fn sync_uuid_durable(&mut self, attempt: Tag) -> bool {
         self.attempt.take_if(|awaited| *awaited == attempt).is_some()
     }

@@ -9,9 +9,9 @@ use crate::event::CommandId;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outdates {
     Neither,
-    /// The peer's disk, because this node is Primary and has a fencing policy.
+    /// The disconnect outdates the peer's disk, because this node is Primary and has a fencing policy.
     Peer,
-    /// The local disk, because the peer refused to disconnect otherwise.
+    /// The disconnect outdates the local disk, because the peer refused to disconnect otherwise.
     Local,
 }
 

@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    /// Reproduces the outcomes of captures 05c and 05d.
+    /// The recovery policies must decide as two kernel nodes did in the packet captures 05c and 05d.
     #[test]
     fn the_captured_scenarios_end_as_captured() {
         let secondary = SplitBrainInput {

@@ -14,12 +14,12 @@ pub(crate) struct Suspended {
 /// What happens to application requests while I/O is suspended.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum SuspendedIoPolicy {
-    /// Requests wait until I/O resumes.
+    /// Application requests wait until I/O resumes.
     #[default]
     Wait,
-    /// Requests fail as soon as they would have to wait.
+    /// Application requests fail as soon as they would have to wait for suspended I/O to resume.
     Fail,
-    /// Requests have been failed, so all later ones fail too.
+    /// Suspended application requests have already been failed, so all later ones fail too.
     Failed,
 }
 

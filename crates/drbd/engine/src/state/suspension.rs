@@ -154,7 +154,7 @@ impl Resource {
         self.finish_settled_flushes();
     }
 
-    /// Resubmits all frozen fragments.
+    /// Resubmits all write fragments whose outcome was held back while I/O was suspended.
     fn restart_frozen(&mut self) {
         for volume in self.volumes() {
             for tag in self.frozen_fragments(volume) {
@@ -267,7 +267,7 @@ impl Resource {
         self.log_suspension_change(before);
     }
 
-    /// Handles the `suspend-io` command.
+    /// Suspends application I/O on all volumes, until `resume-io`.
     pub(crate) fn suspend_io(&mut self, ticket: CommandId) {
         let before = self.suspended;
         self.suspended.user = true;

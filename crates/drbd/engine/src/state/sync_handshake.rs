@@ -61,7 +61,8 @@ impl Resource {
         conn
     }
 
-    /// Makes the decision for [`Self::sync_handshake`], and appends the handlers to run to `calls`.
+    /// Compares the local UUIDs with the peer's, and appends the handlers that the result calls for to
+    /// `calls`. Returns the next connection state, or `None` if the nodes must not connect.
     fn compare_data(
         &mut self,
         volume: u16,

@@ -20,7 +20,7 @@ const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 /// interrupted one can be continued.
 #[derive(Debug)]
 pub struct VerifyRange {
-    /// The first sector (`ov_start_sector`).
+    /// The sector at which the online verify starts (`ov_start_sector`).
     start: u64,
     /// The sector before which the verify stops (`ov_stop_sector`).
     stop: u64,
@@ -44,8 +44,8 @@ impl VerifyRange {
         if may_stop { self.stop.min(size_sectors) } else { size_sectors }
     }
 
-    /// Makes the next verify continue after `verify`, or start at 0 if that covered all `blocks`. Returns the
-    /// sector that an incomplete verify has reached.
+    /// Makes the next online verify continue where `verify` stopped, or start at sector 0 if that covered all
+    /// of the device's `blocks`. Returns the sector that an incomplete verify has reached.
     pub fn continue_after(&mut self, verify: &Verify, blocks: u64) -> Option<u64> {
         let counted: u64 = (blocks - verify.left.min(blocks)) * BLOCK_SECTORS;
         let reached: u64 = verify.requests.keys().next().map_or(counted, |&first| first.min(counted));
@@ -61,12 +61,13 @@ struct VerifyRequest {
     range: SectorRange,
     /// The target's digest, once it has arrived.
     digest: Option<Payload>,
-    /// The local read or comparison in progress. Completions from an aborted verify are ignored.
+    /// The tag of this block's local read or digest comparison in progress. Completions with another tag come
+    /// from an aborted verify and are ignored.
     step: Option<Tag>,
 }
 
-/// The source's steps at the end of a verify. A ping ensures that the target has all results before the new
-/// state arrives on the data socket.
+/// The progress of the ping that the source sends at the end of an online verify. The ping ensures that the
+/// target has all results before the new state arrives on the data socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Ending {
     NotYet,
@@ -86,9 +87,9 @@ pub enum EndStep {
 /// The resources that an ended verify still holds, for the caller to release.
 #[derive(Debug)]
 pub struct VerifyRemains {
-    /// The ranges whose gate is held.
+    /// The ranges that the verify still had locked in the resync gate.
     pub gates: Vec<SectorRange>,
-    /// The waiter at the gate, if there is one.
+    /// The tag of the verify request that was waiting at the resync gate, if there was one.
     pub waiter: Option<Tag>,
     /// The first sectors of the source's requests, which may wait for a range lock.
     pub requested: Vec<u64>,
@@ -97,8 +98,9 @@ pub struct VerifyRemains {
 
 /// A running online verify, on the source or the target.
 ///
-/// Invariant: the resync gate is held for exactly the blocks in `requests` and `answered`. A block is added only
-/// after its gate was acquired, so that an unsolicited packet cannot release a gate that is not held.
+/// Invariant: it holds locks in the resync gate, which keeps application writes out, for exactly the blocks
+/// that await a digest, a comparison or a result. A block is recorded only after its lock was acquired, so
+/// that an unsolicited packet cannot release a lock that is not held.
 #[derive(Debug)]
 pub struct Verify {
     progress: Progress,
@@ -116,7 +118,8 @@ pub struct Verify {
     waiting: Option<(Tag, SectorRange)>,
     controller: ResyncController,
     ending: Ending,
-    /// Target: the blocks whose digest was sent and whose result has not arrived.
+    /// On the verify target: the blocks whose request this node has answered with a digest, by first sector.
+    /// A block stays here until the source reports the result of its comparison.
     answered: BTreeMap<u64, SectorRange>,
 }
 
@@ -180,23 +183,26 @@ impl Verify {
         self.differs.take()
     }
 
-    /// Source: whether all blocks are compared, and only the final ping is left.
+    /// On the verify source: whether all blocks are compared, so that only the closing ping exchange remains.
     pub fn is_ending(&self) -> bool {
         self.ending != Ending::NotYet
     }
 
-    /// Source: whether the next request depends only on the rate.
+    /// On the verify source: whether only the rate limit holds back the next request, because the verify is
+    /// not ending and no block waits at the resync gate.
     pub fn awaits_timer(&self) -> bool {
         !self.is_ending() && self.waiting.is_none()
     }
 
-    /// Source: runs one step of the rate controller.
+    /// On the verify source: lets the rate controller recompute how much may be requested in the next
+    /// interval.
     pub fn step_controller(&mut self, now: Instant, options: &DiskOptions, buffers: u32, throttled: bool) {
         self.controller.step(now, options, buffers, throttled);
     }
 
-    /// Source: takes the gate for the next blocks before `end`, as many as the rate and the in-flight limit
-    /// allow, and returns them. Stops at the first block that has to wait for the gate.
+    /// On the verify source: locks the next blocks before sector `end` in the resync gate, as many as the
+    /// rate and the in-flight limit allow, and returns them. Stops at the first block that has to wait for
+    /// the lock.
     pub fn next_blocks(
         &mut self,
         ctx: &mut Context,
@@ -228,12 +234,13 @@ impl Verify {
         ranges
     }
 
-    /// Source: returns the block that waited for the gate as `tag`, if there is one.
+    /// On the verify source: records that the request `tag` has acquired the resync gate. Returns its block,
+    /// or `None` if it is not the request that was waiting.
     pub fn gate_acquired(&mut self, tag: Tag) -> Option<SectorRange> {
         self.waiting.take_if(|(waiting, _)| *waiting == tag).map(|(_, range)| range)
     }
 
-    /// Source: registers the request for a block whose gate is held.
+    /// On the verify source: registers the request for a block that is locked in the resync gate.
     pub fn request_sent(&mut self, range: SectorRange) {
         self.requests.insert(range.start, VerifyRequest { range, digest: None, step: None });
     }
@@ -258,7 +265,8 @@ impl Verify {
         Some(range)
     }
 
-    /// Source: allocates the local read for the request at `sector`. Returns its tag and range.
+    /// On the verify source: allocates a tag for the local read of the requested block at `sector`. Returns
+    /// the tag and the block's range.
     pub fn begin_read(&mut self, ctx: &mut Context, sector: u64) -> Option<(Tag, SectorRange)> {
         let request: &mut VerifyRequest = self.requests.get_mut(&sector)?;
         let tag: Tag = ctx.tag();
@@ -266,25 +274,29 @@ impl Verify {
         Some((tag, request.range))
     }
 
-    /// Source: advances the request at `sector` from its `read` to its `comparison`, and hands out the
-    /// target's digest. Returns `None` if the read belongs to an aborted verify.
+    /// On the verify source: records that the local read of the block at `sector` is done and that its
+    /// comparison starts, and returns the target's digest. `read` and `comparison` are the operations' tags.
+    /// Returns `None` if the read belongs to an aborted verify.
     pub fn begin_comparison(&mut self, sector: u64, read: Tag, comparison: Tag) -> Option<Payload> {
         let request: &mut VerifyRequest = self.requests.get_mut(&sector).filter(|r| r.step == Some(read))?;
         request.step = Some(comparison);
         request.digest.take()
     }
 
-    /// Source: whether `tag` is the current step of the request at `sector`.
+    /// On the verify source: whether `tag` is the local read or comparison that the block at `sector` waits
+    /// for.
     pub fn awaits_step(&self, sector: u64, tag: Tag) -> bool {
         self.requests.get(&sector).is_some_and(|request| request.step == Some(tag))
     }
 
-    /// Source: removes a request whose result was sent. The caller must release its gate.
+    /// On the verify source: removes a request whose result was sent. The caller must release its range in
+    /// the resync gate.
     pub fn result_sent(&mut self, sector: u64) {
         self.requests.remove(&sector);
     }
 
-    /// Source: advances the end of a verify that stops at sector `end`.
+    /// On the verify source: returns whether to wait, to send the closing ping, or to finish. The ping is
+    /// sent once all blocks before sector `end` are compared, and the verify finishes when it is answered.
     pub fn poll_end(&mut self, end: u64, is_ping_pending: bool) -> EndStep {
         let is_idle: bool = self.requests.is_empty() && self.waiting.is_none();
         if self.ending == Ending::NotYet && !self.is_fresh && self.position >= end && is_idle {
@@ -309,12 +321,14 @@ impl Verify {
         is_first
     }
 
-    /// Target: keeps the gate for `range` until its result arrives.
+    /// On the verify target: records that the digest of `range` was sent. The range stays locked in the
+    /// resync gate until the source reports the result.
     pub fn digest_sent(&mut self, range: SectorRange) {
         self.answered.insert(range.start, range);
     }
 
-    /// Target: returns the range whose result was awaited at `sector`. The caller must release its gate.
+    /// On the verify target: removes and returns the range at `sector` whose result has arrived. The caller
+    /// must release it in the resync gate.
     pub fn result_received(&mut self, sector: u64) -> Option<SectorRange> {
         self.answered.remove(&sector)
     }

@@ -32,8 +32,8 @@ impl Resource {
         }
     }
 
-    /// Sends `P_OV_REQUEST` for a block whose gate is held. The request is registered only now, so that an
-    /// unsolicited reply cannot release a gate that is not held.
+    /// Sends `P_OV_REQUEST` for a block that is locked in the resync gate. The request is registered only
+    /// now, so that an unsolicited reply cannot release a lock that is not held.
     pub(crate) fn send_verify_request(&mut self, volume: u16, range: SectorRange) {
         let verify = self.devices.get_mut(&volume).and_then(|device| device.verify.as_mut());
         let Some(verify) = verify else { return };

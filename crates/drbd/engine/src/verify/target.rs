@@ -29,7 +29,8 @@ impl Resource {
         self.peer_read_received(volume, request, ReadKind::Verify);
     }
 
-    /// Records a digest as sent. The block's gate stays held until the result arrives.
+    /// Records that a block's digest was sent to the verify source. The block stays locked in the resync gate
+    /// until the result arrives.
     pub(crate) fn digest_sent(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         match device.verify.as_mut().filter(|_| device.state.conn == C::VerifyT) {

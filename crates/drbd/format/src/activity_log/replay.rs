@@ -83,7 +83,8 @@ fn newest_run<'a>(
     std::iter::once(newest).chain(older).collect()
 }
 
-/// Whether the run's contexts cover all slots. Transactions with a different slot count are ignored.
+/// Whether the consecutive transactions in `run` together describe every activity log slot in their contexts.
+/// Transactions whose slot count is not `context_size` are ignored.
 fn covers_every_slot(run: &[&Transaction], context_size: u16) -> bool {
     let mut covered = vec![false; usize::from(context_size)];
     for transaction in run.iter().filter(|transaction| transaction.context_size == context_size) {
@@ -94,7 +95,8 @@ fn covers_every_slot(run: &[&Transaction], context_size: u16) -> bool {
     covered.iter().all(|&covered| covered)
 }
 
-/// Handles a ring without updates, which is valid if it is unused or only its first transaction is torn.
+/// Replays an activity log that contains no update transaction. Such a log is valid if all its blocks are
+/// intact, or only the first is torn.
 fn unused(ring: &[Result<Transaction, Malformed>]) -> Result<Replay, Malformed> {
     let damage = ring.iter().enumerate().find_map(|(place, block)| Some((place, block.as_ref().err()?)));
     match damage {

@@ -52,11 +52,11 @@ pub struct Transaction {
     pub updates: Vec<(u16, u32)>,
     /// The total number of slots (`al-extents` in drbd.conf(5)).
     pub context_size: u16,
-    /// The first slot of `context`. The next transaction starts [`CONTEXT_MAX`] slots later, or wraps around
-    /// to 0.
+    /// The first activity log slot whose extent this transaction repeats as context. The next transaction
+    /// starts [`CONTEXT_MAX`] slots later, or wraps around to 0.
     pub context_start: u16,
-    /// The extents of the slots from `context_start` on, at most [`CONTEXT_MAX`]. The updates are applied on
-    /// top.
+    /// The extents in up to [`CONTEXT_MAX`] consecutive activity log slots, beginning with slot
+    /// `context_start`. Replay applies the transaction's updates on top of them.
     pub context: Vec<u32>,
 }
 

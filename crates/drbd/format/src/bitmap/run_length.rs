@@ -58,11 +58,12 @@ pub struct RunLengthCode {
     pub encoding: u8,
     /// The encoded run lengths.
     pub code: Vec<u8>,
-    /// The first bitmap bit that the code does not cover.
+    /// The first bitmap bit after the encoded runs, where the next packet continues.
     pub next_bit: u64,
 }
 
-/// Returns the code for a run and its length in bits, or `None` if the run is too long to encode.
+/// Encodes the length of a run of equal bitmap bits. Returns the code word and its size in bits, or `None` if
+/// the run is too long to encode.
 fn encode_run(run: u64) -> Option<(u64, u32)> {
     let mut first = 1;
     for level in &LEVELS {
@@ -75,7 +76,8 @@ fn encode_run(run: u64) -> Option<(u64, u32)> {
     None
 }
 
-/// Decodes the run at the start of `stream`. Returns it with the length of its code in bits.
+/// Decodes the run length at the start of `stream`. Returns it, and the number of bits that its encoding
+/// takes.
 fn decode_run(stream: u64) -> (u64, u32) {
     let mut first = 1;
     for level in &LEVELS[..LEVELS.len() - 1] {
@@ -113,7 +115,7 @@ impl Writer {
     }
 }
 
-/// Returns the 64 bits that start at bit `at`, with zeroes beyond `end`.
+/// Returns the 64 bits of the encoded runs that start at bit `at`, with zeroes beyond bit `end`.
 fn peek(code: &[u8], at: usize, end: usize) -> u64 {
     let mut window = [0; 16];
     let from = &code[(at / 8).min(code.len())..];
@@ -158,8 +160,8 @@ impl Bitmap {
         })
     }
 
-    /// Merges the peer's run-length code into the bitmap from `from_bit` on, and returns the next bit. On an
-    /// error, only the runs before it have been applied.
+    /// Merges the peer's run-length encoded bitmap data into this bitmap from `from_bit` on, and returns the
+    /// first bit after it. On an error, only the runs before the invalid one have been applied.
     pub fn or_runs(&mut self, from_bit: u64, encoding: u8, code: &[u8]) -> Result<u64, Malformed> {
         let place = "P_COMPRESSED_BITMAP";
         if encoding & 0x0f != RLE_VLI_BITS {

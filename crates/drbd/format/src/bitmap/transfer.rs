@@ -21,7 +21,6 @@ pub struct BitmapSender {
 }
 
 impl BitmapSender {
-    /// Creates a sender that starts at bit 0.
     pub fn new() -> Self {
         Self::default()
     }
@@ -55,7 +54,6 @@ pub struct BitmapReceiver {
 }
 
 impl BitmapReceiver {
-    /// Creates a receiver that starts at bit 0.
     pub fn new() -> Self {
         Self::default()
     }
@@ -92,7 +90,8 @@ impl BitmapReceiver {
     }
 }
 
-/// Returns the word at which a plain packet starts if the transfer has reached `next_bit`.
+/// Returns the index of the bitmap word at which an uncompressed `P_BITMAP` packet starts, if the transfer
+/// has reached `next_bit`.
 fn plain_word(next_bit: u64, bitmap: &Bitmap) -> u64 {
     if next_bit >= bitmap.bits() { bitmap.words() } else { next_bit / 64 }
 }

@@ -80,7 +80,7 @@ const FLAGS_08: u32 = 0x1ff;
 pub struct ConvertedSuperBlock {
     /// The original format, as drbdmeta names it: `v07` or `v09`.
     pub version: &'static str,
-    /// The converted content. Its offsets still describe the original format's layout.
+    /// The superblock in v08 format. Its offsets still describe the original format's layout.
     pub block: SuperBlock,
 }
 

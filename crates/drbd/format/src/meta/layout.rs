@@ -25,7 +25,7 @@ pub enum Placement {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the {disk} is {found_bytes} bytes, at least {needed_bytes} are needed")]
 pub struct TooSmall {
-    /// Names the disk in the message: "disk" or "meta-data disk".
+    /// The name of the disk that is too small, for the error message: "disk" or "meta-data disk".
     pub disk: &'static str,
     pub found_bytes: u64,
     pub needed_bytes: u64,

@@ -15,13 +15,15 @@ use crate::Malformed;
 
 /// The valid lengths of what follows the header of a packet type.
 enum Shape {
-    /// A body of exactly this size, and no payload.
+    /// The packet has a body of exactly this many bytes, and no payload.
     Fixed(usize),
-    /// A body of the first size, followed by a payload of at most the second size.
+    /// The packet has a fixed-size body followed by a payload. The fields are the body's length and the
+    /// payload's maximum length, in bytes.
     Payload(usize, usize),
-    /// A body whose length lies between the two sizes, and no payload.
+    /// The packet has a variable-length body and no payload. The fields are the body's minimum and maximum
+    /// length in bytes.
     Whole(usize, usize),
-    /// A body of one of the two sizes, and no payload.
+    /// The packet has no payload, and its body has one of these two lengths in bytes.
     Either(usize, usize),
 }
 

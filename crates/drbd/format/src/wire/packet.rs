@@ -48,7 +48,7 @@ pub enum Packet {
     StateChgReq {
         /// Selects the bits of the state that change.
         mask: StateWord,
-        /// The new values of the selected bits.
+        /// The new values of the state bits that the request's mask selects.
         val: StateWord,
     },
     /// 0x13, meta socket: checks that the peer is alive.
@@ -105,7 +105,7 @@ pub enum Packet {
     /// 0x28: tells the receiver to mark a range as out of sync.
     OutOfSync {
         sector: u64,
-        /// Length in bytes.
+        /// The length of the range in bytes.
         blksize: u32,
     },
     /// 0x29, meta socket: the source cannot serve a resync request now.
@@ -114,7 +114,7 @@ pub enum Packet {
     ConnStChgReq {
         /// Selects the bits of the state that change.
         mask: StateWord,
-        /// The new values of the selected bits.
+        /// The new values of the state bits that the request's mask selects.
         val: StateWord,
     },
     /// 0x2b, meta socket: answers a `ConnStChgReq` with an `enum drbd_state_rv`.
@@ -126,7 +126,7 @@ pub enum Packet {
     /// 0x31: discards `size` bytes.
     Trim {
         data: Data,
-        /// Length in bytes.
+        /// The length of the range in bytes.
         size: u32,
     },
     /// 0x32: a resync request that accepts `RsDeallocated` as the reply.
@@ -134,19 +134,19 @@ pub enum Packet {
     /// 0x33: the requested range holds only zeroes on the source.
     RsDeallocated {
         sector: u64,
-        /// Length in bytes.
+        /// The length of the range in bytes.
         blksize: u32,
     },
     /// 0x34: fills `size` bytes with copies of the one logical block that follows as payload.
     Wsame {
         data: Data,
-        /// Length in bytes.
+        /// The length of the range in bytes.
         size: u32,
     },
     /// 0x36: zeroes `size` bytes.
     Zeroes {
         data: Data,
-        /// Length in bytes.
+        /// The length of the range in bytes.
         size: u32,
     },
     /// 0xfff1: identifies a new socket as the meta socket.
@@ -232,7 +232,7 @@ pub struct BlockAck {
     pub sector: u64,
     /// The identifier from the packet that is acknowledged.
     pub block_id: u64,
-    /// Length in bytes.
+    /// The length of the acknowledged range in bytes.
     pub blksize: u32,
     /// The sequence number of the acknowledging node.
     pub seq_num: u32,
@@ -244,7 +244,7 @@ pub struct BlockRequest {
     pub sector: u64,
     /// The identifier for the reply to echo. All ones (`ID_SYNCER`) for resync and verify.
     pub block_id: u64,
-    /// Length in bytes.
+    /// The length of the requested range in bytes.
     pub blksize: u32,
 }
 
@@ -328,7 +328,7 @@ pub struct Sizes {
     pub queue_order_type: u16,
     /// The flags of a resize (`enum dds_flags`).
     pub dds_flags: u16,
-    /// Present if the `WSAME` feature was negotiated.
+    /// The queue limits of the sender's disk. Present if the `WSAME` feature was negotiated.
     pub limits: Option<QueueLimits>,
 }
 

@@ -62,7 +62,8 @@ fn successive_transactions_go_to_successive_stripes() {
     assert_eq!(ring_block(16, 1, 8), 0);
 }
 
-/// A model that writes transactions into a ring as upstream does, and records each state of the slots.
+/// A test model that writes activity log transactions into a ring as upstream does, and records each state of
+/// the slots.
 struct Writer {
     log: Vec<u8>,
     stripes: (u32, u32),

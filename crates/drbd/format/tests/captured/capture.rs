@@ -30,11 +30,11 @@ fn directory() -> PathBuf {
 
 /// One captured packet, without its payload.
 pub struct Captured {
-    /// Identifies the connection and direction.
+    /// Identifies the TCP connection and the direction in which the packet was captured.
     pub stream: u8,
     /// The packet's header and body.
     pub bytes: Vec<u8>,
-    /// The length of the payload that followed.
+    /// The length of the payload that followed the captured packet's header and body.
     pub payload_bytes: usize,
 }
 

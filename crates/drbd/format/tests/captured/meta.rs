@@ -54,8 +54,8 @@ fn internal_layouts_are_drbdmetas() {
     assert_eq!(small.needed_bytes, 68 << 10);
 }
 
-/// The expected values are the first 96 bytes that drbdmeta of drbd-utils 9.22 wrote for each placement. The
-/// rest is zero.
+/// A fresh superblock must match the first 96 bytes that drbdmeta of drbd-utils 9.22 wrote for the same
+/// metadata placement. The rest of the superblock is zero.
 #[test]
 fn fresh_superblocks_are_drbdmetas() {
     let internal = capture("md-1GiB-fresh.raw.zst");

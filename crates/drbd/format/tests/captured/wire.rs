@@ -118,7 +118,8 @@ fn the_header_follows_version_and_length() {
     assert_eq!(out, [0x83, 0x74, 0x02, 0x67, 0xff, 0xf1, 0, 0]);
 }
 
-/// The expected lengths follow `drbd_send_sync_param`, `__drbd_send_protocol` and `drbd_send_sizes`.
+/// The expected packet lengths follow upstream's `drbd_send_sync_param`, `__drbd_send_protocol` and
+/// `drbd_send_sizes`.
 #[test]
 fn lengths_follow_version_and_features() {
     let param = SyncParam { verify_alg: "md5".into(), csums_alg: "sha1".into(), ..SyncParam::default() };

@@ -14,9 +14,9 @@ pub enum Expected {
     Wins(Host),
     /// One node's data wins, depending on which node initiated the connection.
     EitherWins,
-    /// Both nodes go StandAlone.
+    /// The test expects both nodes to go StandAlone.
     BothLeave,
-    /// This node goes StandAlone, and the other may keep trying to connect.
+    /// The test expects this node to go StandAlone, while the other may keep trying to connect.
     Leaves(Host),
 }
 
@@ -25,16 +25,16 @@ use Host::{First, Second};
 
 /// A split brain, the configuration for resolving it, and the expected result.
 pub struct Case {
-    /// The options for the `net` section.
+    /// The options for the `net` section of the resource's configuration in this test case.
     net: &'static str,
-    /// The options for `drbd1` if they differ, because `discard-local` on one node is `discard-remote` on the
-    /// other.
+    /// The `net` options for the host `drbd1`, if they differ from those of `drbd0`. They may have to,
+    /// because `discard-local` on one node is `discard-remote` on the other.
     other_net: Option<&'static str>,
-    /// The node that is Primary when the connection is closed.
+    /// The node that is Primary when the test case disconnects the pair to cause the split brain.
     parted: Option<Host>,
     /// The number of blocks that each node writes while disconnected.
     blocks: [u32; 2],
-    /// The nodes that are Primary when they reconnect.
+    /// The nodes that are Primary when the pair reconnects after this test case's split brain.
     primaries: &'static [Host],
     /// The node that connects with `--discard-my-data`.
     discards: Option<Host>,
@@ -50,7 +50,7 @@ const ONE: &[Host] = &[First];
 const OTHER: &[Host] = &[Second];
 const BOTH: &[Host] = &[First, Second];
 
-/// The cases without a Primary, with the results that two kernel nodes reach.
+/// The split-brain test cases without a Primary, with the results that two kernel nodes reach.
 pub const NO_PRIMARY: &[Case] = &[
     case("after-sb-0pri disconnect;", NEITHER, BothLeave),
     Case { parted: Some(First), ..case("after-sb-0pri discard-younger-primary;", NEITHER, Wins(First)) },
@@ -74,7 +74,7 @@ pub const NO_PRIMARY: &[Case] = &[
     },
 ];
 
-/// The cases with one Primary.
+/// The split-brain test cases in which one node is Primary.
 pub const ONE_PRIMARY: &[Case] = &[
     case("after-sb-0pri discard-least-changes; after-sb-1pri disconnect;", ONE, BothLeave),
     case("after-sb-0pri discard-least-changes; after-sb-1pri consensus;", OTHER, Wins(Second)),
@@ -97,7 +97,7 @@ pub const ONE_PRIMARY: &[Case] = &[
     case("after-sb-0pri discard-least-changes; after-sb-1pri call-pri-lost-after-sb;", ONE, Leaves(First)),
 ];
 
-/// The cases with two Primaries, and those with `--discard-my-data`.
+/// The split-brain test cases with two Primaries, and those with `--discard-my-data`.
 pub const TWO_PRIMARIES: &[Case] = &[
     case(
         "allow-two-primaries; after-sb-0pri discard-least-changes; after-sb-2pri disconnect;",
@@ -119,7 +119,7 @@ pub const TWO_PRIMARIES: &[Case] = &[
     case("allow-two-primaries;", BOTH, BothLeave),
 ];
 
-/// Runs all `cases` in sequence on the same pair of nodes.
+/// Runs the split-brain test `cases` in sequence on the same pair of nodes.
 pub fn policies(
     table: &mut Testbed,
     implementations: [Implementation; 2],
@@ -153,7 +153,8 @@ impl std::fmt::Display for Case {
 /// The first block that both nodes write while disconnected.
 const BLOCK: usize = 1000;
 
-/// Returns the content of [`BLOCK`] on a node's disk.
+/// Returns the content, on the disk of the test host `seat`, of the block that both nodes wrote during the
+/// split brain.
 fn contested_block(table: &Testbed, seat: Host) -> anyhow::Result<Vec<u8>> {
     Ok(table.content(seat)?[BLOCK * 4096..][..4096].to_vec())
 }
@@ -180,7 +181,8 @@ const AWAIT_ALONE: &str = "for i in $(seq 300); do is_alone && break; sleep 0.1;
 /// Defines the shell function `is_alone`, which tests for StandAlone.
 const IS_ALONE: &str = "is_alone() { case \"$(state)\" in StandAlone*) true;; *) false;; esac; }";
 
-/// Disconnects the nodes and starts a new generation on each. Returns each node's content of [`BLOCK`].
+/// Disconnects the test nodes and starts a new generation on each. Returns each node's content of the block
+/// that both write while disconnected.
 fn cause_split_brain(
     table: &Testbed,
     nodes: &mut [PairNode; 2],

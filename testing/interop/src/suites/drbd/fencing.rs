@@ -87,8 +87,8 @@ pub fn stonith_freezes(table: &mut Testbed, primary: Implementation) -> anyhow::
     table.finish(nodes)
 }
 
-/// A failing handler leaves I/O suspended. When the peer returns, the frozen writes must be resent without a
-/// new generation.
+/// Checks that I/O stays suspended when `fence-peer` fails. When the peer returns, the frozen writes must be
+/// resent without a new generation.
 pub fn peer_returns_to_frozen(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut nodes = fencing_pair(table, "fencing resource-and-stonith;", "exit 1", seat)?;

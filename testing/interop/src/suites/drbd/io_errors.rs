@@ -27,7 +27,8 @@ const LOSE_DISK: &str = "losetup -d $(cat /run/thin.loop); umount /run/thin; rm 
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=4 seek=5000 oflag=direct 2>/dev/null";
 const WRITTEN_KIB: u64 = 16;
 
-/// Returns a pair that skipped its initial sync, with a sparse disk on the node `failing`.
+/// Returns a pair of test nodes that skipped its initial sync. The node `failing` has a sparse disk, on which
+/// writes can be made to fail.
 fn on_thin_disk(
     table: &mut Testbed,
     implementations: [Implementation; 2],

@@ -31,7 +31,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// Creates an empty record for the device with this minor.
+    /// Creates an empty record of the test workload's writes to the DRBD device with this minor.
     pub fn to(minor: u32) -> Self {
         Self { minor, ..Self::default() }
     }
@@ -77,7 +77,8 @@ impl Writes {
         Ok(fs::read_to_string(&self.log).context("the writer's log")?.lines().count())
     }
 
-    /// Returns how much of the device the running workload has written to since log line `line`.
+    /// Returns how many KiB of distinct blocks the running test workload has written, counting from line
+    /// `line` of its log.
     pub fn kib_since(&self, line: usize) -> anyhow::Result<u64> {
         let mut blocks = HashSet::new();
         for line in fs::read_to_string(&self.log).context("the writer's log")?.lines().skip(line) {

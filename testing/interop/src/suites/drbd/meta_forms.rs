@@ -15,7 +15,7 @@ use crate::tutorial::{Host, ResourceConfig};
 pub enum Form {
     /// A dedicated device (`flexible-meta-disk`).
     Flexible,
-    /// The second 128 MiB slot of a shared device.
+    /// The metadata is in the second 128 MiB slot of a shared metadata device.
     Slot,
 }
 

@@ -8,8 +8,9 @@ use super::testbed::Testbed;
 use crate::drbd_node::{DrbdNode, PROC};
 use crate::tutorial::{Host, ResourceConfig};
 
-/// While I/O is suspended the texts must be identical, except for the `al` and `bm` counters: Lockstep's
-/// engine writes metadata at attach time that drbdmeta writes for the kernel.
+/// Checks that Lockstep's and the kernel's /proc/drbd are identical while I/O is suspended. The `al` and `bm`
+/// counters are excluded: Lockstep's engine writes metadata at attach time that drbdmeta writes for the
+/// kernel.
 pub fn while_suspended(table: &mut Testbed) -> anyhow::Result<()> {
     let mut texts = Vec::new();
     for implementations in [MIXED, MIXED_REVERSED] {
@@ -38,7 +39,8 @@ fn without_meta_writes(text: &str) -> String {
     text.split(' ').filter(is_other).collect::<Vec<_>>().join(" ")
 }
 
-/// During an online verify the texts must be identical apart from the numbers.
+/// Checks that Lockstep's and the kernel's /proc/drbd are identical during an online verify, apart from the
+/// numbers.
 pub fn in_a_verify(table: &mut Testbed) -> anyhow::Result<()> {
     let mut texts = Vec::new();
     let config = ResourceConfig { net: "verify-alg sha1;", ..ResourceConfig::TUTORIAL };

@@ -13,7 +13,7 @@ use crate::tutorial::{Host, ResourceConfig};
 const ALONE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=15 seek=100 oflag=direct 2>/dev/null\n\
      for k in $(seq 1 2 32); do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((9000 + k)) oflag=direct 2>/dev/null; done";
 
-/// The amount of data that [`ALONE`] writes.
+/// The amount of data that the test writes while the Secondary is disconnected.
 const ALONE_KIB: u64 = 1024;
 
 /// A shell command with writes that exceed the older packet size limits, and a zeroing discard.

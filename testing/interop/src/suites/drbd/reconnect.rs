@@ -56,7 +56,7 @@ pub enum Loss {
     Disconnect,
     /// All frames are lost in both directions, until a timeout expires.
     Cable,
-    /// The frames that this implementation's node sends are lost, while it still receives.
+    /// The network frames sent by the node that runs this implementation are lost, while it still receives.
     Mute(Implementation),
 }
 
@@ -154,7 +154,7 @@ pub fn secondary_dies(table: &mut Testbed, dying: Implementation) -> anyhow::Res
     writes.check(&table.content(seat)?)
 }
 
-/// Reorders the nodes so that the one at `seat` comes first.
+/// Reorders the two test nodes so that the one on the host `seat` comes first.
 fn ordered(nodes: [PairNode; 2], seat: Host) -> [PairNode; 2] {
     let [first, second] = nodes;
     match seat {

@@ -61,7 +61,8 @@ pub fn role_swap(table: &mut Testbed, implementations: [Implementation; 2]) -> a
     table.finish([first, second])
 }
 
-/// Runs [`MIXED_WRITES`] on the given implementation's node, and compares the disks.
+/// Runs a mix of small and large writes on the node that runs the implementation `primary`, and compares the
+/// disks.
 pub fn writes(table: &mut Testbed, primary: Implementation, config: &ResourceConfig) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut nodes = in_sync(table, MIXED, config, seat)?;

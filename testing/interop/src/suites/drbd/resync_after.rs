@@ -26,7 +26,7 @@ fn add_second(party: &mut PairNode, options: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until r1's connection and disk states match `pattern`.
+/// Waits until the connection and disk states of the second test resource, r1, match `pattern`.
 fn await_second(party: &mut PairNode, pattern: &str) -> anyhow::Result<()> {
     let glob = pattern.replace(' ', "\\ ");
     party.run(&format!(
@@ -36,7 +36,7 @@ fn await_second(party: &mut PairNode, pattern: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the flags from r1's line in /proc/drbd.
+/// Returns the flags of the second test resource, r1, from its line in /proc/drbd.
 fn flags(party: &mut PairNode) -> anyhow::Result<String> {
     let text = party.run(PROC)?;
     let line = text.lines().find(|line| line.trim_start().starts_with("1:")).unwrap_or_default();

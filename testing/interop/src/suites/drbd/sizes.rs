@@ -66,7 +66,8 @@ pub fn grows(
     grows_as(table, &ResourceConfig::TUTORIAL, primary, by, assume_clean)
 }
 
-/// Like [`grows`], with an older protocol version.
+/// Tests that the device grows online with `resize` on the Primary, when the nodes negotiate the older
+/// protocol `version`. The Primary runs the implementation `by`.
 pub fn grows_with_version(table: &mut Testbed, version: u32, by: Implementation) -> anyhow::Result<()> {
     grows_as(
         table,

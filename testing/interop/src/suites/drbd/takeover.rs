@@ -22,14 +22,16 @@ const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(20);
 /// The allowance for writes that were acknowledged, but not confirmed as durable, when the Secondary stopped.
 const UNCONFIRMED_KIB_MAX: u64 = 1024;
 
-/// The state of a migration, with the expected content of the disks.
+/// The state of a test that migrates a pair from the kernel's DRBD to Lockstep and back, with the expected
+/// content of the disks.
 struct Takeover<'a> {
     table: &'a mut Testbed,
     wish: &'a ResourceConfig,
     writes: Writes,
-    /// The data that the first pair wrote beyond the workload's region.
+    /// The data that the initial pair of kernel nodes wrote outside the workload's region. It must survive
+    /// the migration.
     kept: Vec<u8>,
-    /// The current UUID of each disk at the time it was handed over.
+    /// The current UUID of each disk at the time it was moved to the other implementation.
     generations: Vec<u64>,
 }
 
@@ -123,8 +125,8 @@ impl Takeover<'_> {
         Ok(())
     }
 
-    /// Checks a detached disk's UUIDs with drbdmeta: it has no bitmap UUID, and descends by one resync from
-    /// the generation handed over last. Returns its current UUID.
+    /// Checks a detached disk's UUIDs with drbdmeta. It must have no bitmap UUID, and must be exactly one
+    /// resync ahead of the disk that was last moved between implementations. Returns its current UUID.
     fn check_generation(&self, seat: Host) -> anyhow::Result<u64> {
         let found = self.table.generations(seat)?;
         let [current, bitmap, history] = [0, 1, 2].map(|at| identifier(found.get(at)));
@@ -157,7 +159,8 @@ fn sent_kib(source: &mut PairNode) -> anyhow::Result<u64> {
 /// Net options with short timeouts, so that a stopped node is noticed quickly.
 const SHORT_TIMEOUTS: &str = "timeout 20; ping-timeout 5;";
 
-/// Runs the migration with the given replication protocol, over IPv4 or IPv6.
+/// Tests a live migration from the kernel's DRBD to Lockstep and back, with the given replication protocol,
+/// over IPv4 or IPv6.
 pub fn with_protocol(table: &mut Testbed, protocol: char, ipv6: bool) -> anyhow::Result<()> {
     there_and_back(
         table,
@@ -166,7 +169,8 @@ pub fn with_protocol(table: &mut Testbed, protocol: char, ipv6: bool) -> anyhow:
     )
 }
 
-/// Runs the migration with the tutorial's configuration and `primary` as the first Primary.
+/// Tests a live migration from the kernel's DRBD to Lockstep and back, with the DRBD tutorial's
+/// configuration. `primary` is the node that is Primary at the start.
 pub fn of_the_tutorial(table: &mut Testbed, primary: Host) -> anyhow::Result<()> {
     there_and_back(table, &ResourceConfig { net: SHORT_TIMEOUTS, ..ResourceConfig::TUTORIAL }, primary)
 }
@@ -196,7 +200,7 @@ fn there_and_back(table: &mut Testbed, wish: &ResourceConfig, primary: Host) -> 
     Ok(())
 }
 
-/// Swaps the nodes if `seat` is the second one.
+/// Reorders the two test nodes so that the one on the host `seat` comes first.
 fn ordered([first, second]: [PairNode; 2], seat: Host) -> [PairNode; 2] {
     match seat {
         Host::First => [first, second],

@@ -83,13 +83,13 @@ impl DrbdNode for PairNode {
 pub struct Testbed {
     /// Kernel nodes that no scenario is using. They are kept because booting takes seconds.
     idle: Vec<Node>,
-    /// Declared after `idle`, so that it is dropped after the nodes that use it.
+    /// The network that connects the test nodes. It is declared after the idle nodes, so that it is dropped
+    /// after them.
     segment: Segment,
     scratch_dir: TempDir,
 }
 
 impl Testbed {
-    /// Creates a test bed without nodes.
     pub fn new(segment: Segment) -> anyhow::Result<Self> {
         Ok(Self { idle: Vec::new(), segment, scratch_dir: tempfile::tempdir()? })
     }
@@ -99,17 +99,17 @@ impl Testbed {
         &self.segment
     }
 
-    /// Returns the path of the disk image for the node at `seat`.
+    /// Returns the path of the disk image of the test host `seat`.
     pub fn disk(&self, seat: Host) -> PathBuf {
         self.scratch_dir.path().join(format!("{}.img", seat.name()))
     }
 
-    /// Returns the directory for files that outlive the node at `seat`.
+    /// Returns the directory for files that outlive the test node on the host `seat`.
     pub fn shelf(&self, seat: Host) -> PathBuf {
         self.scratch_dir.path().join(seat.name())
     }
 
-    /// Starts a node at `seat` with an empty disk and the resource configured, but not up.
+    /// Starts a test node on the host `seat`, with an empty disk and the resource configured, but not up.
     pub fn start_node(
         &mut self,
         seat: Host,
@@ -130,7 +130,7 @@ impl Testbed {
         Ok(party)
     }
 
-    /// Starts an unconfigured node at `seat`, with the disk as the previous node left it.
+    /// Starts an unconfigured test node on the host `seat`, with the disk as the previous node left it.
     pub fn take_over(&mut self, seat: Host, implementation: Implementation) -> anyhow::Result<PairNode> {
         self.idle.retain(|node| node.seat() != seat);
         let (disk, folder) = (self.disk(seat), self.shelf(seat));
@@ -164,7 +164,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Returns the user data on the disk at `seat`, without the metadata.
+    /// Returns the user data on the disk of the test host `seat`, without the metadata.
     pub fn content(&self, seat: Host) -> anyhow::Result<Vec<u8>> {
         let mut content = Vec::new();
         File::open(self.disk(seat))?.take(USABLE_BYTES).read_to_end(&mut content)?;
@@ -181,8 +181,8 @@ impl Testbed {
         }
     }
 
-    /// Returns the fields of `drbdmeta get-gi` for the disk at `seat`: the current, bitmap and two history
-    /// UUIDs, then the flags.
+    /// Returns the fields of `drbdmeta get-gi` for the disk of the test host `seat`: the current, bitmap and
+    /// two history UUIDs, then the flags.
     pub fn generations(&self, seat: Host) -> anyhow::Result<Vec<String>> {
         let device = LoopDevice::bind(&self.disk(seat))?;
         let args = ["--force", "0", "v08", device.path(), "internal", "get-gi"];

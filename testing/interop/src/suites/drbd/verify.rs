@@ -16,7 +16,7 @@ const BLOCK_BYTES: u64 = 4096;
 /// The blocks that the tests corrupt: two adjacent ones, one in the middle, and the last.
 const PLANTED: [u64; 4] = [7, 8, 3000, USABLE_BYTES / BLOCK_BYTES - 1];
 
-/// The log lines that both implementations must print for [`PLANTED`].
+/// The log lines that both implementations must print for the blocks that the test has corrupted.
 const FOUND: [&str; 4] = [
     "Out of sync: start=56, size=16 (sectors)",
     "Out of sync: start=24000, size=8 (sectors)",

@@ -36,8 +36,8 @@ fn the_activity_log_applies_only_after_a_crash() {
     }
 }
 
-/// The disk holds all data that applications saw: the new UUID for the lost peer follows the previous one on
-/// the same disk, whether or not it became durable in time.
+/// A disk fails just after a new UUID was generated for a lost peer. It may be attached again whether or not
+/// that UUID became durable in time, because it holds all data that applications saw.
 #[test]
 fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
     let mut pair = Pair::in_sync(1);
@@ -54,7 +54,8 @@ fn a_disk_that_failed_with_a_generation_just_begun_may_come_back() {
     assert_ne!(pair.state(0).1, D::Diskless, "{:?}", pair.replies);
 }
 
-/// Detaches both disks with node 0 as Primary, and delivers all packets. Also returns the exposed UUID.
+/// Detaches both disks with node 0 as Primary, and delivers all packets. Also returns the UUID of the data
+/// that applications have seen.
 fn without_disks(seed: u64) -> (Pair, u64) {
     let mut pair = Pair::in_sync(seed);
     let is_quiet = |pair: &Pair| pair.nodes.iter().all(|node| node.due.is_empty());
@@ -81,8 +82,8 @@ fn a_primary_that_loses_its_peer_while_it_attaches_begins_a_generation() {
     assert_eq!(bitmap & !1, seen);
 }
 
-/// Node 1 mistakes an earlier state for the reply to its attach, and generates a UUID for a peer that it
-/// still believes to be Primary.
+/// Both nodes attach at the same time. Node 1 mistakes an earlier `P_STATE` for the reply to its attach, and
+/// generates a UUID for a peer that it still believes to be Primary.
 #[test]
 fn two_disks_that_are_attached_at_once_agree_on_the_source() {
     for seed in 0..20 {

@@ -25,7 +25,7 @@ impl Pair {
     }
 }
 
-/// Compares with the connect phase of capture 01a.
+/// Compares the order of the handshake's packets with a packet capture of two kernel nodes (capture 01a).
 #[test]
 fn the_handshake_follows_the_captured_order() {
     for seed in 0..50 {
@@ -48,7 +48,8 @@ fn the_handshake_follows_the_captured_order() {
     }
 }
 
-/// Compares with `primary --force` and the following full sync in capture 01a.
+/// Compares the packets of `primary --force` and the following full sync with a packet capture of two kernel
+/// nodes (capture 01a).
 #[test]
 fn a_forced_promotion_and_its_sync_go_in_the_captured_order() {
     for seed in 0..50 {
@@ -136,8 +137,8 @@ fn a_disk_attached_during_the_state_exchange_is_synced() {
     }
 }
 
-/// Creates a connecting engine with the smaller address, which adopts the peer's socket when two data sockets
-/// cross.
+/// Creates an engine that is trying to connect. It has the smaller address, so it adopts the peer's data
+/// socket if both nodes open one at the same time.
 fn dialler() -> Resource {
     let mut engine = Resource::new("r0", Box::new(|bytes| bytes.fill(7)));
     assert!(engine.add_volume(0, 0));
@@ -182,7 +183,8 @@ fn features_are_resent_on_a_replaced_data_socket() {
     assert_eq!(reactions(&mut engine, received(3, Packet::InitialMeta)), ["close 3"]);
 }
 
-/// Without a new UUID here, the peer's disk would look newer: it got a new UUID before it failed.
+/// The peer's disk got a new UUID before it failed. It would look newer than the Primary's disk unless the
+/// Primary generates a new UUID too.
 #[test]
 fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation() {
     let mut pair = Pair::in_sync(1);
@@ -205,7 +207,8 @@ fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation
     assert_eq!(after[1] & !1, before[0] & !1, "what it was before is what the peer has");
 }
 
-/// The target's UUID is not the exposed one, and the source's own disk may return.
+/// A sync source that has lost its disk must not adopt its target's UUID. Applications never saw that
+/// generation, and the source's own disk may return.
 #[test]
 fn a_source_without_its_disk_does_not_believe_an_inconsistent_target() {
     for seed in 0..20 {

@@ -25,8 +25,8 @@ fn a_target_is_not_current_when_its_source_has_just_lost_its_disk() {
     }
 }
 
-/// The source still considers a preparing target UpToDate. When the source's disk fails, the target must
-/// correct that.
+/// The source still considers a target UpToDate that is preparing a full resync. When the source's disk
+/// fails, the target must report that its data is stale.
 #[test]
 fn a_source_learns_that_its_target_is_stale_when_its_own_disk_fails() {
     let mut pair = Pair::in_sync(1);
@@ -37,7 +37,8 @@ fn a_source_learns_that_its_target_is_stale_when_its_own_disk_fails() {
     pair.until_holds(|pair| pair.state(0) == (C::Connected, D::Diskless, D::Inconsistent));
 }
 
-/// If the source detached while its target prepares, no disk would hold the Primary's data.
+/// A target that prepares a full resync must refuse its source's detach, because no disk would then hold the
+/// Primary's data.
 #[test]
 fn a_target_that_prepares_does_not_agree_to_its_sources_detaching() {
     let mut pair = Pair::in_sync(1);
@@ -50,8 +51,8 @@ fn a_target_that_prepares_does_not_agree_to_its_sources_detaching() {
     assert_eq!(pair.sent.last(), Some(&(1, Packet::StateChgReply(-2))));
 }
 
-/// Upstream is Secondary as soon as the command arrives, and a Secondary waits neither for data nor for the
-/// peer.
+/// Losing the last UpToDate disk must not block a demotion. Upstream is Secondary as soon as the command
+/// arrives, and a Secondary waits neither for data nor for the peer.
 #[test]
 fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     let mut pair = Pair::in_sync(1);
@@ -110,8 +111,8 @@ fn a_write_that_starts_while_suspended_for_fencing_reaches_the_peer() {
     }
 }
 
-/// The write waits for an overlapping one until the local disk is Negotiating. The peer applies it and
-/// assumes that the new disk gets it too.
+/// A write on a diskless Primary waits for an overlapping one until a newly attached disk is Negotiating. The
+/// peer applies the write and assumes that the new disk gets it too, which it does not.
 #[test]
 fn a_write_that_a_new_disk_does_not_see_is_synced_to_it() {
     let mut pair = Pair::in_sync(1);

@@ -67,11 +67,11 @@ pub struct Pair {
     pub log: Vec<String>,
     /// If set, disk operations never fail at random.
     pub is_reliable: bool,
-    /// Each reported device size, with the node's index.
+    /// Every device size that the test's two engines have reported, with the index of the node.
     pub resized: Vec<(usize, u64)>,
     /// The replies to administrative commands.
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
-    /// Each metadata job, with the node's index.
+    /// Every metadata job that the test's two engines have issued, with the index of the node.
     pub written: Vec<(usize, Vec<MetaStep>)>,
     /// The node whose disk operations never complete.
     pub hung: Option<usize>,

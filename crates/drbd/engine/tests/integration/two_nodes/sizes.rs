@@ -80,7 +80,7 @@ fn both_grow_and_only_what_is_new_is_synced() {
     }
 }
 
-/// The metadata must be safe after a crash at any step of the move.
+/// A resize moves internal metadata, which must be safe after a crash at any point of the move.
 #[test]
 fn moving_metadata_is_marked_for_a_full_sync() {
     let mut pair = Pair::in_sync(1);

@@ -51,7 +51,8 @@ fn ms_until_lost(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     None
 }
 
-/// Like `ms_until_lost`, but no packet is delivered.
+/// Runs only node 0's timers, without delivering any packet. Returns the milliseconds until it drops the
+/// connection, or `None` after `ms_max`.
 fn ms_until_lost_in_silence(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     let begun = pair.now();
     while pair.now().since(begun).as_millis() < u128::from(ms_max) {
