@@ -51,6 +51,8 @@ pub(crate) enum OnDurable {
     BeginResync { attempt: Tag },
     /// Detach the disk and reply to the command.
     Detach { ticket: CommandId },
+    /// Agree to the peer's promotion, unless the connection has been replaced since.
+    AgreeToPromotion { incarnation: u64 },
 }
 
 /// The replication state machine of one DRBD resource: a connection and its volumes.

@@ -103,13 +103,11 @@ impl MetaDisk {
 
     /// Reads the superblock and layout from the position that they would have on disks of the given sizes.
     fn read_at_sizes(&self, sizes: DiskSizes) -> Result<(SuperBlock, Layout), ReadError> {
-        let offset =
-            self.placement.super_block_offset_bytes(sizes.meta_bytes)?;
+        let offset = self.placement.super_block_offset_bytes(sizes.meta_bytes)?;
         let mut bytes = [0; SUPER_BLOCK_BYTES];
         self.file.read_exact_at(&mut bytes, offset)?;
         let block = SuperBlock::decode(&bytes)?;
-        let layout = Layout::recorded(&block, self.placement, sizes.meta_bytes, sizes.data_bytes)
-            ?;
+        let layout = Layout::recorded(&block, self.placement, sizes.meta_bytes, sizes.data_bytes)?;
         Ok((block, layout))
     }
 

@@ -33,6 +33,9 @@ pub fn start() -> Result<bool, UnitFailed> {
     match output.status.code() {
         Some(0) => Ok(true),
         Some(UNIT_NOT_FOUND) => Ok(false),
-        _ => Err(UnitFailed { status: output.status, stderr: String::from_utf8_lossy(&output.stderr).trim_end().to_owned() }),
+        _ => Err(UnitFailed {
+            status: output.status,
+            stderr: String::from_utf8_lossy(&output.stderr).trim_end().to_owned(),
+        }),
     }
 }

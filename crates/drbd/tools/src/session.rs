@@ -107,7 +107,7 @@ impl Session {
                 && let None = Self::open()?
             {
                 let stderr: String = std::fs::read_to_string(&error_path).unwrap_or_default();
- return Err(SessionError::Start(StartError::Exited { status, stderr }));
+                return Err(SessionError::Start(StartError::Exited { status, stderr }));
             }
             if Instant::now() > deadline {
                 return Err(SessionError::Start(StartError::TimedOut(socket_path())));

@@ -142,17 +142,18 @@ impl std::fmt::Debug for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let is_pooled = class_of(self.capacity).filter(|&c| CLASS_BYTES[c] == self.capacity).is_some_and(|c| {
-            FREE.try_with(|free| {
-                let list = &mut free.borrow_mut()[c];
-                let keep = list.len() < CLASS_POOLED_MAX[c];
-                if keep {
-                    list.push(self.base);
-                }
-                keep
-            })
-            .unwrap_or(false)
-        });
+        let is_pooled =
+            class_of(self.capacity).filter(|&c| CLASS_BYTES[c] == self.capacity).is_some_and(|c| {
+                FREE.try_with(|free| {
+                    let list = &mut free.borrow_mut()[c];
+                    let keep = list.len() < CLASS_POOLED_MAX[c];
+                    if keep {
+                        list.push(self.base);
+                    }
+                    keep
+                })
+                .unwrap_or(false)
+            });
         if !is_pooled {
             // SAFETY: allocated in `new` with this layout, and no other reference to it exists.
             unsafe { dealloc(self.base.as_ptr(), layout(self.capacity)) }

@@ -43,6 +43,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     23636, 38475,
     // A Primary's disk failed between an attaching peer's UUIDs and its state.
     2078174,
+    // A sync source agreed to the target's promotion, and crashed before it had recorded the end of the resync.
+    4002980,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.
@@ -69,6 +71,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     10027384, 10061908,
     // A disk failed while I/O was suspended for the lost peer, which caused a panic.
     3003033,
+    // With protocol B, the NegAck for one packet of a write was taken for a protocol error.
+    4063675,
 
     // --- Errors in the simulation's own model or administrator ---
     // The administrator did not demote or disconnect before an attach, as upstream requires.

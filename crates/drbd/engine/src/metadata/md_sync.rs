@@ -129,6 +129,7 @@ impl Resource {
                 }
                 OnDurable::BeginResync { attempt } => self.sync_uuid_durable(volume, attempt),
                 OnDurable::Detach { ticket } => self.finish_detach(ticket, volume),
+                OnDurable::AgreeToPromotion { incarnation } => self.agree_to_promotion(volume, incarnation),
             }
         }
     }

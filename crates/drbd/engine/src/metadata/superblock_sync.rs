@@ -18,12 +18,21 @@ pub struct SuperblockSync {
     /// The UUID that applications have seen, to fall back to if the disk fails before the newest current UUID
     /// is durable.
     fallback_uuid: u64,
+    /// The version that records the end of the latest resync from this disk.
+    resync_end_version: u64,
 }
 
 impl SuperblockSync {
     /// Returns the tracking state for a disk that is being attached, whose superblock must still be written.
     pub fn dirty() -> Self {
-        Self { version: 1, is_writing: false, durable: 0, uuid_version: 0, fallback_uuid: 0 }
+        Self {
+            version: 1,
+            is_writing: false,
+            durable: 0,
+            uuid_version: 0,
+            fallback_uuid: 0,
+            resync_end_version: 0,
+        }
     }
 
     /// Records that the superblock must be written again (`drbd_md_mark_dirty`).
@@ -70,6 +79,17 @@ impl SuperblockSync {
         }
         self.mark_dirty();
         self.uuid_version = self.version;
+    }
+
+    /// Records that a resync from this disk has ended, which the superblock must show.
+    pub fn resync_ended(&mut self) {
+        self.mark_dirty();
+        self.resync_end_version = self.version;
+    }
+
+    /// Whether a crash now would leave a superblock in which the latest resync from this disk has not ended.
+    pub fn is_resync_end_pending(&self) -> bool {
+        !self.is_durable(self.resync_end_version)
     }
 
     /// Returns the superblock version that must become durable before an application write may complete, if

@@ -236,9 +236,13 @@ impl WriteFragment {
     /// Records the peer's acknowledgement of `range`. Returns false if no such acknowledgement was expected.
     pub fn record_ack(&mut self, range: SectorRange, is_negative: bool) -> bool {
         self.has_neg_ack |= is_negative;
+        // With protocol B, a NegAck for a failed disk write can follow the RecvAck of the same packet.
+        if is_negative && self.acked.contains(&range) {
+            return true;
+        }
         let acked_sectors: u64 = self.acked.iter().map(|other| other.count).sum();
         let is_due: bool = match self.acks_left {
-            // With protocol B, a NegAck for a failed disk write can follow the RecvAck.
+            // The NegAck follows the RecvAck of the last packet.
             0 => true,
             1 => acked_sectors + range.count == self.range.count,
             _ => acked_sectors + range.count < self.range.count,
@@ -344,6 +348,22 @@ mod tests {
 
     fn r(start: u64, end: u64) -> SectorRange {
         SectorRange::new(start, end - start)
+    }
+
+    #[test]
+    fn a_packet_may_fail_after_its_receipt_while_another_is_unacknowledged() {
+        let mut fragment =
+            WriteFragment::new(IoRequestId(1), r(0, 96), WriteKind::Write { fua: false }, Instant(0));
+        fragment.start(Instant(0), false);
+        fragment.start_remote(ReplicationProtocol::B, false);
+        fragment.packet_sent(1);
+        fragment.packet_sent(1);
+        assert!(fragment.record_ack(r(0, 64), false));
+        assert!(!fragment.record_ack(r(0, 64), false), "a second RecvAck");
+        assert!(fragment.record_ack(r(0, 64), true));
+        assert!(!fragment.is_finished());
+        assert!(fragment.record_ack(r(64, 96), false));
+        assert!(fragment.is_finished() && !fragment.reached_peer());
     }
 
     #[test]

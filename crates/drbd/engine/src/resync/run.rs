@@ -252,6 +252,7 @@ impl Resource {
                     disk.uuids.adopt(peer, role);
                 } else {
                     disk.uuids.retire_bitmap_uuid();
+                    disk.sync.resync_ended();
                 }
                 disk.mark_dirty();
                 device.uuid_exchange.assume_peer_has(disk.uuids);

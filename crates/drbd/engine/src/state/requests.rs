@@ -6,7 +6,7 @@ use drbd_format::wire::{Packet, StateWord};
 
 use crate::connection::protocol_version::PROTOCOL_VOLUMES;
 use crate::event::Level;
-use crate::resource::Resource;
+use crate::resource::{OnDurable, Resource};
 use crate::state::pending_change::PendingStateChange;
 use crate::state::{State, mirrored};
 use crate::verify::run::is_verifying;
@@ -62,10 +62,26 @@ impl Resource {
         } else {
             os.check(ns, primaries, is_exchanging_state).err().unwrap_or(code::SUCCESS)
         };
+        // After a crash with the end of its resync unrecorded, this node would be the source again (rule 34), and
+        // would overwrite what the new Primary has written.
+        let must_wait: bool = os.peer != Role::Primary
+            && ns.peer == Role::Primary
+            && device.disk.as_ref().is_some_and(|disk| disk.sync.is_resync_end_pending());
         if reply == code::SUCCESS {
             self.transition(volume, ns);
+            if must_wait {
+                let incarnation: u64 = self.connection.incarnation();
+                return self.when_durable(volume, OnDurable::AgreeToPromotion { incarnation });
+            }
         }
         self.connection.send_meta(&mut self.ctx, volume, Packet::StateChgReply(reply));
+    }
+
+    /// Sends the deferred consent to the peer's promotion, if the connection that asked for it still exists.
+    pub(crate) fn agree_to_promotion(&mut self, volume: u16, incarnation: u64) {
+        if incarnation == self.connection.incarnation() {
+            self.connection.send_meta(&mut self.ctx, volume, Packet::StateChgReply(code::SUCCESS));
+        }
     }
 
     pub(crate) fn state_change_reply_received(&mut self, volume: u16, reply: i32) {

@@ -126,7 +126,11 @@ pub enum FieldError {
 ///
 /// # Errors
 /// If an identifier is not hexadecimal or a flag is not 0 or 1.
-pub fn parse(text: &str, mut uuids: [u64; 4], mut flags: MetaFlags) -> Result<([u64; 4], MetaFlags), FieldError> {
+pub fn parse(
+    text: &str,
+    mut uuids: [u64; 4],
+    mut flags: MetaFlags,
+) -> Result<([u64; 4], MetaFlags), FieldError> {
     let parts: Vec<&str> = text.split(':').collect();
     for (uuid, part) in uuids.iter_mut().zip(&parts).filter(|(_, part)| !part.is_empty()) {
         *uuid = u64::from_str_radix(part, 16).map_err(|_| FieldError::Identifier((*part).to_owned()))?;

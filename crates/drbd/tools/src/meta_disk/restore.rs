@@ -176,7 +176,8 @@ fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, DumpError> {
         return Err(DumpError::ActivityLogSize(al));
     }
     let sizes = DiskSizes { data_bytes: disk.data_bytes, meta_bytes: disk.bytes };
-    Layout::of(disk.placement, sizes, al).map_err(|error| DumpError::TooSmall { path: disk.path.clone(), error })
+    Layout::of(disk.placement, sizes, al)
+        .map_err(|error| DumpError::TooSmall { path: disk.path.clone(), error })
 }
 
 /// Parses the bitmap into runs, truncated to `words_max` words. Also returns whether it was truncated.

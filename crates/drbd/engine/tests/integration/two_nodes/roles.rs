@@ -183,3 +183,19 @@ fn a_peer_that_returns_diskless_causes_only_one_new_uuid() {
         assert_eq!(device(&pair, 0, 0).uuids[1] & !1, shared, "seed {seed}: {:#?}", pair.log);
     }
 }
+
+/// If the source crashed with the end of the resync unrecorded, the next handshake would make it the source again,
+/// and overwrite what the new Primary has written.
+#[test]
+fn a_sync_source_agrees_to_a_promotion_only_after_it_has_recorded_the_end() {
+    let mut pair = mirrored(false);
+    assert_eq!(pair.run_command(1, AdminCommand::Invalidate { volume: 0 }), 0);
+    pair.until_holds(|pair| pair.state(0).0 == C::SyncSource);
+    pair.until_holds(|pair| pair.state(0).0 == C::Connected);
+    pair.hung = Some(0);
+    pair.command(1, AdminCommand::Primary { volume: 0, force: false });
+    (0..100).for_each(|turn| pair.step(turn % 2));
+    assert_eq!(device(&pair, 1, 0).role, Role::Secondary);
+    pair.hung = None;
+    pair.until_holds(|pair| device(pair, 1, 0).role == Role::Primary);
+}
