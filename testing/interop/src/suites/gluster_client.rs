@@ -230,7 +230,7 @@ fn add_bricks(pool: &Pool) -> anyhow::Result<()> {
         "set -e; cd /mnt/v/before/deep; {}
         mkdir new ../../new
         for n in $(seq {FILES}); do echo $n > new/$n; echo $n > ../../new/$n; done",
-        has_changed(1)
+        await_volfile_changes(1)
     );
     pool.run_at_client(&make)?;
     for directory in ["new", "before/deep/new"] {
@@ -241,7 +241,7 @@ fn add_bricks(pool: &Pool) -> anyhow::Result<()> {
 }
 
 /// A shell command that waits until the mount has logged `times` volfile changes.
-fn has_changed(times: u32) -> String {
+fn await_volfile_changes(times: u32) -> String {
     let noticed = format!("$(grep -c 'v has changed' /var/log/glusterfs/mnt-v.log) -ge {times}");
     format!("for try in $(seq 100); do [ {noticed} ] && break; sleep 0.1; done")
 }
@@ -269,7 +269,8 @@ print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.n
     pool.run(0, &format!("{remove} start"))?;
     let is_done = format!("{remove} status | grep -q completed && ! {remove} status | grep 'in progress'");
     pool.wait_for(0, &is_done)?;
-    let list = format!("python3 {} \"{}\"", script.path().display(), has_changed(2).replace('$', "\\$"));
+    let list =
+        format!("python3 {} \"{}\"", script.path().display(), await_volfile_changes(2).replace('$', "\\$"));
     let listed = std::thread::scope(|scope| {
         let lister = scope.spawn(|| pool.run_at_client(&list));
         std::thread::sleep(Duration::from_secs(1));
@@ -279,7 +280,7 @@ print(sum(len(open(f'/mnt/v/many/{name}').read()) for name in [first] + [entry.n
     ensure!(listed.trim() == MANY.to_string(), "{listed} of {MANY} files could be read");
     let read = format!(
         "cd /mnt/v; {}; for n in $(seq {FILES}); do cat new/$n before/deep/new/$n; done | sort -n | uniq -c | wc -l",
-        has_changed(2)
+        await_volfile_changes(2)
     );
     ensure!(pool.run_at_client(&read)?.trim() == FILES.to_string(), "not all files are there");
     Ok(())

@@ -21,7 +21,7 @@ fn the_activity_log_applies_only_after_a_crash() {
         (good.with(MetaFlags::PRIMARY_IND), 4096),
         (good.with(MetaFlags::PRIMARY_IND).with(MetaFlags::CRASHED_PRIMARY), 4096),
     ] {
-        let mut pair = Pair::is_reliable(1);
+        let mut pair = Pair::without_disk_faults(1);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         pair.run_command(1, AdminCommand::Disconnect { force: true });
         pair.run_command(1, AdminCommand::Detach { volume: 0 });

@@ -29,7 +29,7 @@ impl Pair {
 #[test]
 fn the_handshake_follows_the_captured_order() {
     for seed in 0..50 {
-        let mut pair = Pair::is_reliable(seed);
+        let mut pair = Pair::without_disk_faults(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         for n in 0..2 {
             let said: Vec<String> =
@@ -53,7 +53,7 @@ fn the_handshake_follows_the_captured_order() {
 #[test]
 fn a_forced_promotion_and_its_sync_go_in_the_captured_order() {
     for seed in 0..50 {
-        let mut pair = Pair::is_reliable(seed);
+        let mut pair = Pair::without_disk_faults(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         pair.sent.clear();
         pair.command(0, AdminCommand::Primary { volume: 0, force: true });
@@ -212,7 +212,7 @@ fn a_primary_that_gets_its_disk_back_while_the_peer_has_none_begins_a_generation
 #[test]
 fn a_source_without_its_disk_does_not_believe_an_inconsistent_target() {
     for seed in 0..20 {
-        let mut pair = Pair::is_reliable(seed);
+        let mut pair = Pair::without_disk_faults(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         pair.command(0, AdminCommand::Primary { volume: 0, force: true });
         pair.until_holds(|pair| pair.state(0).0 == C::SyncSource && pair.state(1).0 == C::SyncTarget);

@@ -129,7 +129,7 @@ impl Pair {
     }
 
     /// Creates a connecting pair whose disks never fail at random.
-    pub fn is_reliable(seed: u64) -> Self {
+    pub fn without_disk_faults(seed: u64) -> Self {
         let mut pair = Self::new(seed);
         pair.is_reliable = true;
         pair
@@ -137,7 +137,7 @@ impl Pair {
 
     /// Creates a pair that has finished its initial sync, with node 0 as Primary and no random disk failures.
     pub fn in_sync(seed: u64) -> Self {
-        let mut pair = Self::is_reliable(seed);
+        let mut pair = Self::without_disk_faults(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         pair.command(0, AdminCommand::Primary { volume: 0, force: true });
         pair.until((C::Connected, D::UpToDate, D::UpToDate));

@@ -36,7 +36,7 @@ fn invalidate_brings_everything_again_from_the_other_side() {
 fn a_paused_resync_sends_no_requests() {
     for seed in 0..5 {
         for initiator in 0..2 {
-            let mut pair = Pair::is_reliable(seed);
+            let mut pair = Pair::without_disk_faults(seed);
             pair.until(NEW);
             pair.command(initiator, AdminCommand::PauseSync { volume: 0, paused: true });
             pair.command(0, AdminCommand::Primary { volume: 0, force: true });
@@ -57,7 +57,7 @@ fn a_paused_resync_sends_no_requests() {
 #[test]
 fn a_resync_waits_for_its_resync_after_dependency() {
     for initiator in 0..2 {
-        let mut pair = Pair::is_reliable(7);
+        let mut pair = Pair::without_disk_faults(7);
         pair.until(NEW);
         pair.handle(initiator, Event::ResyncWaits { volume: 0, waits: true });
         pair.command(0, AdminCommand::Primary { volume: 0, force: true });
@@ -79,7 +79,7 @@ fn a_resync_waits_for_its_resync_after_dependency() {
 #[test]
 fn clear_bitmap_skips_the_initial_resync() {
     for seed in 0..5 {
-        let mut pair = Pair::is_reliable(seed);
+        let mut pair = Pair::without_disk_faults(seed);
         pair.until(NEW);
         pair.command(0, AdminCommand::NewCurrentUuid { volume: 0, clear_bitmap: true });
         pair.until(IN_SYNC);

@@ -142,7 +142,7 @@ fn an_explicit_size_applies_to_both_nodes() {
 
 #[test]
 fn upstreams_refusals() {
-    let mut pair = Pair::is_reliable(4);
+    let mut pair = Pair::without_disk_faults(4);
     pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
     assert_eq!(pair.run_command(0, resize(PLAIN)), 131, "both are secondary");
     pair.command(0, AdminCommand::Primary { volume: 0, force: true });

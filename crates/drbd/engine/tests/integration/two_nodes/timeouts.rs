@@ -197,7 +197,7 @@ fn a_peer_that_reads_no_replies_is_no_longer_read() {
 /// An unidentified socket is closed after four ping timeouts, and only a few are kept at a time.
 #[test]
 fn unidentified_sockets_are_closed() {
-    let mut pair = Pair::is_reliable(8);
+    let mut pair = Pair::without_disk_faults(8);
     for n in 0..6 {
         pair.handle(0, Event::Opened { socket: SocketId(900 + n), outgoing: false });
     }

@@ -9,7 +9,7 @@ use crate::two_nodes::pair::Pair;
 
 /// Returns a pair in sync whose node 1 offers at most protocol `version`.
 fn in_sync(seed: u64, version: u32) -> Pair {
-    let mut pair = Pair::is_reliable(seed);
+    let mut pair = Pair::without_disk_faults(seed);
     pair.nodes[1].engine.limit_protocol(version);
     pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
     pair.command(0, AdminCommand::Primary { volume: 0, force: true });
@@ -109,7 +109,7 @@ fn a_disconnect_request_uses_the_versions_packet_type() {
 #[test]
 fn several_volumes_need_version_100() {
     for (version, connects) in [(99, false), (100, true)] {
-        let mut pair = Pair::is_reliable(1);
+        let mut pair = Pair::without_disk_faults(1);
         pair.nodes[0].engine.limit_protocol(version);
         assert!(pair.nodes[1].engine.add_volume(1, 1));
         if connects {
