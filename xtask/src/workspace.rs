@@ -8,17 +8,18 @@ use cargo_metadata::{Metadata, MetadataCommand, Package};
 
 use crate::process;
 
-/// Selecting this crate beside another one gives both the dependency features of the whole workspace.
+/// The name of a crate that enables every dependency feature used in the workspace. Adding it to a `cargo
+/// build -p` gives the dependencies the same features as in a build of the whole workspace.
 pub const UNIFIED_FEATURES: &str = "unified-features";
 
-/// A profile of the root manifest.
+/// A cargo build profile from the workspace's Cargo.toml.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Profile {
-    /// The build that tests and demos share.
+    /// The cargo profile for the binaries that tests and demos run.
     Dev,
-    /// Optimised, with assertions, for simulations and fuzzers.
+    /// The cargo profile for simulations and fuzzers: optimised, but with assertions.
     Ci,
-    /// The build that is installed and benchmarked.
+    /// The cargo profile for the binaries that are installed and benchmarked.
     Release,
 }
 
@@ -34,7 +35,8 @@ impl Profile {
 }
 
 pub struct Workspace {
-    /// The members only: resolving dependencies would first download the crates of every platform.
+    /// The output of `cargo metadata` for the workspace members only. Resolving their dependencies would
+    /// first download the crates of every platform.
     metadata: Metadata,
 }
 

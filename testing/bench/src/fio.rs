@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::program::output;
 
-/// The size of the region of each device that the workloads use.
+/// The size of the part of each benchmarked device that fio reads and writes.
 pub const REGION_MIB: u32 = 512;
 
 /// An fio workload: access pattern, block size and queue depth.
@@ -24,7 +24,7 @@ pub struct Workload {
 /// All workloads in running order: reads while the page cache is warm, then writes after it is dropped.
 pub const WORKLOADS: &[Workload] = &[READ_1, READ_32, BIG_READ, WRITE_1, WRITE_32, BIG_WRITE];
 
-/// Random writes at a moderate depth, for slow machines such as User Mode Linux.
+/// An fio workload of random 4 KiB writes at queue depth 16, for slow machines such as User Mode Linux.
 pub const WRITE_16: Workload =
     Workload { name: "4 KiB random write, depth 16", rw: "randwrite", block_kib: 4, depth: 16 };
 

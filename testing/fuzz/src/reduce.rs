@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::execute::{Executor, Verdict};
 
-/// The time limit for minimizing one input.
+/// The time limit for shrinking one failing fuzz input.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the smallest variant of `input` found that still fails.

@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use history::{Event, EventKind, FileOperation, Kind, Outcome, Work, check};
 
-/// Builds a history with one thread per operation, from call time, return time (0 for never), operation and
-/// outcome.
+/// Builds a history of calls and returns for the linearizability checker. Each tuple gives one operation's
+/// call time, return time (0 if it never returns), arguments and outcome. Each operation gets its own thread.
 fn history(operations: &[(u64, u64, FileOperation, Outcome)]) -> Vec<Event> {
     let mut events = Vec::new();
     for (number, (begin, end, act, outcome)) in operations.iter().enumerate() {

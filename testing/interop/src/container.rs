@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 
 use crate::subprocess::{self, Finished};
 
-/// A set of namespaces. Dropping it kills all its processes, like a power cut except that the page cache
-/// survives.
+/// A lightweight test server that consists of its own UTS, network, mount and pid namespaces. Dropping it
+/// kills all its processes, like a power cut except that the page cache survives.
 pub struct Container {
     /// The `unshare` process. Killing it kills the container's init.
     unshare: Child,

@@ -15,7 +15,7 @@ use crate::uml::Segment;
 /// segments the stream.
 pub const MARK: &str = "spoil-me-on-the-wire\n";
 
-/// The relay's IP address on the test network.
+/// The IP address of the TCP relay that the tests place between two DRBD nodes to corrupt their traffic.
 const ADDRESS: &str = "172.16.16.9";
 
 #[derive(Default)]
@@ -48,7 +48,8 @@ impl Relay {
         Ok(relay)
     }
 
-    /// Flips a bit in the next [`MARK`] that passes.
+    /// Makes the relay flip a bit in the next occurrence of the text [`MARK`] in the traffic between the two
+    /// DRBD nodes.
     pub fn corrupt_next(&self) {
         self.controls.corrupt.store(true, Ordering::Relaxed);
     }
@@ -87,7 +88,8 @@ fn connect(accepted: TcpStream, seat: Host, controls: &Arc<Controls>) -> io::Res
     Ok(())
 }
 
-/// Copies bytes until either end closes, then shuts both down.
+/// Copies bytes between two TCP connections until either closes, then shuts both down. Flips a bit in transit
+/// when `controls` asks for that.
 fn forward(mut from: TcpStream, mut to: TcpStream, controls: &Controls) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(count @ 1..) = from.read(&mut bytes) {

@@ -18,7 +18,7 @@ pub struct Ledger {
     /// For each flush in progress, the last acknowledged write of each block at the time when the flush
     /// started.
     flushing: HashMap<u64, HashMap<u64, u64>>,
-    /// The numbers of acknowledged writes and flushes.
+    /// The number of acknowledged test writes, and the number of acknowledged flushes.
     pub counts: (u64, u64),
 }
 

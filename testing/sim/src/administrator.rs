@@ -23,7 +23,7 @@ impl World {
         self.run_for(time);
     }
 
-    /// Returns the time in nanoseconds that a healthy pair may take to connect and resync.
+    /// Returns the simulated time in nanoseconds that two healthy DRBD nodes may take to connect and resync.
     pub(crate) fn sync_timeout(&self) -> u64 {
         self.plan.sync_timeout().as_nanos() as u64
     }

@@ -24,7 +24,7 @@ const PROGRESS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_s
 /// The first line of the file that records which simulation seeds have been run.
 const MAGIC: &str = "lockstep-sim-campaign 1";
 
-/// The summed results of several seeds.
+/// The summed results of several simulation runs, one for each random seed.
 #[derive(Debug, Default)]
 struct Tally {
     seeds: u64,
@@ -54,14 +54,15 @@ impl Tally {
     }
 }
 
-/// A range of seeds to run, and the results so far.
+/// A series of simulation runs, one for each random seed in a range, with the results so far.
 #[derive(Debug)]
 pub struct Campaign {
     engine: Engine,
     all: Range<u64>,
     jobs: usize,
     file: Option<PathBuf>,
-    /// The summed results of the seeds that are finished without a gap, from the start of the range.
+    /// The summed results of the simulation runs from the first seed up to the first one that has not
+    /// finished.
     done: Tally,
     next: u64,
 }
@@ -140,10 +141,11 @@ impl Campaign {
         fs::write(&new, text).and_then(|()| fs::rename(&new, path)).context(path.display().to_string())
     }
 
-    /// Runs the remaining seeds and prints a summary. Returns true if any seed failed.
+    /// Runs the simulation for each seed that has not been run yet, and prints a summary. Returns true if any
+    /// run failed.
     ///
     /// # Errors
-    /// If the state file cannot be written.
+    /// If the file that records the progress cannot be written.
     pub fn run(&mut self) -> anyhow::Result<bool> {
         let (heading, engine) = (self.heading()?, self.engine);
         if self.next > self.all.start {

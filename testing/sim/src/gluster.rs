@@ -27,7 +27,8 @@ use crate::{Outcome, catch_panic};
 const MS: u64 = 1_000_000;
 const S: u64 = 1000 * MS;
 
-/// Runs one seed. With `tracing`, prints every call and fault.
+/// Runs one GlusterFS simulation, whose volume, workload and faults are derived from `seed`. With `tracing`,
+/// prints every call and fault.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
     simulate(
         &world::SharedWorld::new(shape::Shape::new(seed), seed, tracing),

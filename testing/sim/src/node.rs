@@ -23,22 +23,24 @@ pub struct Node {
     pub driver: Option<Driver<SimPorts>>,
     /// Incremented when the daemon starts or stops, so that events for an earlier instance are ignored.
     pub incarnation: u64,
-    /// The daemon accepts connections.
+    /// The simulated DRBD node is listening for connections from its peer.
     pub listening: bool,
     /// The simulated time of the engine's next deadline.
     pub timer: Option<u64>,
     /// The time of this node's timer event in the simulation's event queue. It is no later than the engine's
     /// next deadline.
     pub timer_queued: Option<u64>,
-    /// The time of the last timer event and how often it has repeated, to detect a busy loop.
+    /// The simulated time at which the node's timer last fired, and how often it has fired again at that same
+    /// time. A high count reveals a busy loop.
     pub timer_turns: (u64, u32),
-    /// The daemon's open sockets, each with its connection index and side.
+    /// The simulated DRBD node's open sockets. Each maps to the index of its simulated TCP connection, and to
+    /// which of that connection's two ends it is.
     pub sockets: BTreeMap<SocketId, (usize, usize)>,
     pub next_socket: u64,
-    /// The command replies that have not been collected yet.
+    /// The simulated DRBD node's replies to administrative commands, kept until the simulation collects them.
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     pub next_command_id: u64,
-    /// The volume's state after the last event.
+    /// The DRBD state of the simulated node's volume after the last event that the node handled.
     pub state: Option<State>,
     /// The number of new UUIDs generated since both nodes were last in sync.
     pub generations: u32,
@@ -82,8 +84,8 @@ impl Node {
         self.driver.is_some()
     }
 
-    /// Returns the socket that follows `last`, or the first one for `None`, with its connection index and
-    /// side.
+    /// Iterates over the simulated node's open sockets: returns the one after `last`, or the first for
+    /// `None`. Also returns the index of its simulated TCP connection, and which of the two ends it is.
     pub fn socket_after(&self, last: Option<SocketId>) -> Option<(SocketId, (usize, usize))> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         self.sockets.range((from, Bound::Unbounded)).next().map(|(socket, end)| (*socket, *end))

@@ -16,7 +16,7 @@ use drbd_node::driver::{Area, Chunk, DiskOp, DiskToken, Ports};
 
 use crate::clock::Clock;
 
-/// An operation that a node's driver has requested.
+/// An I/O operation that a simulated DRBD node has requested, and that the simulation performs later.
 #[derive(Debug)]
 pub enum Effect {
     /// Submit an operation to the disk.
@@ -29,11 +29,11 @@ pub enum Effect {
     Dial,
     /// Send a packet's head and payload on a socket.
     Send(SocketId, Vec<u8>, Option<Chunk>),
-    /// Close a socket, after draining it if the flag is set.
+    /// Close a simulated socket. If the flag is true, its queued data is sent first.
     Close(SocketId, bool),
-    /// Complete an application request.
+    /// Report the result of a read, write or flush to the simulated application.
     Complete(IoRequestId, Result<Option<Chunk>, RequestError>),
-    /// Report the device size in sectors.
+    /// Tell the simulation the DRBD device's new size, in sectors.
     Resized(u64),
     /// Reply to an administrative command.
     Reply(CommandId, Result<Vec<String>, Refusal>),
@@ -46,7 +46,7 @@ pub enum Effect {
 /// The simulated I/O interface of one node's driver.
 #[derive(Debug)]
 pub struct SimPorts {
-    /// The size of the node's disk.
+    /// The size of the simulated DRBD node's backing disk.
     pub disk_bytes: Rc<Cell<u64>>,
     pub clock: Clock,
     /// The operations that the node's driver has requested and the simulation has not performed yet, in

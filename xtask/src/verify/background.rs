@@ -13,18 +13,21 @@ use crate::workspace::{Profile, Workspace};
 
 const SIMULATIONS: [&str; 4] = ["drbd", "cluster", "gfs2", "gluster"];
 
-/// The running checks. Dropping this value kills them.
+/// The clippy and simulation processes that `cargo xtask test` runs in the background. Dropping this value
+/// kills them.
 pub struct Background(Vec<Check>);
 
 struct Check {
     name: String,
     child: Child,
-    /// Standard output and standard error. A pipe would stall the check once it is full.
+    /// The file that receives the background process's standard output and standard error. A pipe would stall
+    /// the process once it is full.
     output: File,
 }
 
 impl Background {
-    /// Starts clippy and every simulation.
+    /// Starts clippy and every simulation as background processes of `cargo xtask test`. `tier` selects how
+    /// many seeds each simulation runs.
     pub fn start(workspace: &Workspace, tier: Tier) -> anyhow::Result<Self> {
         let mut running: Self = Self(Vec::new());
         let mut clippy: Command = process::cargo(workspace.root());
@@ -55,7 +58,8 @@ impl Background {
         Ok(())
     }
 
-    /// Waits for each check, prints its output, and counts its result.
+    /// Waits for each background process (clippy and the simulations), prints its output, and records in
+    /// `tally` whether it passed.
     pub fn finish(mut self, tally: &mut Tally) -> anyhow::Result<()> {
         for Check { name, child, output } in &mut self.0 {
             let status: ExitStatus = child.wait().with_context(|| format!("cannot wait for {name}"))?;

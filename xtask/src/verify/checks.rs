@@ -12,7 +12,8 @@ use crate::suite;
 use crate::tidy;
 use crate::workspace::{Profile, Workspace};
 
-/// The interop scenarios of the default tier, as suite and `--only` pattern: each product beside its original.
+/// The tests against the upstream implementations that `cargo xtask test` runs by default. Each entry is an
+/// interop suite and the `--only` pattern that selects scenarios from it.
 const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", ""),
     ("drbd", "role-swap"),
@@ -24,7 +25,8 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("cluster", "cables-pulled"),
 ];
 
-/// Checks the formatting and builds everything that later phases run. A failed build ends the run.
+/// Checks the formatting, and builds every program that `cargo xtask test` runs afterwards. A failed build is
+/// an error, so that no test runs.
 pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
     let mut fmt: Command = process::cargo(workspace.root());
     tally.check("cargo fmt --check", process::succeeds(fmt.args(["fmt", "--all", "--check"]))?);
@@ -37,7 +39,8 @@ pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Re
     Ok(())
 }
 
-/// Runs scenarios against the originals. The full tier runs the quick selection of every suite.
+/// Runs the tests of Lockstep against the upstream implementations. With `Tier::Full`, it runs the quick
+/// selection of every suite that has one, instead of a few chosen scenarios.
 pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
     let selections: Vec<(&str, &str)> = match tier {
         Tier::Default => DEFAULT_INTEROP.to_vec(),
@@ -57,13 +60,14 @@ pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::
     Ok(())
 }
 
-/// Runs `tidy` and cargo-deny.
+/// Runs `cargo xtask tidy`, which checks the project's source conventions and crate layering, and then
+/// cargo-deny.
 pub fn conventions(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
     tally.check("tidy", tidy::run(workspace)?);
     super::deny::check(workspace, tally)
 }
 
-/// Replays the corpus of every fuzz target. The full tier also mutates each corpus for a few seconds.
+/// Replays the corpus of every fuzz target. With `Tier::Full`, it also fuzzes each target for a few seconds.
 pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
     let (profile, seconds): (Profile, &str) = match tier {
         Tier::Default => (Profile::Dev, "0"),
@@ -80,7 +84,8 @@ pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Res
     Ok(())
 }
 
-/// Builds and checks the manual, with the command reference of this build.
+/// Builds and checks the mdBook manual, generating its command reference from the `lockstep` binary that was
+/// just built. Skipped if mdbook is not installed.
 pub fn book(workspace: &Workspace, tally: &mut Tally) {
     if !process::is_installed("mdbook") {
         return tally
@@ -91,7 +96,8 @@ pub fn book(workspace: &Workspace, tally: &mut Tally) {
     tally.check("book", built.inspect_err(|error| println!("book: {error:#}")).unwrap_or(false));
 }
 
-/// A command for a test program that [`build`] has built.
+/// Returns a `Command` for the test program `name`, which [`build`] must have built. Its `LOCKSTEP`
+/// environment variable names the `lockstep` binary to test.
 fn program(workspace: &Workspace, name: &str, profile: Profile) -> Command {
     let lockstep: PathBuf = workspace.bin_dir(Profile::Dev).join("lockstep");
     let mut command: Command = Command::new(workspace.bin_dir(profile).join(name));

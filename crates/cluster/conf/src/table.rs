@@ -16,7 +16,8 @@ pub struct Keys {
     support: Support,
     /// The manual page's description of what the keys do. Empty for unsupported keys.
     help: &'static str,
-    /// Values of an unsupported key that cause no warning, because they ask for nothing that Lockstep lacks.
+    /// The values that an unsupported configuration key may have without causing a warning, because they ask
+    /// for nothing that Lockstep lacks.
     accepted: &'static [&'static str],
 }
 
@@ -55,7 +56,8 @@ impl Keys {
         self.section
     }
 
-    /// The names of the configuration keys in this row. `*` stands for all keys of the section.
+    /// The names of the configuration keys that this row of the table of supported settings describes. `*`
+    /// stands for all keys of the section.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<> {
         self.names.split_whitespace()
     }

@@ -24,10 +24,11 @@ pub struct Witness {
     me: Member,
     silent_until: Instant,
     reports: BTreeMap<NodeId, Report>,
-    /// The view that currently gets the witness's vote, and its members.
+    /// The id and the members of the membership view that the quorum witness currently votes for.
     supported: Option<(ViewId, Vec<Member>)>,
     vote_leases: VoteLeases,
-    /// The views that had quorum with the witness's vote. Nodes use it to detect that they were evicted.
+    /// The membership views that had quorum with the witness's vote. Nodes use this history to detect that
+    /// they were evicted from the cluster.
     write_history: ViewHistory,
 }
 
@@ -46,7 +47,8 @@ impl Witness {
         }
     }
 
-    /// The views that had quorum with this witness. The caller must persist this before sending a reply.
+    /// Returns the membership views that had quorum with this witness's vote. The caller must save them to
+    /// disk before it sends the witness's reply to a node.
     pub fn write_history(&self) -> ViewHistory {
         self.write_history
     }

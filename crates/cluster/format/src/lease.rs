@@ -31,7 +31,8 @@ pub enum NotAWitness {
     /// The sector does not contain a lease record.
     #[error("the disk is not a witness disk")]
     BadMagic,
-    /// The record was written for another cluster configuration.
+    /// The witness disk's lease record was written by a cluster with another name, or with other nodes, votes
+    /// or timeouts.
     #[error("the witness disk belongs to a cluster with another name, other nodes, votes or timeouts")]
     Configuration,
 }

@@ -64,15 +64,16 @@ pub struct Node {
 /// A snapshot of this node's view, quorum and write lease.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MembershipStatus {
-    /// The id of the current view.
+    /// The id of the current membership view, which is the set of nodes that form the cluster.
     pub view: ViewId,
-    /// The addresses of each member of the view, by node name.
+    /// The network addresses of each current cluster member, by node name.
     pub members: BTreeMap<String, Vec<SocketAddr>>,
     /// This node is the view's coordinator (DC).
     pub is_coordinator: bool,
     /// This node holds a valid write lease in this view, so no node outside the view writes.
     pub has_write_lease: bool,
-    /// All members have durably recorded a write lease in this view.
+    /// Every member of the current membership view has durably recorded that this view held a write lease,
+    /// the time-limited permission to write to shared storage.
     pub is_agreed: bool,
     /// This node lacks quorum, so the other nodes may take over its resources.
     pub is_cut_off: bool,
@@ -83,14 +84,15 @@ pub struct MembershipStatus {
     pub may_fence: bool,
     /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
-    /// What this node knows about each node outside the view.
+    /// What this node knows about each configured node that is not a cluster member now, such as whether it
+    /// may still run resources.
     pub absence_states: AbsenceStates,
 }
 
 struct State {
     backend: MembershipBackend,
     write_lease: WriteLease,
-    /// The latest view with a write lease that has been saved to disk.
+    /// The id of the latest membership view that was granted a write lease and has been saved to disk.
     persisted_view: ViewId,
     /// A write lease that takes effect once the id of its membership view has been saved to disk.
     pending_lease: Option<WriteLease>,
@@ -106,15 +108,18 @@ struct State {
     /// How many times this node has fenced another.
     fenced_count: u64,
     absences: Absences,
-    /// The incarnations for which a fencing thread is running.
+    /// The lost cluster members that a thread is currently fencing. Each entry identifies one incarnation of
+    /// a node.
     to_fence: BTreeSet<Member>,
-    /// The unclean nodes that block resources, according to the coordinator.
+    /// The unclean (lost and not yet fenced) nodes that block cluster resources, according to the cluster's
+    /// coordinator (DC).
     awaited: BTreeSet<u32>,
     /// The cluster property `maintenance-mode`.
     is_in_maintenance: bool,
     /// The cluster property `startup-fencing` is false.
     trusts_unseen_nodes: bool,
-    /// The cluster property `dc-deadtime`.
+    /// How long to wait at start-up before fencing the nodes that have not joined the cluster (cluster
+    /// property `dc-deadtime`).
     startup_timeout: Duration,
     /// The unsupported or invalid settings in the stored CIB.
     findings: Vec<Finding>,
@@ -379,8 +384,8 @@ impl Node {
         Some(self.state().write_lease.until.0).filter(|until| *until != 0)
     }
 
-    /// The write lease's deadline in nanoseconds and the eviction count, read atomically for the lock
-    /// manager.
+    /// Returns the time in nanoseconds until which this node may write to shared storage (its write lease),
+    /// and how often it has been evicted from the cluster. Both are read atomically, for the DLM.
     pub fn lease_and_evictions(&self) -> (u64, u64) {
         let state = self.state();
         (state.write_lease.until.0, state.eviction_count)
@@ -399,14 +404,15 @@ impl Node {
         }
     }
 
-    /// The current view, and this node's tie-breaking weight.
+    /// Returns the current membership view, and the weight of this node, which the quorum witness uses to
+    /// break a tie between partitions.
     pub fn view(&self) -> (View, u32) {
         let state = self.state();
         (state.backend.view().clone(), state.backend.weight())
     }
 
-    /// Passes the witness disk's vote, which has the form of a witness's heartbeat, to the membership
-    /// protocol.
+    /// Passes the vote of the witness disk (quorum disk) to the membership protocol. The vote has the same
+    /// form as a heartbeat from a network witness.
     pub fn take_vote(&self, vote: Heartbeat) {
         self.handle(Event::Heartbeat(vote));
     }

@@ -32,7 +32,8 @@ use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
 pub use commands::{OpenDisk, Outcome, ThreadCommand, ThreadHandle};
 
-/// The keys under which descriptors are registered with the reactor.
+/// The keys under which file descriptors are registered with the event loop. The key of an event tells which
+/// descriptor is ready.
 mod key {
     pub const COMMANDS: u64 = 0;
     pub const LISTENER: u64 = 1;
@@ -67,7 +68,8 @@ impl ConnectAttempt {
     }
 }
 
-/// The real implementation of [`Ports`]: the disks, sockets and frontends of one resource.
+/// Performs one DRBD resource's I/O on real disks, sockets and block device frontends. The simulation has its
+/// own implementation of [`Ports`].
 struct SystemPorts {
     /// The time at which the resource's thread started, on `CLOCK_BOOTTIME`. That clock keeps running while
     /// the machine is suspended, so a write lease expires during a suspend.
@@ -80,7 +82,7 @@ struct SystemPorts {
     listening: Option<(SocketAddr, SocketAddr, SocketOptions)>,
     connecting: Option<ConnectAttempt>,
     frontends: BTreeMap<u32, ServedFrontend>,
-    /// For each volume, the object that updates its loop device's size.
+    /// For each volume, the handle that tells its loop device to adopt a new size.
     resizers: HashMap<u16, LoopResizer>,
     requests: HashMap<IoRequestId, (u32, RequestId)>,
     request_counter: u64,
@@ -93,14 +95,16 @@ struct SystemPorts {
     reporter: Reporter,
     handlers: Handlers,
     resync_groups: Arc<ResyncGroups>,
-    /// This thread's own handle, through which the handler threads report exit codes.
+    /// The handle for sending messages to this resource's thread. The threads that run drbd.conf handler
+    /// programs report their exit codes through it.
     handle: ThreadHandle,
 }
 
 /// The environment variable that names the highest version of DRBD's protocol to offer.
 const PROTOCOL_MAX_VARIABLE: &str = "LOCKSTEP_PROTOCOL_MAX";
 
-/// Reads the protocol limit from the environment. Returns `None` if it is unset or not a supported version.
+/// Reads the highest DRBD protocol version to offer from `LOCKSTEP_PROTOCOL_MAX`. Returns `None` if that
+/// environment variable is unset or not a supported version.
 fn protocol_max() -> Option<u32> {
     let text = std::env::var(PROTOCOL_MAX_VARIABLE).ok()?;
     let version = text.parse().ok().filter(|version| (PROTOCOL_MIN..=PROTOCOL_MAX).contains(version));
@@ -246,7 +250,8 @@ impl ResourceThread {
         }
     }
 
-    /// Delivers immediate completions and flushes the sockets until neither produces more work.
+    /// Reports the disk operations that completed without I/O and any failed connection attempt, and sends
+    /// queued socket data. Repeats until none of these produces more work.
     fn run_until_idle(&mut self) {
         loop {
             if let Some((token, outcome)) = self.driver.ports.immediate_completions.pop_front() {

@@ -5,12 +5,12 @@
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{structure}: {field} is {found}, expected {expected}")]
 pub struct Malformed {
-    /// The name of the structure, in upstream's terms.
+    /// The name of the on-disk GFS2 structure that failed validation, in upstream's terms.
     pub structure: &'static str,
     /// The name of the invalid field.
     pub field: &'static str,
     pub found: String,
-    /// A description of the acceptable values.
+    /// A description of the values that the invalid on-disk field may have.
     pub expected: String,
 }
 

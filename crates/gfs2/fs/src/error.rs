@@ -8,7 +8,8 @@ use rustix::io::Errno;
 
 use crate::glock::name::{LockMode, LockName};
 
-/// The reason why an attempt at an operation was rolled back. Most reasons lead to a retry.
+/// The reason why an attempt at a file system operation was rolled back. For most reasons, such as a missing
+/// glock or an uncached block, the cause is removed and the operation is retried.
 #[derive(Debug)]
 pub(crate) enum Abort {
     /// The operation fails with this error number.
@@ -18,9 +19,10 @@ pub(crate) enum Abort {
     /// The changes do not fit into the journal or redo log. The operation is retried after a commit and
     /// checkpoint.
     LogFull,
-    /// This node does not hold the glock of the `rindex` file.
+    /// The operation needs the glock of the `rindex` file, which this node does not hold.
     NeedsRindex,
-    /// The shared quota record for this ID is not cached.
+    /// The operation needs this user's or group's record from the cluster-wide `quota` file, and that record
+    /// is not cached.
     NeedsQuota(QuotaId),
     /// This node does not hold these glocks in the required modes.
     NeedsGlocks(Vec<(LockName, LockMode)>),
@@ -52,7 +54,8 @@ impl From<Errno> for Abort {
     }
 }
 
-/// Converts a validation error into an abort that names the corrupt block.
+/// Converts the error from validating an on-disk structure into an [`Abort`] of the current operation, adding
+/// the address of the corrupt block.
 pub(crate) trait AtBlock<T> {
     fn at(self, block: u64) -> Attempt<T>;
 }

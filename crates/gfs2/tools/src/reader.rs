@@ -50,7 +50,7 @@ pub enum ReadError {
 /// Read-only, uncached access to the structures of a file system that may be damaged.
 pub struct Reader<'a> {
     device: &'a dyn Device,
-    /// The capacities derived from the superblock's block size.
+    /// How much each kind of GFS2 block can hold at the superblock's block size.
     pub geometry: Geometry,
     /// The superblock as read, without validation.
     pub superblock: Superblock,

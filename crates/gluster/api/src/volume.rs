@@ -151,8 +151,8 @@ impl Volume {
         findings
     }
 
-    /// Whether the volume has an unsupported setting that is unsafe to ignore, and so prevents this component
-    /// from serving the volume.
+    /// Whether `component` must refuse to serve the volume, because the volume has a setting that Lockstep
+    /// does not support and cannot safely ignore.
     pub fn is_held(&self, component: Component) -> bool {
         !self.blocking_findings(component).is_empty()
     }

@@ -23,7 +23,8 @@ impl StripedLocks {
         self.lock_stripe(self.stripe(key))
     }
 
-    /// Locks the stripes of several keys in ascending order, which prevents deadlock.
+    /// Locks the mutexes that `keys` hash to. They are always locked in ascending order, which prevents
+    /// deadlock.
     pub fn lock_all(&self, keys: impl Iterator<Item = impl Hash>) -> Vec<MutexGuard<'_, ()>> {
         let mut stripes: Vec<usize> = keys.map(|key| self.stripe(&key)).collect();
         stripes.sort_unstable();

@@ -114,7 +114,8 @@ impl Volume {
         self.lookup_directory(caller, Loc::Inode(ROOT), ROOT).await
     }
 
-    /// Adds the current time to the credentials, with the mask of timestamps that the operation updates.
+    /// Returns a copy of the caller's credentials that also carries the current time, and the mask `changes`
+    /// of the inode timestamps that the bricks must set to that time.
     fn with_timestamp<'a>(&self, caller: &Caller<'a>, changes: u32) -> Caller<'a> {
         let (s, nsec) = self.transport.now();
         Caller { time: Some(CallTime { s, nsec, changes }), ..caller.clone() }

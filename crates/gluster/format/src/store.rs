@@ -28,12 +28,12 @@ impl StoreFile {
         settings.map(pair).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The value of the first line with this key.
+    /// Returns the value of the first `key=value` line of the glusterd store file that has this key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// Appends a line without checking for a duplicate key.
+    /// Appends a `key=value` line to the glusterd store file, without checking for a duplicate key.
     pub fn push(&mut self, key: impl Into<String>, value: impl ToString) {
         self.0.push((key.into(), value.to_string()));
     }

@@ -36,7 +36,7 @@ pub struct InvalidSource(String);
 /// mount options.
 #[derive(Clone, Debug)]
 pub struct MountRequest {
-    /// The source argument, as the mount table shows it.
+    /// The first argument of mount(8), such as `SERVER:/VOLUME`, as the mount table shows it.
     pub source: String,
     /// The volfile servers, tried in order. Empty if the source is a volfile's path.
     pub servers: Vec<String>,
@@ -127,7 +127,7 @@ impl MountRequest {
         Ok(request)
     }
 
-    /// Resolves the relative paths in the request against `base`.
+    /// Resolves the mount point and the log file against the directory `base`, if they are relative paths.
     pub fn relative_to(self, base: &Path) -> Self {
         Self {
             directory: base.join(self.directory),

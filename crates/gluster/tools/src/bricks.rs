@@ -54,7 +54,7 @@ pub fn parse_bricks(words: &[&str]) -> Result<Vec<BrickSpec>, Failure> {
     Ok(bricks)
 }
 
-/// The options that precede the brick list.
+/// The options, such as `replica 3 arbiter 1`, that precede the brick list in a `gluster volume` command.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReplicaOptions {
     /// The replica count that follows the keyword `replica` in the command, including the arbiter.

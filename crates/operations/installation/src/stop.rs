@@ -16,7 +16,8 @@ use crate::daemons::{self, Daemon, Kind};
 use crate::mounts;
 use crate::system::{POLL, call, has_systemd, output, require_root, retry, systemctl};
 
-/// How long a busy mount is retried once systemd is stopping nothing else that could release it.
+/// How long `lockstep stop` keeps trying to unmount a busy file system. The time restarts while systemd is
+/// stopping other units, because one of them may be using the mount.
 const BUSY_GRACE: Duration = Duration::from_secs(3);
 
 /// Stop this server's mounts, bricks or daemons in order

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::daemons::{self, Daemon, Kind};
 use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
 
-/// Exit status if a daemon still runs a replaced binary.
+/// The exit status of `lockstep upgrade` if a daemon still runs an older binary than the installed one.
 const OUTDATED: u8 = 3;
 
 /// The first Linux version with `FUSE_NOTIFY_RESEND`, which a new worker needs to take over a mount.
@@ -129,7 +129,8 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
     })
 }
 
-/// Runs a product's own upgrade command with a timeout, so that a hung mount cannot hang dpkg.
+/// Runs this executable with the arguments `words`, such as `drbd upgrade`, to switch one daemon to the
+/// installed binary. A timeout applies, so that a hung mount cannot hang dpkg.
 fn hand_over(words: &[&str]) -> anyhow::Result<()> {
     check_kernel(&rustix::system::uname().release().to_string_lossy())?;
     let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);

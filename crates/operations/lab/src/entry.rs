@@ -20,7 +20,7 @@ const HEALTH_PORT: u16 = 24080;
 
 const HEALTH_UNIT: &str = "lockstep-mount-health.service";
 
-/// The socket of HAProxy's runtime API, inside the entry server.
+/// The path of HAProxy's runtime API socket, inside the test lab's server that acts as the load balancer.
 const SOCKET: &str = "/run/haproxy-entry.sock";
 
 /// An HAProxy setting that shrinks the TCP receive window, for web servers with a bandwidth limit. Larger
@@ -35,13 +35,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The arguments of `lockstep lab entry`.
 #[derive(Debug, clap::Args)]
 pub struct EntryArgs {
-    /// The server that accepts requests on port 80
+    /// The lab server that runs the load balancer on port 80
     server: String,
-    /// The complete new list of web heads; requests in progress continue. If omitted, show the state of the
-    /// current heads
+    /// The complete new list of web servers; requests in progress continue. If omitted, show the state of the
+    /// current ones
     #[arg(requires = "mount")]
     heads: Vec<String>,
-    /// The GlusterFS mount that the heads serve from
+    /// The GlusterFS mount from which the web servers serve their files
     #[arg(long, value_name = "DIRECTORY", requires = "heads", value_parser = mount_point)]
     mount: Option<String>,
     /// Print JSON instead of a table

@@ -33,7 +33,8 @@ pub enum EventKind {
 /// One line of the lab's event log, such as a fault or a boot.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Event {
-    /// When the event had taken effect, by the host's clock.
+    /// The host's wall clock time just after the logged event, such as a fault or a boot, took effect, in
+    /// nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
     pub event: EventKind,
     /// The event's arguments, as described for each [`EventKind`].

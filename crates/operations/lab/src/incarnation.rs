@@ -40,7 +40,8 @@ pub struct Incarnation {
     pub paused: bool,
     /// The volumes that are currently attached.
     pub disks: Vec<Disk>,
-    /// The applied resource limits, or `None` until the boot has completed.
+    /// The resource limits that were applied to the server's container at boot, or `None` until the boot has
+    /// completed.
     pub limits: Option<Limits>,
 }
 
@@ -72,7 +73,8 @@ fn path(lab: &Lab, server: Uuid) -> PathBuf {
 }
 
 impl Incarnation {
-    /// Creates the record of a server that is starting to boot.
+    /// Creates the runtime record, which lists processes and disks, for a test lab server that is starting to
+    /// boot.
     pub fn new(supervisor: Process, init: Process) -> Self {
         Self {
             magic: MAGIC.into(),
@@ -106,7 +108,7 @@ impl Incarnation {
         Ok(Self::load(lab, server)?.filter(|incarnation| incarnation.up && incarnation.init.is_alive()))
     }
 
-    /// Atomically replaces the server's record.
+    /// Atomically replaces the file that records the processes and disks of a test lab server's current boot.
     pub fn save(&self, lab: &Lab, server: Uuid, _lock: &LabLock) -> Result<()> {
         write_json(&path(lab, server), self)
     }

@@ -24,7 +24,7 @@ use crate::store;
 /// The maximum number of faults per volume. Every request is checked against all of them.
 pub const FAULTS_MAX: usize = 32;
 
-/// The longest delay that `slow` accepts.
+/// The longest delay per I/O request, in microseconds, that `lockstep lab fault volume … slow` accepts.
 pub const SLOW_US_MAX: u64 = 600_000_000;
 
 /// A half-open range of byte offsets in a volume.
@@ -126,8 +126,8 @@ impl VolumeFault {
     }
 }
 
-/// Adds a fault to a volume's record and activates it. Fails for a raw volume, or one with [`FAULTS_MAX`]
-/// faults.
+/// Injects a fault into a virtual disk of the test lab, and saves it in the lab's state. Fails if the disk
+/// has the type `raw`, which does not support faults, or already has [`FAULTS_MAX`] faults.
 pub fn add(lab: &Lab, lock: &LabLock, records: &mut Records, volume: Uuid, fault: VolumeFault) -> Result<()> {
     let record = record(records, volume)?;
     refuse_raw(record)?;

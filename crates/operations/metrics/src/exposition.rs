@@ -52,12 +52,14 @@ const REMAINING: Metric = gauge(
     "Estimated time left, if known; by `kind`, `name` and `activity`.",
 );
 
-/// All metric families: those that this crate derives, then those that the daemons measure.
+/// Returns the definitions of all exported metrics: first those that the exporter derives from status
+/// reports, then those that the daemons measure.
 pub fn families() -> impl Iterator<Item = &'static Metric> {
     [&SEVERITY, &CONDITION, &PROGRESS, &REMAINING, &UP, &START, &BUILD].into_iter().chain(metric::ALL)
 }
 
-/// The name of a family's samples, and its type.
+/// Returns the name under which a metric's samples are exported, which for a counter ends in `_total`, and
+/// its OpenMetrics type.
 pub fn sample_name_and_type(family: &Metric) -> (String, &'static str) {
     match family.kind {
         MetricType::Counter => (format!("{}_total", family.name), "counter"),

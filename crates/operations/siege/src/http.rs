@@ -28,7 +28,7 @@ pub enum UrlError {
     Port,
 }
 
-/// Why a transaction failed without a complete response.
+/// The reason why an HTTP request failed before its response was complete.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -53,7 +53,7 @@ pub enum Error {
     TooManyRedirects(usize),
 }
 
-/// A complete response.
+/// An HTTP response that was read to its end. Only the size of its body is kept.
 pub struct Fetched {
     pub head: Response<()>,
     pub body_bytes: u64,

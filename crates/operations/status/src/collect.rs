@@ -15,7 +15,7 @@ pub fn collect(timeout: Duration) -> Status {
     Reports::collect(timeout).host
 }
 
-/// The state of this host, and what each daemon has contributed to it.
+/// The merged status of all Lockstep daemons on this host, together with each daemon's own report.
 pub struct Reports {
     /// The status of the whole host: the reports of all daemons, merged and compared with the configuration.
     pub host: Status,

@@ -16,7 +16,7 @@ pub const ALIGNMENT_BYTES: usize = 4096;
 /// which then is aligned without a copy.
 pub const HEADROOM_BYTES: usize = 4096;
 
-/// The size classes that are recycled. Larger buffers are allocated each time.
+/// The capacities of the I/O buffers that are pooled for reuse. A larger buffer is allocated anew each time.
 const CLASS_BYTES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 1 << 20];
 
 /// Maximum number of free buffers that a thread keeps in each size class.

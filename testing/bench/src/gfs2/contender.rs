@@ -15,10 +15,10 @@ use crate::program::output;
 /// The size of the disk of each benchmarked file system.
 const DISK_BYTES: u64 = 12 << 30;
 
-/// How long mounting may take.
+/// How long the benchmark waits for a file system to be mounted.
 const START_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// The file systems that are compared.
+/// The file systems that `bench gfs2` compares.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// Lockstep's GFS2.

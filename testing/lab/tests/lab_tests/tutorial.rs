@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use testing_lab::tutorial::{GROUPS, Row, RowStatus, Step, parts, steps};
 use testing_lab::{TestLab, can_run, program};
 
-/// The timeout for steps that the document says to wait for, such as a full sync of 1 GB.
+/// The timeout for anything that docs/tutorial.md tells the reader to wait for, such as a full sync of 1 GB.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command's success, and its stdout and stderr combined.

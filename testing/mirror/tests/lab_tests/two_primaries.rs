@@ -21,7 +21,8 @@ const BLOCK_BYTES: usize = 4096;
 /// Number of blocks in the part of the DRBD device that each server writes to. The two parts do not overlap.
 const BLOCKS_PER_SERVER: usize = 8000;
 
-/// Promotes both nodes and starts writing numbered blocks on each. /run/acked lists the acknowledged ones.
+/// Promotes both DRBD nodes, and starts a background loop on each that writes numbered blocks. Each node
+/// lists the numbers of its acknowledged writes in /run/acked.
 fn start_writers(pair: &Pair, resource: &str) {
     pair.mirror(&resource.replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
     pair.lab.inside("drbd1", "drbdadm primary r0");

@@ -13,27 +13,30 @@ pub enum Daemon {
     Stopped,
     /// A cluster node's membership state machine.
     Node(Box<Membership>),
-    /// The network witness's state machine.
+    /// The simulated machine runs the quorum witness, a tie-breaking voter like corosync-qnetd.
     Witness(Box<Witness>),
 }
 
 /// One simulated machine, with the bookkeeping for the invariant checks.
 #[derive(Debug)]
 pub struct Machine {
-    /// A random id that changes at each boot.
+    /// A random id that changes each time the simulated machine boots.
     pub incarnation: u64,
     pub daemon: Daemon,
     /// The machine's monotonic clock, which may drift.
     pub clock: Clock,
     /// The simulation time until which the machine is frozen.
     pub paused_until: u64,
-    /// The node's latest write lease, and the view that it was granted in.
+    /// The simulated node's latest write lease (its time-limited permission to write), and the membership
+    /// view in which that was granted.
     pub write_lease: (WriteLease, View),
-    /// A view without this node has held a write lease, and the node has not learned of that yet.
+    /// The other simulated nodes have formed a cluster without this one and obtained permission to write, and
+    /// this node has not learned of that yet.
     pub is_evicted: bool,
     /// The simulated node has held a write lease since it last started or learned of an eviction.
     pub has_written: bool,
-    /// The views that the simulated witness has saved, which survive a restart.
+    /// The history of membership views that the simulated quorum witness has saved to disk. It survives a
+    /// restart.
     pub witness_history: ViewHistory,
     /// The id of the view that the simulated node has saved, which survives a restart.
     pub persisted_view: ViewId,
@@ -44,7 +47,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine that is powered off.
+    /// Creates a simulated machine that is powered off.
     pub fn new(clock: Clock) -> Self {
         let write_lease = (WriteLease::default(), View::default());
         Self {
@@ -70,7 +73,8 @@ impl Machine {
         }
     }
 
-    /// The view in which this machine holds an unexpired write lease, if any.
+    /// Returns the membership view in which this simulated machine holds an unexpired write lease (permission
+    /// to write), if any.
     pub fn writes_in(&self) -> Option<&View> {
         let (write_lease, view) = &self.write_lease;
         (self.node().is_some() && write_lease.until > self.now()).then_some(view)

@@ -12,7 +12,8 @@ use super::{MS, S};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Action {
-    /// Opens or creates a file; writes, truncates, syncs and reads it; closes it.
+    /// A simulated application opens or creates a file, then writes, truncates, syncs and reads it, and
+    /// closes it.
     Write,
     Read,
     Truncate,
@@ -66,7 +67,8 @@ pub struct Entry {
     pub found: Option<Found>,
 }
 
-/// An operation on an open file. Numbers are block indices.
+/// An operation that a simulated application performs on an open file. The numbers in `Write` and `Truncate`
+/// are block indices.
 #[derive(Clone, Copy)]
 pub enum FileOp {
     Read,
@@ -85,7 +87,8 @@ fn truncation(file: &Found, blocks: u32) -> Vec<(Key, Value)> {
 }
 
 impl Mount {
-    /// Runs one simulated application until the run's budget of operations is used up.
+    /// Runs one simulated application, which performs random file operations until the simulation has reached
+    /// its total number of operations.
     pub async fn work(&self) {
         loop {
             self.pause_for_rebalance(6 * MS).await;
@@ -113,7 +116,7 @@ impl Mount {
         }
     }
 
-    /// Picks a random existing directory, starting at the root.
+    /// Picks a random existing directory of the simulated volume, by walking down from the root.
     async fn directory(&self) -> Result<Found, Errno> {
         let mut directory = self.root().await?;
         while self.world().shape.actions.contains(&Action::Mkdir) && self.random(2) == 0 {

@@ -6,7 +6,8 @@ use super::History;
 use super::operation::Operation;
 use crate::manifest::{Comparison, Manifest};
 
-/// The manifest fields that depend on file data, which reaches the disk independently of the journal.
+/// The file properties that depend on file data. After a power cut they can disagree with the other metadata,
+/// because data reaches the disk independently of the journal.
 const OF_CONTENT: &[&str] = &["content", "size", "mtime"];
 
 /// Checks the tree `found` after a power cut during the random workload for `seed`. Apart from file data, it

@@ -9,10 +9,12 @@ use testing_lab::tutorial::{RowStatus, Step, parts, steps};
 use crate::demo::story::{POLL, STATE_TIME_MAX, Story};
 use crate::demo::tutorial::{self, SIEGE};
 
-/// The option that is removed from `nova boot`: the user may have no key, and `nova ssh` needs none.
+/// The ssh key option that the demo removes from the tutorial's `nova boot` commands. The user may have no
+/// key, and `nova ssh` needs none.
 const KEY: &str = " --file /root/.ssh/authorized_keys=$HOME/.ssh/id_rsa.pub";
 
-/// The column heading for each siege run in the table that the demo prints at its end.
+/// The column headings of the table that the demo prints at its end, one for each run of the HTTP load test
+/// `siege`.
 const SIEGES: [&str; 2] = ["two heads", "growth, power cut"];
 
 impl Story<'_> {
@@ -33,8 +35,8 @@ impl Story<'_> {
         self.compare_sieges(&reports)
     }
 
-    /// Runs a command of the tutorial and checks for the output that its row expects. Returns the first
-    /// server's output.
+    /// Runs a command from a table in docs/tutorial.md, and checks for the output that the command's table
+    /// row expects. Returns the first server's output.
     fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
         let (row, begun) = (step.row, Instant::now());
         let servers = row.servers();
@@ -67,8 +69,8 @@ impl Story<'_> {
         Ok(results.swap_remove(0).1)
     }
 
-    /// Runs a tutorial command on the host or, if its row names servers, in all of them at once. Returns the
-    /// success and the output of each run.
+    /// Runs a command from a table in docs/tutorial.md. It runs on the host or, if its table row names
+    /// servers, in all of them at once. Returns the success and the output of each run.
     fn run_step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<Vec<(bool, String)>> {
         let (lab, servers) = (self.lab, step.row.servers());
         if servers.is_empty() {

@@ -63,7 +63,8 @@ impl Flags {
 pub enum LockResult {
     /// The lock was granted in the requested or the alternate mode.
     Granted,
-    /// The request waits in a queue (`EINPROGRESS`).
+    /// The lock request cannot be granted yet, and waits in one of the lock resource's queues
+    /// (`EINPROGRESS`).
     Queued,
     /// The request conflicts and had [`Flags::NO_QUEUE`] (`EAGAIN`).
     Busy,
@@ -73,7 +74,7 @@ pub enum LockResult {
     Unlocked,
     /// A waiting request was removed, or a conversion was reverted to its granted mode (`DLM_ECANCEL`).
     Cancelled,
-    /// There was nothing to cancel, or the lock does not exist.
+    /// The lock operation had no effect, because a cancel found nothing to cancel or the lock does not exist.
     #[serde(rename = "Nothing")]
     NoOp,
 }

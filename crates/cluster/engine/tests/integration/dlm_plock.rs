@@ -6,10 +6,11 @@ use cluster_engine::dlm::{Effect, FileRange, Lockspace, PlockOp, PlockResult};
 use cluster_format::dlm::{Body, Packet, PlockMessage, Rcom};
 use proptest::prelude::*;
 
-/// The size of each test file.
+/// The size of each file on which the test takes byte-range locks.
 const BYTES: u64 = 6;
 
-/// The bytes that an owner believes it has locked, by file and offset. `true` means exclusively.
+/// The bytes that one POSIX lock owner believes it has locked, by file and offset. The value is `true` for an
+/// exclusive lock.
 type Bytes = BTreeMap<(u64, u64), bool>;
 
 enum InFlight {
@@ -73,7 +74,8 @@ impl Cluster {
         self.check();
     }
 
-    /// Asserts that no exclusively locked byte has a second holder. Bytes with a pending change do not count.
+    /// Asserts that no byte of a test file is locked exclusively by one owner and also locked by another. An
+    /// owner's lock is ignored while that owner has a pending request to change it.
     fn check(&self) {
         let mut all: BTreeMap<(u64, u64), Vec<bool>> = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| !node.is_off) {

@@ -133,7 +133,8 @@ impl DlmService {
         Ok(())
     }
 
-    /// Joins a lockspace with a placeholder client (`dlm_tool join`).
+    /// Handles `dlm_tool join`: joins the lockspace on behalf of a placeholder client, so that this node
+    /// stays a member even if no program uses it.
     fn pin_lockspace(self: &Arc<Self>, name: String) -> Result<(), AdminError> {
         let mut state = self.state();
         if state.run.is_none() {

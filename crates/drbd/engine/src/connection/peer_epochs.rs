@@ -11,7 +11,7 @@ use crate::time::Instant;
 /// resynced needlessly if the connection is lost.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum number of epochs that wait for one flush.
+/// A delayed disk flush is issued at once when this many of the peer's write epochs are waiting for it.
 const FLUSH_EPOCHS_MAX: usize = 64;
 
 /// The writes that the peer sent between two barriers.
@@ -31,17 +31,21 @@ struct PeerEpoch {
 /// completed. Epoch numbers are never reused, so a write from a lost connection matches no epoch.
 #[derive(Debug)]
 pub struct PeerEpochs {
-    /// The local number of the peer's oldest unconfirmed epoch.
+    /// The number of the oldest write epoch received from the peer that this node has not confirmed with
+    /// `P_BARRIER_ACK`. This node assigns these numbers itself.
     first: u64,
     /// The peer's unconfirmed epochs, oldest first. The last one is open, so the list is never empty.
     epochs: VecDeque<PeerEpoch>,
     /// Set while a flush is in flight. That flush covers the peer's epochs below this number.
     flushing: Option<u64>,
-    /// The number of volumes that have not completed the current flush of the peer's epochs.
+    /// The number of volumes that have not yet completed the disk flush that makes the writes received from
+    /// the peer durable.
     flushes_left: u32,
-    /// The peer is waiting for the epochs below this number, so their flush must not be delayed.
+    /// The peer has signalled (`P_UNPLUG_REMOTE`) that it waits for confirmation of the write epochs below
+    /// this number, so their disk flush must not be delayed.
     urged_below: u64,
-    /// When the pending flush was first delayed.
+    /// The time since which a disk flush has been put off so that it can cover more of the peer's write
+    /// epochs.
     delayed_since: Option<Instant>,
 }
 
@@ -114,10 +118,11 @@ impl PeerEpochs {
         self.urged_below = self.open();
     }
 
-    /// Returns true if the disks should be flushed now for the closed epochs whose writes have completed.
+    /// Returns true if the disks should be flushed now, so that the peer's fully written epochs can be
+    /// confirmed with `P_BARRIER_ACK`.
     ///
-    /// The flush is delayed, so that it covers more epochs, while each was closed for reaching
-    /// `epoch_writes_max` and the peer waits for none of them.
+    /// The flush is delayed for a short time to cover more epochs. That happens only if every such epoch has
+    /// at least `epoch_writes_max` writes, and the peer has not signalled that it waits for a confirmation.
     pub fn begin_flush(&mut self, now: Instant, epoch_writes_max: usize) -> bool {
         if self.flushing.is_some() {
             return false;

@@ -143,7 +143,8 @@ pub enum Verdict {
     SplitBrainDistant,
     /// The two disks share no UUID.
     Unrelated,
-    /// The rule that would decide requires a newer protocol version or feature.
+    /// The UUID comparison cannot choose a sync source, because the applicable rule needs a newer protocol
+    /// version or a feature that was not negotiated.
     NeedsNewerPeer {
         /// The oldest protocol version with which the UUID comparison could decide.
         protocol: u32,

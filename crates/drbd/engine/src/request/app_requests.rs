@@ -22,7 +22,7 @@ pub struct QueuedRequest {
 #[derive(Debug)]
 pub struct AppWrite {
     pub payload: Option<Payload>,
-    /// The number of fragments that have not finished.
+    /// The number of unfinished fragments, which are the pieces that this application write was split into.
     fragments_left: u32,
     /// At least one fragment failed.
     pub failed: bool,
@@ -35,7 +35,7 @@ pub struct AppWrite {
 pub struct AppRead {
     pub request: IoRequestId,
     pub range: SectorRange,
-    /// The requests sent to the peer, or `None` for a local read.
+    /// The requests that fetch this read's data from the peer, or `None` if the local disk serves it.
     pub remote: Option<RemoteRead>,
     /// When the read was submitted.
     pub started_at: Instant,
@@ -112,7 +112,8 @@ impl AppRequests {
         self.fragments.get_mut(&tag)
     }
 
-    /// Returns the data of the write that the fragment `tag` belongs to.
+    /// Returns the data of a whole application write, given the `tag` of one of the fragments that it was
+    /// split into.
     pub fn payload_of(&self, tag: Tag) -> Option<Payload> {
         self.writes.get(&self.fragments.get(&tag)?.request())?.payload
     }
@@ -195,7 +196,8 @@ impl AppRequests {
         remote.is_some_and(|remote| remote.record_reply(sector, bytes, reply))
     }
 
-    /// Removes a read from the peer once all its pieces are answered.
+    /// Removes and returns an application read that was forwarded to the peer, once the peer has answered all
+    /// of its pieces. Returns `None` until then.
     pub fn finish_remote_read(&mut self, tag: Tag) -> Option<AppRead> {
         let is_complete: bool = self.reads.get(&tag)?.remote.as_ref()?.is_complete();
         if is_complete { self.reads.remove(&tag) } else { None }
@@ -274,7 +276,8 @@ impl AppRequests {
         oldest.into_iter().flatten().min()
     }
 
-    /// Describes a request that is still outstanding, or returns `None` if there is none.
+    /// Names a kind of application request that is still outstanding, such as "a flush", or returns `None` if
+    /// all have completed.
     pub fn leftovers(&self) -> Option<&'static str> {
         let kinds: [(bool, &'static str); 4] = [
             (self.has_fragments() || !self.writes.is_empty(), "an application write"),

@@ -12,9 +12,10 @@ use crate::time::Instant;
 /// The progress of a write on one of the two nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum IoState {
-    /// The write is not submitted on this side, local disk or peer.
+    /// The write has not been submitted to the local disk, or not sent to the peer, whichever of the two this
+    /// state tracks.
     None,
-    /// Submitted or sent, and not completed yet.
+    /// The write was submitted to the local disk or sent to the peer, and has not completed there yet.
     Pending,
     /// With protocol A: the write waits in the send queue, and counts as replicated when the socket has
     /// accepted it.
@@ -25,7 +26,7 @@ pub enum IoState {
 }
 
 impl IoState {
-    /// Whether the write is pending or queued.
+    /// Whether the write is still in progress: it waits for the disk, for the peer, or in the send queue.
     pub fn is_in_flight(self) -> bool {
         matches!(self, Self::Pending | Self::Queued)
     }
@@ -110,12 +111,14 @@ pub struct WriteFragment {
     kind: WriteKind,
     /// The activity log extents that the fragment references.
     extents: Vec<u32>,
-    /// The fragment has its extents and its range lock, and was submitted.
+    /// This piece of an application write holds its activity log extents and the lock on its sector range,
+    /// and was submitted.
     started: bool,
     started_at: Instant,
     local: IoState,
     remote: IoState,
-    /// The epoch in which the fragment was sent.
+    /// The transfer log epoch (the writes between two barriers) in which this piece of a write was sent to
+    /// the peer.
     epoch: Option<u32>,
     /// The fragment must be resubmitted once the local disk is done with it, for example after a conflict.
     needs_restart: bool,
@@ -124,7 +127,8 @@ pub struct WriteFragment {
     frozen: bool,
     /// The number of this fragment's packets that the peer has not acknowledged.
     acks_left: u32,
-    /// The ranges acknowledged so far, if the fragment was sent in several packets.
+    /// The sector ranges that the peer has acknowledged so far, if this piece of a write was sent in several
+    /// packets.
     acked: Vec<SectorRange>,
     has_neg_ack: bool,
 }
@@ -161,18 +165,21 @@ impl WriteFragment {
         self.kind
     }
 
-    /// Returns the epoch in which the fragment was sent, or `None` if it was not sent.
+    /// Returns the transfer log epoch in which this piece of a write was sent to the peer, or `None` if it
+    /// was not sent.
     pub fn epoch(&self) -> Option<u32> {
         self.epoch
     }
 
-    /// Returns the fragment's extents, which the caller must acquire in the activity log.
+    /// Records and returns the activity log extents that this piece of a write touches. The caller must
+    /// acquire them in the activity log.
     pub fn claim_extents(&mut self) -> &[u32] {
         self.extents = extents_of(self.range);
         &self.extents
     }
 
-    /// Returns the extents that must be released with the fragment. There are none once it was sent.
+    /// Returns the activity log extents to release when this piece of a write finishes. There are none once
+    /// it was sent to the peer, because the transfer log then owns them.
     pub fn owned_extents(&self) -> &[u32] {
         if self.epoch.is_some() { &[] } else { &self.extents }
     }
@@ -203,8 +210,8 @@ impl WriteFragment {
         is_local
     }
 
-    /// Starts the fragment's replication. With protocol A it counts as done at once, unless the data socket
-    /// is blocked.
+    /// Marks this piece of a write as being replicated to the peer. With protocol A, replication counts as
+    /// done at once, unless the data socket is blocked.
     pub fn start_remote(&mut self, protocol: ReplicationProtocol, is_socket_blocked: bool) {
         self.remote = match protocol {
             ReplicationProtocol::A if is_socket_blocked => IoState::Queued,
@@ -213,7 +220,8 @@ impl WriteFragment {
         };
     }
 
-    /// Records that one more packet of the fragment was sent, in `epoch`.
+    /// Records that one more packet of this piece of a write was sent to the peer, in the transfer log epoch
+    /// `epoch`.
     pub fn packet_sent(&mut self, epoch: u32) {
         self.acks_left += 1;
         self.epoch = Some(epoch);
@@ -288,7 +296,8 @@ impl WriteFragment {
         if is_pending { subtract_ranges(self.range, &self.acked) } else { Vec::new() }
     }
 
-    /// Whether the fragment was started, and neither node is still working on it.
+    /// Whether this piece of a write was submitted, and is no longer in flight on the local disk or to the
+    /// peer.
     pub fn is_finished(&self) -> bool {
         self.started && !self.local.is_in_flight() && !self.remote.is_in_flight()
     }
@@ -322,14 +331,15 @@ impl WriteFragment {
         self.frozen = false;
     }
 
-    /// Schedules the fragment to be submitted to both disks again once its current attempt has finished.
+    /// Schedules this piece of a write to be submitted again to the local disk and the peer, once the I/O
+    /// that is in flight for it has finished.
     pub fn schedule_restart(&mut self) {
         self.needs_restart = true;
     }
 
-    /// If a restart was scheduled, resets the fragment so that it acquires its activity log extents and is
-    /// submitted again. Returns whether it did. The extents of the first attempt stay with that attempt's
-    /// epoch.
+    /// If this piece of a write was scheduled for resubmission, resets it so that it acquires its activity
+    /// log extents and is submitted again. Returns whether it was reset. The extents of the first submission
+    /// remain owned by the transfer log epoch in which that was sent.
     pub fn restart_if_scheduled(&mut self) -> bool {
         let restarts: bool = self.needs_restart;
         if restarts {

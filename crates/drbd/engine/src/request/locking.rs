@@ -6,7 +6,8 @@ use crate::request::range_locks::LockOwner;
 use crate::resource::Resource;
 
 impl Resource {
-    /// Releases `range` of the resync gate and continues the requests that waited for it.
+    /// Unlocks `range` in the resync gate, the range lock that keeps application writes out of sectors that a
+    /// resync or verify has requested. Continues the requests that waited for the range.
     pub(crate) fn release_gate(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices.get_mut(&volume).map(|d| d.gate.unlock(range)).unwrap_or_default();
         for tag in admitted {

@@ -34,7 +34,8 @@ impl<T> RangeLocks<T> {
         Some(owner)
     }
 
-    /// Locks `range` only if that is possible without waiting.
+    /// Locks the sectors in `range` unless a holder or a waiter overlaps them. Returns whether they were
+    /// locked.
     pub fn try_lock(&mut self, range: SectorRange) -> bool {
         let free = !self.is_held(range) && !self.waiting.iter().any(|(w, _)| w.overlaps(range));
         if free {
@@ -87,7 +88,7 @@ impl<T> RangeLocks<T> {
         (withdrawn, self.admit())
     }
 
-    /// Whether there are no holders and no waiters.
+    /// Whether no sector range is locked and no operation waits for one.
     pub fn is_idle(&self) -> bool {
         self.held.is_empty() && self.waiting.is_empty()
     }

@@ -63,10 +63,11 @@ impl Resource {
         }
     }
 
-    /// Continues a write that has acquired the resync gate, so that no resync reply can overwrite it.
+    /// Continues a write that has locked its sectors in the resync gate, the range lock that keeps a resync
+    /// reply from overwriting a newer local write.
     ///
-    /// The write takes its activity log extents first and the range lock second. That way a peer write never
-    /// waits for the local activity log.
+    /// The write takes its activity log extents first, and only then the range lock that it shares with the
+    /// peer's writes. That way a peer write never waits for the local activity log.
     pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let usable: bool = device.has_usable_disk();

@@ -8,7 +8,8 @@ use crate::Malformed;
 /// The state of the activity log's slots after its newest transaction.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Replay {
-    /// The number for the next transaction, if the ring is continued instead of reinitialized.
+    /// The sequence number for the next activity log transaction, if the on-disk log is continued instead of
+    /// reinitialized.
     pub next_number: u32,
     /// Maps each slot in use to its extent.
     pub slots: BTreeMap<u16, u32>,

@@ -72,7 +72,7 @@ const _: () = assert!(size_of::<OnDisk09>() == SUPER_BLOCK_BYTES);
 const PEER_FLAGS_09: [(u32, MetaFlags); 3] =
     [(1, MetaFlags::CONNECTED_IND), (2, MetaFlags::PEER_OUT_DATED), (8, MetaFlags::FULL_SYNC)];
 
-/// The mask of the flags that v08 defines.
+/// The mask of the superblock flags that DRBD's meta-data format v08 defines.
 const FLAGS_08: u32 = 0x1ff;
 
 /// A v07 or v09 superblock, converted to v08.
@@ -80,7 +80,8 @@ const FLAGS_08: u32 = 0x1ff;
 pub struct ConvertedSuperBlock {
     /// The original format, as drbdmeta names it: `v07` or `v09`.
     pub version: &'static str,
-    /// The superblock in v08 format. Its offsets still describe the original format's layout.
+    /// The DRBD superblock, converted to meta-data format v08. Its offsets still describe the on-disk layout
+    /// of the format (v07 or v09) that it was read in.
     pub block: SuperBlock,
 }
 

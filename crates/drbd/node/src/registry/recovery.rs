@@ -15,8 +15,8 @@ struct State {
     is_given_up: bool,
 }
 
-/// The progress of a resource's recovery after a worker restart. Has its own lock, because status requests
-/// must not wait for commands.
+/// Tracks which minors of a resource must be promoted to Primary again after the DRBD daemon's worker process
+/// has restarted. It has its own lock, because status requests must not wait for commands.
 #[derive(Debug, Default)]
 pub struct Recovery {
     state: Mutex<State>,
@@ -38,7 +38,8 @@ impl Recovery {
         self.changed.notify_all();
     }
 
-    /// Records that the minor stays Secondary and that its device fails all I/O until it is closed.
+    /// Records that the minor could not be promoted again after a restart of the daemon's worker process. It
+    /// stays Secondary, and its device fails all I/O until it is closed.
     pub fn failed(&self, minor: u32) {
         let mut state = lock(&self.state);
         state.waiting.remove(&minor);
@@ -52,7 +53,8 @@ impl Recovery {
         lock(&self.state).waiting.clone()
     }
 
-    /// Whether the minor's device fails all I/O.
+    /// Whether the minor's device fails all I/O, because it could not be promoted again after a restart of
+    /// the daemon's worker process.
     pub fn has_failed(&self, minor: u32) -> bool {
         lock(&self.state).failed.contains(&minor)
     }
@@ -68,12 +70,15 @@ impl Recovery {
         lock(&self.state).is_given_up
     }
 
-    /// Blocks until every minor has recovered or failed.
+    /// Blocks until every minor that was Primary before the daemon's worker process restarted has been
+    /// promoted again or has failed.
     pub fn wait_until_done(&self) {
         drop(self.changed.wait_while(lock(&self.state), |state| !state.waiting.is_empty()));
     }
 
-    /// Adds the recovery state, which the engine does not know, to a volume's status report.
+    /// Adds a condition to a volume's status report if the volume waits to be promoted again after a restart
+    /// of the daemon's worker process, or if that promotion failed. The DRBD state machine does not know
+    /// about either.
     pub fn describe(&self, subject: &mut Subject) {
         let state = lock(&self.state);
         let is_among = |minors: &BTreeSet<u32>| {

@@ -7,7 +7,7 @@ use drbd_conf::options::{self, Kind, OptionDef, Section};
 #[derive(Debug)]
 pub struct Verb {
     pub name: &'static str,
-    /// A one-line description.
+    /// A one-line description of the drbdsetup command.
     pub help: &'static str,
     /// The placeholders of the positional arguments, in order.
     pub arguments: &'static [&'static str],
@@ -34,11 +34,11 @@ pub struct ExtraOption {
 pub enum ValueForm {
     /// `yes`, `no`, or no value, which means `yes`.
     YesNo,
-    /// A flag without a value.
+    /// The command-line option is a flag that takes no value.
     Bare,
     /// A sector number, or a size with a unit.
     Sector,
-    /// `auto`, `always`, `never`, or no value, which means `always`.
+    /// The command-line option takes `auto`, `always` or `never`. Without a value it means `always`.
     When,
 }
 

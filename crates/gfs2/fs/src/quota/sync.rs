@@ -106,7 +106,8 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Caches the shared record for `id`, so that an operation aborted for lack of it can be retried.
+    /// Reads the record of the user or group `id` from the cluster-wide `quota` file into the cache, so that
+    /// an operation that was aborted for lack of it can be retried.
     pub(crate) fn load_quota(&self, id: QuotaId) -> Result<(), Error> {
         self.run(|tx| {
             tx.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;

@@ -35,7 +35,8 @@ struct ResourceGroup {
 }
 
 impl ResourceGroups {
-    /// Replaces the index with the entries of the `rindex` file, and resets all hints.
+    /// Replaces the in-memory list of resource groups with the entries of the `rindex` file, and resets all
+    /// allocation hints.
     pub(super) fn load(&mut self, mut index: Vec<RindexEntry>) {
         index.sort_unstable_by_key(|entry| entry.addr.get());
         let group = |index| ResourceGroup { index, longest_free_run: u32::MAX, is_scanned: false };
@@ -58,7 +59,8 @@ impl ResourceGroups {
         self.node_share.is_some_and(|(jid, journals)| number % journals == jid)
     }
 
-    /// Returns whether the index matches the current contents of the `rindex` file.
+    /// Returns whether the in-memory list of resource groups matches the current contents of the `rindex`
+    /// file.
     pub(super) fn is_loaded(&self) -> bool {
         self.is_loaded
     }

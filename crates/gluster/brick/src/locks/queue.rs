@@ -46,7 +46,7 @@ impl<L: Lock> Queue<L> {
         self.len() == 0
     }
 
-    /// The number of granted and blocked locks.
+    /// The number of locks that are granted, plus the number of lock requests that are blocked.
     pub fn len(&self) -> usize {
         self.held.len() + self.waiting.len()
     }
@@ -57,7 +57,7 @@ impl<L: Lock> Queue<L> {
         self.held.iter().map(|held| (&held.lock, true)).chain(waiting)
     }
 
-    /// Counts the selected locks, granted or blocked.
+    /// Counts the granted locks and blocked lock requests for which `is_selected` returns true.
     pub fn count(&self, is_selected: impl Fn(&L) -> bool) -> usize {
         self.all().filter(|(lock, _)| is_selected(lock)).count()
     }
@@ -98,7 +98,8 @@ impl<L: Lock> Queue<L> {
         .collect()
     }
 
-    /// Releases the first selected granted lock. Fails with EINVAL if there is none.
+    /// Releases the first granted lock for which `is_selected` returns true, and grants the requests that
+    /// this unblocks. Fails with EINVAL if there is no such lock.
     pub fn release(&mut self, is_selected: impl Fn(&L) -> bool) -> Result<LockResult, Errno> {
         let at = self.held.iter().position(|held| is_selected(&held.lock)).ok_or(Errno::INVAL)?;
         self.held.swap_remove(at);

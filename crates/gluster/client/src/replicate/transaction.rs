@@ -33,7 +33,7 @@ const LAYOUTS_DIFFER: Errno = Errno(85);
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction<'a> {
     pub kind: TransactionType,
-    /// The locks to take, in this order.
+    /// The locks that the AFR transaction takes on the bricks, in the order in which it takes them.
     pub locks: Vec<Lock<'a>>,
     /// The inodes whose changelogs record the change. For a directory, also the affected name.
     pub targets: Vec<(Gfid, &'a [u8])>,

@@ -72,7 +72,8 @@ fn encode_facts(facts: &Facts<'_>) -> Box<[u8]> {
     bytes.as_slice().into()
 }
 
-/// An LRU cache of leases with a memory limit.
+/// A client's LRU cache of inode attributes and directory entries, with a memory limit. Each inode is cached
+/// under a lease, which the brick can recall.
 #[derive(Debug)]
 pub(super) struct Cache {
     leases: LruCache<Gfid, Lease, FxBuildHasher>,
@@ -108,8 +109,8 @@ impl Cache {
         self.leases.peek(gfid).is_some_and(|lease| lease.is_delegated)
     }
 
-    /// The inode's lease, unless a change is in flight. Other clients may see such a change before its reply
-    /// arrives here.
+    /// Returns the lease under which the inode is cached, unless this client has a change to the inode in
+    /// flight. Other clients may see such a change before its reply arrives here.
     fn stable_lease(&mut self, gfid: &Gfid) -> Option<&Lease> {
         self.leases.get(gfid).filter(|_| self.activity[gfid].changing == 0)
     }
@@ -161,7 +162,8 @@ impl Cache {
         names.next_offset().map(page)
     }
 
-    /// Counts a cache miss in `directory`. Returns the prefetch that the lookup should carry, if one is due.
+    /// Counts a lookup in `directory` that missed the cache. After enough misses, returns a request to
+    /// prefetch the directory's entries, which the caller sends along with the lookup.
     pub fn note_miss(&mut self, directory: &Gfid) -> Option<Survey> {
         let names = self.leases.peek_mut(directory)?.names.as_mut()?;
         names.misses = names.misses.saturating_add(1);
@@ -169,8 +171,9 @@ impl Cache {
         Some(Survey { directory: *directory, offset, names_max: NAMES_PER_PREFETCH })
     }
 
-    /// Applies a pre-op or post-op locally, if the inode is delegated and no brick is blamed. Returns the
-    /// counters that the brick will have afterwards.
+    /// Applies an AFR pre-op or post-op to the cached dirty xattr, and returns the changelog counters that
+    /// the brick will have afterwards. Does so only if no brick is blamed and the inode is delegated to this
+    /// client, which means that no other client can lock it.
     pub fn add_to_dirty_mark(&mut self, mark: &FXattrOp<'_>) -> Option<Dict<'static>> {
         /// The XATTROP operation `GF_XATTROP_ADD_ARRAY`.
         const ADD: u32 = 0;
@@ -204,8 +207,8 @@ impl Cache {
         }
     }
 
-    /// Records that a call is being sent. The inodes that it changes are not served from the cache until it
-    /// completes.
+    /// Records that an RPC call is being sent to the brick. The inodes that the call changes are not served
+    /// from the cache until it completes.
     pub fn note_call(&mut self, sent: &mut InFlightCall) {
         let named =
             |(directory, name): &(Gfid, Vec<u8>)| self.leases.peek(directory)?.names.as_ref()?.get(name)?;
@@ -215,7 +218,8 @@ impl Cache {
         }
     }
 
-    /// Updates the cache from the statement in a call's reply.
+    /// Updates the cache when the RPC call `sent` completes. `statement` is the part of the brick's reply
+    /// that grants leases, and lists the attributes and directory entries that may be cached under them.
     pub fn apply_statement(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let Statement { grants, names, page } = statement;
         let changed = || {
@@ -276,8 +280,8 @@ impl Cache {
         });
     }
 
-    /// Drops the leases on inodes that the call has removed, and evicts the least recently used ones above
-    /// the memory limit.
+    /// Drops from the cache the inodes that the completed RPC call `sent` has removed. Then evicts the least
+    /// recently used inodes until the cache fits its memory limit.
     fn evict(&mut self, now: Duration, sent: &InFlightCall, statement: &Statement<'_>) {
         let is_named =
             |gfid| statement.names.0.iter().any(|name| name.directory == gfid || name.gfid == Some(gfid));
@@ -297,7 +301,8 @@ impl Cache {
         self.bytes -= self.leases.pop(gfid).map_or(0, |lease| lease.bytes());
     }
 
-    /// Dropped leases that can be returned, because the kernel's cached results from them have expired.
+    /// Returns up to `count_max` inodes whose leases may now be given back to the brick. They have left this
+    /// cache, and what the kernel cached under those leases has expired.
     pub fn returnable(&self, now: Duration, count_max: usize) -> Vec<Gfid> {
         let is_spent = |gfid, since| now > since + 2 * KERNEL_CACHE_MAX && !self.recalled.contains(gfid);
         self.dropped

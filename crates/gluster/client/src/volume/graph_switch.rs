@@ -26,7 +26,8 @@ impl Volume {
         Some(self.inodes.adopt(inode, at))
     }
 
-    /// Carries an open file over from the previous graph, with its POSIX locks.
+    /// Carries an open file and its POSIX locks over to this volume after a volfile change. `before` is the
+    /// volume that was built from the previous volfile.
     ///
     /// # Errors
     /// ESTALE if the file no longer exists, or the bricks' error.
@@ -49,8 +50,8 @@ impl Volume {
         Ok(old.moved(inode, Fds::new(at, fds), connected))
     }
 
-    /// Releases this graph's eager lock on an open file once its writes have finished, so that the next graph
-    /// can write to it.
+    /// Releases the AFR eager lock on an open file once its writes have finished. After a volfile change,
+    /// this lets the volume built from the new volfile write to the file.
     pub async fn release_eager_lock(&self, handle: &Handle) {
         self.subvolumes[handle.fds().subvolume].release_eager_lock(&handle.inode).await;
     }

@@ -34,7 +34,8 @@ impl Handler {
         }
     }
 
-    /// The reply to a resent request that has already taken effect; `None` if it must be executed.
+    /// Handles a FUSE request that the kernel has resent because the previous daemon died before answering
+    /// it. Returns the reply if the request has already taken effect, or `None` if it must be executed.
     async fn earlier_answer(&self, request: &Request<'_>) -> Result<Option<Answer>, Errno> {
         match request.operation {
             Operation::Write(write, bytes) => {

@@ -15,7 +15,7 @@ const TIME_MAX: Duration = Duration::from_secs(5);
 /// The largest block size, in bytes, for a throughput measurement.
 const SIZE_MAX: usize = 64 << 20;
 
-/// The result of one throughput measurement.
+/// A brick's disk throughput, as measured for `volume top … read-perf` or `write-perf`.
 #[derive(Clone, Copy, Debug)]
 pub struct Speed {
     pub megabytes_per_second: f64,

@@ -65,8 +65,8 @@ pub fn run(glusterd: &Glusterd, committed: &Receiver<Committed>) {
     }
 }
 
-/// Whether a change asks for the volume's bricks to run. Other changes do not restart a brick that an
-/// administrator has killed.
+/// Whether a configuration change requires starting the bricks of the volume `name`: `volume start`,
+/// `add-brick` or `replace-brick`. Other changes do not restart a brick that an administrator has killed.
 fn starts_bricks(change: &Change, name: &str) -> bool {
     match change {
         Change::Start { volume, .. }

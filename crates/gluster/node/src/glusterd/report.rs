@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::server::Glusterd;
 
-/// The reachable servers, each with its bricks that are down.
+/// Maps the UUID of each reachable server in the trusted pool to those of its bricks that are down.
 type Servers = HashMap<Uuid, Vec<String>>;
 
 impl Glusterd {

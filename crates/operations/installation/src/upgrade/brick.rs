@@ -52,7 +52,8 @@ fn find(pid: u32) -> anyhow::Result<(Volume, usize, usize)> {
     bail!("glusterd does not manage it")
 }
 
-/// Whether clients can write while the brick with this index is down (`afr_has_quorum`).
+/// Whether clients can still write while the brick with this index is down (`afr_has_quorum`). `set` holds
+/// the volume's options.
 fn is_dispensable(set: &[(String, String)], replicas: u32, index: usize) -> bool {
     let needed = match options::value(set, "cluster.quorum-type") {
         Some("fixed") => {

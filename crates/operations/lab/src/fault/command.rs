@@ -16,7 +16,8 @@ use crate::volume_fault::{self, VolumeFaultCommand};
 /// The longest delay. A longer one would break the connections that it is meant to slow down.
 const DELAY_MS_MAX: f64 = 60_000.0;
 
-/// The highest rate limit, well above what the relay can forward.
+/// The highest bandwidth limit that `lockstep lab fault rate` accepts. It is well above what the test lab's
+/// rate-limited links can forward.
 const RATE_MBIT_MAX: f64 = 100_000.0;
 
 /// The arguments of `lockstep lab fault`.
@@ -241,8 +242,8 @@ impl Fault {
         Ok(String::new())
     }
 
-    /// Validates names and numbers without changing anything, so that a scenario can be checked before it
-    /// starts.
+    /// Validates the names and numbers in this fault command without injecting anything, so that a whole file
+    /// of such commands can be checked before the first one runs.
     pub fn check(&self, records: &Records) -> Result<()> {
         match self {
             Self::PowerCut { server }

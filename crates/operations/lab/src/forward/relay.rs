@@ -14,7 +14,8 @@ use crate::layout::Lab;
 use crate::netns;
 use crate::state::Records;
 
-/// The maximum number of concurrent connections. Further ones wait.
+/// The maximum number of concurrent connections through one port forward from the host into the test lab.
+/// Further ones wait.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The connect timeout for each of the server's addresses.
@@ -33,7 +34,8 @@ struct Relay {
     last_error: Mutex<String>,
 }
 
-/// One of a port forward's [`CONNECTIONS_MAX`] connection slots, released on drop.
+/// Counts one relayed TCP connection against its port forward's limit of [`CONNECTIONS_MAX`], until it is
+/// dropped.
 struct Slot(Arc<Relay>);
 
 impl Slot {
@@ -53,7 +55,8 @@ impl Drop for Slot {
     }
 }
 
-/// Starts threads that relay connections from `listeners` until the process exits.
+/// Starts threads that forward each connection accepted on `listeners` to `server_port` of a server in the
+/// test lab. They run until the process exits.
 pub fn start(lab: &Lab, listeners: Vec<TcpListener>, server: String, server_port: u16) -> Result<()> {
     let relay = Arc::new(Relay {
         lab: lab.clone(),

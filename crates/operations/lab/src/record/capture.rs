@@ -23,7 +23,8 @@ use crate::state::Records;
 /// network namespace of the lab goes unnoticed.
 const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
-/// The number of frames to read per iteration, so that a flood cannot starve the loop's other work.
+/// The most frames that the packet capture reads in one iteration of its loop, so that a flood of traffic
+/// cannot starve the loop's other work.
 const BATCH_FRAMES: usize = 4096;
 
 /// The statistics of one capture, as written to run.json.
@@ -68,7 +69,8 @@ pub struct Captures {
     socket: Option<Socket>,
     /// Maps an interface's ifindex to the index of its capture file, or to `None` if it is not recorded.
     by_ifindex: HashMap<u32, Option<usize>>,
-    /// Maps a port's name, which is stable across reboots, to its index in `captures`.
+    /// Maps the name of a server interface's bridge port, which is stable across reboots, to the index of its
+    /// capture file in `captures`.
     by_port: HashMap<String, usize>,
     captures: Vec<Capture>,
     files: HashSet<String>,
@@ -122,7 +124,8 @@ impl Captures {
         recorded.and(finished).map(|()| Summary { dropped_frames: self.dropped_frames, cables })
     }
 
-    /// Processes one batch of queued frames, and returns whether there were any.
+    /// Writes up to [`BATCH_FRAMES`] frames from the packet socket to their capture files, and returns
+    /// whether the socket had any.
     fn read_batch(&mut self, buffer: &mut [u8]) -> Result<bool> {
         let mut taken = 0;
         while taken < BATCH_FRAMES {

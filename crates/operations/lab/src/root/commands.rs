@@ -10,7 +10,8 @@ use crate::error::{Context, Result};
 use crate::state::{Init, Server};
 use crate::{catalog, era, systemd};
 
-/// The shutdown commands that are replaced with scripts under the minimal init.
+/// The shutdown commands that are replaced with scripts in a test lab server that runs the lab's minimal init
+/// instead of systemd.
 const POWER_COMMANDS: &[&str] = &["reboot", "poweroff", "halt", "shutdown"];
 
 /// Installs symlinks so that Lockstep's commands take precedence over the host's. `lockstep --names` lists
@@ -61,7 +62,8 @@ fn install_power_commands(server: &Server) -> Result<()> {
     })
 }
 
-/// Writes an executable script in the server.
+/// Writes `text` to `path` as an executable script, creating its directory and replacing any symlink at
+/// `path`.
 fn write_script(path: &Path, text: &str) -> Result<()> {
     mkdir(path.parent().unwrap_or(Path::new("/")))?;
     // Never write through a symlink: it may point to the host's `lockstep` executable.

@@ -20,7 +20,7 @@ pub struct VolumeFaultCommand {
 }
 
 impl VolumeFaultCommand {
-    /// Checks that the volume exists.
+    /// Checks that the virtual disk named in this command exists in the test lab.
     pub fn check(&self, records: &Records) -> Result<()> {
         records.volume("fault volume", &self.volume).map(drop)
     }
@@ -110,7 +110,8 @@ fn range(text: &str) -> std::result::Result<ByteRange, String> {
     if range.from < range.to { Ok(range) } else { Err(format!("{text:?} is empty: TO is not included")) }
 }
 
-/// Injects or heals a volume fault, and logs the event.
+/// Runs `lockstep lab fault volume`: injects a fault into a virtual disk of the test lab or heals its faults,
+/// and adds that to the lab's event log.
 pub fn run(lab: &Lab, command: &VolumeFaultCommand) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;

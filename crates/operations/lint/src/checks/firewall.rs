@@ -17,7 +17,7 @@ const OLD_BRICK_PORTS: RangeInclusive<u16> = 24009..=24108;
 struct Service {
     name: String,
     protocol: &'static str,
-    /// The service is reachable if any of these ports is open.
+    /// The network service counts as reachable if the firewall leaves any of these ports open.
     ports: Vec<RangeInclusive<u16>>,
     /// The name and address of each server that uses this network service, including the checked server.
     members: Vec<(String, String)>,

@@ -13,7 +13,8 @@ pub struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Parses a source. Returns `None` if the text has another form, such as a volfile's path.
+    /// Parses a GlusterFS mount source of the form `SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY]`. Returns
+    /// `None` if the text has another form, such as a volfile's path.
     pub fn parse(text: &'a str) -> Option<Self> {
         // A subdirectory may have colons too.
         let colon: usize = text[..text.find('/').unwrap_or(text.len())].rfind(':')?;

@@ -115,7 +115,8 @@ fn a_server_that_is_gone_for_good_is_an_error() {
     assert!(NbdDisk::open(Path::new("/dev/null")).is_err());
 }
 
-/// Serves requests, but completes none while `is_slow` is set.
+/// Runs a test NBD server on the file `store` until `is_over` is set. While `is_slow` is set, it accepts
+/// requests but does not execute them.
 fn serve_slowly(mut server: NbdServer, mut store: File, is_slow: &AtomicBool, is_over: &AtomicBool) {
     let (mut requests, mut late) = (Vec::new(), Vec::new());
     let turn = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };

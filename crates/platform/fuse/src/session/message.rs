@@ -9,12 +9,12 @@ use crate::request::{Malformed, Request, Unique, header};
 #[derive(Debug)]
 pub struct Message {
     buffer: Buffer,
-    /// Number of bytes by which the request starts before the buffer's payload. For a WRITE it is
-    /// `WRITE_HEADROOM_BYTES`.
+    /// The number of bytes of the FUSE request that lie before the page-aligned part of its buffer. For a
+    /// WRITE it is `WRITE_HEADROOM_BYTES`, so that the written data is aligned.
     headroom: usize,
     /// Length of the whole FUSE request in bytes, including its header.
     len: usize,
-    /// The negotiated features, which determine some structure layouts.
+    /// The features negotiated in FUSE's INIT. They determine the layout of some request structures.
     flags: InitFlags,
 }
 

@@ -8,7 +8,8 @@ use drbd_format::wire::Packet;
 use drbd_node::driver::DiskOp;
 use units::SectorRange;
 
-/// Number of sectors tracked, which exceeds the size of the test device.
+/// The number of sectors whose writes the fuzzer's invariant checker tracks. It exceeds the size of the
+/// fuzzed DRBD device.
 const SECTORS: usize = 20_000;
 
 /// For each sector of the fuzzed DRBD device, the logical time of the last write to it.

@@ -4,16 +4,16 @@ use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
 
-/// The kernel on `drbd0` and Lockstep on `drbd1`.
+/// A test pair in which node `drbd0` runs the kernel's DRBD and node `drbd1` runs Lockstep.
 pub const MIXED: [Implementation; 2] = [Implementation::Kernel, Implementation::Ours];
 
-/// Lockstep on `drbd0` and the kernel on `drbd1`.
+/// A test pair in which node `drbd0` runs Lockstep and node `drbd1` runs the kernel's DRBD.
 pub const MIXED_REVERSED: [Implementation; 2] = [Implementation::Ours, Implementation::Kernel];
 
-/// The kernel on both nodes.
+/// A test pair in which both nodes run the kernel's DRBD.
 pub const KERNELS: [Implementation; 2] = [Implementation::Kernel, Implementation::Kernel];
 
-/// Lockstep on both nodes.
+/// A test pair in which both nodes run Lockstep's DRBD.
 pub const OURS: [Implementation; 2] = [Implementation::Ours, Implementation::Ours];
 
 /// A shell command that creates metadata and brings the resource up.

@@ -19,7 +19,8 @@ use crate::tutorial::{Host, ResourceConfig};
 /// The time that protocol A writes may take to reach the Secondary's disk.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// The allowance for writes that were acknowledged, but not confirmed as durable, when the Secondary stopped.
+/// How much more a resync may transfer than was written while the Secondary was down. The excess consists of
+/// writes that the Secondary had acknowledged, but not confirmed as durable, when it stopped.
 const UNCONFIRMED_KIB_MAX: u64 = 1024;
 
 /// The state of a test that migrates a pair from the kernel's DRBD to Lockstep and back, with the expected
@@ -28,8 +29,8 @@ struct Takeover<'a> {
     table: &'a mut Testbed,
     wish: &'a ResourceConfig,
     writes: Writes,
-    /// The data that the initial pair of kernel nodes wrote outside the workload's region. It must survive
-    /// the migration.
+    /// The data that was written under the kernel's DRBD at the start of the test, in a part of the device
+    /// that the test's ongoing writes do not touch. It must survive the migration to Lockstep and back.
     kept: Vec<u8>,
     /// The current UUID of each disk at the time it was moved to the other implementation.
     generations: Vec<u64>,
@@ -63,8 +64,8 @@ impl Takeover<'_> {
         Ok([one, other])
     }
 
-    /// Replaces the Secondary with another implementation on the same disk, while the Primary's workload
-    /// continues.
+    /// Stops the Secondary `leaving`, and starts a node that runs `implementation` on the same disk, while
+    /// the Primary keeps writing. Returns the new node.
     fn replace(
         &mut self,
         leaving: PairNode,
@@ -125,8 +126,9 @@ impl Takeover<'_> {
         Ok(())
     }
 
-    /// Checks a detached disk's UUIDs with drbdmeta. It must have no bitmap UUID, and must be exactly one
-    /// resync ahead of the disk that was last moved between implementations. Returns its current UUID.
+    /// Checks the UUIDs on the detached disk of the test host `seat` with drbdmeta, and returns its current
+    /// UUID. The disk must have no bitmap UUID. It must also be exactly one resync ahead of the disk that the
+    /// test last switched between the kernel's DRBD and Lockstep.
     fn check_generation(&self, seat: Host) -> anyhow::Result<u64> {
         let found = self.table.generations(seat)?;
         let [current, bitmap, history] = [0, 1, 2].map(|at| identifier(found.get(at)));

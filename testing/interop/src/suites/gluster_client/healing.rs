@@ -25,7 +25,7 @@ const ALL: &[Combination] = &[(GlusterFs, GlusterFs), (GlusterFs, Lockstep), (Lo
 /// test cannot be compared with upstream, so it checks its own outcome.
 const OUR_HEALERS: &[Combination] = &[(GlusterFs, Lockstep), (Lockstep, Lockstep)];
 
-/// The time limit for one script, generous enough for a busy machine.
+/// The time limit for one self-heal test script, generous enough for a busy machine.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 
 macro_rules! story {

@@ -42,7 +42,8 @@ fn tutorial_commands() -> Vec<String> {
     lines.iter().map(|line| format!("{line}END\n")).collect()
 }
 
-/// The GlusterFS client writes to a brick on a logical volume, and must see at once when the volume grows.
+/// Tests a brick on an LVM logical volume: a GlusterFS client writes to it, and must see the new size at once
+/// when the logical volume grows.
 pub fn run(segment: &Segment) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let disk = directory.path().join("disk");

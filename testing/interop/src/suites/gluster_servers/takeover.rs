@@ -12,7 +12,8 @@ use super::{shell, write_lines};
 /// The number of test servers: four, with two replicas of each file, as in docs/tutorial.md.
 const SERVERS: usize = 4;
 
-/// The minimum time for which the test's client keeps writing after each stage of a takeover or hand-back.
+/// The minimum time for which the test's client keeps writing after each stage of switching the servers from
+/// GlusterFS to Lockstep or back.
 const LOAD: Duration = Duration::from_millis(500);
 
 /// Runs the administrator's commands for a takeover, a hand-back and a second takeover. The client must lose
@@ -91,7 +92,8 @@ fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     pool.run(0, "gluster volume get webData diagnostics.client-log-level | grep WARNING").map(drop)
 }
 
-/// Switches the bricks to the other implementation one by one, waiting for the heal after each.
+/// Switches the bricks between GlusterFS and Lockstep one by one with `gluster VERB BRICK`. After each,
+/// checks that the brick runs `program` and waits for self-heal to finish.
 fn switch_bricks(pool: &Pool, bricks: &[String], verb: &str, program: &str) -> anyhow::Result<()> {
     for (server, brick) in bricks.iter().enumerate() {
         pool.wait_for(server, &format!("gluster {verb} {brick}"))?;

@@ -1,6 +1,6 @@
 //! The lexer for meta-data dumps. Upstream: drbdmeta_scanner.fl, `md_parse_error`.
 
-/// One token of a dump.
+/// One token of the text that `drbdmeta dump-md` prints and `restore-md` reads.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Token {
     /// One of `{};[]`.
@@ -13,15 +13,15 @@ pub enum Token {
     Hex32(u32),
     /// A decimal number of at most 19 digits.
     Number(u64),
-    /// A keyword.
+    /// A keyword of the text that `drbdmeta dump-md` prints.
     Word(String),
-    /// Invalid input, with the error message.
+    /// Text in a meta-data dump that is not a valid token. The string is the error message.
     Bad(String),
     /// The end of the input.
     End,
 }
 
-/// A token other than the one that the grammar requires.
+/// A parse error in a DRBD meta-data dump: a token differs from the one that the grammar requires.
 #[derive(Debug, thiserror::Error)]
 #[error("Parse error in line {line}: {expected} expected{}", describe(.found))]
 pub struct SyntaxError {
@@ -47,7 +47,7 @@ pub struct Lexer<'t> {
     line: usize,
 }
 
-/// Invalid words are truncated to this length in error messages.
+/// An invalid word in a meta-data dump is truncated to this length when an error message quotes it.
 const WORD_BYTES_MAX: usize = 100;
 
 impl<'t> Lexer<'t> {

@@ -20,7 +20,7 @@ pub struct State {
     holders: BTreeMap<LockName, BTreeMap<usize, LockMode>>,
     /// The mounted nodes, which receive blocking callbacks.
     pub nodes: BTreeMap<usize, Arc<FileSystem>>,
-    /// The nodes that have failed.
+    /// The numbers of the nodes that the test has made fail.
     pub failed: BTreeSet<usize>,
     /// A node that fails as soon as the recovering thread requests an inode glock.
     pub fails_during_recovery: Option<usize>,

@@ -55,7 +55,8 @@ impl HealQueue {
 }
 
 impl Replicate {
-    /// Starts or queues a heal of those kinds that the volume's options allow a mount to perform.
+    /// Starts or queues a background self-heal of the inode `gfid`. Does nothing if the volume's options
+    /// allow a mount to heal neither data, metadata nor entries.
     pub(super) fn heal_in_background(&self, gfid: Gfid) {
         let options = &self.self_heal.options;
         if options.from_mount.contains(&true)

@@ -41,7 +41,7 @@ fn ask(stream: &mut TcpStream, request: &Request<'_>) -> Result<(), Errno> {
     if result < 0 { Err(Errno::from_raw_os_error(errno)) } else { Ok(()) }
 }
 
-/// The xdata that proposes a gfid for a new inode.
+/// Returns the xdata (`gfid-req`) with which a client tells the brick the gfid of an inode to create.
 fn new(gfid: Gfid) -> Dict<'static> {
     Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(gfid))])
 }

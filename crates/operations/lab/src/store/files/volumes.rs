@@ -58,7 +58,8 @@ impl Volumes {
         Some(opened)
     }
 
-    /// Returns all open files of a volume. There is a new one after each forced detach.
+    /// Returns all open files through which a virtual disk of the test lab is served. There can be several,
+    /// because each forced detach of the disk creates a new one.
     fn generations(&self, volume: Uuid) -> Vec<Arc<OpenVolume>> {
         self.lock().values().filter(|open| open.id == volume).cloned().collect()
     }
@@ -80,7 +81,8 @@ impl Volumes {
             .for_each(|volume| volume.restore());
     }
 
-    /// Reloads a volume's faults from the records.
+    /// Rereads the faults injected into a virtual disk from the test lab's saved state, and applies them to
+    /// the disk's open files.
     pub fn read_faults(&self, volume: Uuid) -> io::Result<()> {
         let records = Records::load(&self.lab).map_err(io::Error::other)?;
         let record = records.volumes.iter().find(|record| record.id == volume);
