@@ -40,8 +40,10 @@ const SPEED_NOTE: &str =
 /// How many lines of each daemon's log are shown after a failure.
 const LOG_LINES: u32 = 15;
 
-/// Runs the demo. Prints the reason and returns false if the demo cannot run here, is interrupted, or fails a check.
-/// `keep` leaves the lab running. The variable `LOCKSTEP` selects an existing binary.
+/// Runs `cargo xtask demo`, which builds the setup that `plot` selects in containers and shows it recovering
+/// from a power cut. Prints the reason and returns false if the demo cannot run on this machine, is
+/// interrupted, or fails a check. `keep` leaves the containers running. The environment variable `LOCKSTEP`
+/// selects an existing binary.
 pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool> {
     if let Some(obstacle) = obstacle() {
         println!("{obstacle}");
@@ -97,7 +99,8 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
     }
 }
 
-/// Why servers cannot be made here, and what would change that.
+/// Returns a message that says why this machine cannot run the demo's containers and how to fix that, or
+/// `None` if it can.
 fn obstacle() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some(

@@ -42,9 +42,9 @@ enum Command {
         #[arg(long)]
         list: bool,
     },
-    /// Run the tutorial in lab servers, with a power cut
+    /// Run the tutorial's setup in containers, and show it recovering from a power cut
     Demo {
-        /// The product to show
+        /// Which storage setup to demonstrate
         #[arg(value_enum, default_value_t = demo::Plot::Mirror)]
         plot: demo::Plot,
         /// Leave the servers running, and print how to log in
@@ -57,7 +57,7 @@ enum Command {
     Tidy,
     /// Build the documentation and check its links, quoted messages and named tests
     Book {
-        /// Take the reference from this program instead of building one
+        /// Generate the reference pages with this lockstep binary instead of building one
         #[arg(long, value_name = "PROGRAM")]
         lockstep: Option<PathBuf>,
     },
@@ -70,7 +70,7 @@ enum Command {
     },
     /// Simulate several nodes of an engine with a seeded clock, network and disk
     Sim {
-        /// Engine: drbd, cluster, gfs2, gluster
+        /// The subsystem to simulate: drbd, cluster, gfs2, gluster
         engine: String,
         /// The number of seeds to run
         #[arg(long, required_unless_present = "seed", conflicts_with = "seed")]
@@ -92,7 +92,7 @@ enum Command {
     Campaign {
         /// The kind of fault: power-cuts, kills, volume-faults
         what: String,
-        /// The number of faults
+        /// The number of faults to inject
         #[arg(long, default_value_t = 6)]
         count: usize,
         /// The random seed
@@ -103,7 +103,7 @@ enum Command {
     Fuzz {
         /// Decoder; see `cargo xtask fuzz --list`
         target: Option<String>,
-        /// How long, in seconds of processor time
+        /// How long to fuzz, in seconds of processor time
         #[arg(long, default_value_t = 10)]
         seconds: u64,
         /// The random seed
@@ -112,11 +112,11 @@ enum Command {
         /// Use coverage feedback; needs a separate, instrumented build
         #[arg(long)]
         guided: bool,
-        /// List the targets
+        /// List the decoders that can be fuzzed
         #[arg(long)]
         list: bool,
     },
-    /// Benchmark Lockstep beside its peers on this machine
+    /// Benchmark Lockstep against comparable software on this machine
     Bench {
         /// Benchmark: drbd, uml, lab, cluster, gfs2, gfs2-shared, gluster, gluster-servers, gluster-memory
         name: String,
@@ -152,7 +152,7 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Binary {
-    /// Take this lockstep instead of making a release build
+    /// Use this lockstep binary instead of making a release build
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 }

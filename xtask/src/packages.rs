@@ -6,11 +6,12 @@ use crate::tools::{CARGO_DEB, CARGO_DENY, FSX, MDBOOK, NEXTEST, PJDFSTEST, Tool}
 pub struct Need {
     /// The development task's name, as given to `cargo xtask setup`.
     pub what: &'static str,
-    /// The package names in Debian and Ubuntu.
+    /// The Debian and Ubuntu packages that `cargo xtask setup` installs for this development task.
     pub packages: &'static [&'static str],
     /// The other development tasks whose prerequisites this one also needs.
     pub includes: &'static [&'static str],
-    /// The tools that Debian does not package.
+    /// The tools for this development task that are installed with Cargo, because Debian does not package
+    /// them.
     pub crates: &'static [Tool],
 }
 
@@ -215,8 +216,8 @@ pub fn need(what: &str) -> Option<&'static Need> {
     NEEDS.iter().find(|need| need.what == what)
 }
 
-/// Returns the packages and tools that these tasks need, including those of included tasks, without
-/// duplicates.
+/// Returns the Debian packages and the Cargo tools that the development tasks `what` need, directly or
+/// through the tasks that they include, without duplicates.
 pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<Tool>) {
     let (mut packages, mut crates) = (Vec::new(), Vec::new());
     for row in what {

@@ -8,29 +8,33 @@ use anyhow::{Context, ensure};
 
 use crate::process;
 
-/// Every release, oldest first.
+/// The Lockstep releases with which this build must stay compatible, oldest first.
 pub const RELEASES: &[Release] = &[Release { commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" }];
 
-/// No optimisation and no debug information: the build takes longer than the scenarios do.
+/// Cargo settings that speed up building an earlier Lockstep release for the compatibility tests. That build
+/// takes longer than the tests do, so it omits debug information and incremental state.
 const CHEAP_PROFILE: [(&str, &str); 2] = [("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")];
 
-/// One released commit.
+/// A release of Lockstep, identified by its git commit.
 pub struct Release {
     commit: &'static str,
 }
 
 impl Release {
-    /// The abbreviated commit, which names the release's directories.
+    /// The release's abbreviated git commit hash, which names the directories of its cached build and its
+    /// test fixtures.
     pub fn name(&self) -> &'static str {
         &self.commit[..7]
     }
 
-    /// The directory of archives with state that this release stored, for the default tests.
+    /// The directory of test fixtures for this earlier release: archives of the state that it stored, which
+    /// the default tests use without building the release.
     pub fn fixtures(&self, root: &Path) -> PathBuf {
         root.join("testing/interop/fixtures").join(self.name())
     }
 
-    /// The release's `lockstep` binary, which is built once and kept below the target directory.
+    /// Returns the path of this earlier release's `lockstep` binary. It is built on first use, and cached
+    /// below Cargo's target directory `target`.
     pub fn program(&self, root: &Path, target: &Path) -> anyhow::Result<PathBuf> {
         let cache: PathBuf = target.join("releases").join(self.name());
         let program: PathBuf = cache.join("lockstep");
@@ -87,7 +91,8 @@ mod tests {
         output.trim().to_owned()
     }
 
-    /// A project whose program prints "old" in the release and "new" in the commit after it.
+    /// Creates a git repository with a tiny Cargo project at `root`. Its program prints "old" in the commit
+    /// that is returned as the release, and "new" in the next commit.
     fn project(root: &Path) -> Release {
         let package = "name = \"lockstep\"\nversion = \"0.1.0\"\n";
         fs::create_dir_all(root.join("src")).unwrap();

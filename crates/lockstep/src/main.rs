@@ -159,7 +159,8 @@ fn names() -> String {
     linked.map(|(name, directory)| format!("{name} {directory}\n")).collect()
 }
 
-/// Prints the text of `file` or, if it is `None`, the names of all `files`.
+/// Implements options such as `--units`, which expose files embedded in the binary: prints the text of `file`
+/// or, if it is `None`, the names of all `files`.
 fn list_or_print(
     option: &str,
     file: Option<String>,

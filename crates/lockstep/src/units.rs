@@ -18,7 +18,8 @@ pub const UNITS: &[(&str, &str)] = &[
     ("lockstep-witness.service", include_str!("../units/lockstep-witness.service")),
 ];
 
-/// Returns the named unit with `program` as its executable, or `None` if there is no such unit.
+/// Returns the text of Lockstep's systemd unit `file_name`, with `program` filled in as its executable, or
+/// `None` if there is no such unit.
 pub fn text(file_name: &str, program: &Path) -> Option<String> {
     let (_, text) = UNITS.iter().find(|(name, _)| *name == file_name)?;
     Some(text.replace(PROGRAM, &program.to_string_lossy()))

@@ -74,7 +74,8 @@ fn manual_pages_format_without_warnings() {
     }
 }
 
-/// Runs `driver` in `shell`, in a directory with the completion script `file` under its own name.
+/// Tests Lockstep's shell completion script `file`: writes it to a temporary directory, runs the shell code
+/// `driver` there with `shell`, and checks the output against `expected`.
 fn completes(shell: &str, file: &str, driver: &str, expected: &str) {
     if !can_run(&format!("{shell}_completes"), shell) {
         return;

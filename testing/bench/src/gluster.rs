@@ -24,7 +24,7 @@ use crate::report::Report;
 use deployment::{Contender, Deployment};
 use steps::{Goals, Measure, STEPS};
 
-/// The target for an idle brick's memory.
+/// The memory use in MiB that an idle brick process should not exceed in the benchmark.
 const BRICK_MIB: f64 = 40.0;
 const MOUNT_MIB: f64 = 256.0;
 
@@ -33,7 +33,7 @@ const ORIGINAL: Contender =
 const OURS: Contender =
     Contender::Volume { servers: Implementation::Lockstep, client: Implementation::Lockstep };
 
-/// Compares upstream's and Lockstep's servers under the upstream client.
+/// Benchmarks GlusterFS's servers against Lockstep's, using GlusterFS's own client for both.
 pub fn servers(effort: Effort) -> anyhow::Result<Report> {
     run(
         effort,
@@ -45,7 +45,8 @@ pub fn servers(effort: Effort) -> anyhow::Result<Report> {
     )
 }
 
-/// Compares the complete upstream and Lockstep stacks, with a local disk and FUSE's overhead as baselines.
+/// Benchmarks GlusterFS's client and servers against Lockstep's client and servers, with a local disk and
+/// FUSE's own overhead as baselines.
 pub fn whole(effort: Effort) -> anyhow::Result<Report> {
     run(effort, vec![Contender::Disk, Contender::Floor, ORIGINAL, OURS], true)
 }

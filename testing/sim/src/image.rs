@@ -78,7 +78,8 @@ impl Content {
         }
     }
 
-    /// Returns the content of the sector at `index`, counted from the start of this write.
+    /// Returns the data that this write to a simulated disk carries for its sector number `index`, counted
+    /// from the start of the write.
     pub fn sector(&self, index: usize) -> Sector {
         match self {
             Self::Run(stamp, _) => Sector::Stamp(*stamp),
@@ -87,7 +88,7 @@ impl Content {
     }
 }
 
-/// The content of all sectors of a disk.
+/// The content of all sectors of a simulated disk.
 #[derive(Clone, Debug)]
 pub struct Image(Vec<Sector>);
 
@@ -101,7 +102,7 @@ impl Image {
         &self.0
     }
 
-    /// Fills `bytes` with the content at a byte offset.
+    /// Reads the simulated disk into `bytes`, starting at the byte offset `offset`.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) {
         let first = offset as usize / SECTOR;
         for (number, to) in (first..).zip(bytes.chunks_exact_mut(SECTOR)) {

@@ -24,7 +24,7 @@ struct Arguments {
     /// The number of threads that run seeds in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: usize,
-    /// Records the progress in this file, and resumes from it if it exists.
+    /// Records the progress through the seeds in this file, and resumes from it if it exists.
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     state: Option<PathBuf>,
     /// Runs only this seed and prints a trace of it.
@@ -35,13 +35,13 @@ struct Arguments {
 /// The available simulations.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Engine {
-    /// A DRBD resource on two nodes.
+    /// Simulates a DRBD resource on two nodes.
     Drbd,
     /// Membership and write leases in a cluster of two to seven nodes.
     Cluster,
-    /// A GFS2 file system that is mounted on two to five nodes, and sometimes more.
+    /// Simulates a GFS2 file system that is mounted on several nodes, usually two to five.
     Gfs2,
-    /// The mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
+    /// Simulates the mounts, bricks, self-heal daemon and rebalance of a GlusterFS volume.
     Gluster,
 }
 

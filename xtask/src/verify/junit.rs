@@ -7,9 +7,10 @@ use super::tally::Outcome;
 /// The result of one test.
 #[derive(Debug, Eq, PartialEq)]
 pub struct TestCase {
-    /// The binary and the test, separated by a space.
+    /// The name of the test binary and the name of the test in it, separated by a space.
     pub name: String,
-    /// A successful test that printed `skip NAME: reason` counts as skipped.
+    /// Whether the test passed, failed or was skipped. A successful test that printed `skip NAME: reason`
+    /// counts as skipped.
     pub outcome: Outcome,
 }
 
@@ -30,7 +31,8 @@ fn test_case(case: Node<'_, '_>) -> TestCase {
     }
 }
 
-/// The reason in the first line `skip NAME: reason` of a test's output.
+/// Finds the first line of the form `skip NAME: reason` in a test's output, with which a test says that it
+/// skipped itself, and returns the reason.
 pub fn skip_reason(output: &str) -> Option<String> {
     output.lines().find_map(|line| {
         let (name, reason): (&str, &str) = line.strip_prefix("skip ")?.split_once(": ")?;

@@ -20,10 +20,11 @@ const LAB_THREADS: &str = "3";
 /// `cargo test` cannot kill one hanging test, so the whole run has a limit.
 const CARGO_TEST_TIMEOUT_S: &str = "3600";
 
-/// A selection of tests.
+/// One run of the Rust tests of selected packages, or of the whole workspace, with cargo-nextest or `cargo
+/// test`.
 pub struct TestRun<'a> {
     workspace: &'a Workspace,
-    /// Empty for the whole workspace.
+    /// The Cargo packages whose tests to run; empty for the whole workspace.
     packages: &'a [String],
     tier: Tier,
     has_nextest: bool,
@@ -64,7 +65,8 @@ impl<'a> TestRun<'a> {
         Ok(())
     }
 
-    /// Adds the package selection and the program under test to a cargo command.
+    /// Adds the arguments that select the packages to test to a cargo command, and points the variable
+    /// `LOCKSTEP` at the binary under test.
     fn select(&self, cargo: &mut Command) {
         cargo.arg("--locked").env("LOCKSTEP", self.workspace.bin_dir(Profile::Dev).join("lockstep"));
         if self.packages.is_empty() {

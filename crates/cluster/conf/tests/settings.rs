@@ -25,7 +25,7 @@ const MODERN: &str = "totem {\n  version: 2\n  cluster_name: web\n  crypto_ciphe
     nodeid: 2\n  }\n}\nquorum {\n  provider: corosync_votequorum\n  two_node: 1\n  device {\n    model: net\n    votes: 1\n    \
     net {\n      host: 10.0.0.9\n      algorithm: ffsplit\n    }\n  }\n}\n";
 
-/// The corosync.conf and cluster.conf from the tutorial.
+/// The corosync.conf of the tutorial that Lockstep reproduces, as test input.
 const TOTEM: &str = include_str!("corosync.conf");
 const CLUSTER: &str = include_str!("cluster.conf");
 

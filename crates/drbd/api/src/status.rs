@@ -127,7 +127,7 @@ pub enum WriteOrdering {
     Flush,
     /// Each epoch's writes complete before it is confirmed, without a flush.
     Drain,
-    /// No ordering is enforced.
+    /// Writes from the peer may reach the local disk in any order, even across epochs (`WO_NONE`).
     None,
 }
 
@@ -145,6 +145,6 @@ pub struct SyncProgress {
     pub wanted_kib_per_s: Option<u64>,
     /// The estimated seconds until completion, at the recent speed.
     pub finish_s: u64,
-    /// There has been no progress for three minutes.
+    /// The resync or online verify has made no progress for three minutes.
     pub is_stalled: bool,
 }

@@ -13,18 +13,19 @@ pub struct Indented {
 }
 
 impl Indented {
-    /// Appends one line at the current depth.
+    /// Appends `content` as one line, indented to the current nesting depth.
     pub fn line(&mut self, content: fmt::Arguments<'_>) {
         let indent = self.columns();
         writeln!(self.text, "{:indent$}{content}", "").expect("writing to a String cannot fail");
     }
 
-    /// Appends an empty line.
+    /// Appends an empty line, without indentation.
     pub fn gap(&mut self) {
         self.text.push('\n');
     }
 
-    /// Appends `open`, then `content` one level deeper, then `close`.
+    /// Appends the line `open`, the lines that `content` writes, indented one more level, and the line
+    /// `close`.
     pub fn between(
         &mut self,
         open: fmt::Arguments<'_>,
@@ -38,12 +39,13 @@ impl Indented {
         self.line(close);
     }
 
-    /// Appends `title {`, then `content` one level deeper, then `}`.
+    /// Appends a section in drbd.conf syntax: the line `title {`, the lines that `content` writes, indented
+    /// one more level, and the line `}`.
     pub fn block(&mut self, title: &str, content: impl FnOnce(&mut Self)) {
         self.between(format_args!("{title} {{"), format_args!("}}"), content);
     }
 
-    /// The current indentation in columns.
+    /// The number of spaces by which the next appended line will be indented.
     pub fn columns(&self) -> usize {
         self.depth * INDENT_COLUMNS
     }

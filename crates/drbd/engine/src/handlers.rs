@@ -59,12 +59,12 @@ impl Handler {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct HandlerRun(pub u64);
 
-/// The object that a handler is run for.
+/// The DRBD device or resource for which a program from drbd.conf's `handlers` section is run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Subject {
-    /// The device with this minor number.
+    /// The handler runs for the DRBD device with this minor number.
     Minor(u32),
-    /// The resource with this name.
+    /// The handler runs for the whole DRBD resource with this name.
     Resource(String),
 }
 

@@ -21,8 +21,8 @@ pub struct ResyncActivity {
     pub has_disk: bool,
     /// A resync is running or paused.
     pub syncs: bool,
-    /// An online verify is running. That keeps a dependent resync from starting, but does not pause a running
-    /// one.
+    /// The device is running an online verify. That keeps the devices that name it in `resync-after` from
+    /// starting a resync, but does not pause a resync that they are already running.
     pub verifies: bool,
     /// An administrator has paused resyncs, on this node or on the peer.
     pub is_paused: bool,
@@ -32,7 +32,7 @@ pub struct ResyncActivity {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PauseChange {
     pub minor: u32,
-    /// True to pause, false to resume.
+    /// True if the device must pause its resync because of `resync-after`, false if it may resume.
     pub waits: bool,
 }
 
@@ -86,7 +86,8 @@ impl ResyncDependencies {
         self.pause_changes(false)
     }
 
-    /// Returns the devices that may resume and, if `pauses` is set, those that must pause.
+    /// Re-evaluates the `resync-after` dependencies of all devices. Returns the devices that may now resume
+    /// their resync and, if `pauses` is set, those that must now pause it.
     fn pause_changes(&mut self, pauses: bool) -> Vec<PauseChange> {
         let must_wait: Vec<(u32, bool)> =
             self.entries.keys().map(|&minor| (minor, !self.may_sync(minor))).collect();

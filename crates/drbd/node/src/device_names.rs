@@ -13,7 +13,8 @@ pub const DEV: &str = "/dev";
 pub struct DeviceNames {
     dev: PathBuf,
     minor: u32,
-    /// Paths of the symlinks, relative to `dev`.
+    /// The symlinks to the DRBD device node, such as `drbd/by-res/r0/0`, as paths relative to the /dev
+    /// directory.
     links: Vec<PathBuf>,
 }
 
@@ -69,13 +70,14 @@ impl DeviceNames {
         format!("SYSTEMD_ALIAS={}\n", words.join(" "))
     }
 
-    /// Whether the kernel's DRBD has a minor with this number and therefore owns these names.
+    /// Whether the DRBD kernel module has a minor with this number, and therefore owns its device node and
+    /// symlinks under /dev.
     fn belong_to_kernel_drbd(&self) -> bool {
         self.dev == Path::new(DEV) && Path::new("/sys/block").join(self.device()).exists()
     }
 
-    /// Creates the symlinks and a Secondary's placeholder node, which cannot be opened. Returns warnings for
-    /// the administrator.
+    /// Creates a minor's symlinks under /dev, and the placeholder device node that stands in for /dev/drbdN
+    /// while it is Secondary and cannot be opened. Returns warnings for the administrator.
     pub fn reserve(&self) -> Vec<String> {
         if self.belong_to_kernel_drbd() {
             return Vec::new();
@@ -127,7 +129,8 @@ impl DeviceNames {
         }
     }
 
-    /// Removes the symlinks and a Secondary's placeholder node.
+    /// Removes a minor's symlinks under /dev, and the placeholder device node that stands in for /dev/drbdN
+    /// while it is Secondary.
     pub fn remove(&self) {
         self.unlink(&Self::new(&self.dev, self.minor));
         if front::is_reserved_node(&self.node()) {
@@ -135,8 +138,8 @@ impl DeviceNames {
         }
     }
 
-    /// Removes the symlinks that still point to this minor and are not in `staying`, and any directories left
-    /// empty.
+    /// Removes this minor's symlinks under /dev, except those that `staying` also has or that now point
+    /// elsewhere. Also removes any directories left empty.
     pub fn unlink(&self, staying: &Self) {
         if self.belong_to_kernel_drbd() {
             return;

@@ -33,7 +33,8 @@ pub struct Handlers {
 }
 
 impl Handlers {
-    /// Queues a handler. Its exit status is sent to the resource's thread through `handle`.
+    /// Queues a program from drbd.conf's `handlers` section to run on a background thread. Its exit status is
+    /// sent to the DRBD resource's thread through `handle`.
     pub fn run(&mut self, call: HandlerCall, handle: &ThreadHandle) {
         let queue = match call.subject {
             Subject::Minor(_) => &mut self.devices,

@@ -36,7 +36,7 @@ pub struct PeerSocket {
     queue: VecDeque<Segment>,
     /// Bytes of the first queued buffer that have already been sent.
     sent: usize,
-    /// The socket is closed as soon as its queue is empty.
+    /// The socket to the DRBD peer is to be closed as soon as all queued packets have been sent.
     pub draining: bool,
     /// The kernel's send buffer was full at the last write.
     pub full: bool,
@@ -78,8 +78,9 @@ impl PeerSocket {
         self.queue.is_empty()
     }
 
-    /// Returns a change that the engine must be notified of: `Some(true)` if sending has blocked, or is still
-    /// blocked after some progress; `Some(false)` if it is no longer blocked.
+    /// Reports what has happened to the send queue since the last call, for the DRBD state machine:
+    /// `Some(true)` if sending has become blocked, or is still blocked although some bytes went out;
+    /// `Some(false)` if it is no longer blocked; `None` if there is nothing new.
     pub fn take_blocked_change(&mut self) -> Option<bool> {
         let is_blocked = self.full && !self.queue.is_empty();
         let is_change = is_blocked != self.reported_blocked || (is_blocked && self.made_progress);

@@ -178,7 +178,8 @@ impl Call<'_> {
         })
     }
 
-    /// Opens the file named by the first argument, or stdin if there is none.
+    /// Opens the input of a drbdmeta command: the file named by the command's first argument, or stdin if
+    /// there is no argument.
     fn source(&self) -> Result<Box<dyn io::Read>, Failed> {
         let Some(path) = self.arguments.first() else { return Ok(Box::new(io::stdin().lock())) };
         let file = std::fs::File::open(path).map_err(|error| {

@@ -40,7 +40,8 @@ pub struct LogHeader {
     pub statfs_addr: U64,
     /// Address of the dinode of the node's `quota_change` file.
     pub quota_addr: U64,
-    /// The node's local statfs changes as of this commit.
+    /// The changes to the block and inode counts that this node has not yet merged into the shared `statfs`
+    /// file, as of this journal commit.
     pub statfs: StatfsChange,
 }
 

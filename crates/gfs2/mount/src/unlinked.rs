@@ -22,7 +22,8 @@ pub enum Task {
     /// The kernel sent a FORGET for this inode. It may have looked the inode up again since, so the thread
     /// must check.
     Forgotten(u64),
-    /// No other node references this inode any more.
+    /// This node was granted the iopen glock of this unlinked inode exclusively, which proves that no other
+    /// node has the inode open.
     IopenGranted(u64),
     /// Rescan all resource groups, because a failed node may have left unlinked inodes.
     Rescan,

@@ -26,7 +26,7 @@ pub use options::{Options, command_line};
 pub enum Exit {
     /// The requested help or version text has been printed.
     Printed,
-    /// A failure, with the text for standard error and the exit status.
+    /// `mkfs.gfs2` has failed. Holds the message for standard error and the exit status.
     Failed(String, u8),
 }
 

@@ -190,7 +190,8 @@ fn format_table(quotas: &[Quota]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// Compares the recorded usage with the sizes of all files, and corrects it if `repair` is set.
+/// Compares the usage in the GFS2 quota records with the space that each user's and group's files occupy, and
+/// corrects the records if `repair` is set.
 fn check(place: &Path, repair: bool) -> Result<String, CommandError> {
     let root = mounted::mount_point(place)?;
     let recorded: BTreeMap<Account, u64> =

@@ -37,8 +37,8 @@ pub struct Leases {
     /// Locked per parent directory, so that a name refers to the same inode from its resolution until its
     /// change.
     directories: StripedLocks,
-    /// A deferred changelog update has failed. No more delegations are granted, so clients wait for the
-    /// replies to their updates.
+    /// An AFR changelog update that a client had postponed, assuming success, has failed. The brick then
+    /// grants no more lock delegations, so clients wait for the replies to their updates.
     has_failed: AtomicBool,
 }
 
@@ -54,7 +54,8 @@ struct Incoming<'a> {
     xid: u32,
     request: &'a Request<'a>,
     payload: &'a [u8],
-    /// The request arrived in a compound call, so its client accepts leases.
+    /// The request arrived in a compound call (Lockstep's RPC that adds lease handling to a file operation),
+    /// so its client accepts leases.
     is_compound: bool,
 }
 
@@ -107,9 +108,9 @@ impl Brick {
         self.park_if_lagging(incoming).map_or(done, |answer| (answer, Statement::default()))
     }
 
-    /// Suspends a request that has just read metadata which a lease holder has changed but whose kernel may
-    /// not show the change yet. The check follows the read, because a change could slip in between an earlier
-    /// check and the read.
+    /// Suspends a request that has just read metadata, if a client that holds a lease has changed that
+    /// metadata and its own kernel may still show the old value. The check comes after the read, because a
+    /// change could slip in between an earlier check and the read.
     fn park_if_lagging(&self, incoming: &Incoming<'_>) -> Option<Response> {
         // Self-heal and rebalance show nothing to applications.
         if incoming.call.caller.pid < 0 || !self.leases.table().has_lagging() {
@@ -161,7 +162,8 @@ impl Brick {
         table.grant(client, gfid, !refuses && !self.locks.has_other_clients(&gfid, client))
     }
 
-    /// The gfids that the names in a request currently resolve to.
+    /// Looks up the directory entries that a request refers to, and returns the gfids of those that currently
+    /// exist on the brick.
     fn resolve_names(&self, reach: &Footprint<'_>) -> impl Iterator<Item = Gfid> {
         reach.names().filter_map(|(directory, name)| self.resolve(&directory, name).ok()?)
     }

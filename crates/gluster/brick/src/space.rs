@@ -12,7 +12,7 @@ use crate::outcome::Outcome;
 /// The amount of disk space that clients may not use.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reserve {
-    /// A percentage of the file system's size.
+    /// `storage.reserve` given as a percentage of the size of the brick's file system.
     Percent(f64),
     Bytes(u64),
 }
@@ -39,7 +39,7 @@ impl ReserveState {
         self.is_reached.store(reserved > 0 && disk.f_bfree <= reserved, Ordering::Relaxed);
     }
 
-    /// The result of the last [`Brick::check_reserve`].
+    /// Whether the brick's free space had fallen to `storage.reserve` at the last [`Brick::check_reserve`].
     pub fn is_reached(&self) -> bool {
         self.is_reached.load(Ordering::Relaxed)
     }

@@ -40,9 +40,9 @@ pub enum TopOp {
 /// A file's score in one ranking of `volume top`.
 #[derive(Clone, Copy, Debug)]
 pub struct TopScore {
-    /// A call count, or a throughput in MB/s.
+    /// The figure by which `gluster volume top` ranks the file: a number of calls, or a throughput in MB/s.
     pub value: u64,
-    /// When the file's score was last updated.
+    /// When the file's entry in a `gluster volume top` ranking was last updated.
     pub at: SystemTime,
 }
 
@@ -227,8 +227,8 @@ impl Brick {
         self.statistics.record(request, response, latency);
     }
 
-    /// Returns the cumulative profile and that of the current interval. With `starts_interval`, also starts a
-    /// new interval.
+    /// Returns the brick's statistics for `gluster volume profile`: the cumulative ones, and those of the
+    /// current interval. With `starts_interval`, also starts a new interval.
     pub fn profile(&self, starts_interval: bool) -> [Period; 2] {
         self.statistics.profile(starts_interval)
     }

@@ -84,7 +84,7 @@ pub enum Default {
     Volfile(&'static str),
     /// The translator's built-in default, which is not written into volfiles.
     Translator(&'static str),
-    /// No default. `volume get` shows `(null)`.
+    /// The volume option has no default value, so `gluster volume get` shows `(null)`.
     Absent,
     /// No default, and `volume get VOLUME all` omits the option.
     Unlisted,
@@ -93,25 +93,25 @@ pub enum Default {
 /// The type and range of an option's values.
 #[derive(Clone, Copy, Debug)]
 pub enum ValueType {
-    /// Any string.
+    /// The volume option accepts any string.
     Any,
-    /// `on`, `off` or one of their synonyms.
+    /// The volume option accepts `on`, `off` or one of their synonyms.
     Boolean,
-    /// An integer in this inclusive range.
+    /// The volume option accepts an integer between these bounds, inclusive.
     Int(i64, i64),
-    /// A size in this range of bytes, with an optional unit.
+    /// The volume option accepts a size between these bounds in bytes, written with an optional unit.
     Size(i64, i64),
-    /// A duration in this range of seconds, with an optional unit.
+    /// The volume option accepts a duration between these bounds in seconds, written with an optional unit.
     Seconds(i64, i64),
-    /// A percentage from 0 to 100.
+    /// The volume option accepts a percentage from 0 to 100.
     Percent,
-    /// A percentage or a size.
+    /// The volume option accepts a percentage or a size.
     PercentOrSize,
-    /// An absolute path.
+    /// The volume option accepts an absolute path.
     Path,
-    /// A comma-separated list of host names and addresses, with wildcards.
+    /// The volume option accepts a comma-separated list of host names and addresses, with wildcards.
     Addresses,
-    /// One of these words, in any case.
+    /// The volume option accepts one of these words, in upper or lower case.
     OneOf(&'static [&'static str]),
 }
 
@@ -120,7 +120,7 @@ pub enum ValueType {
 pub enum Since {
     /// Only the servers must support this op-version. Clients can be older.
     Bricks(u32),
-    /// Both the servers and the clients must support this op-version.
+    /// The volume option requires this op-version on both the servers and the clients.
     Clients(u32),
 }
 

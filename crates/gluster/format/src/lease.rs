@@ -46,7 +46,8 @@ structures! {
         /// The deferred requests that the brick executes before the call's own request. The client has
         /// already predicted their results.
         deferred: Listing<Deferred<'a>>,
-        /// The leases that the client returns with this call, after its deferred requests.
+        /// The inodes whose leases the client gives back with this call. They are given back after the
+        /// postponed requests that the call also carries.
         returned: Listing<Gfid>,
         survey: Option<Survey>,
         procedure: Option<Fop>,
@@ -61,7 +62,8 @@ structures! {
     /// inode's current state.
     Grant<'a> {
         gfid: Gfid,
-        /// No other client can change the inode, or its entries, until the lease is returned.
+        /// The brick grants the client a lease on the inode: no other client can change the inode, or its
+        /// directory entries, until the lease is returned.
         is_leased: bool,
         /// In addition to the lease, no other client holds or can get an INODELK or ENTRYLK on the inode.
         is_delegated: bool,
@@ -96,7 +98,8 @@ impl Compound<'_> {
 const STATEMENT_MARKER: i32 = i32::MIN;
 
 impl<'a> Statement<'a> {
-    /// Encodes the results of a compound call: this statement, followed by `reply`.
+    /// Encodes a brick's answer to a compound call (Lockstep's RPC that adds lease handling to a file
+    /// operation): a marker, this lease information, and then the operation's own `reply`.
     pub fn encode_with_reply(&self, reply: &[u8]) -> Vec<u8> {
         let mut results = Vec::with_capacity(1024);
         STATEMENT_MARKER.write(&mut results);
@@ -122,7 +125,8 @@ impl<'a> Statement<'a> {
 structures! {
     /// A request that the client has postponed, and sends piggybacked on a later compound call.
     Deferred<'a> {
-        /// For an OPEN, the descriptor number that the client chose.
+        /// If the postponed request is an OPEN, the descriptor number that the client chose itself instead of
+        /// waiting for the brick to assign one.
         fd: Option<i64>,
         /// The encoded RPC call, without its record mark.
         call: Bytes<'a>,

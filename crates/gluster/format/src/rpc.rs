@@ -57,7 +57,7 @@ pub const ATIME: u32 = 4;
 /// (`features.utime`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct CallTime {
-    /// Seconds since the Unix epoch.
+    /// The whole seconds of the call's timestamp, counted from the Unix epoch.
     pub s: u64,
     pub nsec: u32,
     /// A mask of the timestamps to update (`MDATA_*`): the inode's ctime (1), mtime (2) and atime (4), and

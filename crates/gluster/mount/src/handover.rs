@@ -23,7 +23,7 @@ const MOUNT_ID: &str = "mount-id";
 pub struct HandoverStore {
     supervisor: Mutex<Supervisor>,
     inherited: Vec<HandoverRecord>,
-    /// A previous worker has already mounted the volume.
+    /// This worker process replaces an earlier one, which has already mounted the GlusterFS volume.
     pub is_successor: bool,
 }
 
@@ -69,8 +69,8 @@ impl HandoverStore {
         Ok(id)
     }
 
-    /// The volfile that the previous worker process used last, so that a restart does not depend on a volfile
-    /// server.
+    /// Returns the volfile that the mount's previous worker process used last. It is kept so that a restarted
+    /// worker does not depend on a volfile server.
     pub fn volfile(&mut self) -> io::Result<Option<String>> {
         self.text(VOLFILE)
     }

@@ -82,8 +82,9 @@ impl KernelCache {
         Self { notifier: server.notifier(), device, can_expire, nodes, cached: Mutex::default() }
     }
 
-    /// The cache timeout that leases allow for a node's attributes, or for `name` in it. Records the entry
-    /// for invalidation. Returns `None` if not all bricks grant leases.
+    /// Returns how long the kernel may cache the attributes of FUSE inode `node`, or its directory entry
+    /// `name`, under the leases that the bricks have granted. Remembers the item, so that a lease recall can
+    /// invalidate it. Returns `None` if not all bricks grant leases.
     pub fn timeout(
         &self,
         connections: &BrickConnections,
@@ -109,7 +110,8 @@ impl KernelCache {
         Some(timeout)
     }
 
-    /// The remaining lease time on a node; `None` if not all bricks grant leases.
+    /// How much longer the bricks' leases on the FUSE inode `node` remain valid; `None` if not all bricks
+    /// grant leases.
     pub fn lease_left(
         &self,
         connections: &BrickConnections,

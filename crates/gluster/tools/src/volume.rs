@@ -13,7 +13,7 @@ use crate::bricks::{self, ReplicaOptions};
 use crate::session::{Cli, Failure, usage_error};
 use crate::{names, syntax, xml};
 
-/// Runs a `volume` subcommand and returns its output.
+/// Runs the subcommand `verb` of `gluster volume` with the arguments `rest`, and returns the text to print.
 ///
 /// # Errors
 /// If the arguments are invalid or the command fails.
@@ -56,7 +56,7 @@ pub fn command(gluster: &Cli, verb: &str, rest: &[&str]) -> Result<String, Failu
 struct Messages<'a> {
     /// The command's name in a failure message, such as `volume set`.
     command: &'a str,
-    /// The complete text output on success.
+    /// The complete text that the `gluster volume` command prints on success.
     done: &'a str,
     /// The value of the `cliOp` element in XML output. If `None`, the whole result goes into `opErrstr`.
     element: Option<&'static str>,

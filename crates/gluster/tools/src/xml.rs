@@ -17,11 +17,11 @@ const READ_PERF: u32 = 6;
 /// A node of an XML document.
 #[derive(Clone, Debug)]
 pub enum Node {
-    /// An element that contains text.
+    /// An XML element, given as its name and its text.
     Text(&'static str, String),
-    /// An element that contains other nodes.
+    /// An XML element, given as its name and its children.
     Group(&'static str, Vec<Node>),
-    /// A preformatted line, written without escaping.
+    /// A line of XML that is already formatted, and is written without escaping.
     Line(String),
 }
 
@@ -62,17 +62,19 @@ fn document(result: i32, errno: u32, error: &str, inside: Vec<Node>) -> String {
     to
 }
 
-/// An XML document that reports success and contains these elements.
+/// Formats the `gluster --xml` output of a successful command, with the command-specific elements `inside`.
 pub fn done(inside: Vec<Node>) -> String {
     document(0, 0, "", inside)
 }
 
-/// An XML document that has only a result and a message.
+/// Formats the `gluster --xml` output of a command that reports only whether it succeeded (`is_done`) and the
+/// message `text`.
 pub fn message(is_done: bool, text: &str) -> String {
     outcome(is_done, text, Vec::new())
 }
 
-/// An XML document with a result, a message and command-specific elements.
+/// Formats the `gluster --xml` output of a command: whether it succeeded (`is_done`), the message `text`, and
+/// the command-specific elements `inside`.
 pub fn outcome(is_done: bool, text: &str, inside: Vec<Node>) -> String {
     if is_done { document(0, 0, text, inside) } else { document(-1, INTERNAL, text, inside) }
 }
@@ -149,11 +151,11 @@ fn volume_info(volume: &Volume) -> Node {
 pub enum StatusView {
     /// The table of brick and self-heal processes, which `volume status` shows by default.
     Processes,
-    /// `detail`: the bricks' file systems.
+    /// `gluster volume status … detail`, which describes each brick's file system.
     Disks,
-    /// `clients`: the bricks' connections.
+    /// `gluster volume status … clients`, which lists the clients connected to each brick.
     Clients,
-    /// `tasks`: the rebalance or `remove-brick`.
+    /// `gluster volume status … tasks`, which shows the volume's rebalance or `remove-brick`.
     Tasks,
 }
 

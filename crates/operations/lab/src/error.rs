@@ -5,7 +5,8 @@ use std::io;
 /// Why a command failed. It is printed on stderr after the program's name, and the exit status is 1.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request is invalid or cannot be carried out now. The message names the cause and the remedy.
+    /// A `lockstep lab` command is invalid or cannot be carried out now. The message names the cause and the
+    /// remedy.
     #[error("{0}")]
     Refused(String),
     /// A system call failed.

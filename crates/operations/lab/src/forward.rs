@@ -43,7 +43,7 @@ pub struct ForwardArgs {
     /// Stop forwarding this port
     #[arg(long, value_name = "PORT", conflicts_with_all = ["port", "target", "background"])]
     stop: Option<u16>,
-    /// Run as the process that --background starts
+    /// Internal: marks the child process that --background starts
     #[arg(long, hide = true)]
     detached: bool,
 }
@@ -53,10 +53,11 @@ pub struct ForwardArgs {
 pub struct Forward {
     /// The port on the host's loopback interface.
     pub port: u16,
-    /// The name of the target server, which may have been deleted since.
+    /// The name of the test lab's container to which the port is forwarded. The container may have been
+    /// deleted since.
     pub server: String,
     pub server_port: u16,
-    /// The process that relays the connections.
+    /// The host process that relays connections from the forwarded port to the test lab's container.
     pub process: Process,
 }
 

@@ -7,24 +7,25 @@ use crate::Severity;
 /// The name, severity and explanatory texts of one kind of lint finding ([`Code`]).
 pub(crate) struct Entry {
     pub name: &'static str,
-    /// The highest severity that a finding with this code can have.
+    /// The highest severity with which `lockstep lint` can report this kind of problem.
     pub severity: Severity,
     pub summary: &'static str,
     background: &'static str,
-    /// The default advice, for findings that have none of their own.
+    /// The advice on how to fix this kind of lint finding, used when an individual finding has no advice of
+    /// its own.
     pub mend: &'static str,
 }
 
 macro_rules! codes {
     ($($code:ident $name:literal $severity:ident $summary:literal $background:literal $mend:literal;)*) => {
-        /// The kind of a finding.
+        /// Identifies a kind of configuration problem that `lockstep lint` can report.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum, serde::Serialize)]
         pub enum Code {
             $(#[doc = $summary] #[value(name = $name)] #[serde(rename = $name)] $code,)*
         }
 
         impl Code {
-            /// Every code, in the order of the reference page.
+            /// Every kind of problem that `lockstep lint` can report, in the order of docs/lint-codes.md.
             pub const ALL: &[Self] = &[$(Self::$code),*];
 
             pub(crate) fn entry(self) -> super::Entry {
@@ -47,7 +48,7 @@ mod codes;
 pub use codes::Code;
 
 impl Code {
-    /// Explains the code and what to do about it, in Markdown paragraphs.
+    /// Explains this kind of lint finding and how to fix it, in Markdown paragraphs.
     pub fn explanation(self) -> String {
         let Entry { severity, summary, background, mend, .. } = self.entry();
         format!("{summary} ({severity}).\n\n{background}\n\nMend: {mend}.\n")

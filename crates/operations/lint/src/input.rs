@@ -10,10 +10,11 @@ use std::path::Path;
 pub use document::{Document, Location};
 pub use root::Root;
 
-/// The largest file that is read.
+/// The size limit for a file that `lockstep lint` reads.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The usual paths of configuration files, for placing a file that is given outside a root.
+/// The standard paths of configuration files. When `lockstep lint` is given a single file, it treats the file
+/// as if it were at the matching one of these paths.
 const USUAL_PATHS: &[&str] = &[
     "/etc/cib.xml",
     "/etc/cluster/cluster.conf",
@@ -29,15 +30,17 @@ const USUAL_PATHS: &[&str] = &[
     "/etc/sysconfig/iptables",
 ];
 
-/// What the path argument names: a server's files, or a runbook.
+/// What `lockstep lint` was asked to check: a server's configuration files, or a runbook (a document of setup
+/// commands).
 pub enum Input {
     Root(Root),
     Runbook(Document),
 }
 
 impl Input {
-    /// Classifies `path`. A directory with etc or var in it is a root, and any other stands for /etc. A file
-    /// is configuration if it has one of the usual names, and a runbook otherwise.
+    /// Decides how to lint `path`. A directory that contains etc, var or root stands for a server's root
+    /// directory, and any other for its /etc. A file is configuration if it has a standard name such as
+    /// drbd.conf, and otherwise a runbook: a document of setup commands.
     pub fn open(path: &Path) -> io::Result<Self> {
         if !fs::metadata(path)?.is_dir() {
             return Self::of_file(path);

@@ -23,7 +23,7 @@ pub trait Files {
     fn identity(&self, path: &Path) -> PathBuf;
 }
 
-/// The local file system.
+/// Reads configuration files from this machine's real file system.
 #[derive(Clone, Copy, Debug)]
 pub struct FileSystem;
 

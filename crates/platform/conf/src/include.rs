@@ -88,8 +88,8 @@ pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
     pattern[p..].iter().all(|&c| c == '*')
 }
 
-/// If the `[…]` set at the start of `pattern` matches `c`, returns the set's length. An unclosed `[` is a
-/// literal bracket.
+/// If the bracket expression `[…]` at the start of the glob `pattern` matches `c`, returns the expression's
+/// length in characters. An unclosed `[` is a literal bracket.
 fn set_matches(pattern: &[char], c: char) -> Option<usize> {
     let negated = matches!(pattern.get(1), Some('!' | '^'));
     let first = if negated { 2 } else { 1 };

@@ -19,7 +19,7 @@ pub struct FileId(u32);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Span {
     pub file: FileId,
-    /// The span's first byte, as an offset into its file.
+    /// The byte offset in a configuration file at which this range of text starts.
     pub start: usize,
     /// The end of the span, as the offset of the byte after it in its file.
     pub end: usize,
@@ -91,7 +91,8 @@ impl Sources {
         self.hidden = Some(word);
     }
 
-    /// A file's text with hidden values replaced by `*`. Byte offsets are unchanged.
+    /// A configuration file's text for display in diagnostics, with secrets (see [`Self::hide_values_of`])
+    /// replaced by `*`. Byte offsets are unchanged.
     pub fn shown(&self, file: FileId) -> String {
         let mut rest = self.text(file);
         let Some(word) = self.hidden else { return rest.to_owned() };
@@ -108,10 +109,10 @@ impl Sources {
         shown + rest
     }
 
-    /// Adds a file whose text is already in memory.
+    /// Adds a configuration file whose text is already in memory, and returns its ID.
     ///
     /// # Errors
-    /// [`ReadError::TooManyFiles`].
+    /// [`ReadError::TooManyFiles`] if the configuration already has [`FILES_MAX`] files.
     pub fn add(&mut self, path: &Path, text: String) -> Result<FileId, ReadError> {
         if self.files.len() >= FILES_MAX {
             return Err(ReadError::TooManyFiles);
@@ -122,7 +123,7 @@ impl Sources {
         Ok(id)
     }
 
-    /// The path under which a file was added.
+    /// The path of a configuration file, as it was given when the file was loaded.
     pub fn path(&self, file: FileId) -> &Path {
         &self.files[file.0 as usize].path
     }

@@ -19,11 +19,12 @@ use crate::role::Role;
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer<R> {
-    /// The handler's response.
+    /// The daemon's response to a control socket request that it understood and permitted.
     Reply(R),
     /// The request could not be decoded, for the given reason.
     NotUnderstood(String),
-    /// The client's role is too low. Never sent to root, so tools that predate roles do not receive it.
+    /// The access role of the control socket's client does not permit the request. Never sent to root, so
+    /// tools that predate access roles do not receive it.
     RoleRequired {
         /// The role that the request requires.
         needed: Role,

@@ -25,7 +25,7 @@ pub struct Call {
     reply_state: ReplyState,
 }
 
-/// Where the reply is sent.
+/// The path by which the reply to a FUSE request returns to the kernel: /dev/fuse or io_uring.
 #[derive(Debug)]
 pub(crate) enum ReplyChannel {
     /// The reply is written to the /dev/fuse descriptor that delivered the request.

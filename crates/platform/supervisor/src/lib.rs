@@ -52,13 +52,16 @@ pub fn restart() -> ! {
     std::process::exit(EXIT_RESTART)
 }
 
-/// One named record that the supervisor keeps for the next worker.
+/// A named set of bytes and file descriptors that a daemon's worker process deposits with its supervisor
+/// process, so that a restarted worker can take them over.
 #[derive(Debug)]
 pub struct HandoverRecord {
     pub name: String,
-    /// Opaque data that the worker needs to use the descriptors.
+    /// Bytes that the supervisor keeps without interpreting them, and that a restarted worker process needs
+    /// in order to use the file descriptors stored with them.
     pub data: Vec<u8>,
-    /// The descriptors, in the order in which they were stored.
+    /// The file descriptors that a worker process deposited with its supervisor, in the order in which it
+    /// passed them.
     pub fds: Vec<OwnedFd>,
 }
 
@@ -124,7 +127,7 @@ impl Supervisor {
         Ok((bytes, fds))
     }
 
-    /// Sends a request and checks that the reply is `DONE`.
+    /// Sends a message and file descriptors to the supervisor process, and fails unless it replies `DONE`.
     fn request(&mut self, message: &Message<'_>, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         let (bytes, _) = self.exchange(message, fds)?;
         let reply = Message::decode(&bytes)?;
@@ -141,7 +144,8 @@ impl Supervisor {
         self.request(&Message { kind: Kind::STORE, index: 0, name, data }, fds)
     }
 
-    /// Removes the record `name`, if it exists, and closes its descriptors.
+    /// Makes the supervisor process discard the data and close the file descriptors that were stored with it
+    /// under `name`, if any.
     ///
     /// # Errors
     /// If the supervisor cannot be reached.
@@ -158,7 +162,8 @@ impl Supervisor {
         self.request(&Message { kind: Kind::CANCEL_STOP, index: 0, name: "", data: &[] }, &[])
     }
 
-    /// Fetches copies of all records, sorted by name. The supervisor keeps its own.
+    /// Fetches copies of all data and file descriptors that worker processes have stored with the supervisor,
+    /// sorted by name. The supervisor keeps the originals.
     ///
     /// # Errors
     /// If the supervisor cannot be reached.

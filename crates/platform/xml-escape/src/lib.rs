@@ -2,14 +2,15 @@
 
 #![forbid(unsafe_code)]
 
-/// The characters to escape in addition to `&`, `<` and `>`. The originals differ in this.
+/// Selects the characters to escape in XML in addition to `&`, `<` and `>`. The upstream tools whose output
+/// Lockstep reproduces differ in this.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Style {
-    /// None, as libxml2 writes the text of an element.
+    /// Escapes nothing beyond `&`, `<` and `>`, as libxml2 does in the text of an element.
     Text,
-    /// Double quotes, tabs and line ends, as libxml2 writes an attribute value.
+    /// Also escapes double quotes, tabs and line ends, as libxml2 does in an attribute value.
     Attribute,
-    /// Both kinds of quotes, as `drbdadm dump-xml` writes text and attribute values.
+    /// Also escapes single and double quotes, as `drbdadm dump-xml` does in text and attribute values.
     Quotes,
 }
 

@@ -9,7 +9,8 @@ use anyhow::Context;
 use super::files::{self, Scale};
 use crate::figure::{Figure, Goal};
 
-/// The number of operations to average over.
+/// How often the benchmark repeats a file operation, in order to average the number of FUSE requests that it
+/// causes.
 const TIMES: usize = 100;
 
 /// The number of files in the directory with which the benchmark counts the FUSE requests of a listing.

@@ -8,7 +8,8 @@ use std::path::{Component, Path, PathBuf};
 use conf::Files;
 use drbd_conf::{dump, load_from};
 
-/// The virtual path of the main configuration file.
+/// The path under which the fuzzed DRBD parser finds its main configuration file. The file exists only in
+/// memory.
 const MAIN: &str = "/etc/drbd.conf";
 
 /// An in-memory set of configuration files, by path.

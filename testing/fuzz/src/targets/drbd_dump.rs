@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use drbd_format::meta::Placement;
 use drbd_tools::meta_disk::{Dump, MetaDisk};
 
-/// The size of the disk against which dumps are validated.
+/// The size of the imaginary disk against which the fuzzer validates DRBD meta-data dumps.
 const DISK_BYTES: u64 = 64 << 20;
 
 /// An empty meta-data disk for fuzzing the DRBD dump parser, which uses only the disk's size.

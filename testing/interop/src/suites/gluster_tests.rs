@@ -30,12 +30,13 @@ const NEEDS: &[Need] = &[
     Need::Program("getfattr"),
 ];
 
-/// The reason for skipping when no source tree is given.
+/// The reason reported for skipping GlusterFS's own test scripts when `--source` names no GlusterFS source
+/// tree.
 const NO_SOURCE: &[Need] = &[Need::Absent(
     "no source tree of GlusterFS: `git clone --depth 1 --branch v10.3 https://github.com/gluster/glusterfs DIR`, then `--source DIR`",
 )];
 
-/// The time limit of one script.
+/// The time limit for running one of GlusterFS's own test scripts.
 const TIMEOUT: Duration = Duration::from_secs(400);
 
 /// The time that a GlusterFS test script gets beyond its own limit, for setting up and tearing down its
@@ -53,7 +54,8 @@ macro_rules! scripts {
     };
 }
 
-/// The scripts that need only the CLI, mounts and a shell, and that test features which Lockstep has.
+/// Those of GlusterFS's own test scripts that are run against Lockstep. They need only the CLI, mounts and a
+/// shell, and test only features that Lockstep has.
 const SCRIPTS: &[Scenario<Stage>] = scripts![
     "basic/acl/acl-inherit.t" "basic/afr/add-brick-self-heal.t" "basic/afr/afr-up.t" "basic/afr/arbiter-cli.t"
     "basic/afr/arbiter.t" "basic/afr/gfid-self-heal.t" "basic/afr/heal-info.t" "basic/afr/metadata-self-heal.t"
@@ -77,7 +79,7 @@ const SCRIPTS: &[Scenario<Stage>] = scripts![
     "performance/quick-read.t"
 ];
 
-/// Runs the selected scripts and returns whether none failed.
+/// Runs the selected test scripts from GlusterFS's source tree, and returns whether none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     let source = selection.source.as_ref().filter(|source| source.join("tests/include.rc").is_file());
     let Some(source) = source else {

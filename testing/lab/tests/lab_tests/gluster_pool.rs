@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use testing_lab::{TestLab, can_run};
 
-/// The timeout of these tests' waits. Generous, for loaded machines.
+/// How long the GlusterFS pool tests wait for an expected state before they fail. It is generous, to allow
+/// for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]

@@ -3,7 +3,8 @@
 use serde_json::Value;
 use testing_lab::{TestLab, can_run};
 
-/// Returns the line that starts with `begins`, ignoring the network lines drawn before it.
+/// Returns the line of `lockstep lab show` output that starts with `begins`, ignoring the ASCII drawing of
+/// networks at its left.
 fn line<'a>(text: &'a str, begins: &str) -> &'a str {
     let without_rails = |line: &'a str| line.trim_start_matches(['|', ':', 'o', '-', 'x', ' ']);
     let found = text.lines().find(|line| without_rails(line).starts_with(begins));

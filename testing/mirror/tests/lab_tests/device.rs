@@ -10,8 +10,8 @@ const DISKS: [(&str, &str); 2] = [("drbd0", "/dev/xvdb1"), ("drbd1", "/dev/xvdf1
 
 const MIB: usize = 1 << 20;
 
-/// Checks that the node has udev's owner and mode, that every symlink leads to it, and that only a Primary's
-/// can be opened.
+/// Checks that /dev/drbd0 has the owner and mode that udev would give it, that all its symlinks lead to it,
+/// and that it can be opened only on a Primary.
 #[track_caller]
 fn check_names(pair: &Pair, is_primary: bool) {
     let names = ["drbd0", "drbd_web", "drbd/by-res/r0/0", "drbd/by-disk/xvdb1"];

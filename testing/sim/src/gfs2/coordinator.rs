@@ -14,7 +14,8 @@ use super::stack::{Event, Message};
 use crate::cluster::world::WorldEvent;
 use crate::world::MS;
 
-/// The pause between attempts to connect to a member.
+/// How long the simulated node that decides lockspace membership waits before it tries again to connect to
+/// another node.
 const RECONNECT_INTERVAL: u64 = 50 * MS;
 
 /// The state of the simulated lockspace coordinator for one membership view.
@@ -94,7 +95,8 @@ impl World {
         }
     }
 
-    /// Passes a member's lockspace reports to the coordinator, and sends any updates that follow.
+    /// Delivers a node's reports of its DLM lockspaces to the simulated node `at`, which decides lockspace
+    /// membership, and sends any membership updates that result.
     pub fn receive_report(
         &mut self,
         at: usize,

@@ -41,8 +41,8 @@ pub enum Event {
     Notice(usize, Upcall),
     /// The client returns a recalled lease.
     ReturnLease(usize, Gfid),
-    /// A timer on this simulated connection expires, and the client sends the requests that are still
-    /// deferred.
+    /// A timer on this simulated connection expires, and the GlusterFS client sends the requests that it had
+    /// postponed in order to piggyback them on a later call.
     Linger(usize),
     /// A numbered tick of the simulated timer that drives the bricks' lease timeouts and clients' renewals.
     Tick(u32),
@@ -79,7 +79,8 @@ pub struct Connection {
     /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
     pub waiting: Vec<(u32, oneshot::Sender<RawReply>, Option<InFlightCall>)>,
-    /// The client's lease session, if leases were negotiated.
+    /// The simulated client's state for the caching leases that it holds through this connection, if it
+    /// negotiated leases with the brick.
     pub session: Option<Session>,
     pub is_lingering: bool,
     /// The arrival time of the last message in each direction, indexed by `TO_BRICK` and `TO_CLIENT`.
@@ -136,9 +137,10 @@ pub struct World {
     /// At least one fault has been injected.
     pub had_fault: bool,
     pub had_power_cut: bool,
-    /// The inodes that a brick had removed before it lost power.
+    /// The inodes that a simulated brick had removed before it lost power. They are remembered because the
+    /// power cut may undo the removal.
     pub once_removed: Vec<Id>,
-    /// The inodes that a brick has lost in a power cut.
+    /// The inodes that were on a simulated brick before a power cut and were missing from it afterwards.
     pub uncreated: Vec<Id>,
     /// The pairs of simulated client and brick between which a test script has cut the network.
     pub cuts: Vec<(usize, usize)>,
@@ -200,7 +202,8 @@ impl World {
         }
     }
 
-    /// Advances the clock by 1 ns, and returns a time that no other caller gets.
+    /// Advances the simulated clock by 1 ns and returns the new time, so that every call gets a unique
+    /// timestamp.
     pub const fn tick(&mut self) -> u64 {
         self.now += 1;
         self.now
@@ -230,7 +233,8 @@ impl World {
         self.links[client].to[brick] == Some(connection)
     }
 
-    /// Handles the next event. Returns false, and advances the clock, if there is none up to `until`.
+    /// Processes the simulation's next scheduled event. If none is due by the simulated time `until`,
+    /// advances the clock to that time and returns false.
     pub fn step(&mut self, until: u64) -> bool {
         if self.queue.next_time().is_none_or(|time| time > until) {
             self.now = self.now.max(until);
@@ -332,7 +336,8 @@ impl World {
         }
     }
 
-    /// Replies to blocked lock requests that have been granted.
+    /// Sends the simulated clients the replies to lock requests that had blocked and that a brick has now
+    /// granted.
     fn grant(&mut self, mut turns: Vec<PendingReply>) {
         // Sort for determinism: the brick keeps locks in hash tables.
         turns.sort_by_key(|ticket| ticket.xid);

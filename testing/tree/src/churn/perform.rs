@@ -57,7 +57,8 @@ impl Performer {
         }
     }
 
-    /// Executes one operation, and returns the system call's result.
+    /// Executes one operation of the random test workload, such as a link or an unlink, on the real file
+    /// system, and returns the system call's result.
     pub fn perform(&mut self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::Make { path, new, mode } => self.make(path, new, Mode::from_raw_mode(*mode)),
@@ -116,7 +117,8 @@ impl Performer {
         }
     }
 
-    /// Executes an operation that changes attributes.
+    /// Executes an operation of the random test workload that changes a file's attributes, such as chmod or
+    /// chown.
     fn set(&self, operation: &Operation) -> Result<(), Errno> {
         match operation {
             Operation::SetMode { path, mode } => {

@@ -5,7 +5,8 @@ use anyhow::ensure;
 use crate::demo::story::Story;
 use crate::demo::tutorial::block;
 
-/// Changes a page fifty times, and checks each time that both web servers serve the new version.
+/// A shell script for the demo. It rewrites a web page on the shared GFS2 fifty times, and checks each time
+/// that both web servers return the new version.
 const CHANGES: &str = "for i in $(seq 50); do echo $i > /clustered/index.html; \
                        [ \"$(curl -s drbd0 drbd1 | xargs)\" = \"$i $i\" ] || echo \"$i is not served\"; done";
 

@@ -15,7 +15,8 @@ const FILES_MIN: usize = 100;
 /// The directory in which the demo's background writer creates its files.
 const LOGGED: &str = "/drbd/log";
 
-/// The checksums of the acknowledged files, and the time of the power cut.
+/// The checksums of the files that the demo's background writer had fsynced before the Primary's power was
+/// cut, and the time of that cut.
 pub(super) struct Acknowledged {
     lines: Vec<String>,
     cut: Instant,
@@ -63,7 +64,8 @@ impl Story<'_> {
         Ok(())
     }
 
-    /// Verifies in drbd0 the checksums of the files that a writer acknowledged.
+    /// Checks on the demo's node drbd0 that the files fsynced before the power cut are intact. `lines` holds
+    /// their checksums in sha256sum(1) format.
     pub(super) fn check_acknowledged(&self, lines: &[String]) -> anyhow::Result<()> {
         let count = lines.len();
         self.screen.typed("drbd0#", "sha256sum --quiet -c acknowledged");

@@ -155,7 +155,8 @@ impl Screen<'_> {
         }
     }
 
-    /// Renders the instances of a clone. Returns `true` if none is active.
+    /// Appends the `crm status` lines for the instances of a clone resource to `text`. Returns `true` if no
+    /// instance is active.
     fn copies(&self, text: &mut String, set: &CloneSet<'_>, held: &[(bool, &str)]) -> bool {
         let (mut nodes, mut number) = ([const { String::new() }; 3], 0);
         for node in &self.status.nodes {
@@ -212,7 +213,8 @@ impl Screen<'_> {
         }
     }
 
-    /// Renders one primitive: its instance on `node`, or all its instances if no node is given.
+    /// Appends the `crm status` lines of one primitive resource to `text`: its instance on `node`, or all its
+    /// instances if no node is given.
     fn primitive(&self, text: &mut String, element: &Element, indent: &str, node: Option<&String>) {
         let id = element.id();
         let parts = ["class", "provider", "type"].into_iter().filter_map(|part| element.get(part));
@@ -393,7 +395,8 @@ mod tests {
         config.set_pair("cluster_property_set", name, Some(value));
     }
 
-    /// Builds a status from each node's running resources, such as `("a", "one disk=Promoted")`.
+    /// Builds a cluster status for a test from pairs of a node name and the resources that run on it. For
+    /// example, `("a", "one disk=Promoted")` means that node `a` runs `one` and has promoted `disk`.
     fn status(nodes: &[(&str, &str)]) -> Status {
         let report = |input: &str| {
             let instance = |word: &str| {

@@ -7,9 +7,11 @@ use crate::connection::protocol_version::offered_features;
 use crate::context::Context;
 use crate::event::{Action, Integrity};
 
-/// The settings of the driver's packet codec.
+/// The DRBD state machine's record of the protocol version, features and digests with which packets are
+/// encoded.
 ///
-/// Invariant: the driver has the same settings, because every change emits an action before the next packet.
+/// Invariant: the I/O code that encodes the packets has the same settings, because every change is sent to it
+/// as an action before the next packet.
 #[derive(Debug)]
 pub struct CodecSettings {
     /// The highest protocol version that this node offers.
@@ -40,7 +42,8 @@ impl CodecSettings {
         self.agreed
     }
 
-    /// Switches both sockets to `agreed`.
+    /// Makes DRBD's data socket and meta socket encode packets with the protocol version and features
+    /// negotiated with the peer.
     pub fn agree(&mut self, ctx: &mut Context, agreed: Agreed) {
         self.agreed = agreed;
         ctx.out.push(Action::Agree { agreed });

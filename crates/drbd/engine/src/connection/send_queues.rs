@@ -16,9 +16,10 @@ const WAITING_PACKET_BYTES: u64 = 256;
 #[derive(Clone, Copy, Debug)]
 struct Stall {
     socket: SocketId,
-    /// When the socket last accepted data, or when the last `timeout` period expired.
+    /// The start of the current wait for a blocked socket: when the socket last accepted data, or when DRBD's
+    /// net option `timeout` last expired for it.
     since: Instant,
-    /// The number of `timeout` periods that have expired without progress.
+    /// How many times DRBD's net option `timeout` has expired while the blocked socket accepted no data.
     periods: u32,
 }
 

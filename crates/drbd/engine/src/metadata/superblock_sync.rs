@@ -18,7 +18,8 @@ pub struct SuperblockSync {
     /// The UUID that applications have seen, to fall back to if the disk fails before the newest current UUID
     /// is durable.
     fallback_uuid: u64,
-    /// The version that records the end of the latest resync from this disk.
+    /// The version number of the in-memory superblock that first records the end of the latest resync with
+    /// this disk as its source.
     resync_end_version: u64,
 }
 
@@ -49,7 +50,7 @@ impl SuperblockSync {
         self.durable >= version
     }
 
-    /// Whether all changes of the superblock so far are durable.
+    /// Whether every change made to the in-memory DRBD superblock has been written durably to disk.
     pub fn is_clean(&self) -> bool {
         self.is_durable(self.version)
     }
@@ -81,7 +82,8 @@ impl SuperblockSync {
         self.uuid_version = self.version;
     }
 
-    /// Records that a resync from this disk has ended, which the superblock must show.
+    /// Marks the DRBD superblock as needing a write because a resync with this disk as its source has ended,
+    /// and remembers which version of the superblock records that.
     pub fn resync_ended(&mut self) {
         self.mark_dirty();
         self.resync_end_version = self.version;

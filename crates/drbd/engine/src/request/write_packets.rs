@@ -27,7 +27,7 @@ pub(crate) struct WritePackets {
     flags: DataFlags,
     /// The packet carries explicit zeroes, because the peer supports neither `P_ZEROES` nor `P_TRIM`.
     is_zero_filled: bool,
-    /// The maximum length of one packet's range.
+    /// The most sectors that one DRBD packet may cover. A longer write is split into several packets.
     sectors_max: u64,
 }
 

@@ -131,7 +131,7 @@ impl Resource {
         }
     }
 
-    /// Logs how much data the checksums saved.
+    /// Logs how much data a checksum-based resync (`csums-alg`) avoided transferring.
     pub(crate) fn report_savings(ctx: &mut Context, minor: u32, savings: Savings, total: u64) {
         if let Some(line) = savings.summary(total) {
             ctx.info(format_args!("drbd{minor}: {line}"));

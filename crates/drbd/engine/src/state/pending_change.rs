@@ -24,7 +24,8 @@ pub enum PendingStateChange {
     Resync {
         ticket: CommandId,
         volume: u16,
-        /// The requested local state: `StartingSyncS`, `StartingSyncT`, or `VerifyS` for a verify.
+        /// The connection state that this node asks to enter: `StartingSyncS` or `StartingSyncT` for a full
+        /// resync, or `VerifyS` for an online verify.
         side: ConnectionState,
     },
     /// A detach of the local disk.
@@ -34,7 +35,8 @@ pub enum PendingStateChange {
 }
 
 impl PendingStateChange {
-    /// Whether this change conflicts with a concurrent request from the peer for `volume`.
+    /// Whether this node's pending state change collides with a state change that the peer requests for
+    /// `volume` at the same time. A disconnect collides on every volume, any other change only on its own.
     pub fn conflicts_with(&self, volume: u16) -> bool {
         match self {
             Self::Primary(Promotion { volume: requested, .. })

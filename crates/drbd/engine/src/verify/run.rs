@@ -116,7 +116,8 @@ impl Resource {
         }
     }
 
-    /// Continues a verify request, on the source or the target, that has acquired the resync gate.
+    /// Continues the online verify request `tag`, on the source or the target, once its range has been locked
+    /// against application writes.
     pub(crate) fn verify_gate_acquired(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if let Some(range) = device.verify.as_mut().and_then(|verify| verify.gate_acquired(tag)) {

@@ -4,7 +4,8 @@ use std::io::IsTerminal;
 
 use super::step::Step;
 
-/// Prints a hint for a step that failed with `status`, if there is one and stderr is a terminal.
+/// Prints advice on stderr after a drbdadm operation has failed with the exit status `status`, if there is
+/// advice for that failure and stderr is a terminal.
 pub fn print(step: &Step<'_>, status: u8) {
     if std::io::stderr().is_terminal()
         && let Some(hint) = hint_for(step, status)

@@ -9,7 +9,8 @@ use super::step::{Endpoints, Step, VerifyRange, VolumeRef};
 use super::verb::Verb;
 use super::{EXIT_CONFIGURATION, Selected};
 
-/// The command line and configuration from which the steps for each resource are derived.
+/// A drbdadm command line and the configuration, from which the drbdsetup and drbdmeta operations for each
+/// resource are derived.
 pub struct Plan<'c> {
     pub(super) verb: Verb,
     force: bool,
@@ -40,7 +41,8 @@ impl<'c> Plan<'c> {
         }
     }
 
-    /// This node's volumes that match the selection.
+    /// This node's volumes of the resource named on the drbdadm command line: all of them, or only the one
+    /// given as `RESOURCE/VOLUME`.
     pub fn volumes(&self, selected: Selected<'c>) -> Vec<VolumeRef<'c>> {
         let volumes = selected.resource.host(self.node).map_or(&[][..], |host| &host.volumes);
         volumes
@@ -68,7 +70,7 @@ impl<'c> Plan<'c> {
         }
     }
 
-    /// This node's address for a resource.
+    /// This node's replication address for a DRBD resource, as written in drbd.conf.
     pub fn own_address(&self, resource: &Resource) -> Option<String> {
         Some(resource.host(self.node)?.address.as_ref()?.written.clone())
     }
@@ -101,7 +103,8 @@ impl<'c> Plan<'c> {
         }
     }
 
-    /// The steps for one resource. `up` and `adjust` are planned by `Stages` instead.
+    /// Translates the drbdadm command into the drbdsetup and drbdmeta operations to run for one resource.
+    /// `up` and `adjust` are translated by `Stages` instead.
     pub fn steps(&self, selected: Selected<'c>) -> Result<Vec<Step<'c>>, u8> {
         let resource = selected.resource;
         let volumes = self.volumes(selected);

@@ -29,7 +29,8 @@ pub(super) struct Buffer {
     /// For a modified bitmap block, its last committed contents. Blocks freed since then must not be
     /// reallocated, because after a crash they would still belong to their previous inode.
     pub(super) committed: Option<Block>,
-    /// ID of the last attempt that saved this buffer in its undo log.
+    /// The ID of the latest attempt at a file system operation that saved this buffer in its undo log, from
+    /// which the buffer is restored if that attempt is rolled back.
     pub(super) saved_by: u64,
     /// The glock that protects the block, or `None` until a transaction first uses the block.
     pub(super) glock: Option<LockName>,

@@ -21,7 +21,7 @@ struct Node {
 pub struct Model {
     nodes: BTreeMap<u64, Node>,
     root: u64,
-    /// Maximum size of a file in bytes.
+    /// The size in bytes up to which the test's random operations may grow a file.
     pub size_max: usize,
 }
 
@@ -251,7 +251,8 @@ impl Model {
         ("chmod", result.map(drop))
     }
 
-    /// Applies one random operation to the file system, and to the model if it succeeds.
+    /// Applies one random operation to the file system under test. If it succeeds, also updates the in-memory
+    /// model of the contents that the test expects.
     pub fn step(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         match rng.u8(0..100) {
             0..25 => self.create(fs, rng),

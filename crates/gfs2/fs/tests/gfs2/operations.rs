@@ -222,7 +222,8 @@ fn switching_to_read_only_leaves_a_clean_journal() {
     crate::fsck(image.path());
 }
 
-/// The daemon dies repeatedly; each new one must recover all completed operations, committed or not.
+/// Simulates repeated crashes of a GFS2 mount's daemon. Each new daemon must recover all operations that had
+/// completed, even those not yet committed to the journal.
 #[test]
 fn restarted_daemons_redo_uncommitted_operations() {
     let file = tempfile::NamedTempFile::new().unwrap();

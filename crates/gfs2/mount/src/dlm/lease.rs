@@ -11,7 +11,8 @@ use super::{DlmClient, State};
 /// after other nodes have taken over its locks.
 pub struct LeasedDevice {
     pub device: Box<dyn Device>,
-    /// The lock manager connection that supplies the write lease.
+    /// The connection to the DLM, which supplies the write lease: this node's time-limited permission to
+    /// write to shared storage.
     pub dlm: Arc<DlmClient>,
 }
 

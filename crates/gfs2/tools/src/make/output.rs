@@ -11,7 +11,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub struct BlockWriter<'a> {
     device: &'a dyn Device,
     block_bytes: usize,
-    /// The device offset in bytes of the buffered blocks.
+    /// The byte offset on the device at which the first of the buffered blocks will be written.
     offset: u64,
     buffer: Buffer,
     buffered_bytes: usize,

@@ -34,7 +34,8 @@ impl Progress {
         }
     }
 
-    /// Reports that `step` is starting.
+    /// Updates the progress output of `mkfs.gfs2` when it begins `step`, such as writing a journal or a
+    /// resource group.
     pub fn start_step(&mut self, step: Step) {
         let (heading, count) = match step {
             Step::Journal(number) => ("Adding journals: ", Some((number + 1, self.journals))),
@@ -63,7 +64,8 @@ impl Progress {
         let _ = stdout().flush();
     }
 
-    /// Erases the counter and prints "Done" for the current stage, if there is one.
+    /// Ends the progress line of the current `mkfs.gfs2` stage, if there is one, by erasing its counter and
+    /// printing "Done".
     pub fn done(&mut self) {
         let Some((_, counted)) = self.current.take() else { return };
         if counted.is_some() {

@@ -96,7 +96,8 @@ fn addresses(rest: &[u8], kind: Option<DescriptorKind>, count: u32) -> Vec<u64> 
     addresses.take(count as usize).collect()
 }
 
-/// One row of a journal's summary: consecutive blocks with the same role.
+/// One row of the journal summary that `lockstep gfs2 show` prints: consecutive journal blocks of the same
+/// kind, such as log headers.
 #[derive(Debug)]
 struct Run {
     at: u32,

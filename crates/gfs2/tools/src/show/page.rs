@@ -17,7 +17,7 @@ pub struct Page {
 struct Field {
     name: &'static str,
     value: Value,
-    /// An explanation of the value, shown only in the text output.
+    /// An explanation of the value of a GFS2 block's field, shown in the text output but not in JSON.
     meaning: String,
 }
 
@@ -29,17 +29,18 @@ struct Table {
 }
 
 impl Page {
-    /// Adds a field. In JSON, the spaces in `name` become underscores.
+    /// Adds a named value to the report on a decoded GFS2 block. In JSON output, the spaces in `name` become
+    /// underscores.
     pub fn field(&mut self, name: &'static str, value: impl Into<Value>) {
         self.explained(name, value, "");
     }
 
-    /// Adds a field with an explanation for the text output.
+    /// Adds a named value to the report on a decoded GFS2 block. The text output shows `meaning` beside it.
     pub fn explained(&mut self, name: &'static str, value: impl Into<Value>, meaning: impl Into<String>) {
         self.fields.push(Field { name, value: value.into(), meaning: meaning.into() });
     }
 
-    /// Adds a table. The text output omits it if it has no rows.
+    /// Adds a table to the report on a decoded GFS2 block. The text output omits a table that has no rows.
     pub fn table(&mut self, name: &'static str, columns: &'static [&'static str], rows: Vec<Vec<Value>>) {
         self.tables.push(Table { name, columns, rows });
     }
@@ -55,7 +56,8 @@ impl Page {
         checked.map_err(|malformed| self.fault(malformed.to_string())).ok()
     }
 
-    /// Renders the page as a JSON object with one key per field and table, plus `faults`.
+    /// Renders a decoded GFS2 block as a JSON object with one key per field and table, plus `faults` for the
+    /// inconsistencies found.
     pub fn json(&self) -> Value {
         let key = |name: &str| name.replace(' ', "_");
         let mut object: Map<String, Value> =
@@ -76,7 +78,7 @@ impl Page {
         object.into()
     }
 
-    /// Renders the page as aligned text.
+    /// Renders the fields and tables of a decoded GFS2 block as text in aligned columns.
     pub fn text(&self) -> String {
         let width = self.fields.iter().map(|field| field.name.len()).max().unwrap_or_default();
         let mut text = String::new();

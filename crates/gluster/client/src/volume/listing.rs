@@ -35,8 +35,8 @@ pub struct DirEntry {
     pub name: Vec<u8>,
     /// The file type, as `d_type` of readdir(3).
     pub kind: u32,
-    /// The attributes on one subvolume. For a directory they are incomplete, and need a lookup on all
-    /// subvolumes.
+    /// The entry's attributes as reported by the one DHT subvolume that listed it. For a directory they are
+    /// incomplete, and need a lookup on all subvolumes.
     pub attributes: Iatt,
     /// The entry came from a lease cache, so a lookup of it needs no call.
     pub is_leased: bool,
@@ -62,7 +62,7 @@ pub(super) struct Cursor {
     subvolume: usize,
     /// The replica being read and its descriptor for the directory.
     open: Option<(usize, i64)>,
-    /// The READDIRP offset at which to continue on that replica.
+    /// The offset for the next READDIRP request to the replica from which the directory is being listed.
     offset: u64,
     /// The position in the directory listing, counted from 0, of the first entry in the buffered batch.
     first: u64,
@@ -322,7 +322,8 @@ impl Volume {
         !named.is_link
     }
 
-    /// The inode of a listed entry, if its attributes are reliable without a lookup.
+    /// Returns the inode for a directory entry from a listing, if the entry's attributes can be trusted
+    /// without a LOOKUP. That requires a non-directory that has a gfid and is on its hashed subvolume.
     pub fn inode_of_entry(&self, named: &DirEntry) -> Option<Arc<Inode>> {
         let is_known =
             named.is_hashed && named.attributes.gfid != [0; 16] && !is_directory(&named.attributes);

@@ -31,9 +31,9 @@ pub struct NewVolume {
 pub struct NewBrick {
     /// The UUID of the peer that `host` resolves to.
     pub server: Uuid,
-    /// The host name as the user typed it.
+    /// The host part of the brick's `HOST:PATH`, as the user typed it.
     pub host: String,
-    /// The directory on that server.
+    /// The path of the brick's directory on the server that hosts it.
     pub path: String,
 }
 

@@ -149,7 +149,8 @@ fn check_counts(volume: &Volume, count: usize, wanted: Option<u32>) -> Result<Op
     })
 }
 
-/// Checks that the bricks are whole replica sets, or the same number from each set.
+/// Checks that the bricks given to `remove-brick` form whole replica sets or, if the replica count is being
+/// reduced, that the same number is taken from each set.
 fn check_sets(volume: &Volume, typed: &[String], reduced_replicas: Option<u32>) -> Result<(), Refusal> {
     let all: Vec<String> = volume.bricks.iter().map(Brick::to_string).collect();
     if let Some(unknown) = typed.iter().find(|brick| !all.contains(brick)) {

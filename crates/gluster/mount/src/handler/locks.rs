@@ -51,8 +51,8 @@ impl Waiters {
     }
 }
 
-/// The granted locks, mirrored in shared memory. A record is the node ID, file handle, owner, kind, start,
-/// length and pid.
+/// The file locks that applications hold on the mount, mirrored in shared memory so that a restarted daemon
+/// can reclaim them. Each record holds the FUSE node ID, file handle, owner, kind, start, length and pid.
 pub(super) struct LockRecords {
     by_node: FxHashMap<u64, FxHashMap<[u64; 7], Slot>>,
     table: Table<7>,

@@ -50,7 +50,7 @@ pub fn raft_id(id: Uuid) -> u64 {
     id.as_u64_pair().0.max(1)
 }
 
-/// The payload of a log entry.
+/// The payload of a Raft log entry: one change to the GlusterFS pool's configuration.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct Proposal {
     /// A unique id, by which the proposing server matches the committed entry to its waiting command.
@@ -59,7 +59,8 @@ struct Proposal {
 }
 
 impl Proposal {
-    /// Decodes an entry. Returns `None` for the empty entry that a new leader appends.
+    /// Decodes the configuration change in a Raft log entry. Returns `None` for the empty entry that a new
+    /// leader appends.
     fn decode(entry: &Entry) -> Option<Self> {
         let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if is_about_members { &entry.context } else { &entry.data };
@@ -92,9 +93,10 @@ enum Event {
 /// A new version of the pool's configuration, with the changes that led to it.
 #[derive(Debug)]
 pub struct Committed {
-    /// The complete configuration.
+    /// The complete configuration of the GlusterFS trusted pool after the committed changes.
     pub pool: Arc<Pool>,
-    /// The changes since the previous state. Empty at startup and after a snapshot.
+    /// The changes committed since the previous version of the pool's configuration. Empty at startup and
+    /// after a Raft snapshot was installed.
     pub changes: Vec<Change>,
     /// Whether the configuration comes from the Raft log. Otherwise this server only found it in its store
     /// files, and may serve the volumes but must not write those files.
@@ -110,7 +112,7 @@ pub trait RaftHost: Send + 'static {
     fn changed(&self, committed: Committed);
 }
 
-/// A handle to the Raft thread.
+/// A handle to the thread with which `glusterd` replicates the trusted pool's configuration through Raft.
 #[derive(Debug)]
 pub struct Consensus {
     events: Sender<Event>,

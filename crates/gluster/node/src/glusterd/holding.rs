@@ -14,8 +14,9 @@ use super::server::Glusterd;
 use super::store_files;
 
 impl Glusterd {
-    /// The unsupported settings in glusterd.vol and in the files beside the store. The files are read on each
-    /// call, so removing one takes effect at once.
+    /// Lists the settings that Lockstep does not support in this server's glusterd.vol and in the additional
+    /// files in `glusterd`'s working directory. Those files are read on each call, so removing one takes
+    /// effect at once.
     pub(super) fn server_findings(&self) -> Vec<Finding> {
         let directory: &Path = &self.settings.directory;
         let mut found: Vec<Finding> = self.settings.findings.clone();
@@ -89,7 +90,8 @@ pub fn check_not_held(pool: &Pool, request: &Request) -> Result<(), Refusal> {
     pool.volume(name).map_or(Ok(()), |volume| check_volume(volume, component))
 }
 
-/// Refuses if an unsafe setting prevents this component from serving the volume.
+/// Refuses if the volume has a GlusterFS setting that Lockstep does not support and that the given part of
+/// Lockstep (`component`) cannot safely ignore.
 pub fn check_volume(volume: &Volume, component: Component) -> Result<(), Refusal> {
     match &volume.blocking_findings(component)[..] {
         [] => Ok(()),

@@ -128,7 +128,7 @@ impl Glusterd {
         }
     }
 
-    /// Switches to the secret and the log of another pool.
+    /// Moves this server to another trusted pool, by replacing the pool's shared secret and the Raft log.
     pub(super) fn change_pool(&self, secret: Secret, storage: RaftStorage) {
         self.pool_secret.replace(secret);
         self.consensus().replace_log(storage);

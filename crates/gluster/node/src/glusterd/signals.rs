@@ -9,7 +9,7 @@ use super::commands::Phase;
 use super::peers::PeerRequest;
 use super::server::Glusterd;
 
-/// An action that a brick performs on a signal.
+/// What `glusterd` asks a brick process to do by sending it a signal: rotate its log or write a statedump.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub enum BrickSignal {
     /// Rotate the log. The old file gets this timestamp as a suffix.

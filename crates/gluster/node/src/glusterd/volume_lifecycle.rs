@@ -42,8 +42,8 @@ impl Glusterd {
         self.propose_with_brick_paths(pool, Change::Create(Box::new(new)), &bricks, id, force)
     }
 
-    /// Prepares the bricks' directories on their servers and commits the change. Undoes the preparation on
-    /// failure.
+    /// Prepares the directories of new bricks on their servers, then commits `change` to the pool's
+    /// configuration. Undoes the preparation on failure.
     pub(super) fn propose_with_brick_paths(
         &self,
         pool: &Pool,

@@ -12,12 +12,12 @@ pub struct LinkQuality {
     pub delay_ms: f64,
     /// The maximum random deviation from the delay. Frames still stay in order.
     pub jitter_ms: f64,
-    /// The rate limit in megabits per second, or 0 for none.
+    /// The bandwidth limit of the emulated network link in megabits per second, or 0 for no limit.
     pub rate_mbit: f64,
 }
 
 impl LinkQuality {
-    /// Whether no impairment is set.
+    /// Whether the emulated network link has no delay, loss, rate limit or other impairment.
     pub fn is_perfect(&self) -> bool {
         *self == Self::default()
     }
@@ -27,7 +27,7 @@ impl LinkQuality {
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ImpairedLink {
     pub server: Uuid,
-    /// The interface's index in the server.
+    /// Which network interface of the test lab's container is impaired: the N in ethN.
     pub index: usize,
     /// The impairments of frames that the server receives.
     pub inbound: LinkQuality,

@@ -65,7 +65,7 @@ pub struct Interface<'a> {
     pub frame_bytes_max: u32,
 }
 
-/// Writes the capture of one interface.
+/// Writes the frames captured on one network interface as a pcapng file.
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
@@ -136,7 +136,8 @@ impl<W: Write> Writer<W> {
         self.written_bytes
     }
 
-    /// Writes a block: its type, its length, the body from `fill`, and the length again.
+    /// Writes a pcapng block: its type `kind`, its length, the body that `fill` produces, and the length
+    /// again.
     fn block(&mut self, kind: u32, fill: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
         self.block.clear();
         self.block.extend(kind.to_le_bytes());
@@ -178,7 +179,8 @@ fn end_of_options(body: &mut Vec<u8>) {
 mod tests {
     use super::{Direction, Frame, Interface, Writer};
 
-    /// Splits a file into block types and bodies. Panics unless it consists of complete blocks.
+    /// Splits a pcapng file into the types and bodies of its blocks. Panics unless it consists of complete
+    /// blocks.
     fn blocks(mut file: &[u8]) -> Vec<(u32, Vec<u8>)> {
         let word = |at: &[u8]| u32::from_le_bytes(at[..4].try_into().expect("four bytes"));
         let mut blocks = Vec::new();

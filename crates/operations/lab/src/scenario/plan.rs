@@ -17,7 +17,7 @@ pub struct Step {
     pub at_ms: u64,
     /// The number of the scenario file's line that scheduled this fault.
     pub line: usize,
-    /// The arguments of the `lockstep lab fault` command that this entry of the scenario's schedule executes.
+    /// The arguments of the `lockstep lab fault` command that injects this scheduled fault into the test lab.
     pub words: Vec<String>,
     /// The `lockstep lab fault` command to execute at this point of the scenario, already parsed.
     #[serde(skip)]
@@ -29,14 +29,15 @@ pub struct Step {
 pub struct Plan {
     /// The random seed from which the scenario's fault times and `one-of` choices were drawn.
     pub seed: u64,
-    /// The faults, sorted by time.
+    /// The faults that the scenario injects into the test lab, sorted by their scheduled time.
     pub steps: Vec<Step>,
 }
 
-/// Draws all times and choices of `script` from `seed`.
+/// Turns the fault scenario `script` into a fixed schedule, by deriving all its random times and choices from
+/// `seed`.
 ///
 /// # Errors
-/// The plan has too many faults.
+/// If the schedule would have too many faults.
 pub fn plan(script: &Script, seed: u64) -> Result<Plan, LineError> {
     let mut planner = Planner { random: SplitMix64(seed), steps: Vec::new() };
     for item in &script.items {

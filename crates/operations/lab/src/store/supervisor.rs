@@ -35,7 +35,7 @@ const FAILED_STARTS_MAX: u32 = 5;
 /// process.
 #[derive(Debug)]
 pub struct Descriptors {
-    /// The listener on the volume daemon's control socket.
+    /// The listener on the control socket of the FUSE daemon that serves the test lab's virtual disks.
     pub server: Server,
     /// One FUSE session per worker thread.
     pub sessions: Vec<Session>,

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::incarnation::Incarnation;
 
-/// systemd's private D-Bus socket, inside the server.
+/// The path of systemd's private D-Bus socket inside a container of the test lab.
 const SOCKET: &str = "/run/systemd/private";
 
-/// The reply timeout. systemd does not answer while it reloads its units.
+/// How long to wait for systemd's reply over D-Bus. systemd does not answer while it reloads its units.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size limit for the header fields and for the body of a received message.

@@ -17,9 +17,11 @@ pub struct Resource {
     pub name: String,
     pub at: Location,
     pub hosts: Vec<Host>,
-    /// The options as parsed, for `drbd_conf::effective`. Of repeated options the last one counts.
+    /// The DRBD resource's options in the parser's form, from which `drbd_conf::effective` computes the
+    /// values in effect. If an option is repeated, the last one counts.
     pub settings: Vec<model::Setting>,
-    /// The options by name, including those of DRBD 9. The shared secret's value is left out.
+    /// The DRBD resource's options by name, including options that only DRBD 9 has. The value of
+    /// `shared-secret` is left out.
     options: BTreeMap<String, Value>,
     /// False if the DRBD resource may have options that lint has not read, from a DRBD 9 template file or
     /// `connection` section.
@@ -29,7 +31,8 @@ pub struct Resource {
 pub struct Host {
     pub name: String,
     pub at: Location,
-    /// Whether the section names exactly one host. The address of a floating or stacked section moves.
+    /// Whether this host section of a DRBD resource names exactly one host. The address of a floating or
+    /// stacked section can move between hosts.
     pub is_fixed: bool,
     pub address: Option<(SocketAddr, Location)>,
     /// Device and backing disk of each volume.

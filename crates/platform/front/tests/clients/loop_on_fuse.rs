@@ -14,7 +14,8 @@ use crate::store::serve;
 
 const SIZE_BYTES: usize = 64 << 20;
 
-/// A FUSE file served by a thread, which exits when `stop` is dropped.
+/// A test's memory-backed FUSE file, with the thread that answers its requests. The thread exits when `stop`
+/// is dropped.
 struct Served {
     stop: OwnedFd,
     server: JoinHandle<(FuseFile, Vec<u8>)>,
@@ -89,7 +90,8 @@ fn ext4_survives_release_and_bind() {
     served.stop().0.unmount().unwrap();
 }
 
-/// A release flushes the page cache, and the next bind sees changes made to the backing store in between.
+/// Releasing a loop device must flush its page cache. When it is bound again, reads must show the changes
+/// made to its backing store in between.
 #[test]
 fn no_page_is_stale_or_lost() {
     if !can_bind("no_page_is_stale_or_lost") {

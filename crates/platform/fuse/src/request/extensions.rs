@@ -19,11 +19,12 @@ const ALIGNMENT_BYTES: usize = 8;
 pub struct Label<'a> {
     /// Name of the attribute (`security.selinux`).
     pub name: &'a OsStr,
-    /// The value of the attribute.
+    /// The security label itself, to be stored as the value of the extended attribute.
     pub value: &'a [u8],
 }
 
-/// The extensions of a request. Each list is empty unless INIT negotiated it.
+/// The optional data that the kernel appends to a FUSE request that creates an inode: security labels and
+/// supplementary groups. Each list is empty unless it was negotiated in FUSE INIT.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Extensions<'a> {
     /// The new inode's security labels, with `InitFlags::SECURITY_CTX`.
@@ -34,7 +35,8 @@ pub struct Extensions<'a> {
 }
 
 impl<'a> Extensions<'a> {
-    /// Decodes the extensions. Returns `None` if one is truncated.
+    /// Decodes the security labels and supplementary groups that the kernel has appended to a FUSE request.
+    /// Returns `None` if the data is truncated.
     pub(super) fn parse(mut bytes: &'a [u8], flags: InitFlags) -> Option<Self> {
         let mut extensions = Self::default();
         while !bytes.is_empty() {

@@ -12,8 +12,9 @@ use zerocopy::FromBytes;
 
 use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
-/// Defines a shell function that runs the implementation's own tool `name`, hiding the loop device's number
-/// and printing errors last.
+/// Returns shell code that defines a function `name`, which runs that GFS2 tool from gfs2-utils or from
+/// Lockstep, as `maker` selects. To make their outputs comparable, it hides the loop device's number and
+/// prints errors last.
 fn program(maker: Implementation, name: &str) -> String {
     let program = if maker == Implementation::Kernel { "command " } else { "$lockstep " };
     format!(
@@ -25,8 +26,8 @@ fn larger(stage: &Stage, mib: u64) -> anyhow::Result<()> {
     Ok(OpenOptions::new().write(true).open(stage.disk())?.set_len(mib << 20)?)
 }
 
-/// The blocks in which the grown images may differ: the journal, the free block counters, and `rindex`, which
-/// upstream unstuffs even if it still fits.
+/// Returns the blocks in which a GFS2 image grown by gfs2-utils may differ from one grown by Lockstep: the
+/// journal, the free block counters, and `rindex`, which upstream unstuffs even if it still fits.
 fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, ReadError> {
     let device = FileDevice::open(disk, false).map_err(|why| ReadError::NotFound(why.to_string()))?;
     let reader = Reader::new(&device)?;

@@ -29,7 +29,8 @@ const REAL: &str = "glusterfs -s gluster-00-servers --volfile-id v --attribute-t
 /// The translators of upstream's client that cache or delay operations.
 const REAL_CACHES: &str = "write-behind open-behind quick-read stat-prefetch";
 
-/// Kills the first server's bricks, one of each pair.
+/// A shell command that kills the brick processes of the first server, which hosts one brick of each replica
+/// pair of the test volume.
 const KILL_BRICK: &str =
     "kill -9 $(gluster volume status v | awk '/^Brick gluster-00/ { print $NF }' | sort -u)";
 

@@ -55,7 +55,8 @@ fn unservable() -> anyhow::Result<()> {
     })
 }
 
-/// Checks a volfile with performance and feature translators between and above the storage translators.
+/// Tests Lockstep's GlusterFS client on a volume with optional translators switched on, such as
+/// `readdir-ahead`, `nl-cache` and `features.uss`.
 fn tuning() -> anyhow::Result<()> {
     let pool = start_pool(&[GlusterFs; 2])?;
     pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep::path().display()))?;
@@ -128,7 +129,8 @@ fn same_df(pool: &Pool, path: &str) -> anyhow::Result<u64> {
     same_figures(pool, "%S %b %f %a %c %d %l", path)
 }
 
-/// Waits until `stat -f` gives the same figures for `path` with both clients, and returns the size in MiB.
+/// Waits until `stat -f` with the format `figures` prints the same for `path` on a Lockstep mount and on a
+/// GlusterFS mount of the volume. Returns the file system's size in MiB.
 fn same_figures(pool: &Pool, figures: &str, path: &str) -> anyhow::Result<u64> {
     let script = format!(
         "figures() {{ stat -f -c '{figures}' /mnt/$1/{path}; }}

@@ -14,7 +14,7 @@ const STEPS: u64 = 60;
 /// The maximum number of files that each thread of the test workload uses.
 const FILES: u64 = 8;
 
-/// The largest single write, in bytes.
+/// The size limit of one random write of the test workload, in bytes.
 const WRITTEN_MAX: u64 = 40_000;
 
 /// A deterministic pseudo-random generator (splitmix64).

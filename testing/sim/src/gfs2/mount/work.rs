@@ -83,7 +83,8 @@ impl Fs {
         })
     }
 
-    /// Writes new, unique contents to a block. The caller must hold its lock in EX.
+    /// Writes a new, unique value to a block through the simulated GFS2 mount's cache. The caller must hold
+    /// the block's lock in EX mode.
     pub async fn change(&self, block: u64) {
         let before = self.read(block).await;
         self.with(|state| {

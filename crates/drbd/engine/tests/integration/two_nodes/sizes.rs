@@ -10,7 +10,7 @@ use crate::two_nodes::pair::Pair;
 
 const IN_SYNC: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
 
-/// The initial size of each disk. `LARGE` is the size after growing.
+/// The size in bytes of each disk at the start of a resize test. `LARGE` is the size after growing.
 const SMALL: u64 = 9 << 20;
 const LARGE: u64 = 17 << 20;
 

@@ -4,8 +4,9 @@ use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState};
 use crate::glock::name::{LockKind, LockName};
 
 impl GlockTable {
-    /// Adds a holder to each glock of the latest attempt whose contents a reply can reveal, and appends its name
-    /// to `names`. Returns whether the kernel may cache the reply, because no other node is waiting for them.
+    /// Holds the inode and iopen glocks that the file system operation has just used, because its FUSE reply
+    /// may reveal what they protect, and appends their names to `names`. Returns whether the kernel may cache
+    /// the reply, which it may if no other node is waiting for these glocks.
     pub(in crate::glock) fn hold_for_reply(&mut self, names: &mut Vec<LockName>) -> bool {
         let mut is_cacheable: bool = true;
         self.used.sort_unstable();

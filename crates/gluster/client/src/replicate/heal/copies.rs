@@ -22,7 +22,8 @@ pub(super) struct BrickCopy {
     pub pending: Vec<[i32; 3]>,
     /// The dirty mark: transactions that started but have not finished, indexed by [`TransactionType`].
     pub dirty: [i32; 3],
-    /// The xattrs that should be identical on all bricks.
+    /// The xattrs of this brick's copy of the inode, limited to those that should be identical on all
+    /// replicas.
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
     /// A client holds an INODELK on the inode in the lock domain that writes use. Only `heal info` asks the
     /// brick for this.

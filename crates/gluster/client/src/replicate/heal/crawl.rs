@@ -20,7 +20,7 @@ use crate::replicate::{Loc, Replicate};
 pub struct CrawlStats {
     /// The number of inodes healed.
     pub healed: u64,
-    /// The number of inodes or names found in split-brain.
+    /// The number of inodes or directory entries that this self-heal crawl found in split-brain.
     pub split: u64,
     /// The number of heals that failed for a reason other than split-brain.
     pub failed: u64,

@@ -27,7 +27,8 @@ const PASSES_MAX: u32 = 4;
 /// The fixed cost of migrating a file, as an equivalent number of bytes, for the time estimate.
 const FILE_WORK_BYTES: u64 = 1 << 20;
 
-/// What a pass over the tree does: fix layouts, or migrate files.
+/// What one walk of a rebalance over the volume's directory tree does: fix the directories' DHT layouts, or
+/// migrate files.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Pass {
     Layouts,
@@ -117,8 +118,8 @@ impl Crawl<'_> {
         self.progress.failures.fetch_max(self.tally.failures, Relaxed);
     }
 
-    /// Runs one pass over the tree. It is depth first, so memory grows with the subdirectories along one
-    /// path, not with the number of files.
+    /// Walks the volume's directory tree once, to fix layouts or to migrate files. The walk is depth first,
+    /// so memory grows with the subdirectories along one path, not with the number of files.
     async fn run(&mut self, pass: Pass) -> Result<PassStats, Errno> {
         self.pass = pass;
         let (root, _) = self.volume.root(&dht_caller()).await?;

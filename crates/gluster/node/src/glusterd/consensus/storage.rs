@@ -19,7 +19,8 @@ use super::{Proposal, raft_id};
 
 const MAGIC: &[u8; 8] = b"LKSTpool";
 
-/// The file format version. The previous release must be able to read the file.
+/// The format version of the file that stores `glusterd`'s Raft log. The previous Lockstep release must
+/// remain able to read the file.
 const VERSION: u32 = 1;
 
 /// The log is compacted into a new snapshot when it has more entries than this.
@@ -35,13 +36,14 @@ pub struct RaftStorage {
     /// This server's Raft id.
     raft_id: u64,
     hard_state: HardState,
-    /// Holds the configuration at the snapshot's index, as JSON.
+    /// The latest Raft snapshot. Its data is the pool's configuration as of the snapshot's log index, as
+    /// JSON.
     snapshot: Snapshot,
     entries: Vec<Entry>,
-    /// The configuration after all applied entries.
+    /// The GlusterFS pool's configuration that results from all Raft log entries applied so far.
     pool: Arc<Pool>,
     members: ConfState,
-    /// The index and term of the last applied entry.
+    /// The index and term of the last Raft log entry that was applied to the pool's configuration.
     applied: (u64, u64),
 }
 
@@ -204,7 +206,8 @@ impl RaftStorage {
         Ok(())
     }
 
-    /// Replaces the whole log with a snapshot from the leader.
+    /// Replaces this server's whole Raft log with a snapshot of the pool's configuration that the Raft leader
+    /// has sent.
     pub(super) fn install_snapshot(&mut self, snapshot: Snapshot) -> Result<(), serde_json::Error> {
         self.restore(snapshot)?;
         self.entries.clear();
@@ -247,8 +250,9 @@ impl RaftStorage {
         self.members = members;
     }
 
-    /// Records the last applied entry. Compacts a long log, and also one that was handed back, so that a
-    /// reader of the file sees the hand-back without replaying it.
+    /// Records the index and term of the last applied Raft entry, and compacts the log if it is long. Also
+    /// compacts it once the pool has been handed back to GlusterFS's `glusterd`, so that a reader of the log
+    /// file sees this without replaying entries.
     pub(super) fn applied_to(&mut self, index: u64, term: u64) {
         self.applied = (index, term);
         if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back {
@@ -271,7 +275,7 @@ impl RaftStorage {
         self.hard_state.term
     }
 
-    /// The configuration after all applied entries.
+    /// The GlusterFS pool's configuration that results from all Raft log entries applied so far.
     pub(super) const fn pool(&self) -> &Arc<Pool> {
         &self.pool
     }
@@ -306,7 +310,7 @@ impl RaftStorage {
     }
 }
 
-/// A cursor over length-prefixed records.
+/// The unread part of `glusterd`'s Raft log file, which consists of length-prefixed records.
 struct Records<'a>(&'a [u8]);
 
 impl<'a> Records<'a> {

@@ -14,7 +14,8 @@ const QUEUE_LENGTH: usize = 64;
 /// heartbeats.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// The services that the delivery threads need from the daemon.
+/// The interface through which the threads that send Raft messages to other servers connect to them and
+/// report the outcome to `glusterd`.
 pub trait PeerConnector: Send + Sync + 'static {
     /// Connects to the server with this Raft id.
     fn open(&self, number: u64) -> std::io::Result<PeerConnection>;
