@@ -18,14 +18,16 @@ use crate::workspace::{Profile, Workspace};
 /// The entry of SUMMARY.md below which the generated pages are listed.
 const REFERENCE: &str = "(reference.md)\n";
 
-/// Journal fields that look like environment variables.
+/// Names of systemd journal fields. They look like `LOCKSTEP_` environment variables, so the check for
+/// undocumented variables skips them.
 const JOURNAL_FIELDS: &[&str] = &["LOCKSTEP_INSTANCE", "LOCKSTEP_MODULE"];
 
 /// Text files by relative path.
 type Files = BTreeMap<String, String>;
 
-/// Builds the book below the target directory, with the reference of `lockstep` or else of a new build. True if
-/// all checks pass.
+/// Builds the documentation with mdbook, below the target directory. Its reference pages come from the
+/// executable `lockstep`, or from a new build if that is `None`. Returns true if all documentation checks
+/// pass.
 pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<bool> {
     ensure!(process::is_installed("mdbook"), "mdbook is not installed: `cargo xtask setup book` installs it");
     let lockstep = match lockstep {
@@ -112,13 +114,13 @@ fn undocumented_variables(pages: &Files, sources: &Files) -> Vec<String> {
         .collect()
 }
 
-/// The program's source files, without their tests.
+/// Returns the path and text of each source file below crates/, leaving out test files and test modules.
 fn shipped(sources: &Files) -> impl Iterator<Item = (&String, &str)> {
     let files = sources.iter().filter(|(path, _)| path.starts_with("crates/") && !path.contains("/tests"));
     files.map(|(path, code)| (path, code.split("\nmod tests {").next().unwrap_or_default()))
 }
 
-/// The paths, relative to `root`, of all files below its `directory`.
+/// Lists all files below `root`/`directory` recursively, as paths relative to `root`.
 fn walk(root: &Path, directory: &str) -> anyhow::Result<Vec<String>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(root.join(directory)).with_context(|| format!("listing {directory}"))? {

@@ -10,10 +10,12 @@ use crate::release::RELEASES;
 use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
-/// The suite that `test` leaves out, because it builds every release.
+/// The name of the interop test suite for upgrades from earlier releases. `cargo xtask test` leaves it out,
+/// because it builds every release.
 const RELEASE: &str = "release";
 
-/// The other suites of `interop`, each with the name of its requirements in `cargo xtask setup`.
+/// The test suites of `cargo xtask interop` except `release`, each with the `cargo xtask setup` argument that
+/// installs what it needs.
 pub const INTEROP: &[(&str, &str)] = &[
     ("drbdmeta", "interop-drbdmeta"),
     ("gfs2-tools", "interop-gfs2-tools"),
@@ -33,10 +35,10 @@ fn optimised(workspace: &Workspace, name: &str) -> anyhow::Result<Command> {
     Ok(Command::new(workspace.build_programs(&[name], Profile::Ci)?.join(name)))
 }
 
-/// Selects the scenarios of a suite.
+/// The options of `cargo xtask interop` that select which test scenarios of a suite run.
 #[derive(clap::Args)]
 pub struct InteropOptions {
-    /// Run the selection of `test --full`
+    /// Run only the scenarios that `cargo xtask test --full` runs
     #[arg(long)]
     quick: bool,
     /// List the scenarios without running them
@@ -48,10 +50,10 @@ pub struct InteropOptions {
     /// GlusterFS's source tree, for `gluster-tests`
     #[arg(long, value_name = "DIR")]
     source: Option<PathBuf>,
-    /// For `release`: take this lockstep as the old one, instead of building each release
+    /// For the suite `release`: upgrade from this lockstep executable, instead of building each release
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
-    /// For `release`: replace the stored state that the default tests open
+    /// For the suite `release`: regenerate the fixtures that hold each release's on-disk state
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
     /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
@@ -59,7 +61,8 @@ pub struct InteropOptions {
     partition: String,
 }
 
-/// Runs scenarios against an original, or against earlier releases.
+/// Runs `cargo xtask interop`: tests Lockstep against upstream software, or against its own earlier releases.
+/// Returns whether all scenarios passed.
 pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<bool> {
     let is_release: bool = name == Some(RELEASE);
     ensure!(
@@ -77,7 +80,8 @@ pub fn interop(workspace: &Workspace, name: Option<&str>, options: &InteropOptio
     process::succeeds(&mut scenarios(workspace, name, options)?)
 }
 
-/// Runs the suite `release` once for each release.
+/// Runs the upgrade test suite `release` once for each earlier Lockstep release, or only for the executable
+/// given with `--old`.
 fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<bool> {
     ensure!(!options.quick, "`interop {RELEASE}` has no quick selection: use --only");
     setup::quietly("interop-release")?;
@@ -98,7 +102,8 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
     Ok(passed)
 }
 
-/// The command that runs the selected scenarios of a suite.
+/// Builds the `interop` test program, and returns the command that runs the selected scenarios of the suite
+/// `name`.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
     let InteropOptions { quick, list, only, source, partition, .. } = options;
     // Scenarios use the load generator of the crate `mirror`.
@@ -121,7 +126,7 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     Ok(interop)
 }
 
-/// Runs seeds of a simulation.
+/// Runs the simulation named `engine` once for each of `seeds` random seeds, starting at the seed `from`.
 pub fn sim(
     workspace: &Workspace,
     engine: &str,
@@ -168,7 +173,7 @@ fn guided_fuzz(workspace: &Workspace) -> anyhow::Result<Command> {
     Ok(Command::new(workspace.bin_dir(Profile::Ci).join("fuzz")))
 }
 
-/// Mutates a target's corpus for `seconds` of processor time.
+/// Runs the fuzzer, which mutates a fuzz target's sample inputs for `seconds` of processor time.
 pub fn fuzz(
     workspace: &Workspace,
     target: Option<&str>,

@@ -14,14 +14,15 @@ pub struct Event {
     pub kind: EventKind,
 }
 
-/// The kind of an event. Each thread alternates between `Call` and `Return`.
+/// Whether a line in a test worker's log records the start or the end of a file operation. Each thread
+/// alternates between `Call` and `Return`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub enum EventKind {
     /// The test worker's thread is about to start this operation.
     Call(FileOperation),
     /// The operation that the test worker's thread called last has returned with this outcome.
     Return(Outcome),
-    /// The operation failed unexpectedly, with this message, and the thread has stopped.
+    /// The test worker's file operation failed unexpectedly, with this message, and its thread has stopped.
     Broken(String),
 }
 
@@ -45,18 +46,19 @@ pub enum FileOperation {
     Append(u64),
     /// Reads all values from the file that the test workers append to.
     ReadLog,
-    /// Creates a symbolic link with the numbered name, unless that name exists. The second field is the
-    /// link's target.
+    /// Creates a symbolic link, unless its name exists. The first field selects the name by number, and the
+    /// second is the value to store as the link's target.
     Make(u32, u64),
-    /// Sets the value of the numbered name, by renaming a new symbolic link with that value as its target
-    /// over the name.
+    /// Replaces a symbolic link by renaming a new one over it. The first field selects the name by number,
+    /// and the second is the value to store as the new link's target.
     Replace(u32, u64),
     /// Removes the symbolic link with the numbered name, if it exists.
     Remove(u32),
-    /// Renames the symbolic link with the first numbered name to the second name, unless the second name
-    /// exists.
+    /// Renames a symbolic link, unless the new name exists. The two fields select the old and the new name by
+    /// number.
     Rename(u32, u32),
-    /// Reads the value stored as the target of the symbolic link with the numbered name, with readlink(2).
+    /// Reads the value that is stored as a symbolic link's target, with readlink(2). The field selects the
+    /// link's name by number.
     Look(u32),
     /// Creates a file whose name is this value in the directory that the test workers list.
     Enter(u64),
@@ -64,7 +66,8 @@ pub enum FileOperation {
     Leave(u64),
     /// Lists the shared directory in which the test workers create and remove files (`Enter` and `Leave`).
     List,
-    /// Increments a counter in a file while holding a lock on it.
+    /// Increments a counter in a file that all test workers share, while holding this kind of lock on the
+    /// file.
     Count(LockKind),
 }
 
@@ -80,12 +83,13 @@ pub enum LockKind {
 /// The result of one file operation of a test worker, as recorded for the linearizability check.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub enum Outcome {
-    /// The operation succeeded and returns no value.
+    /// The test worker's file operation succeeded, and is of a kind that returns no value.
     Done,
     /// The test operation failed with EEXIST or ENOENT, which is an expected result when workers race for a
     /// name.
     Refused,
-    /// The operation read this value from a test file or name.
+    /// The test worker's file operation succeeded and read this value, for example from a file's contents or
+    /// a symbolic link's target.
     Value(u64),
     /// The values that a test worker found by reading the shared append-only file or by listing the shared
     /// directory.

@@ -31,13 +31,13 @@ pub trait DrbdNode {
     /// A host directory that the node can also access, and that outlives it.
     fn shared_dir(&self) -> &Path;
 
-    /// The path of the shared directory inside the node.
+    /// The path under which the DRBD test node sees the directory that it shares with the host.
     fn shared_dir_inside(&self) -> String;
 
     /// Limits the protocol version that a Lockstep daemon started from now on offers.
     fn limit_protocol(&mut self, _version: Option<u32>) {}
 
-    /// Runs a shell script on the node and waits for it.
+    /// Runs a shell script on the DRBD test node, and waits at most `limit` for it to exit.
     fn finish(&mut self, script: &str, limit: Duration) -> anyhow::Result<Finished>;
 
     /// Runs a script and returns its standard output. A nonzero status is an error that contains all output.

@@ -18,7 +18,7 @@ use crate::scenario::Selection;
 
 /// A group of scenarios that test against one reference implementation.
 pub struct Suite {
-    /// The name on the command line.
+    /// The name that selects this test suite on the `interop` command line.
     pub name: &'static str,
     /// Names the reference implementation that the suite tests against, for the list of suites.
     pub against: &'static str,

@@ -31,7 +31,7 @@ type Outcome = Result<Answer, Errno>;
 /// A virtual xattr of the root directory that lists each FUSE opcode received since mounting, with its count.
 pub const REQUESTS_ATTRIBUTE: &str = "user.memory-fs.requests";
 
-/// The optional FUSE features that the file system negotiates.
+/// The optional FUSE features that the in-memory test file system negotiates with the kernel.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
     /// The kernel opens and closes files without OPEN and RELEASE requests.

@@ -19,7 +19,8 @@ const COMMAND_TIMEOUT: u64 = 120 * S;
 pub type CommandReply = Option<Result<Vec<String>, Refusal>>;
 
 impl World {
-    /// Returns the number of the test pattern that fills a simulated node's disk before DRBD uses it.
+    /// Returns the number that identifies the old data with which a simulated node's disk is filled before
+    /// DRBD uses it. It differs between the nodes unless the run skips the initial sync.
     fn former_content(&self, node: usize) -> u64 {
         if self.plan.skips_first_sync { 1 } else { 1 + node as u64 }
     }

@@ -22,7 +22,8 @@ const BURST: u64 = 20;
 /// An application request in flight.
 #[derive(Debug)]
 pub enum Pending {
-    /// A read, with the time of its submission on the reference model's logical clock.
+    /// A simulated read of this range, and the logical time at which it was submitted. That time determines
+    /// which data the read may correctly return.
     Read(SectorRange, u64),
     /// A write by the simulated application, with its index in the reference model and its FUA flag.
     Change(usize, bool),
@@ -33,7 +34,7 @@ pub enum Pending {
 /// The state of the simulated application that submits I/O on one node.
 #[derive(Debug, Default)]
 pub struct Application {
-    /// The requests in flight.
+    /// The I/O requests that the simulated application has submitted and that have not completed yet.
     pub pending: BTreeMap<IoRequestId, Pending>,
     /// Incremented whenever the simulated application starts, so that events from an earlier start are
     /// ignored.
@@ -61,7 +62,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Creates a workload with both applications stopped.
+    /// Creates the simulated applications that submit I/O on the two DRBD nodes. Both start out stopped.
     pub fn new(rng: Rng) -> Self {
         let applications = [Application::default(), Application::default()];
         Self { rng, applications, next_request: 1, next_stamp: 1000, acked: 0, reads: 0 }
@@ -103,7 +104,7 @@ impl World {
         self.stop_work_on(1);
     }
 
-    /// Stops submitting requests on `node`.
+    /// Makes the simulated application on `node` stop submitting I/O requests.
     pub fn stop_work_on(&mut self, node: usize) {
         self.work.applications[node].running = false;
     }
@@ -251,7 +252,8 @@ impl World {
         here | if there { bit(1 - node) } else { 0 }
     }
 
-    /// Returns when the oldest read in flight was submitted, on the reference model's logical clock.
+    /// Returns the logical time at which the oldest simulated read in flight was submitted, or `u64::MAX` if
+    /// there is none.
     pub(crate) fn oldest_read(&self) -> u64 {
         let pending = self.work.applications.iter().flat_map(|application| application.pending.values());
         let reads = pending.filter_map(|pending| match pending {

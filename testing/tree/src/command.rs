@@ -9,7 +9,7 @@ use crate::churn::{self, TURN_STEPS};
 use crate::populate::{self, Plan};
 use crate::{held, manifest};
 
-/// A workload to run on a mounted tree.
+/// A file system test workload to run on a mounted directory tree.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
     /// Print the manifest of a tree, with one line per path
@@ -24,11 +24,11 @@ pub enum Command {
         /// The seed for file contents
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Number of entries in the largest directory
+        /// Number of entries in the largest directory to create
         #[arg(long, default_value_t = 6_000)]
         entries: u32,
     },
-    /// Apply random operations to a tree, and check it before and after
+    /// Apply random file operations to a directory tree, and verify its contents before and after
     Churn {
         /// The root of the tree, which must be empty before the first batch of operations (turn 0)
         top: PathBuf,
@@ -53,10 +53,11 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the workload, printing any result to standard output.
+    /// Runs the file system test workload, printing any result to standard output.
     ///
     /// # Errors
-    /// If a system call fails, or the tree differs from the model.
+    /// If a system call fails, or the directory tree differs from what the operations so far should have
+    /// produced.
     pub fn run(self) -> anyhow::Result<()> {
         let mut output = BufWriter::new(io::stdout().lock());
         match self {

@@ -5,10 +5,11 @@ use std::path::Path;
 /// Markers of postponed work. Missing features belong in docs/known-issues.md.
 const MARKERS: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:")];
 
-/// Generated files and third-party texts.
+/// Generated files and third-party texts, which are exempt from the text style checks.
 const NOT_OURS: &[&str] = &["LICENSE-APACHE", "LICENSE-MIT", "Cargo.lock"];
 
-/// Checks one file; `path` is relative to `root`.
+/// Checks one text file for problems such as trailing whitespace, and appends them to `violations`. `path` is
+/// relative to the checkout `root`.
 pub fn check(root: &Path, path: &str, content: &str, violations: &mut Vec<String>) {
     let data = ["golden", "corpus", "snapshots"]
         .iter()

@@ -56,8 +56,9 @@ impl DiskLease {
         Self { config, me, last_read: None, former_holders: ViewHistory::default(), state: LeaseState::Idle }
     }
 
-    /// Processes the `record` from a read that started at `began`. Returns the record to write now, if any,
-    /// and the disk's vote for this node as a witness heartbeat.
+    /// Processes the lease `record` that was read from the witness disk by a read that started at `began`.
+    /// Returns the record to write to the disk now, if any, and the disk's vote for this node, in the form of
+    /// the heartbeat that a network witness would send.
     pub fn handle_read(
         &mut self,
         began: Instant,

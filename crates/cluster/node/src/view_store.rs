@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use cluster_format::{Member, ViewId};
 use os::atomic_file::{self, DEFAULT_MODE, Durability};
 
-/// The first line of the file, which names the format and its version.
+/// The first line of the file of saved membership view ids. It names the format and its version.
 const MAGIC: &str = "lockstep-views 1";
 
-/// Why the stored views cannot be read.
+/// Why the file that preserves membership view ids across restarts cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ViewStoreError {
     #[error("{}: {source}", path.display())]

@@ -5,7 +5,8 @@ use support::Support::{self, Implemented, NoEffect, Unsupported};
 
 use crate::options;
 
-/// Keywords grouped by their level of support. drbdadm refuses a file that has an unsupported one.
+/// The drbd.conf keywords that are not options, grouped by how far Lockstep supports them. drbdadm refuses a
+/// file that has an unsupported one.
 #[rustfmt::skip]
 pub const STATEMENTS: &[(&[&str], Support)] = &[
     (&["global", "common", "resource", "include", "skip", "on", "floating", "stacked-on-top-of", "volume", "device", "disk",

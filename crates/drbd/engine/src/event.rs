@@ -19,7 +19,8 @@ use crate::time::Instant;
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Tag(pub u64);
 
-/// Identifies an application request. The driver chooses the value.
+/// Identifies an application's block I/O request to a DRBD device. The code that submits the request to the
+/// DRBD state machine chooses the value.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct IoRequestId(pub u64);
 
@@ -31,7 +32,8 @@ pub struct IoRequestId(pub u64);
 pub struct Payload(pub u64);
 
 impl Payload {
-    /// The bit that distinguishes the driver's handles from those derived from tags.
+    /// This bit is set in the handles of buffers that hold application writes or received data. It keeps them
+    /// distinct from the handles that the DRBD state machine derives from its own [`Tag`]s.
     pub const FROM_DRIVER: u64 = 1 << 63;
 }
 
@@ -60,7 +62,7 @@ pub enum RequestError {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum IoRequest {
     Read(SectorRange),
-    /// Writes the payload that accompanies the request.
+    /// Writes to a range of sectors. The data is passed separately, in the `payload` of [`Event::Submit`].
     Write {
         range: SectorRange,
         /// Force unit access: complete only when the data is durable.
@@ -124,7 +126,7 @@ pub enum AdminCommand {
     /// Promotes a volume to Primary.
     Primary {
         volume: u16,
-        /// Declare the local data UpToDate if necessary.
+        /// `primary --force`: promote even if the local data must first be declared UpToDate.
         force: bool,
     },
     /// Pauses or resumes the resync.
@@ -151,7 +153,7 @@ pub enum AdminCommand {
     SuspendIo,
     /// Resumes application I/O, whatever the reason for the suspension was.
     ResumeIo {
-        /// The reply waits until this volume's superblock is durable.
+        /// `resume-io` replies only once the on-disk superblock of this volume is durable.
         volume: u16,
     },
     /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
@@ -175,7 +177,8 @@ impl AdminCommand {
     }
 }
 
-/// An input from the driver to [`Resource::handle`](crate::Resource::handle).
+/// An input to the DRBD state machine, such as a request, a packet or a disk completion. The code that
+/// performs the actual I/O (the driver) passes it to [`Resource::handle`](crate::Resource::handle).
 #[derive(Debug)]
 pub enum Event {
     /// An application has submitted a request.
@@ -197,7 +200,7 @@ pub enum Event {
         /// This node initiated the connection.
         outgoing: bool,
     },
-    /// An [`Action::Dial`] has failed.
+    /// The attempt to connect to the peer that an [`Action::Dial`] requested has failed.
     DialFailed,
     /// A complete packet has arrived.
     Received {
@@ -221,7 +224,7 @@ pub enum Event {
     /// The received bytes could not be decoded as a packet.
     Malformed {
         socket: SocketId,
-        /// The decoding error, for the log.
+        /// Why the received bytes are not a valid packet. This text is only logged.
         why: String,
     },
     /// A socket was closed by the peer or has failed.
@@ -237,7 +240,8 @@ pub enum Event {
     },
     /// The cluster has renewed the write lease.
     WriteLease {
-        /// No application write completes after this time. `None` never expires.
+        /// When the cluster's permission to write expires: no application write completes after this time.
+        /// `None` never expires.
         until: Option<Instant>,
     },
     /// The cluster has fenced the peer. Its connections are refused until the next `Connect`.
@@ -252,7 +256,8 @@ pub enum Event {
     /// when the queue is empty.
     SendBlocked {
         socket: SocketId,
-        /// True while data is still queued for the socket, and false once the queue is empty.
+        /// True while outgoing data is still queued because the socket has not accepted it, and false once
+        /// the queue is empty.
         waits: bool,
     },
     /// A handler program has exited.
@@ -270,7 +275,7 @@ pub enum Event {
 pub struct Integrity {
     /// The digest for outgoing packets.
     pub sent: Option<Digest>,
-    /// The digest on incoming packets.
+    /// The `data-integrity-alg` hash algorithm that protects the data of incoming packets, if any.
     pub received: Option<Digest>,
 }
 
@@ -314,7 +319,7 @@ pub struct Slice {
     pub len: u32,
 }
 
-/// A 4 KiB metadata block for the driver to encode and write.
+/// A 4 KiB block of DRBD's on-disk metadata that is yet to be encoded and written.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetaBlock {
     SuperBlock(SuperBlock),
@@ -333,7 +338,7 @@ pub enum MetaStep {
     Flush,
     /// Writes these blocks, in any order.
     Write(Vec<MetaBlock>),
-    /// Switches to this layout for all later metadata writes.
+    /// Writes all later metadata blocks at the disk positions that this layout gives.
     Move(Layout),
 }
 
@@ -393,14 +398,14 @@ pub enum Action {
     /// Accepts connections on `local` until [`Action::StopListening`].
     Listen {
         local: SocketAddr,
-        /// Only connections from this host are accepted.
+        /// The DRBD peer's address. The listener accepts connections only from that host.
         peer: SocketAddr,
         sockets: SocketOptions,
     },
     StopListening,
     /// Makes one attempt to connect to the peer.
     Dial {
-        /// The source address; its port is ignored.
+        /// The local IP address from which to connect to the peer. Its port is ignored.
         local: SocketAddr,
         peer: SocketAddr,
         sockets: SocketOptions,
@@ -434,7 +439,8 @@ pub enum Action {
     },
     /// Creates a buffer of `len` bytes by concatenating `slices` and padding with zeroes.
     Gather {
-        /// The new buffer's handle, derived from a tag like that of a read.
+        /// The handle by which the concatenated buffer will be known. As for a disk read, its number is that
+        /// of a [`Tag`].
         payload: Payload,
         len: u32,
         /// The pieces to concatenate into the new buffer. Together they must not exceed its length.

@@ -276,8 +276,8 @@ impl Reactor {
         }
     }
 
-    /// Handles the result of a system call. Returns `None` if the call was interrupted or partial and has
-    /// been reissued.
+    /// Handles the result of the system call for the disk operation at `index`. Returns `None` if the call
+    /// was interrupted or partial and has been reissued.
     fn completed(&mut self, index: usize, result: io::Result<usize>) -> Option<Completion> {
         let Entry::Disk { op, done_bytes, .. } = &mut self.entries[index] else { return None };
         let total_bytes: usize = match op {

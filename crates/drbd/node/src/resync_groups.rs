@@ -11,13 +11,13 @@ use crate::resource_thread::{ThreadCommand, ThreadHandle};
 #[derive(Debug, Default)]
 struct Inner {
     order: ResyncDependencies,
-    /// The resource thread and volume number of each minor.
+    /// For each DRBD minor, the thread that runs its resource, and its volume number in that resource.
     owners: BTreeMap<u32, (ThreadHandle, u16)>,
 }
 
 impl Inner {
-    /// Sends the pause and resume notices. Runs under the lock, so that a resource never receives an older
-    /// notice after a newer one.
+    /// Tells each listed minor to pause or resume its resync. The mutex around this state is held meanwhile,
+    /// so that a resource never receives an older notice after a newer one.
     fn notify(&self, notices: Vec<PauseChange>) {
         for PauseChange { minor, waits } in notices {
             if let Some((worker, volume)) = self.owners.get(&minor) {
@@ -36,7 +36,8 @@ impl ResyncGroups {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a new minor and the thread that serves it.
+    /// Registers a new DRBD minor with the thread that runs its resource, to which `resync-after` pauses and
+    /// resumes will be sent.
     pub fn register(&self, minor: u32, worker: &ThreadHandle, volume: u16) {
         self.lock().owners.insert(minor, (worker.clone(), volume));
     }

@@ -38,7 +38,7 @@ const BLKDISCARD: Opcode = 0x1277;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Granules {
     bytes: u64,
-    /// Byte offset of the first granule (`discard_alignment`).
+    /// The byte offset at which the disk's first unit of discard granularity starts (`discard_alignment`).
     offset: u64,
 }
 
@@ -66,12 +66,13 @@ impl Granules {
         Some(Self { bytes, offset: number("discard_alignment").unwrap_or(0) % bytes })
     }
 
-    /// The size of one granule.
+    /// The disk's discard granularity, in bytes.
     pub fn bytes(self) -> u64 {
         self.bytes
     }
 
-    /// The whole granules within `range`, if there are any.
+    /// Shrinks `range` to the boundaries of the disk's discard granularity. Returns `None` if nothing is
+    /// left.
     fn within(self, range: &Range<u64>) -> Option<Range<u64>> {
         let start: u64 = range.start.saturating_sub(self.offset).next_multiple_of(self.bytes) + self.offset;
         let end: u64 = range.end.checked_sub(self.offset)? / self.bytes * self.bytes + self.offset;
@@ -83,7 +84,7 @@ impl Granules {
 pub trait ZeroableDisk {
     /// The granularity of `discard`, or `None` if discards are not supported.
     fn granules(&self) -> Option<Granules>;
-    /// Discards a range of whole granules.
+    /// Discards a byte range that is aligned to the disk's discard granularity.
     fn discard(&self, range: &Range<u64>) -> io::Result<()>;
     /// Has the disk zero a range without transferring data. Fails with `EOPNOTSUPP` if it cannot.
     fn offload(&self, range: &Range<u64>, may_unmap: bool) -> io::Result<()>;
@@ -155,7 +156,8 @@ impl Zeroing {
         }
     }
 
-    /// Discards whole granules. Returns whether they are now known to read as zeroes.
+    /// Discards a byte range that is aligned to the disk's discard granularity. Returns whether the range is
+    /// now known to read as zeroes.
     fn discard(&self, disk: &impl ZeroableDisk, range: &Range<u64>) -> io::Result<bool> {
         let is_long: bool = range.end - range.start >= TRUSTED_BYTES;
         let known: Option<bool> = self.discards_leave_zeroes.get().copied();

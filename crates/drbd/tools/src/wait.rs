@@ -114,7 +114,8 @@ pub fn no_minor() -> u8 {
     EXIT_NO_MINOR
 }
 
-/// Waits for one minor and returns the exit status.
+/// Waits until a DRBD minor is connected or in sync, as `condition` selects, or until the timeout. Returns
+/// the exit status for the command.
 ///
 /// # Errors
 /// If the daemon does not reply.

@@ -20,19 +20,21 @@ use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::state::Core;
 
-/// The result of a successful attempt, and the data writes that remain to be done.
+/// The result of a file system operation that has succeeded on the cached metadata, and the data writes that
+/// remain to be done.
 #[derive(Debug)]
 struct Completed<T> {
     value: T,
     /// File data that must reach the device before the transaction commits.
     writes: Vec<DataWrite>,
-    /// The offset of the operation's redo record, and the handle for marking its writes as done.
+    /// The offset of the operation's record in the redo log, from which a restarted daemon repeats
+    /// uncommitted operations. It comes with the handle that marks the record's data writes as done.
     record: Option<(u64, WriteMarker)>,
 }
 
 enum Undo {
-    /// A block address, and the buffer that was cached for it before the attempt, if any. A rollback restores
-    /// that buffer.
+    /// A block address, and the buffer that was cached for it before the current operation changed it, if
+    /// any. Rolling the operation back restores that buffer.
     Block(u64, Option<Buffer>),
     Revoked(u64),
 }
@@ -43,7 +45,7 @@ enum Undo {
 /// becomes part of the journal's running transaction, which commits many attempts at once.
 pub(crate) struct Transaction<'a> {
     pub core: &'a mut Core,
-    /// The timestamp for all changes of this attempt.
+    /// The timestamp for all changes that this file system operation makes.
     pub now: Timestamp,
     writes: Vec<DataWrite>,
     attempt: u64,
@@ -77,8 +79,8 @@ impl Transaction<'_> {
         result
     }
 
-    /// Checks that this node has the glocks and the journal space for the operation's changes, and appends
-    /// the changes to the redo log.
+    /// Checks that this node has the glocks and the journal space for the operation's changes. Then appends
+    /// the changes to the redo log, from which a restarted daemon repeats uncommitted operations.
     fn admit(&mut self) -> Attempt<Option<(u64, WriteMarker)>> {
         self.require_glocks_for_changes()?;
         let Core { log: Some(log), redo, cache, statfs, geometry, .. } = &mut *self.core else {
@@ -119,12 +121,13 @@ impl Transaction<'_> {
         }
     }
 
-    /// Queues a write of file data, which happens only if the attempt completes.
+    /// Queues a write of file data. It is dropped if the current file system operation is rolled back.
     pub fn queue_write(&mut self, offset: u64, source: WriteSource) {
         self.writes.push(DataWrite { offset, source });
     }
 
-    /// Aborts unless this node holds the glock of every modified block exclusively.
+    /// Aborts the current file system operation unless this node holds the glock of every modified block
+    /// exclusively.
     fn require_glocks_for_changes(&mut self) -> Attempt<()> {
         let Some(glocks) = &self.core.glocks else { return Ok(()) };
         let mut missing = Vec::new();
@@ -140,7 +143,8 @@ impl Transaction<'_> {
         if missing.is_empty() { Ok(()) } else { Err(Abort::NeedsGlocks(missing)) }
     }
 
-    /// Aborts unless this node holds these glocks, and records them as used by the attempt.
+    /// Aborts the current file system operation unless this node holds these glocks, and records that the
+    /// operation uses them.
     pub fn require_glocks(&mut self, needs: &[(LockName, LockMode)]) -> Attempt<()> {
         self.core.glocks.as_mut().map_or(Ok(()), |glocks| glocks.require(needs)).map_err(Abort::NeedsGlocks)
     }
@@ -150,7 +154,8 @@ impl Transaction<'_> {
         self.require_glocks(&[(LockName::iopen(ino), LockMode::Shared)])
     }
 
-    /// Requires the exclusive inode glock and the shared iopen glock of a newly allocated inode.
+    /// Aborts the current file system operation unless this node holds a newly allocated inode's glock
+    /// exclusively and its iopen glock shared.
     pub fn require_new_inode_glocks(&mut self, ino: u64) -> Attempt<()> {
         self.require_glocks(&[
             (LockName::inode(ino), LockMode::Exclusive),

@@ -72,7 +72,7 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Executes a command and returns the text for standard output.
+/// Executes a `lockstep gfs2` subcommand and returns the text for standard output.
 fn execute(command: &Command) -> Result<String, CommandError> {
     match command {
         Command::Show { device, what, json } => {

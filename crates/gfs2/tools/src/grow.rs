@@ -16,7 +16,7 @@ use crate::error::CommandError;
 use crate::getopt::{self, flag, option};
 use crate::mounted;
 
-/// The exit status if the file system did not grow; upstream returns -1.
+/// The exit status of `gfs2_grow` if the file system did not grow; upstream returns -1.
 const NOT_GROWN: u8 = 255;
 
 /// The lowest verbosity level at which errors are printed. The levels are those of gfs2-utils (`MSG_*`).

@@ -35,7 +35,8 @@ pub fn show(device: &dyn Device, what: Option<&str>) -> Result<Page, ReadError> 
     explain(&atlas, addr)
 }
 
-/// Resolves the user's argument to a block address.
+/// Resolves the argument of `lockstep gfs2 show` (a block number, a path or a system file name) to a block
+/// address.
 fn find(atlas: &DiskMap<'_>, what: &str) -> Result<u64, ReadError> {
     let number =
         what.strip_prefix("0x").map_or_else(|| what.parse().ok(), |hex| u64::from_str_radix(hex, 16).ok());

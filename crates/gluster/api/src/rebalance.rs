@@ -35,7 +35,7 @@ pub enum RemovalStep {
     Status,
     /// Removes the decommissioned bricks from the volume.
     Commit,
-    /// Removes the bricks without migrating their files.
+    /// `remove-brick … force`: removes the bricks without migrating their files.
     Force,
 }
 
@@ -47,18 +47,20 @@ pub struct Task {
     pub mode: RebalanceMode,
     /// The `brick-id`s of the decommissioned bricks; empty for a rebalance.
     pub leaving: Vec<String>,
-    /// The servers that appear in the task's status.
+    /// The servers that are listed in the status output of this rebalance or `remove-brick`.
     pub servers: Vec<Uuid>,
     /// For each DHT subvolume, the server that migrates its files.
     #[serde(rename = "movers")]
     pub migrators: Vec<Uuid>,
-    /// The task was started by GlusterFS's `glusterd`, so Lockstep runs no rebalance process for it.
+    /// This rebalance or `remove-brick` was started by GlusterFS's `glusterd`, so Lockstep runs no rebalance
+    /// process for it.
     pub is_stopped: bool,
 }
 
 impl Task {
-    /// Plans a task. Each subvolume is assigned to one of its own servers if possible. As in upstream, only
-    /// the servers of the leaving bricks take part in a removal.
+    /// Plans a rebalance, or a `remove-brick` of the `leaving` bricks. Each subvolume's files are migrated by
+    /// one of its own servers if possible. As in upstream, only the servers of the leaving bricks take part
+    /// in a removal.
     pub fn new(volume: &Volume, id: Uuid, mode: RebalanceMode, leaving: Vec<String>) -> Self {
         let mut servers = Vec::new();
         for brick in volume.bricks.iter().filter(|brick| leaving.is_empty() || leaving.contains(&brick.id)) {
@@ -106,7 +108,7 @@ impl Volume {
     }
 }
 
-/// A server's status in a task, with the numbers of `gf_defrag_status_t`.
+/// A server's status in a rebalance or `remove-brick`, with the numbers of `gf_defrag_status_t`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskStatus {
@@ -115,9 +117,9 @@ pub enum TaskStatus {
     NotStarted = 0,
     /// The rebalance process is running, or about to be restarted.
     InProgress = 1,
-    /// The administrator stopped the task.
+    /// The administrator stopped the rebalance or `remove-brick`.
     Stopped = 2,
-    /// All directories were visited. Individual files may have failed.
+    /// The rebalance process has visited all directories. It may have failed to migrate individual files.
     Completed = 3,
     /// The rebalance process could not continue.
     Failed = 4,
@@ -148,20 +150,22 @@ impl TaskStatus {
 pub struct NodeState {
     /// The task's id, or nil if there is no task.
     pub id: Uuid,
-    /// The task's mode, or `None` if there is no task.
+    /// Whether the rebalance migrates files or only fixes layouts; `None` if there is no rebalance or
+    /// `remove-brick`.
     pub mode: Option<RebalanceMode>,
     /// HOST:PATH of the decommissioned bricks.
     pub leaving: Vec<String>,
     pub status: TaskStatus,
     /// The number of files migrated.
     pub files: u64,
-    /// The total size of the migrated files.
+    /// The total size of the files that this server's rebalance process has migrated.
     pub bytes: u64,
     /// The number of files examined.
     pub scanned: u64,
-    /// The number of files and directories that failed.
+    /// The number of files and directories on which this server's rebalance process failed.
     pub failures: u64,
-    /// The number of files deliberately left in place.
+    /// The number of files that the rebalance deliberately did not migrate, for example because they were
+    /// locked.
     pub skipped: u64,
     /// The run time, summed over restarts of the process.
     pub run_time_s: u64,
@@ -170,8 +174,8 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// Returns a server's state in the volume's current task: `stored` if it belongs to that task, otherwise
-    /// an initial state.
+    /// Returns a server's progress in the volume's current rebalance or `remove-brick`: `stored` if it was
+    /// recorded for that same task, otherwise an initial state.
     pub fn current(volume: &Volume, server: Uuid, stored: Self) -> Self {
         let Some(task) = &volume.task else { return Self::default() };
         let mut state = stored;
@@ -195,7 +199,7 @@ impl NodeState {
         state
     }
 
-    /// Marks unfinished work as stopped.
+    /// Changes this server's rebalance status to stopped if it is still in progress.
     pub fn stop(&mut self) {
         if self.status == TaskStatus::InProgress {
             (self.status, self.time_left_s) = (TaskStatus::Stopped, None);

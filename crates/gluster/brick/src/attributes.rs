@@ -75,8 +75,9 @@ pub fn read_iatt(object: &Object, gfid: Gfid) -> Result<Iatt> {
     Ok(iatt(Some(gfid), &object.stat()?, times(object)?.as_ref()))
 }
 
-/// Advances the times that the call's flags select and returns the new attributes. Times never move
-/// backwards, because calls from different clients can arrive in any order.
+/// Sets the inode's atime, mtime and ctime, as far as the RPC header's time flags select them, to the
+/// client's timestamp. Returns the new attributes. Times never move backwards, because calls from different
+/// clients can arrive in any order.
 pub fn touch(
     object: &Object,
     gfid: Gfid,

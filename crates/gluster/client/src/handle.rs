@@ -15,14 +15,17 @@ pub(crate) struct Fds {
     /// The index of the subvolume that the bricks belong to.
     pub subvolume: usize,
     numbers: Arc<[i64]>,
-    /// The connections on which the descriptors were obtained.
+    /// The brick connections on which the file was opened. A descriptor is invalid once its brick has
+    /// reconnected.
     connected: Option<Arc<ConnectionSnapshot>>,
-    /// An identity token, shared by all descriptor sets of one open file across reopens.
+    /// Identifies the open file by this pointer's address, which stays the same when the file is reopened on
+    /// the bricks.
     file: Arc<()>,
 }
 
 impl Fds {
-    /// Creates the descriptor set of a newly opened file, with a new identity.
+    /// Wraps the descriptors that the bricks of `subvolume` returned for a newly opened file. The result
+    /// counts as a different open file from all existing ones.
     pub fn new(subvolume: usize, numbers: Vec<i64>) -> Self {
         Self { subvolume, numbers: numbers.into(), connected: None, file: Arc::default() }
     }
@@ -98,7 +101,8 @@ impl Handle {
         handle
     }
 
-    /// Creates this open file's counterpart in another graph, with new descriptors and the same locks.
+    /// Creates a copy of this open file for use after a volfile change, with new brick descriptors and the
+    /// same POSIX locks.
     pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();

@@ -128,7 +128,7 @@ fn volume(words: &mut std::iter::Peekable<impl Iterator<Item = Token>>) -> Resul
     }
 }
 
-/// The keywords inside a block. Any of them ends a list of subvolumes.
+/// The keywords inside a volfile's `volume … end-volume` block. Any of them ends a list of subvolumes.
 const KEYWORDS: [&str; 4] = ["type", "option", "subvolumes", "end-volume"];
 
 fn malformed(found: impl ToString, expected: &'static str) -> Malformed {

@@ -126,7 +126,7 @@ struct Brick {
     child: String,
 }
 
-/// A failed operation: the errno that determines the exit status, and the last line of output.
+/// A failed `glfsheal` operation: the errno that determines the exit status, and the last line to print.
 struct Failure(Errno, String);
 
 impl Failure {

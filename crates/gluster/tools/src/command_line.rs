@@ -27,7 +27,8 @@ enum Action {
     RemoteHost,
 }
 
-/// The long options. As in upstream, they can appear anywhere and take a value only after `=`.
+/// The global long options of the `gluster` CLI. As in upstream, they can appear anywhere and take a value
+/// only after `=`.
 const OPTIONS: &[Keyword<Action>] = &[
     Keyword::new("mode=script|interactive", "With `script`, do not ask for confirmation", Action::Mode),
     Keyword::new("xml", "Print XML", Action::Xml),

@@ -14,22 +14,23 @@ pub enum Block {
     Heading(String),
     Subheading(String),
     Paragraph(String),
-    /// One form of a command; may be wrapped.
+    /// One synopsis line of a command in a manual page. It may be wrapped.
     Usage(String),
     /// Lines of a manual page whose layout is kept as written.
     Literal(String),
-    /// A term and its description.
+    /// An entry of a definition list in a manual page: a term, such as an option, and its description.
     Definition(String, String),
-    /// One possible value of the term that the manual page has just defined, and the value's description.
+    /// One possible value of an option in a manual page, and the value's description. It follows the option's
+    /// [`Block::Definition`].
     Value(String, String),
-    /// The file name of another page, and its description.
+    /// A reference to another manual page: its file name, and its description.
     Link(String, String),
-    /// A list of references to other pages, by file name.
+    /// A list of references to other manual pages, by file name.
     Links(Vec<String>),
 }
 
 impl Page {
-    /// An empty page; `file` is `NAME.SECTION`.
+    /// Creates an empty manual page. `file` has the form `NAME.SECTION`, and `about` is the one-line summary.
     pub fn new(file: &str, about: &str) -> Self {
         Self { file: file.to_owned(), about: about.to_owned(), blocks: Vec::new() }
     }

@@ -40,7 +40,7 @@ pub fn write(page: &mut Page) {
     store(page);
 }
 
-/// Documents the keys and files of glusterd's working directory.
+/// Adds a section to a manual page that documents the files in glusterd's working directory and their keys.
 fn store(page: &mut Page) {
     page.heading("Files of glusterd");
     page.text("A key that is not implemented keeps its value. `*` stands for any text; the first key that fits counts.");

@@ -15,8 +15,8 @@ const KEY_NAMES: &[&str] = &["authkey", "secret", "passw", "pwdfile", "credentia
 /// The size of Corosync's largest key.
 const KEY_BYTES_MAX: usize = 4096;
 
-/// The directory of the pool's Raft log, which holds volume passwords in an encoded form and is therefore
-/// left out.
+/// The directory of the Raft log of Lockstep's glusterd. It is left out of the support bundle, because it
+/// holds volume passwords in an encoded form.
 const POOL_STATE: &str = "var/lib/glusterd/lockstep";
 
 /// Prints every file whose path starts with `prefix`: `etc/fstab` includes `etc/fstab.bak`.

@@ -16,9 +16,9 @@ const FIRST_HOST: u128 = 2;
 pub struct Allocated<'a> {
     /// The lab's existing servers.
     pub servers: &'a [Server],
-    /// The new server's interfaces that already have addresses.
+    /// The interfaces of the lab server being created that have already been given addresses.
     pub nics: &'a [Nic],
-    /// The new server's name.
+    /// The name of the lab server being created.
     pub server: &'a str,
 }
 
@@ -38,8 +38,8 @@ fn refused<T>(message: String) -> Result<T> {
     Err(Error::refused(format!("boot: {message}")))
 }
 
-/// Allocates an IPv4 address: `wanted` if given, else the tutorial's host number for this server, else the
-/// first free address.
+/// Allocates an IPv4 address for a server of the test lab: `wanted` if given, else the one with the last
+/// octet that the server of the same name has in docs/tutorial.md, else the first free address.
 ///
 /// # Errors
 /// The requested address is outside the network or in use, or the network is full.

@@ -73,7 +73,8 @@ pub fn force_off(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, 
     finish_stop(lab, lock, records, server, &incarnation)
 }
 
-/// Stops the supervisor of a server whose init is dead, so that it cannot reboot the server, and cleans up.
+/// Completes the stop of a lab server (a container) whose init is dead: ends the process that supervises it,
+/// so that it cannot be rebooted, and cleans up after it.
 fn finish_stop(
     lab: &Lab,
     lock: &LabLock,
@@ -118,7 +119,7 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Collects the objects that belong to the mount namespace of the process `init`.
+    /// Finds the loop devices and FUSE connections that belong to the mount namespace of the process `init`.
     pub fn of(init: i32) -> Self {
         let mounts = mountinfo::of(init).unwrap_or_default();
         // File systems without a block device (overlay, tmpfs, FUSE) belong to this server alone.

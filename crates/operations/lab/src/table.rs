@@ -40,7 +40,8 @@ pub fn properties(pairs: &[(&str, String)]) -> String {
 mod tests {
     use super::render;
 
-    /// Expects the tutorial's output of `nova volume-list | egrep "drbd|^\+"`, plus the header line.
+    /// Tests that the table matches the output of `nova volume-list | egrep "drbd|^\+"` in the 2013 tutorial
+    /// that docs/tutorial.md follows, plus the header line.
     #[test]
     fn volume_list_is_the_tutorials() {
         let row = |id: &str, name: &str| {

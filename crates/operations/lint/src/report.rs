@@ -16,11 +16,12 @@ const SIMILAR_MAX: usize = 1000;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// A prediction, or advice about a legitimate choice.
+    /// Not a mistake: the finding predicts how the configuration will behave, or gives advice about a
+    /// legitimate choice.
     Note = 0,
-    /// The setup works until something fails or is attacked.
+    /// The checked configuration works, but only until something fails or is attacked.
     Warning = 1,
-    /// The setup does not work, or corrupts data.
+    /// The checked configuration does not work, or corrupts data.
     Error = 2,
 }
 
@@ -38,8 +39,8 @@ impl fmt::Display for Severity {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Finding {
     pub code: Code,
-    /// The severity that the catalogue gives this kind of finding, or `Note` if the checked files leave room
-    /// for doubt.
+    /// How serious this lint finding is: the severity defined for its code, or `Note` if the checked files
+    /// leave room for doubt.
     pub severity: Severity,
     /// The path of the file that the finding is about. It starts with the path that was passed to lint.
     pub file: String,
@@ -61,7 +62,8 @@ impl Finding {
         self
     }
 
-    /// Lowers the finding to a note if the configuration may be right after all.
+    /// Lowers this lint finding's severity to `Note` if `may_be_right`, meaning that the checked files do not
+    /// prove a mistake.
     pub(crate) fn note_if(&mut self, may_be_right: bool) {
         if may_be_right {
             self.severity = Severity::Note;
@@ -80,11 +82,12 @@ pub struct Report {
     /// The paths of the files that lint has read.
     #[serde(skip)]
     pub files: Vec<String>,
-    /// The number of findings of each code and severity. The newest finding is not counted yet, because its
-    /// severity may still be lowered.
+    /// The number of lint findings so far for each diagnostic code and severity. The newest finding is not
+    /// counted yet, because its severity may still be lowered.
     #[serde(skip)]
     counts: std::collections::BTreeMap<(Code, Severity), usize>,
-    /// The product to which new findings are attributed.
+    /// The storage or cluster software, such as DRBD or GlusterFS, whose configuration is being checked. New
+    /// findings are attributed to it.
     #[serde(skip)]
     product: Option<Product>,
 }

@@ -20,7 +20,8 @@ use signal_hook::iterator::Signals;
 use crate::collect::collect;
 use model::Model;
 
-/// The capacity of the message queue, and the most messages that are handled between two frames.
+/// The capacity of the event queue of `lockstep status --watch`, and the limit on queued events handled
+/// between two redraws.
 const BATCH_MAX: usize = 256;
 
 enum Message {

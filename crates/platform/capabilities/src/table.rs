@@ -2,18 +2,19 @@
 
 use rustix::thread::CapabilitySet as Set;
 
-/// A kind of daemon with its own set of capabilities.
+/// One of Lockstep's daemons. Each keeps its own set of Linux capabilities.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Daemon {
     /// The DRBD supervisor and worker.
     Drbd,
     /// The cluster daemon: membership, locks and resources.
     Cluster,
-    /// A cluster's tie-breaker.
+    /// The witness daemon, which runs outside a cluster and casts the tie-breaking quorum vote.
     Witness,
     /// The supervisor and worker of a GFS2 mount.
     Gfs2Mount,
-    /// The GlusterFS management daemon, which also keeps what its bricks need.
+    /// The GlusterFS management daemon. It also keeps the Linux capabilities needed by the brick processes
+    /// that it starts.
     Glusterd,
     /// A GlusterFS brick.
     Brick,
@@ -25,7 +26,7 @@ pub enum Daemon {
     MountHealth,
 }
 
-/// A capability, and what it is needed for.
+/// A Linux capability, and the reason why a daemon needs it.
 type Need = (Set, &'static str);
 
 const FILES: Need = (Set::DAC_OVERRIDE, "files and devices that root does not own");

@@ -57,7 +57,7 @@ enum PendingReply {
     Write {
         bytes: u32,
     },
-    /// The reply has no body.
+    /// The FUSE reply consists of the header only.
     Empty,
 }
 
@@ -169,7 +169,8 @@ impl FuseFile {
         handover::encode(self)
     }
 
-    /// The path of the device file inside the mount.
+    /// The path of the FUSE mount's only file, which presents the block device's contents and backs the loop
+    /// device.
     pub fn path(&self) -> PathBuf {
         self.directory.join(&self.name)
     }
@@ -270,7 +271,8 @@ impl FuseFile {
         if self.access == Access::ReadWrite { Ok(()) } else { Err(Errno::ROFS) }
     }
 
-    /// Handles one FUSE message: returns a device request, or replies directly.
+    /// Handles one FUSE message. Returns a block I/O request if the message needs I/O on the device, and
+    /// otherwise replies to it directly.
     fn handle_message(&mut self, message: Message) -> io::Result<Option<Request>> {
         let request = match message.request() {
             Ok(request) => request,

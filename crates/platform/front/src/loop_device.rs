@@ -32,13 +32,13 @@ pub enum LoopError {
     /// The device is open or mounted elsewhere. Nothing was changed.
     #[error("`{node}` is held open or mounted")]
     Busy { node: PathBuf },
-    /// The kernel bound the file without direct I/O.
+    /// The kernel bound the loop device to its backing file, but did not enable direct I/O.
     #[error("the kernel does not support direct I/O on `{backing}`")]
     NoDirectIo { backing: PathBuf },
     /// The loop device behind an inherited descriptor is no longer bound.
     #[error("`{node}`: its loop device is no longer bound")]
     Unbound { node: PathBuf },
-    /// The node's path is occupied by something other than a block device.
+    /// The path for the loop device's node is occupied by something other than a block device.
     #[error("`{node}` exists and is not a block device")]
     NodeOccupied { node: PathBuf },
     /// Every free loop device was taken by another process first.
@@ -59,11 +59,12 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LoopEr
     move |source| LoopError::Io { action, path: path.to_owned(), source }
 }
 
-/// The error of a failed release, which returns the device to the caller.
+/// The error from a failed attempt to unbind a loop device. It hands the still bound device back to the
+/// caller.
 #[derive(Debug, Error)]
 #[error("{why}")]
 pub struct ReleaseError {
-    /// The device, still bound and usable.
+    /// The loop device that could not be unbound. It is still usable.
     pub device: LoopDevice,
     #[source]
     pub why: LoopError,
@@ -209,10 +210,11 @@ impl LoopDevice {
         self.number
     }
 
-    /// Flushes the device, unbinds it and removes its node.
+    /// Flushes the loop device, unbinds it and removes its device node.
     ///
-    /// The backing file is released only when every other copy of the descriptor is closed too. Removing the
-    /// supervisor's copy therefore also waits for the backing file.
+    /// The kernel releases the backing file only when every other copy of the loop device's descriptor is
+    /// closed too. Removing the copy that the supervisor process keeps therefore also waits for the backing
+    /// file.
     ///
     /// # Errors
     /// `Busy` if the device is open or mounted elsewhere, `Io` if the flush fails. The device is then
@@ -246,8 +248,8 @@ impl LoopDevice {
         }
     }
 
-    /// Declares that the backing file now fails on purpose, so that a failed flush no longer prevents a
-    /// release.
+    /// Allows the loop device to be unbound even if its final flush fails. Used when I/O to the backing file
+    /// is being failed on purpose.
     pub fn ignore_flush_errors(&mut self) {
         self.ignores_flush_errors = true;
     }

@@ -26,7 +26,7 @@ pub struct Directory {
     size_max: usize,
 }
 
-/// The alignment of each entry (`FUSE_REC_ALIGN`).
+/// The alignment of each directory entry in a READDIR or READDIRPLUS reply (`FUSE_REC_ALIGN`).
 const ALIGNMENT_BYTES: usize = 8;
 
 impl Directory {

@@ -26,7 +26,8 @@ pub const FAILED: u8 = 32;
 /// is an error message.
 pub const READY: &str = "ready";
 
-/// Prefix of a progress line that names what the worker is waiting for.
+/// The prefix of a line with which a starting mount daemon tells the mount helper what it is still waiting
+/// for.
 pub const WAITING_PREFIX: &str = "waits: ";
 
 /// Counters of the FUSE requests and bytes that a mount has served.
@@ -71,7 +72,7 @@ pub fn notify_helper(what: &str) {
     let _ = writeln!(io::stdout(), "{}", what.replace('\n', " "));
 }
 
-/// The exit status and message for a daemon that cannot be started.
+/// Returns the mount(8) exit status and the error message for a mount daemon that cannot be started.
 pub fn start_failure(why: io::Error) -> (u8, String) {
     (SYSTEM_ERROR, format!("cannot start the daemon: {why}"))
 }

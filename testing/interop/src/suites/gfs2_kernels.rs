@@ -47,7 +47,8 @@ macro_rules! kind {
     };
 }
 
-/// One scenario per workload, each with its known violation of linearizability, if any.
+/// The tests to run on two kernel GFS2 nodes, one per workload. Each names the violation of linearizability
+/// that the kernel is known to show, if any.
 const SCENARIOS: &[Scenario<KernelCluster>] = &[
     kind!("data", true, Data, None),
     kind!("mapped", false, Mapped, None),

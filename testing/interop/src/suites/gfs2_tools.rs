@@ -161,7 +161,8 @@ const MKFS_LINES: &[(&str, &str)] = &[
     ("", ""),
 ];
 
-/// Arguments for tunegfs2, run in this order on one file system.
+/// The tunegfs2 command lines whose results are compared between gfs2-utils and Lockstep. They run in this
+/// order on one file system.
 const TUNE_LINES: &[&str] = &[
     "-l image",
     "image",
@@ -191,8 +192,8 @@ const TUNE_LINES: &[&str] = &[
     "",
 ];
 
-/// Arguments for gfs2_grow with nothing mounted. The `gfs2` suite compares its output on a mounted file
-/// system.
+/// The gfs2_grow command lines whose results are compared between gfs2-utils and Lockstep with nothing
+/// mounted. The `gfs2` test suite covers a mounted file system.
 const GROW_LINES: &[&str] = &[
     "",
     "-h",

@@ -110,8 +110,8 @@ fn our_healer() -> Setup {
     Setup { healer: Implementation::Lockstep, ..ours() }
 }
 
-/// Tests our client and upstream's together: both change one directory and append to one file under locks,
-/// and nothing may be lost.
+/// Tests Lockstep's GlusterFS client together with upstream's: both change one directory and append to one
+/// file under locks, and nothing may be lost.
 fn both_at_once(makers: [Implementation; 2]) -> anyhow::Result<()> {
     const LINES: usize = 300;
     let volume = Volume::start_with(&makers, ours())?;
@@ -196,7 +196,7 @@ except BlockingIOError: print('locked')";
     volume.compare()
 }
 
-/// The number of files created in each new directory after `add-brick`.
+/// The number of files that the test creates in each new directory after `add-brick`.
 const FILES: u32 = 40;
 
 /// Tests adding two bricks to a mounted volume while a program writes to an open, locked file.
@@ -291,8 +291,8 @@ fn pair(number: u32) -> String {
     format!("gluster-00-servers:/srv/b{number} gluster-01-servers:/srv/b{number}")
 }
 
-/// Runs the scripts on a 2 x 2 volume through our client, and checks that upstream's client then sees the
-/// same tree.
+/// Runs each shell script of [`SCRIPTS`] on a 2 x 2 distributed-replicated volume through Lockstep's client,
+/// and checks that upstream's client then sees the same tree.
 fn distributed(maker: Implementation) -> anyhow::Result<()> {
     let pool = Pool::joined(&[maker, maker])?;
     let bricks: String = (0..4).map(|n| format!(" gluster-0{}-servers:/srv/b{n}", n % 2)).collect();

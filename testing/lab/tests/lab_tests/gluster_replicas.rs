@@ -116,8 +116,9 @@ fn the_only_current_copy_stays() {
     refuses(&lab, "volume reset-brick v a:/bricks/3 start", "its files have no replica");
 }
 
-/// Runs a command that removes a brick, and runs `write` after the command's first check. The brick is
-/// stopped with SIGSTOP, so the command blocks while it waits for the brick to exit.
+/// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
+/// `write` after that command's first safety check. The brick is stopped with SIGSTOP, so the command blocks
+/// while it waits for the brick to exit.
 fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
     let script = format!(
         "pid=$(cat /var/run/gluster/vols/v/a-bricks-{brick}.pid); kill -STOP $pid; {GLUSTER} {words} & \

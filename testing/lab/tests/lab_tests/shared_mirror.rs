@@ -20,7 +20,8 @@ const WRITER: &str = "cd /clustered && mkdir -p $(hostname) && i=$(cat /root/ack
     while true; do f=$(hostname)/$((++i)); \
     echo $i > $f && sync $f $(hostname) && echo $i $(date +%s%N) >> /root/acked; done";
 
-/// Requests the web page in a loop and logs each result; 0 marks an error.
+/// A shell loop that keeps fetching the web page from the server `drbd0` and logs each result with its time
+/// in /root/served; 0 marks an error.
 const VISITOR: &str = "while sleep 0.05; do \
     echo $(curl -sf -m 20 http://drbd0 | grep -c 'one tree') $(date +%s%N) >> /root/served; done";
 
@@ -72,7 +73,7 @@ impl Site {
         site
     }
 
-    /// Runs a command in both servers concurrently, because some commands wait for the peer.
+    /// Runs a shell command on both DRBD test servers concurrently, because some commands wait for the peer.
     fn both(&self, line: &str) {
         std::thread::scope(|scope| {
             for server in SERVERS {
@@ -105,7 +106,7 @@ impl Site {
         }
     }
 
-    /// Parses a log of lines that each have a number and a time in nanoseconds.
+    /// Reads /root/`name` on a test server, a log in which each line has a number and a time in nanoseconds.
     fn log(&self, server: &str, name: &str) -> Vec<(u64, u64)> {
         let text = self.lab.inside(server, &format!("cat /root/{name} 2>/dev/null; true"));
         let pair = |line: &str| {
@@ -125,7 +126,8 @@ impl Site {
         );
     }
 
-    /// Asserts that both servers see every acknowledged file.
+    /// Asserts that both test servers can read every file that either server's background writer has logged
+    /// as durable.
     fn assert_nothing_lost(&self) {
         for writer in SERVERS {
             let numbers = self.log(writer, "acked");

@@ -21,7 +21,7 @@ fn boot_id(lab: &TestLab, server: &str) -> String {
     lab.ssh(server, "cat /proc/sys/kernel/random/boot_id").text()
 }
 
-/// Runs `end`, which must reboot the server, and waits for a new boot id.
+/// Runs `end`, which must reboot the lab server, and waits until that server is back with a new boot id.
 #[track_caller]
 fn wait_for_reboot(lab: &TestLab, server: &str, end: impl FnOnce()) {
     let before = boot_id(lab, server);
@@ -155,7 +155,8 @@ fn a_command_after_reboot_waits_for_the_next_boot() {
     assert!(lab.expect_status("one", "true", 1).contains("server one is off"));
 }
 
-/// A DRBD device without a peer is enough to test the shutdown order.
+/// Tests that a shutdown unmounts file systems before it stops the DRBD device below them. A device without a
+/// peer is enough for that.
 #[test]
 fn file_systems_on_a_mirror_end_before_it() {
     if !can_run_systemd("file_systems_on_a_mirror_end_before_it") {

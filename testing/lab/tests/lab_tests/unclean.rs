@@ -27,7 +27,8 @@ const SLEEPER: &str = "ocf:lockstep:anything params binfile=/bin/sleep cmdline_o
 
 const DAEMON: &str = "-f '[c]luster daemon'";
 
-/// Boots three servers and starts the daemon on the first `running`. The resource `db` prefers a, then b.
+/// Boots the lab servers `a`, `b` and `c`, and starts the cluster daemon on the first `running` of them. The
+/// cluster resource `db` prefers `a`, then `b`.
 fn cluster(name: &str, running: usize) -> TestLab {
     let lab = TestLab::pair(name);
     lab.boot("c", &["net"]);
@@ -55,7 +56,8 @@ fn cluster(name: &str, running: usize) -> TestLab {
     lab
 }
 
-/// Waits until `server` reports `node` as unclean and is idle, and asserts that it has not started `db`.
+/// Waits until the cluster manager on `server` reports `node` as UNCLEAN and has nothing left to do. Then
+/// asserts that it has not started the test resource `db`.
 #[track_caller]
 fn waits_for(lab: &TestLab, server: &str, node: &str) {
     let reported = format!("lockstep status | grep -q '{node} (nodeid .) may still.*cluster-node-unclean'");

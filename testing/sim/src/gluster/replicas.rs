@@ -15,7 +15,7 @@ use super::xattrs::Attribute;
 #[derive(Default)]
 struct Replica {
     registers: BTreeMap<Key, Id>,
-    /// The inodes with a non-zero changelog.
+    /// The inodes whose AFR changelog is non-zero on this simulated brick.
     marked: Vec<Id>,
 }
 
@@ -84,7 +84,7 @@ impl World {
             .collect()
     }
 
-    /// The names under which any brick has the data of `file`.
+    /// Returns the directory entries that refer to `file`, from all simulated bricks that hold its data.
     pub fn file_names(&self, file: Id) -> Vec<Key> {
         let all = (0..self.shape.bricks()).map(|brick| Replica::of(self, brick).registers);
         let registers = all.filter(|registers| registers.contains_key(&Key::Block(file, 0))).flatten();

@@ -10,8 +10,9 @@ fn id(number: u32) -> LockId {
     (1, number)
 }
 
-/// Runs a script and returns the results. `1 EX` requests, `1>PR` converts, `1-` unlocks and `1x` cancels.
-/// Suffixes set flags: `?` NOQUEUE, `q` QUECVT, `d` CONVDEADLK, `h` HEADQUE.
+/// Applies a comma-separated list of operations to one DLM resource, and returns their results as text. For
+/// lock 1, `1 EX` requests, `1>PR` converts, `1-` unlocks and `1x` cancels. Suffixes set flags: `?` NOQUEUE,
+/// `q` QUECVT, `d` CONVDEADLK, `h` HEADQUE.
 fn play(script: &str) -> String {
     let mut resource = LockQueues::default();
     let mut results = Vec::new();

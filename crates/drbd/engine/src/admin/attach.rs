@@ -176,8 +176,8 @@ impl Resource {
         self.when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
-    /// Starts a new generation on a disconnected Primary that gets its disk back. The peer that served its
-    /// I/O meanwhile may have started a generation that this node never learned of.
+    /// Generates a new current UUID on a disconnected Primary that gets its disk back. While this node was
+    /// diskless, its peer performed its I/O and may have generated a UUID that this node never learned of.
     fn new_uuid_if_disconnected(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
         let state = device.state;

@@ -79,7 +79,8 @@ impl Resource {
         None
     }
 
-    /// Sends the peer the changed options that concern it.
+    /// Tells the peer about changed net options: sends `P_PROTOCOL_UPDATE` if the protocol version has it,
+    /// and `P_SYNC_PARAM` for each volume.
     fn send_net_options(&mut self, old: &NetOptions) {
         let Some(configuration) = self.connection.configuration() else { return };
         let options = configuration.options.clone();

@@ -20,7 +20,7 @@ pub struct Barriers {
     last_write_at: Instant,
     /// A write of the open epoch has completed before the peer had it on its disk.
     has_completed_write: bool,
-    /// The newest epoch that the peer was asked to flush at once.
+    /// The newest write epoch for which `P_UNPLUG_REMOTE` was sent, to make the peer flush it at once.
     urged: Option<u32>,
 }
 
@@ -45,9 +45,9 @@ impl Barriers {
         Some(barrier)
     }
 
-    /// Returns true, once per epoch, if the newest closed epoch is full and the peer must therefore be told
-    /// that a request waits for it. The peer otherwise delays flushing an epoch that has `epoch_writes_max`
-    /// writes.
+    /// Returns true, once per epoch, if `P_UNPLUG_REMOTE` must be sent because the newest closed epoch has
+    /// reached `epoch_writes_max` writes. Without that packet the peer delays flushing such an epoch,
+    /// although a request is waiting for it.
     pub fn must_urge(&mut self, log: &TransferLog, epoch_writes_max: usize) -> bool {
         let is_due: bool = log.newest_closed() != self.urged && log.newest_closed_len() >= epoch_writes_max;
         if is_due {

@@ -22,7 +22,7 @@ pub(crate) mod flags {
 pub(crate) struct ResizePlan {
     pub size: u64,
     pub layout: Layout,
-    /// Mark the added space as out of sync.
+    /// Whether the space that the resize adds is marked as out of sync in the bitmap.
     pub marks_new: bool,
 }
 

@@ -25,7 +25,8 @@ impl UuidExchange {
         self.peer = None;
     }
 
-    /// Records that the peer's known UUIDs predate the local disk.
+    /// Records that the local disk was just attached, so any UUIDs received from the peer so far were sent
+    /// before that attach.
     pub fn disk_attached(&mut self) {
         self.is_since_attach = false;
     }

@@ -12,16 +12,18 @@ const CATCH_UP_DELAY: Duration = Duration::from_secs(1);
 /// The retry interval while requests of an earlier resync are still pending.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 
-/// Whether a source in state Ahead should start the resync now, or keep waiting.
+/// Whether a DRBD device in connection state Ahead should now start the resync that lets its peer catch up,
+/// or keep waiting.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CatchUpStep {
     Wait,
-    /// The resync was due, but an earlier one still has requests in flight.
+    /// The resync that ends the Ahead state was due, but must wait because an earlier resync still has
+    /// requests in flight.
     Postponed,
     StartResync,
 }
 
-/// Schedules the resync of a source that has pulled ahead.
+/// Schedules the resync that ends DRBD's Ahead state (`on-congestion pull-ahead`).
 ///
 /// Invariant: the resync starts only when no request or reply of an earlier one is in flight.
 #[derive(Debug, Default)]

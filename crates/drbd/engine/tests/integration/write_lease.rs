@@ -13,7 +13,8 @@ use crate::fresh_disk::fresh_disk;
 
 const DISK_BYTES: u64 = 16 << 20;
 
-/// A single resource whose disk completes every operation at once, with a record of the engine's actions.
+/// The DRBD state machine of one resource under test, with a disk that completes every operation at once. It
+/// records the completed requests, command replies, connection attempts and closed sockets.
 struct Node {
     engine: Resource,
     now: Instant,
@@ -107,8 +108,8 @@ fn no_write_completes_after_the_lease_expires() {
     assert_eq!(node.completed[2..], [(IoRequestId(3), Ok(()))]);
 }
 
-/// A node that must stop its services gets no more leases, so blocked writes must fail for the services to
-/// exit.
+/// A node that must stop its services no longer gets the cluster's permission to write (the write lease). Its
+/// blocked writes must then fail, so that the services can exit.
 #[test]
 fn failing_suspended_io_does_not_wait_for_the_lease() {
     let mut node = Node::primary();

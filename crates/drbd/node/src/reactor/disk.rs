@@ -49,7 +49,8 @@ impl Transfer {
     }
 }
 
-/// The state shared with the pool threads. The device is closed when its last call has completed.
+/// An open backing device, shared with the threads that make blocking system calls on it. The device is
+/// closed when the last of those calls has completed.
 struct SharedDevice {
     file: File,
     zeroing: Zeroing,

@@ -45,13 +45,13 @@ pub enum ThreadCommand {
         disk: Option<(u16, OpenDisk)>,
         reply: Sender<Outcome>,
     },
-    /// Starts serving a frontend.
+    /// Starts taking block I/O requests for a volume from a new source (a frontend).
     AddFrontend {
         volume: u16,
         /// Identifies the frontend in a later `RemoveFrontend`.
         number: u32,
         front: Box<dyn Frontend + Send>,
-        /// Receives a message once the frontend is being served.
+        /// Receives a message once the resource's thread has started to take I/O requests from `front`.
         reply: Sender<()>,
     },
     /// Registers the object that updates a volume's loop device whenever the volume is resized.
@@ -67,9 +67,9 @@ pub enum ThreadCommand {
     WriteLease(Option<u64>),
     /// Requests the resource's status.
     Status(Sender<ResourceStatus>),
-    /// Requests the status subjects for `lockstep status`.
+    /// Requests the entries that `lockstep status` shows for this DRBD resource.
     Report(Sender<Vec<observe::Subject>>),
-    /// Makes the thread append its state changes to this log.
+    /// Makes the resource's thread append DRBD state changes to this event log.
     SetEventLog(Arc<EventLog>),
     /// Stops accepting application I/O. Replies when no request is in flight.
     Drain(Sender<()>),
@@ -92,7 +92,7 @@ impl ThreadHandle {
         sent
     }
 
-    /// Stops the thread and waits until it has closed its disks.
+    /// Stops the DRBD resource's thread and waits until it has closed its disks.
     pub fn stop(&self) {
         let (stopped, wait) = channel();
         if self.send(ThreadCommand::Stop(stopped)) {
@@ -105,7 +105,8 @@ impl ThreadHandle {
         let _ = self.request(ThreadCommand::Drain);
     }
 
-    /// Sends a command and waits for its reply. Returns `None` if the thread drops the reply channel.
+    /// Sends a command to the DRBD resource's thread and waits for the reply. Returns `None` if that thread
+    /// has exited or drops the reply channel.
     pub fn request<R>(&self, command: impl FnOnce(Sender<R>) -> ThreadCommand) -> Option<R> {
         let (reply, response) = channel();
         if !self.send(command(reply)) {

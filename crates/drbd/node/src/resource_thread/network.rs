@@ -13,7 +13,8 @@ use crate::reactor::Interest;
 const READ_BYTES_PER_TURN: usize = 4 << 20;
 
 impl ResourceThread {
-    /// Sends queued data. Returns true if the engine was notified of anything, since it may have queued more.
+    /// Writes queued data to the replication sockets. Returns true if this caused an event for the DRBD state
+    /// machine, such as a broken socket, because handling the event may have queued more data.
     pub(super) fn flush_sockets(&mut self) -> bool {
         let (mut broken, mut blocked_changes) = (Vec::new(), Vec::new());
         let corks = self.driver.engine.corks();

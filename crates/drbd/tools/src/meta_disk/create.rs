@@ -104,7 +104,8 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Rewrites another version's superblock in format v08. The activity log and the bitmap are not changed.
+/// Converts the superblock of another DRBD meta-data version to format v08, on disk. The activity log and the
+/// bitmap are not changed.
 fn convert(disk: &MetaDisk, foreign: &ForeignMetaData, block: SuperBlock, force: bool) -> Result<(), Failed> {
     let al = AlSize { stripes: block.al_stripes, stripe_size_4k: block.al_stripe_size_4k };
     let layout = new_layout(disk, al).map_err(|too_small| {

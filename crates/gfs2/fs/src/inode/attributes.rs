@@ -90,7 +90,8 @@ pub struct AttributeChanges {
     pub mtime: Option<Timestamp>,
     /// The new status change time; `None` means the current time.
     pub ctime: Option<Timestamp>,
-    /// The flags (immutable, append-only) that do not prevent this change.
+    /// Inode flags (immutable, append-only) that would normally forbid an attribute change, but are
+    /// disregarded for this one.
     pub ignored_flags: Flags,
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn pointers_mut(bytes: &mut [u8]) -> &mut [U64] {
 /// The position of one pointer in a file's block map.
 #[derive(Clone, Copy, Debug)]
 struct PointerLocation {
-    /// Address of the dinode or indirect block that contains the pointer.
+    /// The block address of the dinode or indirect block in which this block-map pointer is stored.
     addr: u64,
     index: usize,
 }

@@ -25,10 +25,11 @@ impl QuotaMode {
     }
 }
 
-/// This node's in-memory quota state: the index of its `quota_change` file, and cached shared records.
+/// This node's in-memory quota state: an index of its `quota_change` file, and cached records of the shared
+/// `quota` file.
 ///
-/// Invariants: each ID has at most one record in the `quota_change` file, and an aborted attempt leaves none
-/// assigned. A cached shared record is dropped before the file changes.
+/// Invariants: each user or group has at most one record in the `quota_change` file, and an operation that is
+/// rolled back leaves no new record assigned. A cached record is dropped before the `quota` file changes.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     mode: QuotaMode,
@@ -130,7 +131,8 @@ impl Quotas {
         self.needs_sync.clear();
     }
 
-    /// Returns the IDs whose usage must be synced to the `quota` file immediately after this attempt.
+    /// Returns and clears the list of users and groups whose usage must be synced to the `quota` file as soon
+    /// as the current file system operation has finished.
     pub fn take_needs_sync(&mut self) -> Vec<QuotaId> {
         std::mem::take(&mut self.needs_sync)
     }

@@ -5,8 +5,8 @@ use gfs2_fs::{FileSystem, OpenError, Options};
 use crate::disk::{Disk, unpack};
 use crate::manifest::manifest;
 
-/// The kernel's manifest of an image, with device numbers corrected: Linux 6.1 reports 0:0 for device nodes
-/// read from disk.
+/// Returns the sorted list of files and attributes that the kernel's GFS2 reported for the test image `name`.
+/// Device numbers are corrected, because Linux 6.1 reports 0:0 for device nodes read from disk.
 fn expected(name: &str) -> Vec<String> {
     let text = String::from_utf8(unpack(&format!("{name}.tsv"))).unwrap();
     let device = |line: &str| match line.split('\t').next() {

@@ -25,10 +25,12 @@ pub enum CompoundError {
     /// The arguments cannot be decoded as a compound call.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// An earlier compound call on the connection never arrived, or its deferred requests failed.
+    /// An earlier compound call on the connection never arrived, or it carried a request that the client had
+    /// postponed under a lease and that request failed.
     #[error("a compound call is out of order")]
     OutOfOrder,
-    /// A deferred request failed, and the client has already assumed its success.
+    /// A request that the client had postponed under a lease has failed, although the client has already
+    /// assumed its success.
     #[error("a deferred request has failed: {0}")]
     Deferred(Errno),
 }

@@ -45,7 +45,7 @@ struct State {
 enum Phase {
     #[default]
     Free,
-    /// A task is acquiring or releasing the lock through these descriptors.
+    /// An async task is acquiring or releasing the eager lock through these brick descriptors.
     Transition(Fds),
     Held(Arc<DataTransaction>),
 }
@@ -81,7 +81,8 @@ impl EagerLock {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves the eager lock to `phase`, and wakes all tasks that wait for such a change.
+    /// Changes the state of the eager lock, such as from being acquired to being held, and wakes all tasks
+    /// that wait for a change.
     fn enter(&self, phase: Phase) {
         let mut state = self.state();
         state.phase = phase;
@@ -256,7 +257,7 @@ impl Replicate {
         }
     }
 
-    /// The idle timer: releases the lock after a whole [`POST_OP_DELAY`] without writes.
+    /// Releases the inode's eager lock once a whole [`POST_OP_DELAY`] has passed without writes.
     async fn release_when_idle(&self, inode: &Inode) {
         let eager_lock = inode.eager_lock(self.index);
         let mut seen = eager_lock.state().writes_started;

@@ -69,7 +69,8 @@ const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
 pub(crate) enum HealOutcome {
     /// The sinks are up to date now.
     Done { copied_bytes: u64 },
-    /// The inode is marked but has no sink, usually because a transaction is in progress.
+    /// The inode's AFR changelog is set but no brick is a sink, usually because a client's transaction is in
+    /// progress.
     InUse,
     /// Some bricks lack the inode, so its name must be healed first.
     NameMissing,
@@ -151,7 +152,8 @@ impl Replicate {
         self.call(one, &caller, &[], |_| request.clone()).await.into_best(one)
     }
 
-    /// Sends a modifying request to one brick, unless a reconnect may have dropped the job's locks.
+    /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
+    /// connection has changed since the heal began, because the heal's locks may be lost.
     async fn call_for_job(
         &self,
         job: &HealJob,

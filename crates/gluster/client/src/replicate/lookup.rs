@@ -27,11 +27,12 @@ pub(crate) enum Loc<'a> {
 pub(crate) struct LookupResult {
     pub attributes: Iatt,
     pub readable: Readable,
-    /// Every brick replied and has the inode.
+    /// Whether every brick of the replica set answered the LOOKUP and has the inode.
     pub(super) is_from_all: bool,
     /// For a directory, this subvolume's hash range.
     pub range: Option<HashRange>,
-    /// For a directory, the record of a rename that may be incomplete.
+    /// For a directory, the xattr `trusted.glusterfs.dht.rename`. It holds the old and new name of a rename
+    /// that may be incomplete.
     pub rename: Option<Vec<u8>>,
     /// For the root directory, the volume's commit hash.
     pub commit: Option<u32>,
@@ -62,8 +63,8 @@ type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 enum LookupMismatch {
     /// The bricks disagree on whether the name exists, or on its gfid.
     Name,
-    /// Unblamed bricks returned different attributes. This can be harmless: a whole heal may have run between
-    /// the sink's reply and the source's.
+    /// Bricks that no AFR changelog blames returned different attributes. This can be harmless: a whole heal
+    /// may have run between the sink's reply and the source's.
     Attributes,
 }
 

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::Errno;
 use crate::replicate::LookupResult;
 
-/// The commit hash as last read from the root directory, which new layouts carry. Every rebalance replaces it
-/// before changing a layout; before the first it is 0.
+/// The volume's DHT commit hash as last read from the root directory. New directory layouts carry it. Every
+/// rebalance replaces it before changing a layout; before the first rebalance it is 0.
 #[derive(Debug, Default)]
 pub(super) struct CommitHash(AtomicU32);
 

@@ -21,7 +21,7 @@ use crate::transport::RawReply;
 const O_ACCMODE: u32 = 3;
 pub(super) const O_TRUNC: u32 = 0o1000;
 
-/// The data of a read, kept in the reply's buffer to avoid a copy.
+/// The file data that a brick returned for a READ. It stays in the RPC reply's buffer to avoid a copy.
 #[derive(Debug)]
 pub struct ReadBytes {
     reply: RawReply,

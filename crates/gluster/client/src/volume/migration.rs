@@ -207,7 +207,7 @@ impl Volume {
         Ok(found.link_to.and_then(|link| self.subvolume_named(&link)).filter(|to| *to != at))
     }
 
-    /// Anonymous descriptors for every brick of subvolume `at`.
+    /// Returns GlusterFS anonymous fds, which need no OPEN call, for every brick of subvolume `at`.
     fn anonymous_fds(&self, at: usize) -> Fds {
         Fds::new(at, vec![ANONYMOUS_FD; self.subvolumes[at].replica_count()])
     }
@@ -271,8 +271,8 @@ impl Volume {
         self.on_cached_subvolume(inode, change_all).await
     }
 
-    /// Marks the destination as modified before a mirrored write, so that upstream's rebalance process does
-    /// not overwrite the write with older data.
+    /// Marks a migrating file's copy on the destination subvolume `to` as modified, before a write is
+    /// repeated there. Upstream's rebalance process then does not overwrite that write with older data.
     async fn protect_destination(&self, inode: &Inode, to: usize) {
         let request = |_| {
             let values = Dict::from_iter([(PROTECT_WRITES.as_bytes(), Value::text("1"))]);

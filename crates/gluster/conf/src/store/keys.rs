@@ -27,8 +27,8 @@ pub enum FileKind {
     Daemon,
 }
 
-/// A row of the table of a store file's keys: a key pattern (`*` matches any text), how far Lockstep supports
-/// the key, and the values with which an unsupported key is accepted.
+/// Describes a known key of one of glusterd's key-value files: a key pattern (`*` matches any text), how far
+/// Lockstep supports the key, and the values with which an unsupported key is still accepted.
 pub type KeyRow = (&'static str, Support, &'static [&'static str]);
 
 const FOR_GLUSTERFS: Support = NoEffect("it is kept for GlusterFS, and Lockstep does not need it");
@@ -163,7 +163,8 @@ impl FileKind {
     pub const ALL: [Self; 7] =
         [Self::Info, Self::Brick, Self::NodeState, Self::Identity, Self::Options, Self::Peer, Self::Daemon];
 
-    /// The file's path pattern, for documentation. Relative paths start at the working directory.
+    /// The path pattern of this kind of glusterd file, for documentation. Relative paths start at glusterd's
+    /// working directory.
     pub const fn path(self) -> &'static str {
         match self {
             Self::Info => "vols/VOLUME/info",
@@ -194,12 +195,14 @@ impl FileKind {
         self.keys().iter().find(|(pattern, ..)| matches_pattern(pattern, key))
     }
 
-    /// Whether the key belongs to the file's own structure, and so is neither an option nor unknown.
+    /// Whether `key` is a known field of this kind of glusterd file, as opposed to a volume option or an
+    /// unknown key.
     pub fn has_field(self, key: &str) -> bool {
         self.row(key).is_some()
     }
 
-    /// Whether Lockstep writes the key from its own state.
+    /// Whether Lockstep implements `key` in this kind of glusterd file, and so generates its value when it
+    /// writes the file.
     pub fn is_written(self, key: &str) -> bool {
         self.row(key).is_some_and(|(_, support, _)| *support == Implemented)
     }

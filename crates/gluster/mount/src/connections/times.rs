@@ -14,7 +14,7 @@ use super::BrickConnections;
 /// The bit that makes a call update the inode's atime (`MDATA_ATIME`).
 const ATIME: u32 = 4;
 
-/// Which calls carry the client's timestamp.
+/// Which of a GlusterFS mount's calls to the bricks carry the client's timestamp (`features/utime`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TimestampMode {
     /// No call carries the client's timestamp: `features.ctime` is off, or the pool's op-version is below

@@ -12,7 +12,8 @@ use crate::{bricks, tasks};
 const OP_STOP: u32 = 2;
 const OP_STATUS: u32 = 3;
 
-/// The note that `stop` prints below the status table.
+/// The warning that `rebalance … stop` and `remove-brick … stop` print below the status table: a file may
+/// still be migrating.
 fn stop_note(subject: &str, command: &str) -> String {
     format!(
         "{subject} process may be in the middle of a file migration.\nThe process will be fully stopped once the migration of the \

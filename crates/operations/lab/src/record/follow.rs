@@ -15,9 +15,10 @@ pub struct Follower {
     target: PathBuf,
     copy: File,
     limit_bytes: u64,
-    /// The number of bytes copied from the followed log so far.
+    /// The number of bytes copied so far from the log file that is being tailed.
     pub kept_bytes: u64,
-    /// The number of bytes discarded after the limit was reached.
+    /// The number of bytes appended to the log file that were not copied, because the copy had reached its
+    /// size limit.
     pub left_out_bytes: u64,
 }
 

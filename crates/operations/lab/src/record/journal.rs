@@ -30,9 +30,9 @@ pub struct Journal {
 /// The statistics of an exported journal, as written to run.json.
 #[derive(Debug, Serialize)]
 pub struct JournalStats {
-    /// The size of the exported text.
+    /// The size of the text file to which a lab server's systemd journal was exported.
     bytes: u64,
-    /// Whether the text was truncated at the size limit.
+    /// Whether the export of the systemd journal was truncated because it reached its size limit.
     cut_off: bool,
 }
 
@@ -48,7 +48,8 @@ pub fn directory(server_directory: &Path, server: Uuid) -> Option<PathBuf> {
 }
 
 impl Journal {
-    /// Starts journalctl to export entries newer than `begin_unix_ns`.
+    /// Starts `journalctl --follow` to export a lab server's journal entries newer than `begin_unix_ns` to
+    /// the file `target`.
     pub fn follow(source: &Path, target: &Path, begin_unix_ns: u64, limit_bytes: u64) -> Result<Self> {
         let since =
             format!("--since=@{}.{:06}", begin_unix_ns / 1_000_000_000, begin_unix_ns % 1_000_000_000 / 1000);

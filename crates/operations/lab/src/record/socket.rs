@@ -27,9 +27,9 @@ pub struct ReceivedFrame {
     pub interface: u32,
     /// The kernel's timestamp, in nanoseconds since the Unix epoch.
     pub at_unix_ns: u64,
-    /// The direction from the server's point of view.
+    /// Whether the lab server received or sent the captured frame.
     pub direction: Direction,
-    /// The number of bytes stored in the buffer.
+    /// How many bytes of the captured frame were stored in the caller's buffer.
     pub kept_bytes: usize,
     /// The frame's original length.
     pub wire_bytes: u32,

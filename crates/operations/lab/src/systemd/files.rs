@@ -14,7 +14,8 @@ use crate::error::{Context, Result};
 use crate::root::PROGRAM;
 use crate::state::Server;
 
-/// The unit directory that takes precedence over the distribution's.
+/// The directory for systemd units that take precedence over the distribution's, relative to a lab server's
+/// root.
 const UNITS: &str = "usr/local/lib/systemd/system";
 
 /// The units to mask: those for hardware, login terminals, and settings of the host's kernel.
@@ -66,7 +67,8 @@ const BASE_MOUNTS: &[&str] = &[
     "var-lib-lockstep.mount",
 ];
 
-/// The path, mode and contents of the files that the lab adds to every server with systemd.
+/// The path, mode and contents of each file that is added to every container of the test lab that boots
+/// systemd.
 const FILES: &[(&str, u32, &str)] = &[
     ("usr/local/lib/systemd/system/lab-sessions.service", 0o644, include_str!("lab-sessions.service")),
     (

@@ -9,8 +9,8 @@ use crate::input::Root;
 use crate::model::System;
 use crate::{Code, Report};
 
-/// Reports the settings that the cluster daemon does not support. Returns its settings, or `None` if it would
-/// refuse the files.
+/// Adds a lint finding for each setting in corosync.conf or cluster.conf that Lockstep's cluster daemon does
+/// not support. Returns the parsed settings, or `None` if the daemon would refuse the files.
 pub fn check(system: &System, root: &Root, report: &mut Report) -> Option<Settings> {
     let cluster = system.cluster()?;
     if !root.exists(Path::new(COROSYNC_CONF)) {

@@ -11,7 +11,8 @@ const PAIRED_SERVERS_MAX: usize = 128;
 #[derive(Clone, Copy)]
 enum Quorum {
     AtLeast(usize),
-    /// More than half of the bricks, or exactly half if that includes the first.
+    /// `quorum-type auto`: more than half of a replica set's bricks must be up, or exactly half if that
+    /// includes the first brick.
     Auto,
 }
 
@@ -75,12 +76,13 @@ impl<'a> Layout<'a> {
             && self.sets.iter().all(|set| self.set_survives(set, lost))
     }
 
-    /// Whether two disjoint parts of a set can both have quorum.
+    /// Whether two disjoint groups of bricks in one replica set can both have client quorum.
     pub fn can_split_brain(&self) -> bool {
         matches!(self.quorum, Quorum::AtLeast(count) if self.sets.iter().any(|set| 2 * count <= set.len()))
     }
 
-    /// Upper bounds on how many servers the volume can lose: if any may fail, and in the best case.
+    /// Returns two upper bounds on how many servers a GlusterFS volume can lose and stay usable: the first
+    /// holds whichever servers fail, and the second if the least critical ones fail.
     pub fn tolerance(&self) -> (usize, usize) {
         let size = self.sets.first().map_or(0, Vec::len);
         let (any, best) = match self.quorum {

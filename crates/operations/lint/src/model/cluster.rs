@@ -12,7 +12,7 @@ use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
 use crate::{Code, Report};
 
-/// The settings that must be numbers, because checks calculate with them.
+/// The corosync.conf settings whose values must be numbers, because lint's checks calculate with them.
 const NUMBERS: &[&str] =
     &["token", "token_coefficient", "consensus", "expected_votes", "two_node", "mcastport"];
 

@@ -40,8 +40,8 @@ fn site() -> (Scratch, Scratch) {
     (root, host)
 }
 
-/// Runs the check of `lint --takeover` on test fixtures, and returns the verdict text of each product that
-/// cannot be taken over.
+/// Runs `lint --takeover` on test fixtures. Returns the verdict text for each upstream system, such as DRBD
+/// or GlusterFS, that Lockstep cannot take over.
 fn refused(root: &Scratch, host: &Scratch) -> Vec<String> {
     let report = lint::check_takeover(&root.path(""), &Host::at(&host.path("")));
     assert_eq!(Vec::from_iter(report.products.iter().map(|verdict| verdict.product)), Product::ALL);

@@ -11,8 +11,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 const MAGIC: [u8; 4] = *b"LSlo";
 const VERSION: u16 = 1;
 
-/// The fixed-size start of the record from which the next worker resumes a loop device. The device node's
-/// path follows it.
+/// The fixed-size start of the record with which a restarted or upgraded daemon takes over a bound loop
+/// device. The device node's path follows it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Header {

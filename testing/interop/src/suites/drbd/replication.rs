@@ -16,8 +16,8 @@ const MAKE_FILES: &str = "set -e; mkfs.ext4 -q /dev/drbd0; mkdir -p /run/m; moun
 const CHECK_FILES: &str =
     "set -e; mkdir -p /run/m; mount /dev/drbd0 /run/m; cd /run/m; sha256sum f*; cd /; umount /run/m";
 
-/// A shell command with single blocks, large writes, single sectors, a deep queue, and writes followed by
-/// fsync.
+/// A shell command that writes to the DRBD device in several patterns: single blocks, large writes, single
+/// sectors, a deep queue, and writes followed by fsync.
 pub const MIXED_WRITES: &str = "set -e\n\
      for i in 1 2 3 4; do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((i*10)) oflag=direct 2>/dev/null; done\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=512k count=2 seek=8 oflag=direct iflag=fullblock 2>/dev/null\n\

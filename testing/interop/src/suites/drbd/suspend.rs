@@ -12,8 +12,8 @@ pub const WRITE: &str = "rm -f /run/written
 (dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct; echo >/run/written) >/dev/null 2>&1 &
 sleep 2; ! [ -e /run/written ]";
 
-/// A shell command that waits until the background write, which blocked while I/O was suspended, has
-/// completed.
+/// A shell command that waits for the completion of the background write that [`WRITE`] started while DRBD's
+/// I/O was suspended.
 pub const WRITTEN: &str =
     "for i in $(seq 300); do [ -e /run/written ] && exit 0; sleep 0.1; done; echo it still waits; exit 1";
 

@@ -21,7 +21,7 @@ type Find = fn(&Reader<'_>) -> Result<u64, ReadError>;
 
 /// A corruption test case: a metadata bit to flip on disk, and a shell command that must fail because of it.
 pub struct Flip {
-    /// Locates the byte whose lowest bit is flipped.
+    /// Computes the device offset of the metadata byte that this test corrupts by flipping its lowest bit.
     find: Find,
     /// The options with which this corruption test mounts the file system.
     options: &'static str,
@@ -171,7 +171,8 @@ released"#
     stage.check()
 }
 
-/// The offset of a checksummed byte in the second newest log header.
+/// Returns the device offset of a byte to corrupt: one that the checksum covers in the second newest log
+/// header of journal 0.
 fn committed(reader: &Reader<'_>) -> Result<u64, ReadError> {
     let mut headers = Vec::new();
     for (place, block) in reader.content_blocks(&reader.system_file("jindex/journal0")?)? {

@@ -5,32 +5,36 @@ use std::time::Duration;
 
 use super::stage::Stage;
 
-/// A fault or administrative action to inject while the servers work.
+/// A fault or administrative action that a test injects while several servers run a workload on a shared
+/// GFS2.
 pub struct Fault {
     /// The fault's name. A test scenario uses this fault if its own name starts with this one.
     pub name: &'static str,
     /// The indexes of the servers whose test workers may fail or be killed as a result of this fault.
     pub victims: &'static [usize],
-    /// Injects the fault. Anything that it leaves broken is healed after the workload.
+    /// Injects the fault into the test cluster. It need not undo the fault, because the test repairs the
+    /// cluster after the workload.
     pub inject: fn(&Stage),
     /// The shell script of a fence agent. If it is set, two nodes use fencing instead of a witness.
     pub fence_agent: Option<&'static str>,
 }
 
-/// The absence of a fault, which also supplies defaults for the other entries.
+/// A [`Fault`] that does nothing. The other faults take their default field values from it.
 pub const NOTHING: Fault = Fault { name: "nothing", victims: &[], inject: |_| {}, fence_agent: None };
 
-/// A fault duration longer than the membership timeout and the vote leases.
+/// The duration of a long injected fault. It exceeds the membership timeout and the time for which a quorum
+/// vote stays valid.
 const LONG: Duration = Duration::from_secs(3);
 
-/// Stops the mount and cluster daemons too briefly for the other nodes to notice.
+/// A shell script that pauses a node's GFS2 mount daemon and cluster daemon with SIGSTOP, too briefly for the
+/// other nodes to notice.
 const PAUSE_SHORTLY: &str =
     "daemons=$(pgrep -f '[m]ount.gfs2 --worker'; pgrep -f '[l]ockstep cluster daemon')
     kill -STOP $daemons; sleep 0.1; kill -CONT $daemons; sleep 0.1";
 
 const KILL_MOUNT: &str = "kill -9 $(pgrep -f '[m]ount.gfs2 --holder') $(pgrep -f '[m]ount.gfs2 --worker')";
 
-/// Adds a journal and grows the file system while it is in use, then checks the new size.
+/// A shell script that adds a journal to a mounted GFS2, grows it, and checks the new size.
 const GROW: &str = "blocks() { stat -f -c %b /clustered; }
     before=$(blocks) && gfs2_jadd -J 32 /clustered && gfs2_grow /clustered && test $(blocks) -gt $((before + 40000))";
 

@@ -13,7 +13,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("durable-on-ours", false, |_| flushed_is_on_disk(Lockstep, Lockstep)),
 ];
 
-/// The dd(1) options for each way to flush.
+/// The dd(1) options that the test uses to make writes durable: fsync, fdatasync, `O_SYNC` and `O_DSYNC`.
 const FLUSHES: [&str; 4] = ["conv=fsync", "conv=fdatasync", "oflag=sync", "oflag=dsync"];
 
 /// A test script that prints the files that a brick would have after a power cut. It mounts a copy of the

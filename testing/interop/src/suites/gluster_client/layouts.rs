@@ -73,8 +73,8 @@ fn layouts(maker: Implementation, sizes_mib: [u32; 4]) -> anyhow::Result<String>
     Ok(seen)
 }
 
-/// Damages a hash range, a mode, link files and data files directly on the bricks, and adds an empty brick.
-/// Returns the placement after lookups have repaired them.
+/// Damages a directory's DHT hash range and mode, link files and data files directly on the bricks, and adds
+/// an empty brick. Returns a listing of what each brick holds after lookups have repaired the damage.
 fn repairs(maker: Implementation) -> anyhow::Result<String> {
     let site = site(maker, [64; 4])?;
     site.run_on_upstream_mount(&format!("{}; chown 7:8 a/e; chmod 2750 a/e; setfattr -n user.k -v v a/e; for n in 1 2 3 4 5 6; do mv c/file$n c/new$n; mv d/file$n d/new$n; done", FILL.replace("/mnt/v", ".")))?;

@@ -43,7 +43,8 @@ pub(super) fn written_while_moved() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Migrates the files to the second pair of bricks. Returns how many remain on the first.
+/// Runs `remove-brick` on the test volume's first replica pair, so that its files migrate to the second pair.
+/// Returns how many files remain on the first.
 fn move_away(pool: &Pool) -> anyhow::Result<u32> {
     let remove = format!("gluster --mode=script volume remove-brick v {}", pair(0));
     let is_done = format!("{remove} status | grep -q completed && ! {remove} status | grep 'in progress'");

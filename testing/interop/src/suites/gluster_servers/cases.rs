@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// GlusterFS prints, but must not add one.
 const FAULT: &str = "FAILED ";
 
-/// How many lines of each transcript a failure shows.
+/// How many lines of Lockstep's and of GlusterFS's output are shown when a test finds that they differ.
 const SHOWN: usize = 12;
 
 macro_rules! cases {
@@ -84,7 +84,7 @@ impl Volumes {
         Ok(Self { ours: start(Implementation::Lockstep)?, originals: start(Implementation::GlusterFs)? })
     }
 
-    /// The volumes that all cases share, started on first use.
+    /// Returns the two GlusterFS volumes that all comparison test cases share, and starts them on first use.
     fn of(context: &mut GlusterContext) -> anyhow::Result<&Self> {
         if context.volumes.is_none() {
             context.volumes = Some((context.start_volumes)()?);

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// The result of one test script.
+/// The result of running one of GlusterFS's regression test scripts, parsed from its TAP output.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Outcome {
-    /// The number of tests in the script's plan.
+    /// The number of tests that the script announced in its TAP plan line (`1..N`).
     pub planned: usize,
     /// The number of tests that passed.
     pub passed: usize,
@@ -14,7 +14,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Evaluates a script's output and exit status.
+    /// Derives the result of a GlusterFS regression test script from its TAP output and exit status.
     pub fn read(output: &str, status: Option<i32>) -> Self {
         let planned = output.lines().find_map(|line| line.strip_prefix("1..")?.trim().parse().ok());
         let planned: usize = planned.unwrap_or_default();

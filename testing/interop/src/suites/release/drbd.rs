@@ -22,8 +22,8 @@ const DISKS: [&str; 2] = ["/dev/xvdb", "/dev/xvdc"];
 const EXT4: &str = "/srv/ext4";
 const GFS2: &str = "/srv/gfs2";
 
-/// Attaches the backing disks of the resource `rMINOR` and writes its configuration, with additional
-/// `sections`.
+/// Attaches backing disks to the lab servers for the DRBD resource `r<minor>`, and writes the resource's
+/// configuration, into which the text `sections` is inserted.
 pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
     let (disk, port) = (DISKS[minor], 7788 + minor);
     let resource: String = format!(
@@ -57,7 +57,8 @@ pub fn await_sync(site: &Site) {
     }
 }
 
-/// Runs `lockstep upgrade`, which must replace these daemons' workers and leave their supervisors running.
+/// Runs `lockstep upgrade` and expects the exit status `status`. Asserts that it replaced the worker process
+/// of each daemon in `upgraded`, and left the supervising parent processes running.
 #[track_caller]
 pub fn upgrade_under_supervisors(server: Server<'_>, status: i32, upgraded: &[&str]) {
     let supervisors = "pgrep -f '[d]rbd daemon|[m]ount.gfs2 --holder|[m]ount.glusterfs --daemon'";

@@ -18,12 +18,13 @@ pub use drbd::DRBD;
 pub use gfs2::GFS2;
 pub use pool::{POOL, POOL_UNSUPPORTED};
 
-/// The directory on a lab server that holds a fixture's disk images and the old release's recorded output.
+/// The directory in a container of the test lab in which an upgrade test keeps the disk images and command
+/// output that the old release produced.
 const RECORDED: &str = "/root/recorded";
 
 const TAR: &str = "tar --directory / --gzip --sparse --numeric-owner --xattrs --xattrs-include '*'";
 
-/// A script that fills the working directory with files of several kinds.
+/// A shell script that fills the current directory with files of several kinds, as data for an upgrade test.
 const FILL: &str = "mkdir -p docs/deep many; echo 'written by the old release' > docs/note; touch empty
     printf '%1024s' {1..300} > large; echo end | dd of=sparse bs=1M seek=3 status=none
     ln docs/note docs/deep/link; ln -s docs/note symlink; setfattr -n user.colour -v blue large
@@ -44,8 +45,8 @@ pub struct Kind {
     /// The directories that are archived in the fixture besides [`RECORDED`], relative to the lab server's
     /// root.
     paths: &'static str,
-    /// Produces the fixture's on-disk state with the old release, which is already installed. No daemon is
-    /// running when it returns.
+    /// Runs the old Lockstep release, which is already installed, to produce the on-disk state for this
+    /// upgrade test. No daemon is running when it returns.
     write: fn(&Site, &Path),
     /// Runs the current build on the restored fixture, and asserts that all data and settings are intact.
     check: fn(&Site),
@@ -56,7 +57,8 @@ impl Kind {
         directory.join(format!("{}-{}.tar.gz", self.name, server.name()))
     }
 
-    /// Produces this fixture on lab servers with the executable `old`, and archives it in `directory`.
+    /// Runs the old Lockstep executable `old` in containers of the test lab, and archives the on-disk state
+    /// that it produces in `directory`, as an upgrade test fixture.
     pub(super) fn store(&self, old: &Path, directory: &Path) {
         std::fs::create_dir_all(directory).expect("a directory for the archives");
         let site = Site::boot(self.servers, Init::Tiny);
@@ -68,8 +70,8 @@ impl Kind {
         site.servers().for_each(|server| server.download(&pack, &self.archive(directory, server)));
     }
 
-    /// Restores the fixture's archives in `directory` on new lab servers and checks them with the executable
-    /// under test.
+    /// Unpacks the archives in `directory`, which hold an old release's on-disk state, into new containers of
+    /// the test lab, and checks that state with the executable under test.
     ///
     /// # Panics
     /// If the executable does not find the stored data and settings intact.
@@ -112,7 +114,8 @@ fn record_tree(server: Server<'_>, directory: &str) {
     record(server, &directory.replace('/', "-")[1..], &format!("cd {directory}; {DESCRIBE}"));
 }
 
-/// Asserts that the directory contains what [`FILL`] wrote and matches what [`record_tree`] saved.
+/// Asserts that `directory` still holds the files that the script [`FILL`] wrote under the old release, and
+/// matches the listing that [`record_tree`] saved then.
 #[track_caller]
 fn assert_tree(server: Server<'_>, directory: &str) {
     assert_recorded(server, &directory.replace('/', "-")[1..], &format!("cd {directory}; {DESCRIBE}"));

@@ -9,7 +9,7 @@ use crate::two_nodes::pair::Pair;
 
 const LENGTH: u64 = 4;
 
-/// Returns a pair in which node 0 has completed `writes` writes.
+/// Returns two connected DRBD test nodes, of which node 0 has completed `writes` writes.
 fn written(writes: u64) -> Pair {
     let mut pair = Pair::in_sync(1);
     let options = NetOptions { max_epoch_size: LENGTH as u32, ..NetOptions::default() };

@@ -23,7 +23,8 @@ pub(in crate::glock) enum Acquire {
 pub(in crate::glock) enum Exclusive {
     /// The thread now holds the glock exclusively, and need not ask the lock manager.
     Held,
-    /// The glock is in use on this node.
+    /// The glock cannot be taken exclusively now, for example because it has local holders or is changing its
+    /// mode.
     Busy,
     /// The glock is marked as changing, and the thread must ask the lock manager. Holds the previous mode.
     Request(Option<LockMode>),

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use super::{Glock, GlockTable, IDLE_INODES_MAX, PageCacheState, USE_INTERVAL};
 use crate::glock::name::{LockKind, LockMode, LockName};
 
-/// A glock that is marked as changing, and is to be demoted or released.
+/// A glock demotion or release that has been decided on and is yet to be carried out. The glock is marked as
+/// changing its mode meanwhile.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::glock) struct Demotion {
     pub name: LockName,
@@ -41,8 +42,8 @@ impl GlockTable {
         name.kind == LockKind::Iopen && glock.holders > 0
     }
 
-    /// Queues the release of a glock for the demote worker if the kernel has pages under it, and returns
-    /// whether it did.
+    /// If the kernel's page cache holds pages that this glock protects, queues a demote request for the
+    /// background thread that demotes glocks. Returns whether it queued one.
     pub(in crate::glock) fn request_demote_if_paged(&mut self, name: LockName, mode: LockMode) -> bool {
         let has_pages: bool = self.has_cached_pages(name);
         if has_pages {
