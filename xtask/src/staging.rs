@@ -23,12 +23,13 @@ const COPIED: &[(&str, &str)] = &[
     ("monitoring", "share/lockstep/monitoring"),
 ];
 
-/// The contents of an installed path.
+/// What is installed at one path of a Lockstep installation: a regular file, or a symbolic link to the
+/// `lockstep` binary.
 pub enum Content {
-    /// A regular file.
+    /// Install a regular file with the given contents.
     File {
         bytes: Vec<u8>,
-        /// Mode 0755 instead of 0644.
+        /// Whether the file is installed with mode 0755 instead of 0644.
         is_executable: bool,
     },
     /// A symbolic link to the `lockstep` binary.
@@ -46,8 +47,8 @@ impl Content {
         Ok(Self::File { bytes, is_executable: path.metadata()?.permissions().mode() & 0o100 != 0 })
     }
 
-    /// Writes the entry to `relative` below `prefix`. It is renamed into place, so a running daemon keeps its
-    /// old executable.
+    /// Installs this file or symbolic link at the path `relative` below `prefix`. It is written under a
+    /// temporary name and renamed into place, so a running daemon keeps its old executable.
     pub fn write(&self, prefix: &Path, relative: &Path) -> anyhow::Result<()> {
         let path = prefix.join(relative);
         let staged = path.with_added_extension("new");

@@ -17,14 +17,14 @@ pub struct Comparison {
     pub original: Vec<f64>,
     /// Lockstep's benchmark results, one for each time that it was deployed.
     pub ours: Vec<f64>,
-    /// The results on a local disk, if it was measured.
+    /// The workload's benchmark results on a local disk, as a baseline. Empty if that was not measured.
     pub disk: Vec<f64>,
     /// The results on an in-memory FUSE file system, which show FUSE's own overhead.
     pub floor: Vec<f64>,
 }
 
 impl Comparison {
-    /// Returns the values sorted from best to worst.
+    /// Sorts benchmark results from best to worst: descending for a rate, and otherwise ascending.
     fn sorted(&self, values: &[f64]) -> Vec<f64> {
         let mut values = values.to_vec();
         values.sort_by(f64::total_cmp);

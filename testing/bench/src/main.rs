@@ -78,7 +78,7 @@ enum Benchmark {
     /// Run the file workloads in a directory and print each result
     #[command(hide = true)]
     Files { directory: PathBuf, tree: PathBuf, directories: usize, large_mib: usize },
-    /// Probes that run inside servers
+    /// Measurement programs that the benchmarks run inside lab containers
     #[command(subcommand, hide = true)]
     Plain(plain::Probe),
 }

@@ -20,15 +20,17 @@ mod gluster_call;
 mod gluster_text;
 mod nbd_option;
 
-/// A parser or engine that handles untrusted input.
+/// A fuzz target: an entry point into one parser or state machine that handles untrusted input, with the
+/// limits for fuzzing it.
 pub struct Target {
     /// The name on the command line, and of the corpus directory.
     pub name: &'static str,
     /// A description of the kind of input that the fuzz target parses, shown by `--list`.
     pub reads: &'static str,
-    /// Maximum input length. Longer inputs only cost time.
+    /// The maximum length of the inputs that the fuzzer generates for this target. Longer inputs would only
+    /// cost time.
     pub bytes_max: usize,
-    /// Maximum heap usage that one input may cause.
+    /// The maximum heap memory that the fuzz target may use for one input.
     pub held_bytes_max: usize,
     /// Processes one input. A panic means a bug.
     pub run: fn(&[u8]),

@@ -13,7 +13,8 @@ use crate::subprocess::Finished;
 use crate::tutorial::Host;
 use crate::uml::Segment;
 
-/// The container's setup script. `$1` is the host name and `$2` the `lockstep` executable.
+/// The shell script that prepares the container of a Lockstep DRBD test node. `$1` is the host name and `$2`
+/// the `lockstep` executable.
 const SETUP_SCRIPT: &str = r#"hostname "$1"
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/dev /run/lock /run/etc/upper /run/etc/work
@@ -37,7 +38,7 @@ pub struct LockstepNode {
     container: Container,
     /// The backing disk.
     device: LoopDevice,
-    /// The directory shared with the host.
+    /// The directory that the test node's container shares with the host.
     directory: PathBuf,
     /// The highest DRBD protocol version that a daemon started on this node from now on offers.
     protocol_max: Option<u32>,
@@ -65,7 +66,7 @@ impl LockstepNode {
         Ok(node)
     }
 
-    /// Translates a path inside the node to one that this process can open.
+    /// Translates a path inside the test node's container to one that the test process can open from outside.
     pub fn path(&self, inside: &str) -> PathBuf {
         self.container.path(inside)
     }

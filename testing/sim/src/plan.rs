@@ -152,7 +152,8 @@ impl Plan {
         rng.within(low, high)
     }
 
-    /// Picks the run time and the exit status of a handler.
+    /// Picks a random run time in nanoseconds and an exit status for a simulated DRBD handler script. Only
+    /// `before-resync-*` handlers can fail, and only if `may_refuse` is set.
     pub fn handler(&self, handler: Handler, may_refuse: bool, rng: &mut Rng) -> (u64, u8) {
         let refuses =
             may_refuse && matches!(handler, Handler::BeforeResyncTarget | Handler::BeforeResyncSource);

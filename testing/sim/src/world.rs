@@ -43,7 +43,7 @@ const TIMER_TURNS_MAX: u32 = 1000;
 pub enum Event {
     /// A disk operation completes.
     Disk { node: usize, incarnation: u64, token: DiskToken, number: u64 },
-    /// An engine's deadline is reached.
+    /// The timer of a simulated node's DRBD state machine expires.
     Timer { node: usize, life: u64, at: u64 },
     /// A connection attempt reaches the other node.
     DialArrives { from: usize, incarnation: u64 },
@@ -74,7 +74,8 @@ pub struct World {
     /// The number of upcoming simulated connection attempts that appear to succeed for the initiator,
     /// although the other node never accepts them.
     pub lost_accepts: u32,
-    /// The extra latency of the connections with even and with odd index.
+    /// Latency that is added to the simulated TCP connections, in nanoseconds: one value for those with an
+    /// even index, and one for those with an odd index.
     pub lag: [u64; 2],
     /// The random stream for disk timing and faults.
     pub disk_rng: Rng,
@@ -105,7 +106,7 @@ pub struct World {
     pub discarding: bool,
     /// For each node, whether it failed as the only Primary and no node has been promoted since.
     pub has_no_successor: [bool; 2],
-    /// For each node, whether it failed as Primary since the last sync or promotion.
+    /// For each simulated node, whether it has failed while it was Primary, with no sync or promotion since.
     pub lost_primaries: [bool; 2],
     /// Since the last sync, a disk has failed while no other UpToDate disk was connected.
     pub lost_last_disk: bool,

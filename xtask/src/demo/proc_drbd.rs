@@ -27,7 +27,8 @@ pub struct Resync {
 }
 
 impl Device {
-    /// Parses the first minor, or returns `None` if the text has none.
+    /// Parses the state of the first DRBD minor from text in the format of /proc/drbd. Returns `None` if the
+    /// text lists no minor.
     pub fn parse(text: &str) -> Option<Self> {
         Some(Self {
             connection: word_after(text, " cs:")?.to_owned(),

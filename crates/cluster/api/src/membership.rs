@@ -28,7 +28,8 @@ pub struct Status {
     pub cluster: String,
     /// The id of the reporting node.
     pub node: u32,
-    /// The current view: its coordinator's node id and its number.
+    /// The current membership view (the set of nodes that form the cluster), identified by the id of the node
+    /// that proposed it and by its sequence number.
     pub view: (u32, u64),
     /// All configured nodes, sorted by id.
     pub nodes: Vec<NodeStatus>,
@@ -57,7 +58,8 @@ impl Status {
         members.map(|node| node.votes).chain(self.witness_votes.filter(|_| self.has_witness)).sum()
     }
 
-    /// The votes needed to operate: the quorum, or 1 in a `two_node` cluster without a witness.
+    /// The number of votes that a partition needs in order to be quorate: `quorum`, or 1 in a `two_node`
+    /// cluster without a witness (a tie-breaking voter outside the cluster).
     pub fn needed_votes(&self) -> u32 {
         if self.two_node && self.witness_votes.is_none() { 1 } else { self.quorum }
     }
@@ -66,7 +68,7 @@ impl Status {
 /// The state of one configured node, as the reporting node sees it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NodeStatus {
-    /// The `nodeid` from the configuration.
+    /// The node's `nodeid` in the cluster configuration.
     pub id: u32,
     /// The node name from the configuration.
     pub name: String,

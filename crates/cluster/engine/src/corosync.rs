@@ -113,7 +113,8 @@ impl Membership {
         out.push(Action::Send(self.heartbeat(now)));
     }
 
-    /// Whether every member has reported in this view, and every node outside it is known to be fenced.
+    /// Whether every current member has sent a heartbeat since the last membership change, and every
+    /// configured node that is not a member is known to be fenced.
     fn all_absent_nodes_are_fenced(&self) -> bool {
         let is_in = |node: &NodeId| self.view.members.iter().any(|member| member.node == *node);
         self.reports.len() == self.view.members.len()

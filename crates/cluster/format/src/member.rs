@@ -15,9 +15,9 @@ pub struct Member {
 /// knows a view gives higher numbers to the views that it proposes later.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ViewId {
-    /// Orders the views: a later view has a higher number.
+    /// The sequence number of the membership view. A later view has a higher number.
     pub number: u64,
-    /// The member that proposed the view.
+    /// The cluster member that proposed this membership view.
     pub coordinator: Member,
 }
 
@@ -36,8 +36,8 @@ impl ViewHistory {
         self.0.into_iter().filter(|view| *view != ViewId::default())
     }
 
-    /// Returns the history with `view` added and the oldest view dropped. A duplicate, or a view older than
-    /// all recorded ones, is ignored.
+    /// Returns a copy of this history of membership views with `view` added and the oldest view dropped. A
+    /// duplicate, or a view older than all recorded ones, is ignored.
     #[must_use]
     pub fn with(mut self, view: ViewId) -> Self {
         if !self.0.contains(&view) && view > self.0[0] {

@@ -41,7 +41,8 @@ impl Record {
         fs::write(&path, "").ok().map(|()| Self(path))
     }
 
-    /// Waits for the agent to exit, and kills it at its deadline as the daemon that started it would have.
+    /// Waits for the exit of the agent process that this marker file names. If the agent passes its deadline,
+    /// kills it, as the crashed daemon that started it would have.
     fn await_exit(&self) -> Option<()> {
         let mut fields = self.0.file_name()?.to_str()?.split('-');
         let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
@@ -62,7 +63,7 @@ impl Drop for Record {
     }
 }
 
-/// The agents that a previous daemon left running.
+/// The marker files of the agent processes that were still running when the previous cluster daemon died.
 pub struct Orphans(Mutex<Vec<PathBuf>>);
 
 impl Orphans {
@@ -77,7 +78,8 @@ impl Orphans {
         Ok(Self(Mutex::new(paths.collect::<io::Result<_>>()?)))
     }
 
-    /// Blocks until all orphaned agents have exited or been killed at their deadlines.
+    /// Blocks until every agent process that the previous cluster daemon left running has exited, or has been
+    /// killed at its deadline.
     pub fn await_all(&self) {
         for path in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             Record(path).await_exit();

@@ -41,8 +41,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pacemaker's exit status `CRM_EX_INSUFFICIENT_PRIV`.
 const EXIT_INSUFFICIENT_PRIVILEGES: u8 = 4;
 
-/// The membership status, or `None` if the daemon does not answer. A permission error is printed here,
-/// because the upstream tools' messages do not explain it.
+/// Asks the local cluster daemon for the membership status. Returns `None` if it does not answer. A
+/// permission error is printed here, because the upstream tools' messages do not explain it.
 fn status() -> Option<Status> {
     let daemon = Client::connect(&cluster_conf::socket(), CONNECT_TIMEOUT);
     if let Err(why) = &daemon

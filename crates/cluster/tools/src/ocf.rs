@@ -82,7 +82,7 @@ pub fn program(action: &str) -> ExitCode {
     run(&program::AGENT, action)
 }
 
-/// The XML that each of these agents prints for `meta-data`.
+/// Returns the XML that each of Lockstep's four OCF resource agents prints for the `meta-data` action.
 pub fn all_metadata() -> [String; 4] {
     [&filesystem::AGENT, &address::AGENT, &program::AGENT, &controld::AGENT].map(metadata)
 }

@@ -7,7 +7,7 @@ use super::model::{
 };
 use crate::indented::Indented;
 
-/// The column at which option values start.
+/// The column at which `drbdadm dump` aligns option values.
 const VALUE_COLUMN: usize = 24;
 
 /// The column at which the path of a `device` statement starts.

@@ -49,7 +49,7 @@ pub struct State {
 }
 
 impl State {
-    /// The state of a newly created device.
+    /// The state of a newly created DRBD device: Secondary, StandAlone and Diskless.
     pub const NEW: Self = Self {
         role: Role::Secondary,
         peer: Role::Unknown,

@@ -9,7 +9,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Defines an integer newtype with a constant and a display name for each value that upstream defines.
+/// Defines an integer newtype for one of DRBD's wire enums (role, connection state or disk state), with a
+/// constant for each value and the name that the tools print for it.
 macro_rules! wire_names {
     ($(#[$doc:meta])* $name:ident($repr:ty), $what:literal { $($(#[$vdoc:meta])* $konst:ident = $value:literal, $text:literal;)* }) => {
         $(#[$doc])*

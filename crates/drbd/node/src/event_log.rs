@@ -33,7 +33,8 @@ impl EventLog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends a change and wakes the waiting clients.
+    /// Appends a DRBD state change to the event log, and wakes the tools that are waiting for one, such as
+    /// `drbdsetup events2`.
     pub fn add(&self, change: StateChange) {
         let mut state = self.lock();
         if state.changes.len() == CHANGES_MAX {

@@ -39,7 +39,7 @@ pub enum SessionError {
     UnexpectedReply(&'static str),
 }
 
-/// Why the daemon could not be started.
+/// Why a command-line tool could not start the DRBD daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -59,7 +59,7 @@ pub fn socket_path() -> PathBuf {
     run_directory().join(SOCKET)
 }
 
-/// A connection to the daemon.
+/// A command-line tool's connection to the control socket of the DRBD daemon.
 #[derive(Debug)]
 pub struct Session {
     client: Client,

@@ -32,7 +32,8 @@ use crate::redo::request::{THREAD_SLOTS, current_request};
 use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
 
-/// Size of each of the two record areas. A transaction is committed once it fills half of its area.
+/// The size of each of the redo log's two areas for records. A journal transaction is committed once its redo
+/// records fill half of an area.
 const AREA_BYTES: u64 = 16 << 20;
 
 /// The page size of the redo log's file. A write within one page is atomic even if the process is killed. The
@@ -84,8 +85,8 @@ struct RecordHeader {
     checksum: u32,
     sequence: u64,
     request: u64,
-    /// The index of the slot in the redo log where the thread that ran the operation stores its last request
-    /// ID.
+    /// Identifies the thread that ran the operation. The redo log has a table with the ID of each thread's
+    /// last request, and this is the index into it.
     thread_slot: u64,
     statfs: StatfsChange,
     steps_bytes: u64,
@@ -93,15 +94,16 @@ struct RecordHeader {
 
 const UNSUMMED_BYTES: usize = 8;
 
-/// The header of one change within a redo record. `len` bytes of data follow, except for the kinds `REVOKE`
-/// and `ZEROES`.
+/// The header of one change within a redo record (the saved effects of one uncommitted operation). `len`
+/// bytes of data follow, except for the kinds `REVOKE` and `ZEROES`.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct StepHeader {
     kind: u32,
     /// Byte offset of the change within the block.
     at: u32,
-    /// A block address or, for `WRITE` and `ZEROES`, a byte offset on the device.
+    /// Where the change applies: a block address or, for the change kinds `WRITE` and `ZEROES`, a byte offset
+    /// on the device.
     addr: u64,
     len: u64,
 }
@@ -205,8 +207,8 @@ impl RedoLog {
         self.push(REVOKE, 0, addr, 0, &[]);
     }
 
-    /// Adds the differences between `before` and `after` to the current record. `before` is `None` for a new
-    /// block.
+    /// Adds the byte ranges in which block `addr` has changed from `before` to `after` to the redo record of
+    /// the current operation. `before` is `None` for a newly allocated block.
     pub(crate) fn change(&mut self, addr: u64, state: BufferState, before: Option<&[u8]>, after: &[u8]) {
         let state = if state == BufferState::Data { DATA } else { METADATA };
         let mut new = if before.is_none() { NEW } else { 0 };
@@ -221,8 +223,9 @@ impl RedoLog {
         }
     }
 
-    /// Appends the current record to the log. Returns `None` if it does not fit or cannot be written.
-    /// Otherwise returns the record's offset for `WriteMarker` if it contains data writes.
+    /// Appends the redo record of the current operation to the redo log. Returns `None` if it does not fit or
+    /// cannot be written. Otherwise the inner value is the record's offset if it contains writes of file
+    /// data, so that `WriteMarker` can later mark them as completed.
     pub(crate) fn end(
         &mut self,
         sequence: u64,
@@ -323,7 +326,7 @@ impl RedoLog {
         Ok(Some((Record { sequence, request, thread_slot, statfs, steps }, bytes)))
     }
 
-    /// Discards all records, keeping the stored request IDs.
+    /// Discards all records in the redo log. The log's tables of recent FUSE request IDs are kept.
     pub(crate) fn clear(&mut self) -> io::Result<()> {
         self.area = Area::default();
         self.memory.set_len(AREAS_OFFSET)
@@ -336,7 +339,8 @@ impl AsFd for RedoLog {
     }
 }
 
-/// Marks a record's data writes as completed, so that they are not redone. Usable without the `core` mutex.
+/// A handle for marking the file data writes in a redo record as completed, so that a restarted mount daemon
+/// does not repeat them. It works without holding the file system's `core` mutex.
 #[derive(Debug)]
 pub(crate) struct WriteMarker(Arc<File>);
 

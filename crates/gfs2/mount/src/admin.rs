@@ -61,7 +61,8 @@ impl ControlSocket {
         })
     }
 
-    /// The listening socket, to be handed over to the next worker.
+    /// The listening control socket. It is handed over to the process that next serves this mount, so that it
+    /// stays open across a restart.
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.server.as_fd()
     }
@@ -71,8 +72,8 @@ impl ControlSocket {
         self.server.stopper()
     }
 
-    /// Handles each request with `answer` until stopped. After a successful upgrade request, asks the
-    /// supervisor to replace this worker.
+    /// Answers each request on the mount's control socket by calling `answer`, until stopped. After a
+    /// successful upgrade request, asks the supervisor process to replace the process that serves the mount.
     pub fn serve(&self, answer: impl Fn(ControlRequest) -> Reply + Sync) {
         let served = self.server.serve_with_roles(required_role, |_, command: ControlRequest| {
             let is_upgrade = matches!(command, ControlRequest::FileSystem(Request::Upgrade));

@@ -18,8 +18,8 @@ use crate::{Brick, Call};
 const INTERNAL_FOP: &str = "glusterfs-internal-fop";
 
 impl Brick {
-    /// Returns the errno with which a request must be rejected, if any. Internal clients (negative pid) are
-    /// never rejected.
+    /// Returns the errno with which the brick must reject a request because of `read-only`, `worm` or
+    /// `storage.reserve`, if any. Internal clients (negative pid) are never rejected.
     pub(crate) fn rejection(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Errno> {
         if call.caller.pid < 0 {
             return None;

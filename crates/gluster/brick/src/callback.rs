@@ -12,7 +12,7 @@ pub struct Upcall {
     /// The client to which the upcall is sent.
     pub client: ClientId,
     pub procedure: Callback,
-    /// The XDR-encoded arguments.
+    /// The XDR-encoded arguments of the upcall's RPC.
     pub arguments: Vec<u8>,
 }
 

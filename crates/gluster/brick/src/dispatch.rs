@@ -22,7 +22,8 @@ pub struct Response {
     pub payload: Vec<u8>,
     /// Replies to earlier blocked calls that this request has unblocked.
     pub unblocked: Vec<PendingReply>,
-    /// Upcalls for any of the brick's clients.
+    /// The upcalls that the request has caused. They may be addressed to any of the brick's clients, not only
+    /// to the caller.
     pub upcalls: Vec<Upcall>,
 }
 

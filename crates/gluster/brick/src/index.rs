@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::disk::Fd;
 use crate::handle::{HandleTree, is_valid_name};
 
-/// The index directory, below `.glusterfs`.
+/// The directory below a brick's `.glusterfs` that holds the heal index.
 const INDEX_DIRECTORY: &str = "indices";
 
 /// How many virtual gfids of `entry-changes` subdirectories are cached between a self-heal daemon's LOOKUP
@@ -28,10 +28,11 @@ const LOOKED_UP_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("the constant
 /// The coarsest timestamp granularity among supported file systems (ext4 with small inodes).
 const MTIME_GRANULARITY: Duration = Duration::from_secs(1);
 
-/// The mode of base files, which only root accesses.
+/// The mode of the heal index's base files (the files that all index entries are hard links to). Only root
+/// accesses them.
 const MODE_000: Mode = Mode::empty();
 
-/// One of the three subdirectories of the index.
+/// One of the three subdirectories of a brick's heal index, `.glusterfs/indices`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum IndexKind {
     /// `xattrop`: inodes whose changelog blames another brick.
@@ -76,14 +77,17 @@ pub struct Index {
     /// The current base file of each index. Entries are hard links to it, which costs no inodes. A new base
     /// file replaces one that reaches the link limit.
     bases: Mutex<[Uuid; 3]>,
-    /// Maps the virtual gfids given out by LOOKUP to paths in the index.
+    /// Maps virtual gfids to paths below `.glusterfs/indices`. Directories there have no real gfid, so LOOKUP
+    /// gives them one by which the self-heal daemon can open them.
     looked_up: Mutex<LruCache<Gfid, String>>,
-    /// Caches whether `xattrop` has entries, together with the directory's mtime at that check.
+    /// The cached answer to whether `.glusterfs/indices/xattrop` has entries, with the directory's mtime when
+    /// it was read.
     pending: Mutex<Option<(SystemTime, bool)>>,
 }
 
 impl Index {
-    /// Opens a brick's index, creating missing subdirectories.
+    /// Opens a brick's heal index, `.glusterfs/indices`, and creates any of its subdirectories that are
+    /// missing.
     pub fn open(tree: &HandleTree, volume: &str) -> Result<Self> {
         let path = format!("{}/{INDEX_DIRECTORY}", brick::INTERNAL_DIR);
         let root = tree.root.fd.open_directory(path.as_bytes())?;
@@ -112,7 +116,8 @@ impl Index {
         })
     }
 
-    /// Maps a virtual gfid to its path below the index root.
+    /// Returns the path below `.glusterfs/indices` of the directory that has this virtual gfid, or `None` if
+    /// the gfid does not belong to the heal index.
     fn path_of(&self, gfid: &Gfid) -> Option<String> {
         let index_kind = self
             .gfids
@@ -308,8 +313,9 @@ impl Index {
         Ok(())
     }
 
-    /// Handles LOOKUP in the index, by name or by gfid. Returns the gfid, the attributes and the type of the
-    /// directory's entries, or `None` if the request is not for the index.
+    /// Handles a LOOKUP within the brick's heal index, by name or by gfid. Returns the gfid, the attributes
+    /// and, for an index directory, the `ia_type_t` of its entries. Returns `None` if the request is not for
+    /// the heal index.
     pub fn lookup(
         &self,
         parent: &Gfid,
@@ -354,7 +360,8 @@ impl Index {
         })())
     }
 
-    /// Whether a name is that of a base file, which listings must hide.
+    /// Whether a name in the heal index is that of a base file (`xattrop-UUID` or the like), which the real
+    /// entries are hard links to. Listings must hide it.
     pub fn is_base(name: &[u8]) -> bool {
         INDEX_KINDS.iter().any(|index_kind| {
             name.strip_prefix(index_kind.directory_name().as_bytes())

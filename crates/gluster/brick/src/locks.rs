@@ -36,11 +36,13 @@ const LOCKS_MAX: usize = 64 << 10;
 /// The result of a lock or unlock request.
 #[derive(Debug, Eq, PartialEq)]
 pub enum LockResult {
-    /// The lock was granted or released. Holds the replies to the requests that this unblocked.
+    /// The lock was granted or released. Holds the replies to any blocked lock requests that were granted as
+    /// a result.
     Done(Vec<PendingReply>),
     /// The request is queued until the lock is free. Holds contention upcalls for the current holders.
     Blocked(Vec<Upcall>),
-    /// A non-blocking request conflicts. Holds contention upcalls for the current holders.
+    /// A non-blocking lock request was refused because it conflicts. Holds the upcalls that tell the current
+    /// holders about the contention.
     Busy(Vec<Upcall>),
 }
 
@@ -221,7 +223,8 @@ impl Locks {
         self.with_inode(*gfid, client, false, |inode| Ok(inode.posix.remove(is_selected))).unwrap_or_default()
     }
 
-    /// Records which mount a connection belongs to.
+    /// Records that the connection `client` belongs to the client mount with the id `mount`. POSIX locks can
+    /// be transferred to another connection only after this.
     pub(crate) fn identify(&self, client: ClientId, mount: u64) {
         self.table().mounts.insert(client, mount);
     }

@@ -17,7 +17,7 @@ const XATTR_BYTES: usize = 256;
 /// A reference to an inode, by descriptor or by path.
 #[derive(Clone, Debug)]
 pub enum Object {
-    /// A descriptor of a directory, or of a file that a client has open.
+    /// An inode reached through an open descriptor: that of a directory, or of a file that a client has open.
     Open(Fd),
     /// A path relative to a directory. A final symbolic link is not followed.
     At(Fd, Vec<u8>),

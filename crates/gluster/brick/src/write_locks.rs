@@ -23,7 +23,8 @@ const SERIALIZING_KEYS: [&str; 4] = [
 pub struct WriteLocks(StripedLocks);
 
 impl WriteLocks {
-    /// Takes the inode's write lock if the request's xdata requires it.
+    /// Locks the mutex that serializes writes to this inode, if the request's xdata contains one of the
+    /// `SERIALIZING_KEYS`. Other writes run concurrently.
     pub fn lock_if_needed(&self, gfid: &Gfid, request_xdata: &Dict<'_>) -> Option<MutexGuard<'_, ()>> {
         SERIALIZING_KEYS.iter().any(|key| request_xdata.contains(key)).then(|| self.0.lock(gfid))
     }

@@ -59,7 +59,8 @@ impl Inode {
         self.ctx.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For an unlinked inode, open descriptors through which it can still be reached.
+    /// If this client has unlinked the inode but still has it open, returns the brick descriptors of one of
+    /// its open files. The inode can then be reached only through those.
     pub(crate) fn unlinked_fds(&self) -> Option<Fds> {
         if !self.is_unlinked() {
             return None;
@@ -151,7 +152,8 @@ impl Inode {
 #[derive(Debug, Default)]
 pub(crate) struct InodeTable(Mutex<FxHashMap<Gfid, Weak<Inode>>>);
 
-/// The table drops entries of unused inodes whenever its size reaches a multiple of this.
+/// The client's inode table drops the entries of inodes that are no longer in use whenever its size reaches a
+/// multiple of this.
 const PRUNE_INTERVAL: usize = 4096;
 
 impl InodeTable {

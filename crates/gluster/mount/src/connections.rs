@@ -43,19 +43,21 @@ pub struct BrickConnections {
     /// switches.
     links: RwLock<Vec<Arc<BrickLink>>>,
     pub reactor: Arc<Reactor>,
-    /// Set if connections negotiate leases.
+    /// The state for lease-based caching of names and attributes. It is set only if this mount asks the
+    /// bricks for leases when it connects.
     leasing: OnceLock<Arc<Leasing>>,
     /// The directory to request with `subdir-mount`, which the bricks then present as the root.
     pub subdirectory: OnceLock<String>,
     /// Overrides [`RETRY`], the default delay between attempts to connect to a brick.
     pub retry: OnceLock<Duration>,
-    /// Which calls carry the client's timestamp: a [`TimestampMode`], stored as a number.
+    /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
+    /// as a number.
     times: AtomicU8,
     /// The volume's name, sent as `volfile-key`.
     name: String,
     /// The prefix of the `process-uuid` that identifies this process to all bricks.
     identity: String,
-    /// The current graph, which is told to reopen files when a brick reconnects.
+    /// The client's current translator graph, which is told to reopen its files when a brick reconnects.
     volume: Mutex<Weak<client::Volume>>,
     /// The epoch: the number of times that any brick has connected or disconnected.
     epoch: AtomicU64,
@@ -148,7 +150,7 @@ impl BrickConnections {
         self.all().iter().filter_map(|link| locked(&link.current).clone()).collect()
     }
 
-    /// The number of calls made on the current connections.
+    /// The total number of RPC calls made on the brick connections that are currently open.
     pub fn calls(&self) -> u64 {
         self.open_connections().iter().map(|connection| connection.calls()).sum()
     }
@@ -222,13 +224,15 @@ impl BrickConnections {
         *locked(&self.volume) = Arc::downgrade(volume);
     }
 
-    /// Permanently closes the connections to all bricks except `bricks`.
+    /// Permanently closes the connections to all bricks except those whose indices in this connection table
+    /// are in `bricks`.
     pub fn disconnect_all_except(&self, bricks: &[usize]) {
         let others = self.all().into_iter().enumerate().filter(|(number, _)| !bricks.contains(number));
         others.for_each(|(_, link)| link.remove());
     }
 
-    /// A brick's thread: connects, maintains the connection and reconnects, until the brick leaves the graph.
+    /// The body of the thread that each brick has: connects to the brick and reconnects after every failure,
+    /// until the brick is removed from the client's translator graph.
     fn maintain(&self, link: &BrickLink) {
         let mut count = 0;
         while !link.is_removed.load(Acquire) {

@@ -63,7 +63,7 @@ use tracing::level_filters::LevelFilter;
 
 use settings::Settings;
 
-/// How long the background process may take to open its control socket.
+/// How long `glusterd`, when it daemonizes, waits for its background process to open the control socket.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run the GlusterFS management daemon

@@ -49,7 +49,8 @@ pub trait Service: Send + Sync + 'static {
 /// What the server should do after [`Service::call`] returns.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Send these encoded results, followed by this payload.
+    /// Reply to the call with the XDR-encoded results in the first field, followed by the raw data in the
+    /// second.
     Reply(Vec<u8>, Vec<u8>),
     /// Send nothing now: the service replies later.
     Later,

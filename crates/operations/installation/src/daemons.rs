@@ -26,13 +26,15 @@ pub enum Kind {
     Rebalance,
     Cluster,
     Witness,
-    /// A monitoring service that no other daemon depends on, identified by its subcommand.
+    /// A monitoring service, identified by its `lockstep` subcommand: `metrics`, `hooks` or `mount-health`.
+    /// No other daemon depends on it.
     Monitor(String),
 }
 
 impl Kind {
-    /// Classifies a process by its NUL-separated command line. Returns `None` for tools, and for supervisors,
-    /// which exit with their workers.
+    /// Determines which Lockstep daemon a process is from its NUL-separated command line. Returns `None` for
+    /// command-line tools, and for supervisor processes, which exit along with the worker that they
+    /// supervise.
     fn of(command_line: &str) -> Option<Self> {
         let mut words: Vec<&str> = command_line.split('\0').collect();
         words[0] = words[0].rsplit('/').next()?;
@@ -57,7 +59,8 @@ impl Kind {
     }
 }
 
-/// The arguments of a mount helper without its options.
+/// Returns the positional arguments on a mount helper's command line, skipping flags and the values of `-o`
+/// and `-t`.
 fn operands<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
     let previous = [""].into_iter().chain(words.iter().copied());
     previous
@@ -88,7 +91,8 @@ impl fmt::Display for Kind {
 pub struct Daemon {
     pub kind: Kind,
     pub pid: u32,
-    /// The binary has been replaced since the process started.
+    /// Whether the daemon's executable has been replaced on disk since the process started, so that it still
+    /// runs the old version.
     pub is_outdated: bool,
 }
 

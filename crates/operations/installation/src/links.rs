@@ -62,7 +62,7 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Selection {
-    /// drbd, gfs2, gluster, cluster, lab, or all
+    /// The products to act on: drbd, gfs2, gluster, cluster, lab, or all
     #[arg(required = true, value_name = "PRODUCT")]
     products: Vec<String>,
 }

@@ -26,7 +26,8 @@ use hierarchy::{ControllerRoot, Hierarchies, MountTableError, NoController};
 /// The child cgroup that holds a server's processes in cgroup v2.
 const SERVER: &str = "server";
 
-/// The cgroup of block device daemons, which are exempt from a server's limits.
+/// The name of the cgroup for the daemons that serve block devices inside a lab server (a container of the
+/// test lab). They are exempt from that server's resource limits.
 const BLOCK_DAEMONS: &str = "block-daemons";
 
 /// The systemd unit in whose cgroup `nova ssh` commands run.
@@ -41,7 +42,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for a cgroup to report that it is frozen.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The outcome of applying one of the flavor's resource limits.
+/// The outcome of applying a memory or CPU limit to a container of the test lab.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Limit {
@@ -53,7 +54,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// Formats the limit for `nova show`.
+    /// Formats the memory or CPU limit for `nova show`: its amount, or the reason why it is not enforced.
     pub fn text(&self) -> String {
         match self {
             Self::Applied(amount) => amount.clone(),
@@ -69,7 +70,7 @@ impl Limit {
     }
 }
 
-/// Why a limit could not be applied.
+/// Why a memory or CPU limit could not be set on the cgroup of a test lab container.
 #[derive(Debug, thiserror::Error)]
 enum LimitError<'a> {
     #[error("{0}")]
@@ -80,7 +81,7 @@ enum LimitError<'a> {
     Write { directory: PathBuf, source: io::Error },
 }
 
-/// The resource limits that were applied to a server at boot.
+/// The memory and CPU limits that were applied to a container of the test lab when it booted.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Limits {
     /// The memory limit, which includes the page cache.
@@ -99,9 +100,9 @@ fn server_directory(root: &Path, lab: &Lab, server: Uuid) -> PathBuf {
 /// The cgroup hierarchy in which a server's systemd tracks its units.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tracking {
-    /// Cgroup v2, with or without controllers.
+    /// systemd tracks its units in the cgroup v2 hierarchy, which need not have any controllers.
     Unified,
-    /// The cgroup v1 hierarchy `name=systemd`.
+    /// systemd tracks its units in the cgroup v1 hierarchy `name=systemd`.
     Named,
 }
 
@@ -127,7 +128,8 @@ pub fn join(lab: &Lab, server: Uuid, pid: i32) {
     }
 }
 
-/// Applies the flavor's memory and CPU limits and moves `pid`, which must have no children yet, under them.
+/// Sets the memory and CPU limits of `flavor` (an OpenStack-style machine size) on the cgroups of the test
+/// lab container `server`, and moves `pid` into them. That process must have no children yet.
 pub fn apply_limits(lab: &Lab, server: Uuid, flavor: &Flavor, pid: i32) -> Limits {
     let hierarchies = Hierarchies::mounted();
     let limit = |controller: &str, v1: &str, v2: &str, value: &dyn Fn(bool) -> String| {
@@ -254,7 +256,7 @@ fn set_state(file: &Path, value: &str, shown: &Path, reached: &str) -> Result<()
     }
 }
 
-/// The processes in the lab's cgroups.
+/// Lists the processes in all cgroups that belong to the test lab `lab`.
 pub fn processes(lab: &Lab) -> Vec<Process> {
     let Ok(hierarchies) = Hierarchies::mounted() else { return Vec::new() };
     let mut pids = BTreeSet::new();

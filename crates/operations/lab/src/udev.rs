@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The contents of the rules file (udev(7)).
+/// The udev(7) rules that keep the host from probing or opening the virtual disks of the test lab.
 const RULES: &str = include_str!("../udev/50-lockstep-lab.rules");
 
 const FILE_NAME: &str = "50-lockstep-lab.rules";

@@ -12,7 +12,8 @@ pub mod sshd;
 use crate::input::{Location, Root};
 use crate::{Code, Product, Report};
 
-/// The limit on items of one kind, such as nodes or bricks, because many checks are quadratic.
+/// The largest number of items of one kind, such as nodes or bricks, that `lockstep lint` checks. The limit
+/// exists because many checks take quadratic time.
 const ITEMS_MAX: usize = 1024;
 
 /// The parsed configuration of one server.
@@ -73,7 +74,8 @@ impl System {
         sources.into_iter().find(|names| !names.is_empty()).unwrap_or_default()
     }
 
-    /// Whether the files are written for Lockstep's own cluster daemon.
+    /// Whether the configuration being linted is meant for Lockstep's cluster daemon: a DRBD `fence-peer`
+    /// handler or the provider of a resource agent names `lockstep`.
     pub fn uses_lockstep(&self) -> bool {
         let mut handlers = self.drbd.iter().filter_map(|resource| resource.get("fence-peer"));
         handlers.any(|handler| handler.text.contains("lockstep"))
@@ -84,14 +86,15 @@ impl System {
                 .any(|primitive| primitive.provider == "lockstep")
     }
 
-    /// Whether the CIB starts the lock manager, or a mount needs it.
+    /// Whether the configuration being linted uses the DLM: the CIB has a `controld` resource, or a mount
+    /// needs the DLM.
     pub fn uses_dlm(&self) -> bool {
         self.cib.as_ref().is_some_and(|cib| cib.of_agent("controld").next().is_some())
             || self.mounts.iter().any(mounts::Mount::needs_dlm)
     }
 }
 
-/// A setting's value and where it is set.
+/// The value of a setting in a configuration file being linted, with the file and line where it is set.
 #[derive(Clone, Debug)]
 pub struct Value {
     pub text: String,
@@ -103,7 +106,8 @@ impl Value {
         Self { text: text.to_owned(), at }
     }
 
-    /// The value as a number of at most 32 bits, so that sums and products fit in a `u64`.
+    /// Parses the setting's text as an unsigned number. Returns `None` unless it fits in 32 bits, so that
+    /// callers can add or multiply two values without overflow.
     pub fn number(&self) -> Option<u64> {
         self.text.parse::<u32>().ok().map(u64::from)
     }

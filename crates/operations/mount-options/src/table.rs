@@ -5,10 +5,11 @@ use support::{Risk, Support, Unsupported};
 
 use crate::generic;
 
-/// The effect of one mount option. `S` is the type of the helper's own settings.
+/// What one mount option does. `S` is the type of the settings that are specific to the file system, such as
+/// GFS2 or GlusterFS.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<S> {
-    /// Set or clear a flag of mount(2).
+    /// Set (`true`) or clear (`false`) a flag of mount(2).
     Flag(MountFlags, bool),
     /// Pass this SELinux option to mount(2).
     Label(String),
@@ -16,7 +17,7 @@ pub enum Effect<S> {
     Own(S),
 }
 
-/// Why an option is refused.
+/// Why a mount option is refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Mistake {
     /// The mount option is neither a generic one nor one that this file system knows.
@@ -30,13 +31,13 @@ pub enum Mistake {
     Value {
         /// The option as it was given, with its value.
         option: String,
-        /// A description of the valid values.
+        /// A description of the values that the mount option accepts, for the error message.
         expected: String,
     },
 }
 
 impl Mistake {
-    /// The option as it was given.
+    /// The refused mount option, as the user wrote it.
     pub fn option(&self) -> &str {
         match self {
             Self::Unknown(option) | Self::Value { option, .. } => option,
@@ -45,7 +46,7 @@ impl Mistake {
     }
 }
 
-/// Why an option's value is refused.
+/// Why the value of a mount option is refused: it is invalid, or Lockstep does not support it.
 pub(crate) enum Fault {
     Expected(String),
     Unsupported(Risk, String),
@@ -121,7 +122,8 @@ impl<S> Row<S> {
     }
 }
 
-/// The options of one helper. The generic options of mount(8) belong to every table.
+/// The mount options that one mount helper accepts, in addition to the generic options of mount(8), which all
+/// helpers accept.
 pub struct Table<S: 'static>(&'static [Row<S>]);
 
 impl<S> Table<S> {

@@ -13,11 +13,12 @@ use clap::{Arg, ArgMatches, Command, Parser};
 
 /// A command-line keyword with its documentation and its implementation.
 pub struct Keyword<A> {
-    /// The name and what follows it, as in `commit=SECONDS` or `restore-md [FILE]`.
+    /// The command-line keyword with the syntax of its value or arguments, as in `commit=SECONDS` or
+    /// `restore-md [FILE]`.
     pub syntax: &'static str,
-    /// One line of help.
+    /// The one-line description of the keyword that `--help` shows.
     pub help: &'static str,
-    /// What the parser does for this keyword; usually a function.
+    /// What the tool does when this keyword is given on its command line; usually a function to call.
     pub action: A,
 }
 
@@ -26,18 +27,18 @@ impl<A> Keyword<A> {
         Self { syntax, help, action }
     }
 
-    /// The keyword's name, without the syntax of its value.
+    /// The command-line keyword without the syntax of its value: `commit` for `commit=SECONDS`.
     pub fn name(&self) -> &'static str {
         name_of(self.syntax)
     }
 
-    /// Whether a value or argument may follow the name.
+    /// Whether a value or argument may follow this command-line keyword, as in `commit=SECONDS`.
     pub fn takes_value(&self) -> bool {
         self.name() != self.syntax
     }
 }
 
-/// The name at the start of a [`Keyword::syntax`].
+/// Extracts the bare keyword from a [`Keyword::syntax`]: `commit` from `commit=SECONDS`.
 pub fn name_of(syntax: &str) -> &str {
     syntax.split(['=', ' ', '[']).next().unwrap_or(syntax)
 }

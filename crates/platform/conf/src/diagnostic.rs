@@ -69,7 +69,7 @@ impl Diagnostic {
         self.content.help.as_deref()
     }
 
-    /// The primary position, if the diagnostic has one.
+    /// The place in the configuration file that this error or warning is mainly about, if it has one.
     pub fn span(&self) -> Option<Span> {
         self.content.place.as_ref().map(|&(span, _)| span)
     }

@@ -51,7 +51,7 @@ impl Export {
     }
 }
 
-/// What is needed to build the reply to a request in flight.
+/// What the NBD server must remember about a request that the device is executing, in order to reply to it.
 #[derive(Debug)]
 struct PendingReply {
     connection: u64,
@@ -73,7 +73,7 @@ pub struct NbdServer {
     /// Requests still in flight for disconnected clients. No client is accepted until they complete, so that
     /// a crashed client's successor sees all of its writes and is not overtaken by one.
     orphaned_requests: usize,
-    /// Connections that have unsent replies.
+    /// The keys of the NBD client connections that have replies waiting to be sent.
     with_replies: BTreeSet<u64>,
     /// Flushes that implement FUA for completed requests, to be returned by the next `poll`.
     follow_ups: Vec<Request>,
@@ -134,7 +134,8 @@ impl NbdServer {
         })
     }
 
-    /// The listening socket, to be stored with the supervisor.
+    /// The listening NBD socket. The supervisor process keeps a copy, so that the socket stays open while the
+    /// daemon restarts.
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
@@ -195,7 +196,8 @@ impl NbdServer {
         self.update_listener();
     }
 
-    /// Enables the listener only while no disconnected client has requests in flight.
+    /// Stops accepting NBD connections while requests of a disconnected client are still in flight, and
+    /// resumes when they have completed. A new client is thus never overtaken by its predecessor's writes.
     fn update_listener(&self) {
         let wanted = if self.orphaned_requests == 0 { EventFlags::IN } else { EventFlags::empty() };
         if let Err(why) = epoll::modify(&self.epoll, &self.listener, EventData::new_u64(LISTENER), wanted) {
@@ -241,7 +243,8 @@ impl AsFd for NbdServer {
 }
 
 impl Frontend for NbdServer {
-    /// Only new clients see the new size, because NBD cannot notify connected ones.
+    /// Changes the size of the NBD export. Only clients that connect later see it, because NBD cannot notify
+    /// connected ones.
     fn resize(&mut self, size_bytes: u64) {
         self.export.size_bytes = size_bytes;
     }

@@ -9,7 +9,8 @@ use block::Buffer;
 use front::nbd::{Export, NbdServer};
 use front::{Access, Frontend, Op};
 
-/// The size of the export, small enough that mutations produce ranges beyond it.
+/// The size of the device that the fuzzed NBD server exports. It is small, so that mutated requests often
+/// reach beyond its end.
 const EXPORT_BYTES: u64 = 1 << 20;
 
 thread_local! {

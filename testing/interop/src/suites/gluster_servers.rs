@@ -59,10 +59,11 @@ const LOGICAL_VOLUMES: &[Need] = &[
     Need::Path(logical_volumes::UDEVD),
 ];
 
-/// The suite's context: a private network, and the volumes and pools that scenarios share.
+/// The fixture of the GlusterFS interoperability tests: a private network, and the volumes and server pools
+/// that several tests share.
 pub(super) struct GlusterContext {
     segment: Segment,
-    /// Starts the volumes that the shell cases compare.
+    /// Starts the test volumes on which the same shell scripts are run in order to compare their results.
     start_volumes: fn() -> anyhow::Result<Volumes>,
     volumes: Option<Volumes>,
     pools: Option<Pools>,
@@ -214,7 +215,7 @@ fn options_reach_mounted_clients(implementation: Implementation) -> anyhow::Resu
     Ok(())
 }
 
-/// A brick must keep more files open than the limit that it inherited.
+/// Checks that a brick can keep more files open than the `RLIMIT_NOFILE` that it inherited allows.
 fn open_many() -> anyhow::Result<()> {
     const FILES: usize = 3000;
     let volume = Volume::start(&[Implementation::Lockstep])?;
@@ -249,7 +250,8 @@ fn share_a_process() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With an arbiter, writes continue while a data brick is down, and the arbiter stores no data.
+/// Checks that writes to a volume with an arbiter continue while a data brick is down, and that the arbiter
+/// stores no file data.
 pub(super) fn arbitrated(implementations: [Implementation; 3], setup: Setup) -> anyhow::Result<()> {
     let mut volume = Volume::start_with(&implementations, Setup { has_arbiter: true, ..setup })?;
     volume.wait_until_connected()?;
@@ -366,8 +368,8 @@ fn swap_implementations() -> anyhow::Result<()> {
     volume.compare()
 }
 
-/// Switches the bricks to the other implementation one by one under a writer, which must see no error and
-/// lose no line.
+/// Replaces the brick processes of a two-brick volume one at a time, from implementation `from` to `to`,
+/// while a client appends lines to files. The client must see no error and lose no line.
 pub(super) fn switch_under_load(
     from: Implementation,
     to: Implementation,
@@ -416,7 +418,7 @@ fn bricks_outlive_glusterd(implementation: Implementation) -> anyhow::Result<()>
 
 /// Appends consecutive numbers to several files, syncing each, until `stop` is set. Returns the next number.
 fn write_lines(directory: &Path, first: u64, stop: &AtomicBool) -> anyhow::Result<u64> {
-    /// The number of files, which are written in rotation.
+    /// The number of files to which the numbers are appended in rotation.
     const FILES: u64 = 5;
     let mut number = first;
     while !stop.load(Ordering::Relaxed) {

@@ -68,7 +68,8 @@ fn services_outlive_the_daemon() {
 struct Disk(String);
 
 impl Disk {
-    /// Attaches `file` to a server as /dev/shared.
+    /// Creates a loop device for `file`, and makes it available as /dev/shared in the test lab container
+    /// `server`.
     fn attach(lab: &TestLab, server: &str, file: &Path) -> Self {
         let output = Command::new("losetup").args(["--find", "--show"]).arg(file).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -85,7 +86,8 @@ impl Drop for Disk {
     }
 }
 
-/// The pair has no fence device: after an unclean leave, the other node could not write.
+/// Stopping corosync.service must unmount GFS2 before the node leaves the cluster. The two test nodes have no
+/// fence device, so after an unclean leave the other node could not write.
 #[test]
 fn gfs2_is_unmounted_before_the_node_leaves() {
     if !can_run_systemd("gfs2_is_unmounted_before_the_node_leaves") {

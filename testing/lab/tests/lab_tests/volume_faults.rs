@@ -8,7 +8,8 @@ use testing_lab::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Creates a lab with one server that has the 1 GB volume `v` as /dev/xvdb.
+/// Creates a test lab with one container, `server`, to which a 1 GB virtual disk `v` of volume type `kind` is
+/// attached as /dev/xvdb.
 fn with_volume(test: &str, kind: &str) -> TestLab {
     let lab = TestLab::new(test);
     lab.boot("server", &[]);
@@ -17,7 +18,7 @@ fn with_volume(test: &str, kind: &str) -> TestLab {
     lab
 }
 
-/// Starts a shell command in the server without waiting for it.
+/// Starts a shell command in the test lab container named `server`, without waiting for it.
 fn begin(lab: &TestLab, words: &str) -> Child {
     let mut command = lab.command("nova", &["ssh", "server", words]);
     command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("nova starts")
@@ -181,7 +182,8 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     assert_eq!(sum(), zeroes);
 }
 
-/// Returns the process ids of the lab's volume daemon, the supervisor first.
+/// Returns the process ids of `lockstep lab store`, the daemon that serves the virtual disks of the test lab.
+/// Its supervisor process comes first.
 fn store(lab: &TestLab) -> Vec<i32> {
     let listing = std::fs::read_dir("/proc").expect("proc").flatten();
     let words = ["lockstep", "lab", "store", "--lab", lab.name(), ""].join("\0");

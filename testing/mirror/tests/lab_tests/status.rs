@@ -8,7 +8,7 @@ use testing_lab::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A lab server on which `lockstep status` is checked.
+/// A container of the test lab, given by its lab and its name, in which the test checks `lockstep status`.
 struct Server<'a>(&'a TestLab, &'a str);
 
 impl Server<'_> {
@@ -48,7 +48,7 @@ impl Server<'_> {
         serde_json::from_str(&self.0.ssh(self.1, "lockstep status --json --timeout 60").text()).expect("JSON")
     }
 
-    /// The sum of a metric's samples.
+    /// Returns the sum of all samples of the metric `lockstep_NAME` in the JSON output of `lockstep status`.
     fn metric(&self, name: &str) -> u64 {
         let status = self.json();
         let samples = items(&status["subjects"]).flat_map(|subject| items(&subject["samples"]));
@@ -63,7 +63,7 @@ impl Server<'_> {
             .to_string()
     }
 
-    /// Waits until the file `log` in the lab server's /root contains all of `patterns`, in that order.
+    /// Waits until the file /root/`log` in the test lab container contains all of `patterns`, in that order.
     #[track_caller]
     fn logs(&self, log: &str, patterns: &[&str]) {
         self.until(&format!("cat /root/{log}; grep -zq '{}' /root/{log}", patterns.join(".*")));

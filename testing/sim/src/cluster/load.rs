@@ -4,12 +4,14 @@ use std::fmt::Debug;
 
 use super::world::World;
 
-/// A workload that depends on the cluster's membership and write leases.
+/// A simulated service that runs on top of the simulated cluster membership, and reacts to membership changes
+/// and write leases (a node's time-limited permission to write).
 pub trait Workload: Sized {
-    /// The workload's own events in the simulation's queue.
+    /// The type of the events that this simulated service schedules for itself in the simulation's event
+    /// queue.
     type Event: Debug;
 
-    /// Handles one of the workload's events when it is due.
+    /// Handles an event that this simulated service scheduled, when simulated time reaches it.
     fn handle(world: &mut World<Self>, event: Self::Event);
 
     /// Called when the cluster daemon on machine `at` has started.
@@ -23,7 +25,7 @@ pub trait Workload: Sized {
     fn membership_changed(world: &mut World<Self>, at: usize, was_lost: bool);
 }
 
-/// The empty workload, for simulating membership alone.
+/// A workload that does nothing, for simulations that test only cluster membership.
 impl Workload for () {
     type Event = ();
 

@@ -6,7 +6,8 @@ use drbd_format::names::ConnectionState as C;
 use crate::scenario::Step;
 use crate::world::{VOLUME, World};
 
-/// Runs the workload on two connected Primaries, sometimes with a fault.
+/// A step of the DRBD simulation that runs application I/O on two connected Primaries, sometimes with a
+/// fault.
 pub const TWO_PRIMARIES: Step = Step { name: "two_primaries", run: World::two_primaries };
 
 impl World {

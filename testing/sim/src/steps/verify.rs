@@ -51,8 +51,8 @@ impl World {
         planted
     }
 
-    /// Checks that a verify finds all planted differences and no others, even under load. Then resyncs the
-    /// pair.
+    /// Corrupts some blocks on the simulated Secondary's disk, and checks that an online verify reports
+    /// exactly those, even under application I/O. Then resyncs the two nodes.
     fn verify(&mut self) {
         // Only a Secondary's disk may be corrupted, or the workload would read the corruption.
         let one_serves = self.nodes.iter().filter(|n| n.is_primary()).count() == 1;
@@ -105,7 +105,8 @@ impl World {
         self.make_equal(victim);
     }
 
-    /// Overwrites the corrupted disk by a full resync, retrying if a handler refuses it.
+    /// Invalidates the deliberately corrupted disk of the simulated node `victim`, so that a full resync
+    /// overwrites it. Retries if a `before-resync-*` handler refuses the resync.
     fn make_equal(&mut self, victim: usize) {
         let patience = self.plan.sync_timeout().as_nanos() as u64;
         let mut is_ordered = false;

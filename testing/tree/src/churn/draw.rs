@@ -10,13 +10,13 @@ use super::operation::{NewKind, Operation, RenameMode, Target, WriteMode};
 /// generated.
 const WRITTEN_BYTES_MAX: u64 = 24 << 20;
 
-/// Maximum number of files held open at once.
+/// The maximum number of files that the random test workload holds open at once.
 const HELD_MAX: u32 = 8;
 
 /// The largest block size of any file system under test.
 const BLOCK_BYTES_MAX: u64 = 4096;
 
-/// The path length above which no deeper entries are created.
+/// The random test workload creates no entries below a path that is longer than this.
 const PATH_BYTES_MAX: usize = 1_000;
 
 /// Generates a random test operation for the model's current tree. `stamp` is the seed of any data that the

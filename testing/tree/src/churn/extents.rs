@@ -40,7 +40,8 @@ impl Extents {
         self.size = self.size.max(start + bytes);
     }
 
-    /// Zeroes the range from `start` to `end`, without changing the size.
+    /// Zeroes the bytes from `start` to `end` in the model of a test file's content, without changing the
+    /// file's size.
     pub fn clear(&mut self, start: u64, end: u64) {
         self.digest = OnceCell::new();
         let touched = self.written.range(..end).filter(|(_, (old_end, _))| *old_end > start);
@@ -75,7 +76,7 @@ impl Extents {
         found
     }
 
-    /// The content digest that a manifest scan of the real file must report.
+    /// Returns the hash of the test file's expected content. Scanning the real file must give the same hash.
     pub fn digest(&self) -> &str {
         self.digest.get_or_init(|| {
             let mut digest = Digest::default();

@@ -21,7 +21,8 @@ pub type ClientId = u64;
 /// disconnect a client whose locks are no longer valid.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Output {
-    /// Sends a packet to a peer. Packets without a sequence number may be lost.
+    /// Sends a DLM packet to another node. Packets without a sequence number are not retransmitted, so they
+    /// may be lost.
     Packet(NodeId, Packet),
     /// Delivers an event to a local client.
     Event(ClientId, ClientEvent),
@@ -44,7 +45,7 @@ pub struct Manager {
     midcomms: BTreeMap<NodeId, MidcommsNode>,
 }
 
-/// A lockspace with its membership state and its local clients.
+/// One DLM lockspace on this node, together with its membership state and the local processes that use it.
 #[derive(Debug)]
 struct LockspaceEntry {
     id: u32,
@@ -58,8 +59,8 @@ struct LockspaceEntry {
     generation: u32,
     /// Lockspace members that failed instead of leaving cleanly.
     lost: BTreeSet<NodeId>,
-    /// A client died while it needed recovery. This node leaves the lockspace, and the other members drop its
-    /// locks when they recover.
+    /// A local client died while it may have been changing shared data. This node must therefore leave the
+    /// lockspace, and the other members drop the client's locks during their DLM recovery.
     must_leave: bool,
     clients: BTreeMap<ClientId, Client>,
     /// For each lock id, the owning client and the client's own id for the lock.
@@ -73,11 +74,12 @@ struct LockspaceEntry {
 #[derive(Debug, Default)]
 struct Client {
     has_joined: bool,
-    /// If this client dies, other nodes must recover the data that it was changing.
+    /// Whether the client writes to shared storage, so that other nodes must recover the data that it was
+    /// changing if it dies.
     needs_recovery: bool,
     /// The client has disconnected, and its locks are being released.
     is_gone: bool,
-    /// Maps the client's lock ids to the lockspace's lock ids.
+    /// Maps the id by which this client names each of its locks to the DLM lock id in the lockspace.
     locks: BTreeMap<u64, u32>,
 }
 
@@ -87,7 +89,8 @@ impl Manager {
         Self { me, lockspaces: BTreeMap::new(), clients: BTreeMap::new(), midcomms: BTreeMap::new() }
     }
 
-    /// The state of each local lockspace, to be reported to the coordinator.
+    /// Returns the state of each lockspace on this node, by name, for the coordinator (the node that stops
+    /// and starts lockspaces when their membership changes).
     pub fn reports(&self) -> BTreeMap<String, LockspaceReport> {
         // Do not join a new lockspace while a FIN handshake is in progress: the peer could be a member.
         let is_leaving = self.midcomms.values().any(MidcommsNode::is_closing);

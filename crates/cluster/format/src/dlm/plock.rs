@@ -56,7 +56,7 @@ pub struct Plock {
     pub end: U64,
     /// The lock owner token, unique on the owner's node.
     pub owner: U64,
-    /// The node on which the owner runs.
+    /// The id of the node on which the POSIX lock's owner runs.
     pub node: U32,
     /// The owner's process id.
     pub pid: U32,

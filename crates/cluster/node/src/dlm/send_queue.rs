@@ -55,7 +55,8 @@ impl SendQueue {
         }
     }
 
-    /// Blocks until the amount of queued data is below its limit, to slow down a client that does not read.
+    /// Blocks until at most `BACKLOG_BYTES_MAX` bytes are waiting to be written to the socket. This slows
+    /// down a client that does not read its replies.
     pub fn wait_for_space(&self) {
         let is_full = |backlog: &mut Backlog| backlog.bytes.len() > BACKLOG_BYTES_MAX;
         drop(self.0.drained.wait_while(self.0.backlog(), is_full));

@@ -92,7 +92,7 @@ pub enum Configure {
 
 #[derive(Clone, Copy, Eq, PartialEq, ValueEnum)]
 pub enum Method {
-    /// Add to the configuration
+    /// Merge the statements into the existing configuration
     Update,
     /// Replace the configuration
     Replace,

@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal, kill_process_group, setsid};
 
 use super::{Agent, AgentError, POLL_INTERVAL, instance, parameter};
 
-/// The default number of seconds between SIGTERM and SIGKILL.
+/// The default of the `stop_timeout` parameter: how many seconds the `stop` action waits after SIGTERM before
+/// it sends SIGKILL.
 const STOP_TIMEOUT_S: u64 = 15;
 
 pub const AGENT: Agent = Agent {
@@ -45,8 +46,8 @@ fn start_ticks(pid: i32) -> Option<u64> {
     fields.nth(18)?.parse().ok().filter(|_| !is_dead)
 }
 
-/// The process in the pid file, if it still runs. Its start time is compared, because the pid may have been
-/// reused.
+/// Returns the pid of the program that this resource agent started, if it still runs. The pid file also holds
+/// the start time, which must match, because the pid may have been reused.
 fn process() -> Option<Pid> {
     let contents = fs::read_to_string(pid_file()).ok()?;
     let (pid, since) = contents.trim().split_once('\n')?;

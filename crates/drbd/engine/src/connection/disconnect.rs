@@ -124,7 +124,9 @@ impl Resource {
         self.reply(ticket, Ok(Vec::new()));
     }
 
-    /// Retries a refused disconnect with the local disk outdated, which is usually what the peer requires.
+    /// Handles the peer's refusal of a disconnect request. If neither disk was to be outdated, retries with
+    /// an offer to outdate the local disk, which is usually what the peer requires, or goes StandAlone if a
+    /// local disk is worse than Outdated. Otherwise fails the command.
     fn disconnect_refused(&mut self, ticket: CommandId, outdates: Outdates) {
         if outdates != Outdates::Neither {
             return self.reply(ticket, Err(refused(code::CW_FAILED_BY_PEER)));

@@ -15,9 +15,10 @@ pub struct ExposedData {
     /// This diskless node has completed writes on the peer's disk, and the peer has not sent its new UUID
     /// yet. A local disk would lack those writes even if it had the UUID that applications have seen.
     is_overtaken: bool,
-    /// Set if the disk failed before a new current UUID was durable: that UUID, and the previous one that
-    /// applications have seen. A disk with the new UUID still holds everything that applications saw, unless
-    /// they have seen another UUID or the peer has taken writes since.
+    /// Set if the local disk failed while a new current UUID was being written: the new UUID, and the
+    /// previous one, under which applications last saw the data. If the disk returns with the new UUID, it is
+    /// still accepted as current, unless applications have seen another UUID or the peer has taken writes
+    /// since.
     unexposed: Option<(u64, u64)>,
     /// The peer's disk was lost while I/O is suspended. A new UUID is generated if I/O resumes without the
     /// peer (`NEW_CUR_UUID`).
@@ -71,8 +72,9 @@ impl ExposedData {
         self.uuid = peer_current;
     }
 
-    /// Records that the peer's disk serves this diskless node's I/O. A local disk that failed before its new
-    /// UUID was durable then no longer counts as current.
+    /// Records that this diskless node now does its I/O on the peer's disk. If the local disk failed while a
+    /// new current UUID was being written, it is no longer accepted as current when it returns with that
+    /// UUID.
     pub fn peer_serves_io(&mut self) {
         self.unexposed = None;
     }

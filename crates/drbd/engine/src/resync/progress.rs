@@ -12,7 +12,8 @@ const MARK_INTERVAL: Duration = Duration::from_secs(3);
 /// The number of samples that are kept (`DRBD_SYNC_MARKS`).
 const MARKS: usize = 8;
 
-/// Samples of the remaining blocks over time, and the time spent paused.
+/// Tracks the speed of a resync or online verify: periodic samples of the number of remaining blocks, and the
+/// time spent paused.
 #[derive(Debug)]
 pub struct Progress {
     /// The number of blocks that the resync or verify had to process when it started (`rs_total`).
@@ -61,7 +62,8 @@ impl Progress {
         }
     }
 
-    /// Records the start or end of a pause.
+    /// Records that the resync or online verify was paused or resumed at `now`, to keep a total of the time
+    /// spent paused.
     pub fn paused(&mut self, now: Instant, is_paused: bool) {
         match (self.paused_since, is_paused) {
             (None, true) => self.paused_since = Some(now),
@@ -73,13 +75,15 @@ impl Progress {
         }
     }
 
-    /// Returns the speed since the second-newest sample.
+    /// Returns the recent resync or verify speed, measured from the second-newest progress sample until
+    /// `now`, when `left` blocks remain.
     pub fn recent_speed_kib_per_s(&self, now: Instant, left: u64) -> u64 {
         let late = self.marks.iter().rev().nth(1).or(self.marks.first());
         Self::speed(late.copied().unwrap_or((self.started_at, self.total)), now, left) * 4
     }
 
-    /// Adds a sample if the newest one is at least [`MARK_INTERVAL`] old.
+    /// Records a progress sample (`left` blocks remain at `now`), unless the previous sample is less than
+    /// [`MARK_INTERVAL`] old.
     pub fn mark(&mut self, now: Instant, left: u64) {
         if self.marks.last().is_none_or(|(at, _)| now.since(*at) >= MARK_INTERVAL) {
             self.marks.push((now, left));

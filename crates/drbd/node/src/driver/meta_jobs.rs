@@ -21,7 +21,8 @@ pub(super) struct MetaJob {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Queues a meta-data job, and starts it unless the volume has another.
+    /// Queues a sequence of updates to a volume's on-disk meta-data. It starts at once, unless an earlier
+    /// sequence for the same volume is unfinished.
     pub(super) fn queue_job(&mut self, tag: Tag, volume: u16, steps: Vec<MetaStep>) {
         let job = MetaJob { volume, steps: steps.into(), outstanding: 0, failed: false };
         self.jobs.insert(tag, job);

@@ -29,7 +29,8 @@ const DISK_BYTES: u64 = 16 << 20;
 /// The DRBD current UUID (data generation) in the test disk's meta-data.
 const CURRENT: u64 = 0x1234_5678_0000;
 
-/// A resource that waits for its peer on loopback. Nothing listens at the peer's address.
+/// A test fixture: a running DRBD resource that listens on loopback, so that a test can connect as its peer.
+/// The resource's own connection attempts fail, because nothing listens at its peer's address.
 pub struct Daemon {
     handle: ThreadHandle,
     address: SocketAddr,
@@ -52,7 +53,7 @@ impl Daemon {
         Self::start_with(None)
     }
 
-    /// Starts a resource with an UpToDate disk that is full of zeroes.
+    /// Starts the DRBD resource under test, with an UpToDate disk that is full of zeroes.
     pub fn with_disk() -> Self {
         Self::start_with(Some(current_disk()))
     }
@@ -82,7 +83,8 @@ impl Daemon {
         Self { handle, address: local, disk }
     }
 
-    /// Connects to the resource, retrying until it listens.
+    /// Opens a TCP connection to the replication port of the DRBD resource under test, retrying until it
+    /// listens.
     pub fn connect(&self) -> TcpStream {
         let begun = Instant::now();
         loop {
@@ -116,7 +118,8 @@ impl Daemon {
         panic!("the daemon no longer accepts a well-behaved peer");
     }
 
-    /// Completes the handshake as a peer that claims to have the same data.
+    /// Connects to the DRBD resource under test and completes the handshake, posing as a peer that has the
+    /// same data.
     pub fn handshake(&self) -> Peer {
         let [data, meta] = self.open_sockets();
         let features = Features { protocol_min: PROTOCOL_MIN, feature_flags: 15, protocol_max: PROTOCOL_MAX };
@@ -147,7 +150,8 @@ impl Daemon {
         self.handle.request(ThreadCommand::Status).expect("the resource's thread is running")
     }
 
-    /// Whether the data area still contains only zeroes.
+    /// Whether the first 8 MiB of the test resource's backing disk still contain only zeroes, which shows
+    /// that no write has reached them.
     pub fn is_untouched(&self) -> bool {
         let mut data = vec![0; 8 << 20];
         self.disk.as_ref().expect("a disk").read_exact_at(&mut data, 0).unwrap();
@@ -155,7 +159,8 @@ impl Daemon {
     }
 }
 
-/// The data and meta sockets of a connected peer.
+/// The test's end of a DRBD connection: the data and meta sockets through which it poses as the peer of the
+/// resource under test.
 pub struct Peer {
     pub data: TcpStream,
     pub meta: TcpStream,
@@ -257,7 +262,7 @@ pub fn encode_initial(packet: &Packet) -> Vec<u8> {
     bytes
 }
 
-/// Whether the daemon closes the connection. Anything it sends first is discarded.
+/// Whether the DRBD resource under test closes `stream`. Any data that it sends first is discarded.
 pub fn is_closed(mut stream: TcpStream) -> bool {
     let mut space = [0; 4096];
     loop {

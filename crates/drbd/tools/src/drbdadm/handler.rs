@@ -164,7 +164,8 @@ fn kill(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// The path of the symlink that records which configuration file defines a minor or a resource.
+/// The path of the symlink that records which configuration file defines `subject`, a DRBD minor or resource.
+/// Handlers use it to find their configuration.
 fn registry_link(subject: &str) -> PathBuf {
     run_directory().join(format!("drbd/drbd-{subject}.conf"))
 }

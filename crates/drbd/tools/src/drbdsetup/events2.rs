@@ -14,7 +14,8 @@ use super::local_time;
 use crate::session::{Session, SessionError};
 use crate::status_text::{self, yes_no};
 
-/// When a field of an object is printed.
+/// The rule that decides when `drbdsetup events2` prints a field of a resource, device, connection or peer
+/// device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum FieldKind {
     /// A field that holds a state, such as a role. When it changes, `events2` prints a line that includes it.
@@ -65,7 +66,8 @@ pub fn events2(session: Option<Session>, call: &Call) -> Result<u8, SessionError
     }
 }
 
-/// Formats the fields to print for `object`, given its previous state, if any.
+/// Formats the `name:value` fields of one `events2` line. `former` is the object as it was before the change,
+/// if it existed; unchanged state fields are left out.
 fn field_text(object: &Object, former: Option<&Object>, has_statistics: bool) -> String {
     let mut text = String::new();
     for field @ (name, value, kind) in &object.fields {
@@ -82,7 +84,8 @@ fn field_text(object: &Object, former: Option<&Object>, has_statistics: bool) ->
     text
 }
 
-/// The `create`, `change` and `destroy` lines that lead from `known` to `objects`.
+/// Returns the `create`, `change` and `destroy` lines that `events2` prints for the differences between the
+/// previous DRBD objects, `known`, and the current ones, `objects`.
 fn changes(known: &[Object], objects: &[Object], has_statistics: bool) -> Vec<String> {
     let mut lines = Vec::new();
     for object in objects {

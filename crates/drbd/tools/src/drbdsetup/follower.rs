@@ -29,7 +29,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Fetches the current state, which is empty if no daemon runs.
+    /// Fetches the current state of all resources from the DRBD daemon, as the starting point for following
+    /// changes. The state is empty if `session` is `None`, because no daemon runs.
     ///
     /// # Errors
     /// If a running daemon does not answer.
@@ -52,7 +53,7 @@ impl Follower {
         &self.states
     }
 
-    /// Blocks until a resource changes state, appears or disappears.
+    /// Blocks until the DRBD daemon reports that a resource has changed state, appeared or disappeared.
     pub fn wait(&mut self) {
         while self.pending.is_empty() {
             let polled = self.session.as_mut().map(|session| session.follow(Some(self.seen)));

@@ -54,7 +54,8 @@ impl Transaction<'_> {
         self.require_blocks(inodes)
     }
 
-    /// Aborts unless all these blocks are cached, so that the missing ones are read in one batch.
+    /// Fails with `Abort::MissingBlocks` unless all these blocks are cached, so that the missing ones are
+    /// read in one batch before the operation is retried.
     pub fn require_blocks(&mut self, addresses: &[u64]) -> Attempt<()> {
         let missing: Vec<u64> = addresses.iter().copied().filter(|addr| !self.is_cached(*addr)).collect();
         if missing.is_empty() { Ok(()) } else { Err(Abort::MissingBlocks(missing)) }

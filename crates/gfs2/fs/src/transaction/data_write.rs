@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// A write of file data, performed after the attempt completes and before its transaction commits.
+/// A write of file data that bypasses the journal. A file system operation queues it, and it is performed
+/// after the operation has succeeded but before its transaction commits.
 #[derive(Debug)]
 pub(crate) struct DataWrite {
     /// Byte offset on the device.
@@ -17,7 +18,7 @@ pub(crate) enum WriteSource {
     Bytes(Vec<u8>),
     /// This many zero bytes.
     Zeroes(u64),
-    /// A range of the caller's payload, which avoids copying it.
+    /// A byte range of the data that came with the write request. Referring to it avoids a copy.
     Payload(Range<usize>),
 }
 

@@ -90,7 +90,8 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
     )
 }
 
-/// Returns the sorted manifest lines. Lists directories in small batches, as the kernel does.
+/// Describes the whole file system as sorted lines of text, one for each path, so that tests can compare
+/// trees. Directories are read in small batches, as the kernel reads them.
 pub fn manifest(fs: &FileSystem) -> Vec<String> {
     let root = fs.root().expect("root");
     let mut lines = vec![line(fs, b".", &fs.attributes(root).expect("root"))];

@@ -24,7 +24,8 @@ const O_DSYNC: u32 = 0o10_000;
 #[derive(Debug)]
 pub(super) struct DataTransaction {
     gfid: Gfid,
-    /// The descriptors through which the lock was taken and will be released.
+    /// The file's descriptors on the bricks, through which the transaction took its INODELK and will release
+    /// it.
     pub fds: Fds,
     pub connected: ConnectionSnapshot,
     owner: Caller<'static>,
@@ -43,8 +44,8 @@ struct Progress {
     in_sync: BrickSet,
     /// A write failed but may have reached some bricks. The dirty mark must stay, for self-heal.
     is_torn: bool,
-    /// The number of writes so far. `synced` is the last one covered by an fsync, and `overwritten` the last
-    /// that was not an append.
+    /// The number of writes in this AFR transaction so far. By the same count, `synced` is the last write
+    /// covered by an fsync, and `overwritten` is the last write that was not an append.
     changes: u64,
     synced: u64,
     overwritten: u64,

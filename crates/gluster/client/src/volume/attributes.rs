@@ -74,7 +74,8 @@ impl Volume {
         self.on_cached_subvolume(inode, act).await
     }
 
-    /// Merges the subvolumes' attributes of a directory. Owner and mode come from the MDS.
+    /// Merges the attributes that the DHT subvolumes report for one directory. Owner and mode come from the
+    /// directory's metadata subvolume (DHT's MDS).
     fn merge_directory_attributes(inode: &Inode, results: Vec<Result<Iatt, Errno>>) -> Result<Iatt, Errno> {
         let owner = inode.layout().and_then(|layout| layout.heal_source());
         let mut error = Errno::NOTCONN;

@@ -47,7 +47,8 @@ impl Volume {
         xdata
     }
 
-    /// Describes an AFR entry transaction on one name.
+    /// Builds the description of an AFR entry transaction on subvolume `at` that locks and changes `name` in
+    /// the directory `parent`.
     pub(super) fn entry_transaction<'a>(
         &'a self,
         at: usize,

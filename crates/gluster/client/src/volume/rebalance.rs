@@ -30,7 +30,8 @@ pub struct RebalancePlan {
     pub moves_data: bool,
     /// `start force`: also move files to a subvolume that is fuller than their present one.
     pub is_forced: bool,
-    /// The subvolumes whose files this process moves. Each subvolume belongs to one process.
+    /// The DHT subvolumes whose files this rebalance process migrates. Each subvolume is assigned to exactly
+    /// one process.
     pub subvolumes: Vec<usize>,
     /// The number of files to migrate concurrently.
     pub parallelism: usize,
@@ -49,8 +50,8 @@ pub struct RebalanceProgress {
     pub failures: AtomicU64,
     /// The number of files that the rebalance has deliberately left in place.
     pub skipped: AtomicU64,
-    /// The work found by the layout pass, in bytes plus a fixed cost per file. 0 until that pass has
-    /// finished.
+    /// The estimated size of the whole rebalance, in bytes plus a fixed cost per file. It is counted while
+    /// the directory layouts are fixed, and is 0 until that has finished.
     pub work_total: AtomicU64,
     /// The rebalance work completed so far, in bytes plus a fixed cost per file.
     pub work_done: AtomicU64,

@@ -17,7 +17,7 @@ pub fn id(text: &str) -> Uuid {
     Uuid::try_parse(text).expect("a valid UUID")
 }
 
-/// The host name of server `number`.
+/// The host name of server `number` in the GlusterFS pool from which the test data was captured.
 pub fn host(number: usize) -> String {
     format!("gluster-0{number}-servers")
 }

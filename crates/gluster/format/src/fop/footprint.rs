@@ -8,7 +8,8 @@ use crate::fop::{EntryLockCommand, LockKind, Request};
 /// `O_TRUNC` as it appears in the flags of an OPEN request.
 const O_TRUNC: u32 = 0o1000;
 
-/// How a request accesses its inodes and names.
+/// The kind of access that a file operation makes to inodes and directory entries. It decides which leases
+/// the request needs or breaks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Effect {
     /// The request reads file data, or opens the file without truncating it.
@@ -43,7 +44,8 @@ impl<'r> Footprint<'r> {
 }
 
 impl Request<'_> {
-    /// What the request accesses. Returns `None` if it neither needs nor breaks a lease.
+    /// Returns the inodes and directory entries that this request accesses, and how. Returns `None` if the
+    /// request neither needs nor breaks a lease.
     pub fn footprint(&self) -> Option<Footprint<'_>> {
         use Effect::{Changes, Inspects, Locks, Reads};
         let inode = |effect, gfid| Some(Footprint { effect, inode: Some(gfid), names: [None; 2] });

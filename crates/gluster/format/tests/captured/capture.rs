@@ -26,7 +26,8 @@ fn uncompressed(path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// The records of all captures, except replies whose call was sent before the capture began.
+/// Reads all RPC calls and replies from the GlusterFS traffic captures in `tests/captures`, except replies
+/// whose call was sent before the capture began.
 pub fn records() -> Vec<Record> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/captures");
     let entries =

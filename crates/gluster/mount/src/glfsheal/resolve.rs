@@ -73,7 +73,8 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
     Ok(())
 }
 
-/// Resolves every split brain in a brick's indices in favour of that brick.
+/// Resolves the split-brain of every file in `brick`'s heal index, using that brick as the source
+/// (`split-brain source-brick` without a file name).
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
     block_on(volume.heal_info(brick.position, |entry| {

@@ -57,7 +57,8 @@ pub fn subdirectory<'a>(handshake: &'a Dict<'_>) -> &'a [u8] {
     handshake.text(SUBDIRECTORY_KEY).unwrap_or(b"/")
 }
 
-/// The patterns of one rule that apply to `directory`. A rule for a directory does not cover its
+/// Returns the address patterns in one `auth.addr` list entry that apply to a mount of `directory`. A plain
+/// entry applies to all directories; `/DIRECTORY(PATTERN|PATTERN)` applies only to that directory, not to its
 /// subdirectories.
 fn patterns<'a>(entry: &'a str, directory: &[u8]) -> Vec<&'a str> {
     fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {

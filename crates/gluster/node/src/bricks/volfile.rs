@@ -21,7 +21,8 @@ const POSIX: &str = "storage/posix";
 const LOCKS: &str = "features/locks";
 const UPCALL: &str = "features/upcall";
 
-/// The name under which a brick is exported, and its current access settings.
+/// A brick as clients see it when they connect: the name that they ask for, its volume id, and the current
+/// rules on which clients may use it.
 #[derive(Debug)]
 pub struct Export {
     /// The `remote-subvolume` that clients ask for, which is the brick's path.
@@ -57,7 +58,7 @@ impl AccessPolicy {
 /// Why a volfile cannot be used to serve a brick.
 #[derive(Debug, thiserror::Error)]
 pub enum VolfileError {
-    /// The text does not parse.
+    /// The volfile has a syntax error.
     #[error("{0}")]
     Malformed(Malformed),
     /// A required translator or option, described here, is absent.
@@ -66,7 +67,7 @@ pub enum VolfileError {
     /// The volfile enables a feature that Lockstep lacks and cannot safely ignore.
     #[error("{0}")]
     Unsupported(Unsupported),
-    /// A boolean option has an invalid value.
+    /// A boolean option in the volfile has an invalid value.
     #[error("{0}")]
     Invalid(Refusal),
 }
@@ -142,7 +143,8 @@ fn check_support(volumes: &[Volume], brick: &str) -> Result<(), VolfileError> {
     Ok(())
 }
 
-/// Collects the translators' options into a [`Policy`], with defaults for missing or invalid values.
+/// Collects the options of the translators in a brick's volfile into a [`Policy`], the settings that govern
+/// the brick's behaviour. Missing or invalid values get defaults.
 fn policy(volumes: &[Volume]) -> Policy {
     let defaults = Policy::default();
     let get = |kind: &str, key: &str| volumes.iter().find(|volume| volume.kind == kind)?.get(key);

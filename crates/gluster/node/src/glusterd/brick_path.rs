@@ -10,7 +10,8 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use uuid::Uuid;
 
-/// Creates the directory if needed, validates it, and sets its volume id.
+/// Makes `path` a brick directory: creates it if needed, checks that it is suitable, and sets its volume-id
+/// xattr.
 ///
 /// # Errors
 /// If the directory is unsuitable. A directory that this call created is removed again.
@@ -99,14 +100,15 @@ fn mark(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refu
     })
 }
 
-/// Undoes [`prepare`] by removing the volume id, if it is this volume's.
+/// Removes the volume-id xattr from the brick directory `path` if it equals `volume_id`. This undoes
+/// [`prepare`].
 pub fn unmark(path: &str, volume_id: Uuid) {
     if volume_id_of(path) == Ok(volume_id) {
         let _ = rustix::fs::lremovexattr(path, VOLUME_ID);
     }
 }
 
-/// Whether a directory has the id of this volume.
+/// Whether the volume-id xattr of the directory `path` equals `volume_id`.
 pub fn is_marked(path: &str, volume_id: Uuid) -> bool {
     volume_id_of(path) == Ok(volume_id)
 }

@@ -52,7 +52,8 @@ fn parallelism(volume: &Volume) -> usize {
 }
 
 impl Glusterd {
-    /// Makes the volume's rebalance process match its current task.
+    /// Starts or stops this server's rebalance process for the volume `name`, according to whether the volume
+    /// has a rebalance or `remove-brick` in progress.
     pub(super) fn reconcile_rebalance(&self, name: &str) -> io::Result<()> {
         self.rebalance.reconcile(name, &self.configuration, &self.processes)
     }
@@ -62,7 +63,7 @@ impl Glusterd {
 #[derive(Debug)]
 pub struct RebalanceProcesses {
     settings: Settings,
-    /// This server's UUID.
+    /// The UUID that identifies this server in the trusted pool.
     id: Uuid,
     /// Held from reading the configuration until the pid file is written, because several threads can start
     /// or stop rebalance processes.
@@ -88,7 +89,7 @@ impl RebalanceProcesses {
         NodeState::read(&store_files::text(&self.node_state_path(volume)).unwrap_or_default())
     }
 
-    /// This server's progress in the volume's current task.
+    /// Returns this server's progress in the volume's current rebalance or `remove-brick` task.
     pub(super) fn node_state(&self, volume: &Volume) -> NodeState {
         NodeState::current(volume, self.id, self.stored_node_state(volume))
     }

@@ -22,7 +22,8 @@ use super::{raft_log_path, resolve};
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// If this server has files in `peers` but no volumes, keeps asking those peers to take it back.
+/// Rejoins the trusted pool after this server has lost its state. If glusterd's `peers` directory names other
+/// servers but no volume is known, keeps asking those servers to take this one back.
 pub fn run(glusterd: &Glusterd) {
     let mut last: Option<Refusal> = None;
     loop {
@@ -82,7 +83,8 @@ impl Glusterd {
         Ok(false)
     }
 
-    /// Handles a request to rejoin. Only the caller's address and port can be trusted.
+    /// Handles a request from a server that has lost its state and wants to rejoin the trusted pool. The
+    /// request is not authenticated, so only the caller's address and port can be trusted.
     pub fn handle_rejoin_request(&self, request: RejoinRequest, caller: SocketAddr) -> RejoinReply {
         let (pool, address) = (self.pool(), caller.ip().to_canonical());
         let is_open: bool = self.consensus().is_member() && !pool.is_handed_back;
@@ -114,7 +116,8 @@ impl Glusterd {
         matches!(self.request(peer.id, PeerRequest::Ping), Ok(PeerReply::Done))
     }
 
-    /// Lists this pool's members and voters for an invitation.
+    /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
+    /// to join.
     pub(super) fn roster(&self, token: Option<Vec<u8>>) -> Roster {
         let voters =
             self.consensus().copy_log().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
@@ -172,8 +175,8 @@ impl Glusterd {
         }
     }
 
-    /// Resumes as a voter, with a log recovered from the other servers. `inviter` is the address of one of
-    /// them.
+    /// Rebuilds this server's lost Raft log from the other servers' copies, and resumes as a Raft voter.
+    /// `inviter` is the address of the first server to ask.
     pub(super) fn recover(&self, secret: &Secret, inviter: IpAddr) -> Result<(), Refusal> {
         let fetch = |address: IpAddr| match peers::send_request(
             self.route(address),

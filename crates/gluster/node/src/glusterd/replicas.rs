@@ -123,7 +123,8 @@ impl Glusterd {
         })
     }
 
-    /// Repeats a failing check, for at most `timeout`, while self-heal can still make it pass.
+    /// Calls `check`, which tests whether a command could lose data. While it fails for a reason that
+    /// self-heal can remove, triggers a heal and calls it again, for at most `timeout`.
     fn await_heal(
         &self,
         volume: &Volume,
@@ -193,7 +194,8 @@ impl Glusterd {
         }
     }
 
-    /// Refuses to raise the replica count while the new bricks could be filled from a stale one.
+    /// Refuses to raise the replica count while an existing brick is stale, because self-heal could fill the
+    /// new bricks from it. `--accept-data-loss` skips the check.
     pub(super) fn check_sources(&self, volume: &Volume, loss: DataLoss) -> Result<(), Refusal> {
         let is_started: bool = volume.state == VolumeState::Started;
         for set in sets(volume).filter(|_| loss == DataLoss::Refused) {
@@ -230,8 +232,8 @@ impl Glusterd {
         Ok(())
     }
 
-    /// Commits a no-op, to fail early without Raft quorum instead of stopping bricks for a change that cannot
-    /// commit.
+    /// Checks that the pool has Raft quorum by committing a change that has no effect. A command can then
+    /// fail early, instead of stopping bricks for a change that cannot be committed.
     pub(super) fn check_majority(&self, pool: &Pool) -> Result<(), Refusal> {
         // Giving a peer a name that it already has changes nothing. If no peer has a name, this server is
         // alone.
@@ -241,8 +243,9 @@ impl Glusterd {
         })
     }
 
-    /// Stops the `leaving` bricks, runs `recheck` and then `commit`, so that no write falls between the check
-    /// and the change. Restarts the bricks if either fails.
+    /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
+    /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
+    /// Restarts the bricks if either call fails.
     pub(super) fn with_stopped_bricks(
         &self,
         volume: &Volume,
@@ -270,7 +273,8 @@ impl Glusterd {
         })
     }
 
-    /// Stops a running brick of this server if `is_fenced` is set, and restarts it otherwise.
+    /// Stops the local brick `path` of the started volume `name` if `is_fenced` is set, and restarts it
+    /// otherwise. This keeps writes away from a brick that is about to be removed.
     pub(super) fn set_fence(&self, name: &str, path: &str, is_fenced: bool) -> Result<(), Refusal> {
         let pool = self.pool();
         let volume: &Volume = pool.volume(name)?;

@@ -27,7 +27,8 @@ pub struct DelayQueue {
 }
 
 impl DelayQueue {
-    /// Creates an empty queue. `seed` selects losses and jitter.
+    /// Creates an empty queue that delays and drops network frames according to `quality`. `seed` determines
+    /// the random losses and jitter.
     pub fn new(quality: LinkQuality, seed: u64) -> Self {
         Self {
             quality,

@@ -24,7 +24,8 @@ const BATCH_FRAMES: usize = 64;
 /// The epoll token of the eventfd that signals a new configuration.
 const RECONFIGURE_TOKEN: u64 = u64::MAX;
 
-/// A new configuration of all impaired links, with the channel for the reply.
+/// A request to replace the settings of all network links on which the test lab emulates delay or loss, with
+/// the channel for the reply.
 type Reconfiguration = (Vec<LinkConfig>, Sender<Reply>);
 
 /// Runs the process that emulates impaired links until it is killed. Prints `up` or an error as one line on
@@ -94,7 +95,8 @@ impl Link {
         Ok(Some(Self { config, ends, queues }))
     }
 
-    /// Whether the sockets are still bound to the configured interfaces. A reboot creates new ones.
+    /// Whether this link's packet sockets are still bound to the network interfaces named in `config`.
+    /// Rebooting a lab container creates new interfaces.
     fn matches(&self, config: &LinkConfig) -> bool {
         self.config.port == config.port
             && index_of(&config.port) == Some(self.ends[0].index())
@@ -138,14 +140,16 @@ impl Relay {
         }
     }
 
-    /// Returns the time until the next frame is due, or `None` if all queues are empty.
+    /// Returns the time until the next delayed network frame must be forwarded, or `None` if no link has one
+    /// queued.
     fn time_left(&self) -> Option<Timespec> {
         let dues = self.links.iter().flat_map(|link| &link.queues).filter_map(DelayQueue::next_due);
         let left = dues.min()?.saturating_sub(self.began.elapsed());
         Some(Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() })
     }
 
-    /// Reads a batch of frames from one end of a link into its queue.
+    /// Reads a batch of network frames from one end of an emulated link, and queues them for delayed
+    /// forwarding to the other end.
     fn receive(&mut self, link: usize, end: usize) {
         // A reconfiguration may have removed the link since the event was reported.
         let Some(link) = self.links.get_mut(link) else { return };
@@ -157,7 +161,7 @@ impl Relay {
         }
     }
 
-    /// Sends all frames that are due.
+    /// Forwards every queued network frame whose emulated delay has elapsed.
     fn deliver(&mut self) {
         let now = self.began.elapsed();
         for link in &mut self.links {
@@ -169,8 +173,8 @@ impl Relay {
         }
     }
 
-    /// Applies the link configurations that clients have sent since the last call. Links that remain keep
-    /// their queued frames.
+    /// Applies the new settings for the emulated network links that have arrived since the last call, and
+    /// replies to each sender. Links that remain keep their queued frames.
     fn handle_requests(&mut self) -> std::io::Result<()> {
         let _ = rustix::io::read(&self.woken, &mut [0; 8]);
         while let Ok((configs, reply)) = self.requests.try_recv() {

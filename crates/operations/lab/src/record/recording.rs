@@ -32,7 +32,8 @@ const JOURNALS: &str = "journals";
 /// The interval at which logs and the command's status are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A recording in progress. A separate thread captures frames; the owner polls the logs.
+/// A running recording of a test lab's network traffic and logs into a directory. A separate thread captures
+/// the frames, while the thread that owns this value copies the logs.
 pub(super) struct Recording {
     lab: Lab,
     directory: PathBuf,
@@ -44,10 +45,12 @@ pub(super) struct Recording {
     capture_thread: Option<JoinHandle<Result<Summary>>>,
     capture_failed: Receiver<()>,
     events: Follower,
-    /// The id, name and console follower of each server.
+    /// For each recorded lab container: its id, its name, and the reader that copies its console log as it
+    /// grows.
     consoles: Vec<(Uuid, String, Follower)>,
     console_files: HashSet<String>,
-    /// The id, file name and journal of each server with systemd.
+    /// For each recorded lab container that runs systemd: its id, the name of the output file, and the reader
+    /// that copies its journal into that file.
     journals: Vec<(Uuid, String, Journal)>,
 }
 
@@ -95,7 +98,7 @@ impl Recording {
         Ok(recording)
     }
 
-    /// Starts to follow the consoles of newly created servers.
+    /// Starts copying the console log of each selected lab container that is not being recorded yet.
     fn look_for_consoles(
         &mut self,
         records: &Records,
@@ -113,7 +116,8 @@ impl Recording {
         Ok(())
     }
 
-    /// Records until the command exits or a signal arrives, then closes the files.
+    /// Records the test lab's traffic and logs until the command `child` exits or a stop signal arrives, and
+    /// then finishes the output files.
     pub(super) fn run(mut self, signals: &StopSignals, mut child: Option<Child>) -> Result<ExitCode> {
         let waited = self.wait(signals, child.as_mut());
         if let (Err(_), Some(child)) = (&waited, &mut child) {
@@ -162,7 +166,8 @@ impl Recording {
         self.consoles.iter_mut().try_for_each(|(.., console)| console.catch_up())
     }
 
-    /// Starts to follow new journals. systemd creates them some time into the boot.
+    /// Starts copying the systemd journals that have appeared in the recorded lab containers since the last
+    /// call. systemd creates them only some time into the boot.
     fn look_for_journals(&mut self) -> Result<()> {
         for (server, name, console) in &self.consoles {
             if self.journals.iter().any(|(id, ..)| id == server) {
@@ -187,7 +192,8 @@ impl Recording {
         }
     }
 
-    /// Stops the captures, copies the rest of the logs, and completes run.json.
+    /// Ends the recording of a test lab: stops capturing packets, copies the rest of the logs, and completes
+    /// the summary file run.json.
     fn close(mut self, status: Option<ExitStatus>) -> Result<()> {
         let end_unix_ns = events::now_unix_ns();
         let captured = self.join_capture();

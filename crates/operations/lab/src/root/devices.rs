@@ -35,7 +35,8 @@ pub fn make_node(path: &Path, kind: FileType, device: (u32, u32), mode: u32) -> 
         .context(|| format!("chmod {}", path.display()))
 }
 
-/// Populates the server's /dev below `root` with the standard nodes and symlinks.
+/// Creates the standard device nodes and symlinks in /dev of a test lab container whose root directory is
+/// `root`.
 pub fn create_devices(root: &Path) -> Result<()> {
     let dev = root.join("dev");
     for &(name, major, minor) in CHARACTER_DEVICES {

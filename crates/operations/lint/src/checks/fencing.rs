@@ -101,7 +101,8 @@ fn unleased<'a>(cib: &'a Cib, system: &System) -> Vec<&'a str> {
     ids.filter(|id| needing_fencing.contains(id)).collect()
 }
 
-/// Whether something other than Pacemaker's fence devices stops a lost node from writing.
+/// Whether the cluster is safe without Pacemaker's fence devices: it has only one node, or Lockstep can use
+/// the fence agents in cluster.conf, or every DRBD resource uses quorum and the DLM is not used.
 fn has_substitute(system: &System) -> bool {
     let mut agents = system.cman.iter().flat_map(|cman| &cman.nodes).flat_map(|node| &node.fence_agents);
     system.node_names().len() == 1

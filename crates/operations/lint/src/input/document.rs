@@ -92,7 +92,8 @@ impl Document {
         assignments.last()
     }
 
-    /// Parses the document as XML, or reports the line at which it is malformed.
+    /// Parses this input file as XML. If it is malformed, adds a finding with the line number to `report` and
+    /// returns `None`.
     pub fn xml(&self, report: &mut Report) -> Option<Element> {
         // The parser's own message can quote part of a password.
         let reason = "not well-formed XML, so the file was not checked";

@@ -19,7 +19,8 @@ const PATHS: &[&str] = &[
     "/cib.xml",
 ];
 
-/// The crm statements that no check looks at.
+/// The keywords of the crm shell statements that `lockstep lint` skips, because none of its checks needs
+/// them.
 const IRRELEVANT: &str = "acl_group acl_target alert fencing_topology location monitor node op_defaults role \
                           rsc_defaults rsc_ticket user";
 

@@ -51,7 +51,8 @@ enum Condition {
     Port(Vec<RangeInclusive<u16>>),
     Source(Vec<Ipv4Net>),
     Interface(Vec<String>),
-    /// A condition that no new IPv4 connection can match, such as one for established connections only.
+    /// A firewall rule condition that no new IPv4 connection can match, such as one for established
+    /// connections only.
     Never,
     Unknown,
 }
@@ -219,7 +220,8 @@ impl Firewall {
     }
 }
 
-/// Reads every rule set that has rules and may be in use.
+/// Reads the firewall rules of iptables, ufw, nftables and firewalld below `root`. Leaves out firewalls that
+/// have no rules or are known to be disabled.
 pub fn read(root: &Root, report: &mut Report) -> Vec<Firewall> {
     let is_wanted = |unit: &str| !root.glob(format!("/etc/systemd/system/*.wants/{unit}.service")).is_empty();
     // Without systemd's links, as in a partial copy, any of them may be enabled.

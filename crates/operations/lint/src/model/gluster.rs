@@ -41,7 +41,8 @@ pub struct Brick {
 }
 
 impl Brick {
-    /// Parses `HOST:/PATH` or `HOST:-PATH`.
+    /// Parses a brick name: `HOST:/PATH`, or `HOST:-PATH` as in glusterd's `info` file, which writes `-` for
+    /// `/`.
     pub fn parse(text: &str, at: &Location) -> Option<Self> {
         let (host, path) = text.rsplit_once(':')?;
         Some(Self { host: host.into(), path: path_in_name(path), at: at.clone() })
@@ -65,8 +66,8 @@ impl Volume {
         self.count("disperse_count").or(self.count("replica_count")).or(old).unwrap_or(1)
     }
 
-    /// Returns the volume if it can be checked. Reports one that is tiered, too large, or has bricks that do
-    /// not form whole sets.
+    /// Returns this GlusterFS volume if lint can check it. Otherwise adds a finding and returns `None`: if it
+    /// is tiered, has too many bricks, or its bricks do not divide into whole replica or disperse sets.
     pub fn validated(self, report: &mut Report) -> Option<Self> {
         let (name, bricks, size) = (&self.name, self.bricks.len(), self.set_size());
         if self.text("type") == Some("5") {

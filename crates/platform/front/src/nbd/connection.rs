@@ -36,7 +36,7 @@ const READS_PER_POLL_MAX: usize = 32;
 
 pub(super) type Cookie = [u8; 8];
 
-/// A validated command to be passed to the device.
+/// An NBD command from a client that has been validated and is ready to be submitted to the block device.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) cookie: Cookie,
@@ -115,7 +115,8 @@ impl Connection {
         self.commands
     }
 
-    /// Whether the connection is closing and all its replies have been sent.
+    /// Whether this NBD connection can be dropped: it is closing, has no command in flight, and has sent all
+    /// its replies.
     pub(super) fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Closing) && self.commands == 0 && self.output.is_empty()
     }
@@ -290,7 +291,8 @@ impl Connection {
         commands.push(command);
     }
 
-    /// Removes a command from the in-flight accounting.
+    /// Subtracts a completed NBD command from this connection's count of commands in flight and from the
+    /// buffer memory that they hold.
     fn completed(&mut self, op: &Op) {
         self.commands -= 1;
         self.command_bytes -= held_bytes(op);

@@ -33,7 +33,8 @@ fn attributes(ino: u64) -> Attr {
     Attr { ino, mode, nlink: 1, size: 10, blksize: 4096, ..Attr::default() }
 }
 
-/// A handler that resolves every name to the same file.
+/// A minimal FUSE request handler for tests: LOOKUP resolves every name to the same file, GETATTR succeeds,
+/// and everything else fails with ENOSYS.
 fn plain(call: Call) {
     let request = call.request();
     let outcome = match request.operation {

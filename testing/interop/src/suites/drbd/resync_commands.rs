@@ -58,7 +58,8 @@ pub fn skips_initial_sync(table: &mut Testbed, by: Host) -> anyhow::Result<()> {
     table.finish(nodes)
 }
 
-/// Checks that both implementations refuse to invalidate while waiting for the peer, with the same messages.
+/// Checks that the kernel's DRBD and Lockstep both refuse `invalidate` and `invalidate-remote` in state
+/// WFConnection, with the same messages.
 pub fn needs_the_peer(table: &mut Testbed) -> anyhow::Result<()> {
     const SAID: &str = "for order in invalidate invalidate-remote; do drbdadm $order r0 2>&1; echo $?; done | grep -v Command";
     let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, Host::First)?;

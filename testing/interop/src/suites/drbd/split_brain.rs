@@ -15,7 +15,8 @@ const WRITE: [&str; 2] = [
     "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=5 seek=60 oflag=direct 2>/dev/null",
 ];
 
-/// Returns two StandAlone Primaries, of which those in `writers` have written.
+/// Starts two DRBD test nodes in sync, disconnects them, makes both Primary, and writes on the nodes in
+/// `writers`. Returns the nodes, still StandAlone.
 fn cause_split_brain(
     table: &mut Testbed,
     config: &ResourceConfig,

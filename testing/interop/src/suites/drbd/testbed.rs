@@ -19,7 +19,7 @@ use crate::uml::{Node, Segment};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Implementation {
     Kernel,
-    /// Lockstep's daemon.
+    /// The test node runs Lockstep's DRBD daemon.
     Ours,
 }
 
@@ -79,9 +79,11 @@ impl DrbdNode for PairNode {
     }
 }
 
-/// The network, disk images and idle kernel nodes that the scenarios share.
+/// The fixture that all DRBD interoperability tests share: the test network, the nodes' disk images, and
+/// booted User Mode Linux nodes that are kept for reuse.
 pub struct Testbed {
-    /// Kernel nodes that no scenario is using. They are kept because booting takes seconds.
+    /// Booted User Mode Linux nodes with the kernel's DRBD that no test is using. They are kept for reuse,
+    /// because booting takes seconds.
     idle: Vec<Node>,
     /// The network that connects the test nodes. It is declared after the idle nodes, so that it is dropped
     /// after them.

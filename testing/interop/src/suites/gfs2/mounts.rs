@@ -78,7 +78,8 @@ detach"#;
 struct InvalidMount {
     /// Additional options for mkfs.gfs2.
     mkfs_options: &'static str,
-    /// A shell command that damages the disk after mkfs.
+    /// A shell command that the test runs after mkfs.gfs2 to damage the disk, so that the mount must be
+    /// refused.
     before: &'static str,
     /// The mount options with which the test attempts the mount that must be refused.
     options: &'static str,

@@ -54,8 +54,9 @@ const UNWRITTEN: &[&str] = &[
     "The bitmap inconsistency was ignored.",
 ];
 
-/// The start of every script. It defines `$disk` and the functions `tree`, `attach`, `detach` and `released`.
-/// `$internal` is `-i` in User Mode Linux, which keeps mount(8) from running helpers.
+/// Shell code that is prepended to every GFS2 test script. It defines `$disk` and the functions `tree`,
+/// `attach`, `detach` and `released`. `$internal` is `-i` in User Mode Linux, which keeps mount(8) from
+/// running helpers.
 const PROLOGUE: &str = r#"disk=$shelf/disk.img
 mkdir -p $top
 tree() { $interop tree "$@"; }

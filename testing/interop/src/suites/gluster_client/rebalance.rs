@@ -344,7 +344,8 @@ fn stops_and_estimates() -> anyhow::Result<()> {
     same(&site.run_on_upstream_mount(DESCRIBE)?, &before, "after rebalance")
 }
 
-/// Checks that a locked file is not migrated, and that `commit` is refused until it has been.
+/// Checks that `remove-brick` does not migrate a file on which an application holds a POSIX lock, and that
+/// `remove-brick commit` is refused until the file has been migrated.
 fn refuses_to_lose_a_file() -> anyhow::Result<()> {
     let site = Site::new("replica 2", Implementation::Lockstep)?;
     site.0.mount("v", Implementation::Lockstep)?;

@@ -49,7 +49,8 @@ pub enum CallbackEvent {
     ConfigChange { members: Vec<Process>, left: Vec<Process>, is_node_lost: bool },
     /// A new Totem ring has formed, with this sequence number (`cpg_ring_id`).
     Ring(u64),
-    /// Whether the partition is quorate, and the ring that this applies to.
+    /// A quorum notification from Corosync: whether this node's partition is quorate, and the sequence number
+    /// of the Totem ring that this applies to.
     Quorate(bool, u64),
     /// A member has multicast this message.
     Message(Vec<u8>),
@@ -156,7 +157,8 @@ unsafe extern "C" fn on_quorum(_: u64, is_quorate: u32, ring: u64, _: u32, _: *c
     push_event(CallbackEvent::Quorate(is_quorate != 0, ring));
 }
 
-/// Pointers to the library functions in use, under their C names.
+/// Pointers to the functions of Corosync's libcpg and libquorum, which are loaded at run time. The fields
+/// have the functions' C names.
 struct Functions {
     cpg_model_initialize: unsafe extern "C" fn(*mut u64, c_int, *mut Model, *mut c_void) -> c_int,
     cpg_finalize: unsafe extern "C" fn(u64) -> c_int,

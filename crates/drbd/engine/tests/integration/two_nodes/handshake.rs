@@ -149,7 +149,8 @@ fn dialler() -> Resource {
     engine
 }
 
-/// Handles `event`, and lists the packets that the engine sends and the sockets that it closes.
+/// Passes `event` to the DRBD state machine `engine`, and returns one line of text for each packet that it
+/// sends and each socket that it closes in response.
 fn reactions(engine: &mut Resource, event: Event) -> Vec<String> {
     let mut actions = Vec::new();
     engine.handle(Instant(1), event, &mut actions);

@@ -7,7 +7,8 @@ use units::SectorRange;
 
 use crate::two_nodes::pair::Pair;
 
-/// Returns a pair in sync whose node 1 offers at most protocol `version`.
+/// Returns two simulated DRBD nodes that are connected and UpToDate. Node 1 offers at most protocol
+/// `version`, so both use that version.
 fn in_sync(seed: u64, version: u32) -> Pair {
     let mut pair = Pair::without_disk_faults(seed);
     pair.nodes[1].engine.limit_protocol(version);

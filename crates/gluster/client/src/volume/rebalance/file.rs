@@ -21,7 +21,7 @@ use crate::{Errno, Volume};
 /// The most consecutive attempts to migrate a file that applications keep changing.
 const ATTEMPTS_MAX: usize = 3;
 
-/// A non-directory entry that the crawl found on subvolume `at`.
+/// A file (any non-directory) that the rebalance found on subvolume `at` and may have to migrate.
 pub(super) struct Candidate<'a> {
     pub volume: &'a Volume,
     pub plan: &'a RebalancePlan,
@@ -63,7 +63,8 @@ impl Candidate<'_> {
         Ok(outcome)
     }
 
-    /// Migrates the file, with retries. Leaves in `names` the names that may need a link file.
+    /// Migrates the file whose name hashes to subvolume `hashed`, retrying if applications change it
+    /// meanwhile. Leaves in `names` those of the file's names that may need a DHT link file afterwards.
     async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome, Errno> {
         let place = Loc::Name(self.parent, &self.entry.name);
         for _ in 0..ATTEMPTS_MAX {

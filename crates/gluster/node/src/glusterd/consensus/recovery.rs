@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::{RaftDriver, RaftStorage, raft_id};
 
-/// One server's log, as sent to a server that is recovering.
+/// A copy of one server's Raft log, sent to a server that has lost its own and is rebuilding it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct LogCopy {
     /// The sender's Raft id.
@@ -23,7 +23,7 @@ pub struct LogCopy {
     leader: u64,
     /// The voting servers.
     voters: Vec<Peer>,
-    /// The log, in the format of the log file.
+    /// The sender's Raft log, encoded as in its file on disk.
     log: Vec<u8>,
 }
 
@@ -48,7 +48,8 @@ impl RaftDriver {
 }
 
 impl RaftStorage {
-    /// Builds the log with which the server `id` resumes as a voter.
+    /// Rebuilds the lost Raft log of the server `id` from the other servers' `copies`, so that it can resume
+    /// as a voter.
     ///
     /// # Errors
     /// If `copies` are too few to contain every committed entry, or lack the leader's.
