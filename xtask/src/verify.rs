@@ -33,14 +33,15 @@ pub struct Options {
     no_setup: bool,
 }
 
-/// How much a run covers. `Full` includes everything in `Default`.
+/// How many checks `cargo xtask test` runs. `Full` (`--full`) includes everything in `Default`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Tier {
     Default,
     Full,
 }
 
-/// Runs every phase, even after a failure, so that one run reports all problems. Returns whether all passed.
+/// Runs every phase of `cargo xtask test`, even after one has failed, so that one run reports all problems.
+/// Returns whether all passed.
 pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
     for package in &options.packages {
         ensure!(

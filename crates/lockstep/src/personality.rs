@@ -11,12 +11,12 @@ pub struct Personality {
     pub group: Group,
     /// The command's name: the first argument of `lockstep`, or the name of a symlink to it.
     pub name: &'static str,
-    /// The entry point, which takes the arguments after the name.
+    /// The command's main function. It takes the command-line arguments that follow the command's name.
     pub entry: fn(Vec<OsString>) -> ExitCode,
     /// Returns the clap definition with which the command parses its arguments.
     definition: fn() -> Command,
-    /// The directory, below the prefix, in which the command is installed as a symlink. `None` if it is only
-    /// a subcommand.
+    /// The directory, such as `sbin` and relative to the installation prefix, in which the command is
+    /// installed as a symlink to `lockstep`. `None` if it is only a subcommand of `lockstep`.
     pub link: Option<&'static str>,
 }
 
@@ -111,7 +111,7 @@ pub fn find(name: &str) -> Option<&'static Personality> {
 }
 
 impl Group {
-    /// Returns the commands that `lockstep --help` lists under this heading.
+    /// Returns the commands that `lockstep --help` lists in this group.
     pub fn members(self) -> impl Iterator<Item = &'static Personality> {
         PERSONALITIES.iter().filter(move |personality| personality.group == self)
     }
@@ -132,7 +132,8 @@ impl Personality {
         (self.definition)().get_about().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// Returns the command's clap definition, built so that it can be inspected.
+    /// Returns the clap definition of this command of the multi-call binary. `Command::build` has been called
+    /// on it, so its arguments and subcommands are complete.
     pub fn command(&self) -> Command {
         let mut command = (self.definition)().bin_name(self.invocation()).disable_help_subcommand(true);
         command.build();

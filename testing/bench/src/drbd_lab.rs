@@ -25,7 +25,8 @@ const IDLE_S: u32 = 10;
 pub struct DrbdLab(Lab);
 
 impl DrbdLab {
-    /// Boots the servers, brings the resources up, and waits for the initial sync.
+    /// Boots the containers for the DRBD benchmarks, brings their resources up, and waits for the initial
+    /// sync.
     pub fn start() -> anyhow::Result<Self> {
         let lab = Lab::new("bench")?;
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"])?;
@@ -77,12 +78,14 @@ impl DrbdLab {
         Ok(bytes / f64::from(1 << 20) / seconds)
     }
 
-    /// Measures the rate of a plain disk-to-disk copy through a TCP socket.
+    /// Measures, in MiB/s, a plain disk-to-disk copy over TCP between the benchmark's two containers, without
+    /// DRBD.
     pub fn copy_mib_per_s(&self) -> anyhow::Result<f64> {
         self.run_probe_pair("take 172.16.16.3:9000 /dev/xvdd", "give 172.16.16.3:9000 /dev/xvdd")
     }
 
-    /// Measures the round trip time of a 4 KiB request between the servers.
+    /// Measures the round-trip time of a 4 KiB request between the benchmark's two containers, in
+    /// microseconds.
     pub fn round_trip_us(&self) -> anyhow::Result<f64> {
         self.run_probe_pair("echo 172.16.16.3:9000", "ask 172.16.16.3:9000")
     }
@@ -101,7 +104,8 @@ impl DrbdLab {
         output.trim().parse().with_context(|| format!("`bench plain {here}` said {output:?}"))
     }
 
-    /// Returns the CPU use of the busier of the two idle daemons, in percent.
+    /// Measures the CPU use of the benchmark's two DRBD daemons while they are idle, and returns the higher
+    /// value in percent.
     pub fn idle_percent(&self) -> anyhow::Result<f64> {
         let mut most: f64 = 0.0;
         for server in ["drbd0", "drbd1"] {

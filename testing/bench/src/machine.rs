@@ -16,12 +16,13 @@ pub struct Machine {
     pub processor: String,
     pub processors: usize,
     pub memory_kib: u64,
-    /// The date and time, in UTC.
+    /// When the benchmark ran, as `YYYY-MM-DD HH:MM UTC`.
     pub date: String,
 }
 
 impl Machine {
-    /// Describes this machine at the current time.
+    /// Collects this machine's kernel release, processor and memory size, and the current time, for a
+    /// benchmark report.
     pub fn this() -> Self {
         let processors = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();

@@ -15,7 +15,8 @@ const DIRECTORIES: &[&str] = &[
     "/sys/fs/cgroup/unified",
 ];
 
-/// Lists the files, mounts, loop devices and processes that mention `lab`.
+/// Lists what the test lab named `lab` has left on the host: the files, mounts, loop devices and processes
+/// that mention its name.
 pub fn of(lab: &str) -> Vec<String> {
     let mut traces = Vec::new();
     for directory in DIRECTORIES {

@@ -12,7 +12,7 @@ pub const PIECE_BYTES: usize = 4096;
 /// Files up to this size are read completely, without trusting their reported holes.
 const READ_WHOLE_BYTES_MAX: u64 = 64 << 20;
 
-/// The size of one read request.
+/// How many bytes are read at a time when a file's content is hashed.
 const READ_BYTES: usize = 64 * PIECE_BYTES;
 
 /// A hash of a file's content that ignores all-zero pieces, so that the holes of a sparse file need not be

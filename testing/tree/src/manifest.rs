@@ -11,7 +11,8 @@ use anyhow::Context;
 pub use difference::Comparison;
 pub use scan::{digest_of, flag_letters, scan};
 
-/// A field value that matches any other value.
+/// A wildcard for a file's property, such as its atime, in the description of a directory tree. It matches
+/// any value when two trees are compared.
 pub const ANYTHING: &str = "*";
 
 /// The properties of one path, such as `size` or `mode`, by name.
@@ -70,7 +71,7 @@ impl Manifest {
         Self { lines: self.lines.iter().filter_map(inner).collect() }
     }
 
-    /// Returns this manifest's lines for the paths that also occur in `other`.
+    /// Returns this description of a directory tree, reduced to the paths that also occur in `other`.
     pub fn only(&self, other: &Self) -> Self {
         let is_there = |(path, _): &(&String, &String)| other.lines.contains_key(*path);
         Self {

@@ -2,7 +2,8 @@
 
 use super::layers;
 
-/// Paths that a format or an engine must not use, each with the alternative.
+/// The Rust paths that the format and engine crates must not use, because those crates must be free of I/O.
+/// Each comes with the alternative to suggest.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "no runtime"),
     ("std::fs", "bytes come in as arguments"),
@@ -13,14 +14,15 @@ const IMPURE: &[(&str, &str)] = &[
     ("std::env", "settings come in as arguments"),
 ];
 
-/// The types of `std::net` that do no I/O.
+/// The types of `std::net` that do no I/O, and so are allowed in the crates that must be free of I/O.
 const NET_DATA: &[&str] =
     &["IpAddr", "Ipv4Addr", "Ipv6Addr", "SocketAddr", "SocketAddrV4", "SocketAddrV6", "AddrParseError"];
 
 /// Module names that do not describe the module's contents.
 const VAGUE_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc"];
 
-/// Checks one file; `path` is relative to the root.
+/// Checks one Rust source file for a vague module name, unfinished code, and I/O in a crate that must do
+/// none. Appends what it finds to `violations`. `path` is relative to the repository's root.
 pub fn check(path: &str, content: &str, violations: &mut Vec<String>) {
     let stem = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".rs");
     let directories = path.split('/').rev().skip(1);
@@ -75,7 +77,8 @@ fn unfinished(code: &str) -> Option<&'static str> {
     None
 }
 
-/// The first item of `std::net` on the line that is not an address type.
+/// Returns the first item of `std::net` that the source line `code` names, ignoring address types, which do
+/// no I/O.
 fn net_item(code: &str) -> Option<&str> {
     let (_, items) = code.split_once("std::net::")?;
     let is_name = |c: char| c.is_alphanumeric() || c == '_';

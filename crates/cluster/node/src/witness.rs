@@ -22,7 +22,9 @@ use crate::wire::{Codec, HeartbeatReceiver};
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Answers heartbeats until shutdown, saving the write history before each reply that depends on it.
+/// Runs the quorum witness: answers the nodes' heartbeats with its vote until `shutdown` is set.
+/// `write_history` lists the latest cluster memberships that were allowed to write; a change to it is saved
+/// in `store` before the reply is sent.
 ///
 /// # Errors
 /// If the UDP socket cannot be bound or fails.

@@ -32,9 +32,10 @@ pub struct Survey {
 /// A statement that only other versions of DRBD accept.
 #[derive(Debug)]
 pub struct Unsupported {
-    /// The enclosing resource; `None` in `common` and at the top level.
+    /// The DRBD resource whose section contains the unsupported statement; `None` in `common` and at the top
+    /// level.
     pub resource: Option<String>,
-    /// The position of the statement.
+    /// Where the unsupported statement is in the DRBD configuration files.
     pub span: Span,
 }
 

@@ -128,11 +128,11 @@ fn start_log() {
     }
 }
 
-/// Moves this process out of the resource limits of its parent, if `run` offers `cgroup.procs` files for
-/// that.
+/// Moves the DRBD daemon out of its parent's cgroups, if the runtime directory `run` offers `cgroup.procs`
+/// files for that. Under a memory limit, reclaim could wait for dirty pages that only this daemon can write
+/// back.
 ///
-/// Lab servers provide these files; cgroup v1 needs one for memory and one for CPU time. Under a memory
-/// limit, reclaim could wait for dirty pages that only this daemon can write back.
+/// The containers of the test lab provide these files; cgroup v1 needs one for memory and one for CPU time.
 fn leave_cgroup_limits(run: &Path) {
     for path in ["cgroup.procs", "cgroup.cpu.procs"].map(|name| run.join(name)) {
         if path.exists()

@@ -25,26 +25,31 @@ pub struct Geometry {
     pub discards: bool,
 }
 
-/// How a resumed device handles requests.
+/// Whether a DRBD device serves or fails its requests after it was taken over from the previous daemon
+/// process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ServiceMode {
-    /// The resumed device passes its requests to the DRBD engine as usual.
+    /// The DRBD device, taken over from the previous daemon process, passes its requests to the DRBD engine
+    /// as usual.
     Normal,
-    /// The resumed device fails every request with an I/O error.
+    /// The DRBD device, taken over from the previous daemon process, fails every request with an I/O error.
     Failing,
 }
 
-/// What is needed to create, serve and hand over the frontends of one minor.
+/// What the DRBD daemon needs to create and serve the block device and the NBD socket of one minor, and to
+/// keep them open across a restart.
 #[derive(Clone, Copy, Debug)]
 pub struct FrontendContext<'a> {
-    /// The daemon's runtime directory.
+    /// The DRBD daemon's runtime directory, which holds a FUSE mount point for each Primary minor.
     pub run: &'a Path,
     pub minor: u32,
     /// The minor's volume number within its resource.
     pub volume: u16,
-    /// The resource thread that serves the frontends.
+    /// The thread of the minor's DRBD resource, which serves the requests to its block device and its NBD
+    /// socket.
     pub thread: &'a ThreadHandle,
-    /// Stores the frontends' descriptors with the supervisor.
+    /// Passes the descriptors of the minor's block device and NBD socket to the supervisor process, which
+    /// keeps them open while the DRBD daemon's worker process restarts.
     pub handover: &'a HandoverStore,
 }
 
@@ -87,13 +92,14 @@ impl FrontendContext<'_> {
         }
     }
 
-    /// Stops serving a frontend and drops it on the calling thread rather than on the resource's thread.
+    /// Makes the DRBD resource's thread stop serving the FUSE file or NBD socket with this id. The object is
+    /// then dropped on the calling thread rather than on the resource's.
     fn remove_frontend(&self, number: u32) {
         drop(self.thread.request(|reply| ThreadCommand::RemoveFrontend { number, reply }));
     }
 }
 
-/// The number that identifies a minor's FUSE frontend to its resource's thread.
+/// The id under which a DRBD resource's thread knows the FUSE file that backs the block device of `minor`.
 fn fuse_number(minor: u32) -> u32 {
     minor * 2
 }
@@ -102,7 +108,8 @@ fn nbd_number(minor: u32) -> u32 {
     minor * 2 + 1
 }
 
-/// The mount point of a minor's FUSE file.
+/// The directory, below the daemon's runtime directory `run`, that is the mount point of the FUSE file behind
+/// the block device of `minor`.
 fn mount_point(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("minor-{minor}"))
 }
@@ -116,17 +123,18 @@ fn udev_path(run: &Path, minor: u32) -> PathBuf {
     run.join(format!("drbd{minor}.udev"))
 }
 
-/// The open frontends of one minor. Owns the loop device; the resource's thread owns the FUSE session and the
-/// NBD socket.
+/// The two ways to access a Primary DRBD minor: its block device (a loop device on a FUSE file) and its NBD
+/// socket. This value owns the loop device; the resource's thread owns the FUSE session and the socket.
 #[derive(Debug)]
 pub struct Frontends {
     device: LoopDevice,
 }
 
-/// Why the frontends of a minor could not be closed. Each variant hands them back.
+/// Why the block device and the NBD socket of a DRBD minor could not be removed. Each variant returns them to
+/// the caller.
 #[derive(Debug)]
 pub enum CloseError {
-    /// The device is open or mounted.
+    /// The DRBD block device cannot be removed, because it is open or mounted.
     InUse(Box<Frontends>),
     /// Releasing the loop device failed.
     Failed(Box<Frontends>, LoopError),
@@ -165,10 +173,11 @@ impl Frontends {
         Ok(Self { device })
     }
 
-    /// Resumes the frontends that the previous worker stored with the supervisor.
+    /// Takes over a minor's block device and NBD socket after a restart of the DRBD daemon's worker process.
+    /// The supervisor process has kept their descriptors open meanwhile.
     ///
     /// # Errors
-    /// If they cannot be resumed. The device is then lost and fails all I/O.
+    /// If they cannot be taken over. The device is then lost and fails all I/O.
     pub fn resume(
         context: &FrontendContext<'_>,
         block_bytes: u32,
@@ -203,8 +212,8 @@ impl Frontends {
         Ok(Self { device })
     }
 
-    /// Records that I/O errors are now intended, so that closing the device does not depend on a successful
-    /// flush.
+    /// Records that the DRBD device now fails I/O on purpose, so that it can be closed even though its final
+    /// flush fails.
     pub fn give_up(&mut self) {
         self.device.ignore_flush_errors();
     }
@@ -248,8 +257,8 @@ pub fn clear(run: &Path, minor: u32, handover: &HandoverStore) {
     let _ = std::fs::remove_file(udev_path(run, minor));
 }
 
-/// Removes incomplete or dead frontends left by an earlier worker or daemon. `is_resumable` selects the
-/// minors to leave alone.
+/// Removes the incomplete or dead frontends (block devices and NBD sockets) that an earlier DRBD daemon
+/// process left behind. Minors for which `is_resumable` returns true are left alone.
 pub fn clear_leftovers(run: &Path, handover: &HandoverStore, is_resumable: impl Fn(u32) -> bool) {
     let names = std::fs::read_dir(run).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let minors: Vec<u32> =
@@ -257,8 +266,8 @@ pub fn clear_leftovers(run: &Path, handover: &HandoverStore, is_resumable: impl 
     minors.into_iter().filter(|&minor| !is_resumable(minor)).for_each(|minor| clear(run, minor, handover));
 }
 
-/// Unmounts the FUSE file, retrying for 2 s: the loop device releases the file shortly after its own last
-/// close.
+/// Unmounts the FUSE file that backed a DRBD minor's loop device. Retries for 2 s, because a loop device
+/// releases its backing file only shortly after its own last close.
 fn unmount(directory: &Path) {
     for _ in 0..100 {
         match fuse::unmount(directory) {

@@ -32,7 +32,7 @@ const FUSE_OPTIONS: &[&str] =
 /// The parsed arguments and options of a mount.
 #[derive(Clone, Debug)]
 pub struct MountRequest {
-    /// The path of the block device.
+    /// The block device that holds the GFS2 file system to mount.
     pub device: PathBuf,
     /// The mount point.
     pub directory: PathBuf,

@@ -15,7 +15,8 @@ use crate::admin::socket_of_device;
 use crate::handler::Handler;
 use crate::options::{MountRequest, RemountError};
 
-/// The name under which the supervisor stores remounted options for the next worker.
+/// The key under which the mount's supervisor process keeps the options set by a remount, so that they
+/// survive a restart of the worker process that serves the file system.
 pub const REMOUNTED_OPTIONS: &str = "changed options";
 
 /// The timeout for connecting only. The remount itself may take longer, because it flushes the journal.
@@ -34,7 +35,7 @@ pub enum ControlRequest {
     FileSystem(admin::Request),
 }
 
-/// The reason why a remount failed, in the helper or in the daemon.
+/// Why `mount -o remount` of a GFS2 file system failed, either in `mount.gfs2` or in the FUSE daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum RemountFailure {
     #[error(transparent)]
@@ -48,7 +49,8 @@ pub enum RemountFailure {
     Options(#[from] RemountError),
     #[error(transparent)]
     FileSystem(#[from] gfs2_fs::Error),
-    /// The options are in effect, but the supervisor could not store them for the next worker.
+    /// The remount took effect, but the supervisor process could not store the new options, so a restart of
+    /// the worker process would lose them.
     #[error(transparent)]
     Supervisor(io::Error),
 }
@@ -73,11 +75,13 @@ pub fn remount(request: &MountRequest) -> Result<(), RemountFailure> {
     }
 }
 
-/// Executes control requests in the daemon, and keeps the mount's options up to date.
+/// Executes the requests, such as a remount, that arrive on the control socket of a GFS2 mount's daemon, and
+/// keeps the mount's options up to date.
 pub struct Controller<'a> {
     /// The mount's current options.
     pub request: &'a Mutex<MountRequest>,
-    /// The connection to the supervisor, which stores changed options for the next worker.
+    /// The connection to the mount's supervisor process, which keeps the options set by a remount so that
+    /// they survive a restart of this worker process.
     pub supervisor: Mutex<Option<Supervisor>>,
 }
 

@@ -95,7 +95,8 @@ pub trait Descriptor: Any + Debug + Send + Sync {
     fn allocate(&self, flags: FallocateFlags, offset: u64, size: u64) -> Result<()>;
     /// Finds the next data or hole, as lseek(2).
     fn seek(&self, to: SeekFrom) -> Result<u64>;
-    /// Blocks until the selected state is on stable storage.
+    /// Blocks until the file's data, the file's data and metadata, or the whole file system is on stable
+    /// storage, as `what` selects.
     fn sync(&self, what: SyncScope) -> Result<()>;
 }
 

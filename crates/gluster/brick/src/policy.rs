@@ -70,9 +70,11 @@ impl Default for Policy {
 /// Restricts the permission bits that clients can set.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Modes {
-    /// Bits outside this mask are cleared.
+    /// The permission bits that a client may set (`create-mask` or `create-directory-mask`). All others are
+    /// cleared.
     pub mask: u32,
-    /// These bits are always set.
+    /// Permission bits that are set whatever mode the client asks for (`force-create-mode` or
+    /// `force-directory-mode`).
     pub forced: u32,
 }
 
@@ -95,13 +97,14 @@ impl Policy {
     }
 }
 
-/// The options in force. Only [`Brick::set_policy`] replaces them, always as a whole, so a snapshot never mixes
-/// two volfiles.
+/// The volume options that a brick currently applies. Only [`Brick::set_policy`] replaces them, always as a
+/// whole, so a reader never sees a mix of two volfiles.
 #[derive(Debug, Default)]
 pub struct CurrentPolicy(RwLock<Arc<Policy>>);
 
 impl Brick {
-    /// A snapshot of the current options.
+    /// Returns the volume options that the brick currently applies. The result is not affected by later
+    /// changes.
     pub fn policy(&self) -> Arc<Policy> {
         Arc::clone(&self.policy.0.read().unwrap_or_else(PoisonError::into_inner))
     }

@@ -8,7 +8,8 @@ use crate::Brick;
 use crate::migration;
 use crate::object::Object;
 
-/// Requests the file's data, if its size is at most the key's value.
+/// The xdata key with which a client asks for a file's content in the reply. The key's value is the largest
+/// file size for which the content is sent.
 const CONTENT: &[u8] = b"glusterfs.content";
 const OPEN_FDS: &[u8] = b"glusterfs.open-fd-count";
 /// Requests the number of descriptors used for writing. This brick counts all open descriptors, as upstream

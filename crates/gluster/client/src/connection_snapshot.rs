@@ -10,10 +10,11 @@ use crate::transport::Transport;
 #[derive(Clone)]
 pub(crate) struct ConnectionSnapshot {
     pub epoch: u64,
-    /// Each brick's connection number, by replica index; `None` if it was disconnected.
+    /// For each brick of the replica set, a number that identifies the client's connection to it and changes
+    /// on every reconnect. `None` if the brick was disconnected.
     pub connections: Vec<Option<u32>>,
     transport: Arc<dyn Transport>,
-    /// The transport's brick numbers, by replica index.
+    /// The volume-wide numbers by which the RPC layer addresses the replica set's bricks, in replica order.
     bricks: Arc<[usize]>,
 }
 

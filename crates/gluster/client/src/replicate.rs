@@ -52,7 +52,7 @@ pub(crate) const DIRTY: &str = "trusted.afr.dirty";
 /// that transactions maintain. The topology and options never change; each piece of mutable state is a part
 /// whose fields are private to its module.
 pub(crate) struct Replicate {
-    /// The index of this subvolume in the volume.
+    /// The position of this replica set among the volume's DHT subvolumes.
     index: usize,
     pub name: String,
     /// The name under which DHT lists this subvolume ([`Subvolume::alias`]).
@@ -79,7 +79,7 @@ pub(crate) struct Replicate {
 
 /// One brick of a replica set.
 struct Brick {
-    /// The transport's number for this brick.
+    /// The volume-wide number by which the RPC layer addresses this brick.
     number: usize,
     /// The name of the changelog xattr that counts this brick's pending changes.
     pending_key: String,
@@ -146,7 +146,8 @@ impl Replicate {
         text
     }
 
-    /// The transport numbers of the bricks, by replica index.
+    /// Returns the volume-wide numbers by which the RPC layer addresses this replica set's bricks, in replica
+    /// order.
     pub fn brick_numbers(&self) -> Vec<usize> {
         self.bricks.iter().map(|brick| brick.number).collect()
     }
@@ -167,8 +168,8 @@ impl Replicate {
             .collect()
     }
 
-    /// Whether the bricks that `is_usable` accepts (by transport number) form a quorum that includes a data
-    /// brick.
+    /// Whether the usable bricks of this replica set form a quorum that includes a brick other than the
+    /// arbiter. `is_usable` is called with each brick's volume-wide number.
     pub fn is_served_by(&self, is_usable: impl Fn(usize) -> bool) -> bool {
         let usable: BrickSet =
             self.all().iter().filter(|replica| is_usable(self.bricks[*replica].number)).collect();

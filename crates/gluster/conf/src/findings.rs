@@ -14,23 +14,25 @@ use crate::store::FileKind;
 /// covers the processes of the earlier ones.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Component {
-    /// The setting concerns only `glusterd` itself.
+    /// The unsupported GlusterFS setting affects only `glusterd`, and no brick or client.
     Management,
-    /// The setting concerns only mounts. Bricks, self-heal daemons and rebalance processes do not need the
-    /// feature.
+    /// The unsupported GlusterFS setting affects only mounts. Bricks, self-heal daemons and rebalance
+    /// processes do not need the feature that it enables.
     Mounts,
-    /// The setting concerns all clients of the bricks: mounts, self-heal daemons and rebalance processes.
+    /// The unsupported GlusterFS setting affects all clients of the bricks: mounts, self-heal daemons and
+    /// rebalance processes.
     Clients,
-    /// The setting concerns the bricks, and therefore also all their clients.
+    /// The unsupported GlusterFS setting affects the bricks, and therefore also all their clients.
     Bricks,
 }
 
 /// An unsupported setting that is in use.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Finding {
-    /// The setting, its risk and the reason why it is unsupported.
+    /// The GlusterFS setting that Lockstep does not support, with the reason and the risk of ignoring it.
     pub setting: Unsupported,
-    /// The component that would ignore the setting.
+    /// The part of Lockstep (such as `glusterd`, the mounts or the bricks) that would ignore the unsupported
+    /// setting.
     pub component: Component,
 }
 

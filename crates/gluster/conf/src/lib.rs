@@ -17,7 +17,7 @@ pub mod store;
 pub struct Refusal(pub String);
 
 impl Refusal {
-    /// Returns `Err` with this reason.
+    /// Returns an `Err` that rejects a `gluster` command, with `reason` as the message for the user.
     pub fn new<T>(reason: impl Into<String>) -> Result<T, Self> {
         Err(Self(reason.into()))
     }

@@ -51,7 +51,7 @@ pub fn read_peer(file: &StoreFile) -> Result<Peer, Refusal> {
     Ok(Peer { id, names: names.collect() })
 }
 
-/// The key in `options` that counts changes to that file.
+/// The key in glusterd's `options` file whose value counts the changes to that file.
 const OPTIONS_VERSION: &str = "global-option-version";
 
 /// Generates `options`, which holds the pool-wide options.
@@ -64,7 +64,7 @@ pub fn options(pool: &Pool) -> StoreFile {
     file
 }
 
-/// Parses `options` into the pool-wide options and their version.
+/// Parses glusterd's `options` file into the pool-wide options and their `global-option-version`.
 pub fn read_options(file: &StoreFile) -> (Vec<(String, String)>, u32) {
     let version = file.get(OPTIONS_VERSION).and_then(|version| version.parse().ok()).unwrap_or_default();
     (file.0.iter().filter(|(key, _)| key != OPTIONS_VERSION).cloned().collect(), version)
@@ -114,7 +114,8 @@ fn preserved_fields(file: &StoreFile) -> Vec<(String, String)> {
     file.0.iter().filter(is_preserved).cloned().collect()
 }
 
-/// The fields that precede the options in the `info` of a volume that Lockstep created.
+/// The fields that precede the options in `vols/VOLUME/info`, for a volume that Lockstep created rather than
+/// took over from GlusterFS.
 fn standard_fields(volume: &Volume) -> StoreFile {
     let mut file = StoreFile::default();
     let sub_count = if volume.is_replicated() { volume.replicas } else { 0 };

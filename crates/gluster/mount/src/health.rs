@@ -77,7 +77,8 @@ pub fn mount_health(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The health line that a mount returns as the value of [`XATTR`].
+/// Returns `healthy`, or `degraded:` and the reason. A GlusterFS mount reports this text as the value of the
+/// virtual xattr [`XATTR`].
 pub(crate) fn of(volume: &Volume, findings: &Findings) -> String {
     if let Some(why) = findings.objection() {
         return format!("degraded: I/O fails because {why}");

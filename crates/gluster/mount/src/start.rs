@@ -21,11 +21,12 @@ use crate::worker;
 
 const PROGRAM: &str = "mount.glusterfs";
 
-/// The first argument that selects the supervisor, which stays in the foreground.
+/// The first command-line argument with which `mount.glusterfs` runs as the supervisor: the process that
+/// keeps the FUSE connection open and restarts the worker process. It stays in the foreground.
 const DAEMON: &str = "--daemon";
 
-/// The first argument that selects the worker. The second is the directory against which relative paths are
-/// resolved.
+/// The first command-line argument with which `mount.glusterfs` runs as the worker, the process that serves
+/// FUSE requests. The second argument is the directory against which relative paths are resolved.
 const WORKER: &str = "--worker";
 
 /// A failure to mount: the exit status for mount(8), and the message.
@@ -105,7 +106,8 @@ enum UpgradeError {
     Refused(Errno),
 }
 
-/// Replaces the worker of the mount at `directory` with the currently installed program.
+/// Makes the GlusterFS mount at `directory` replace the process that serves its FUSE requests with one that
+/// runs the currently installed program.
 fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     let root = File::open(directory).map_err(UpgradeError::Open)?;
     if !is_mounted(directory) {
@@ -119,7 +121,7 @@ fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     })
 }
 
-/// Starts the daemon and waits until it has mounted the volume.
+/// Starts the FUSE daemon for a GlusterFS mount, and waits until it has mounted the volume.
 fn start(request: &MountRequest, words: &[String]) -> Result<(), Failure> {
     match std::fs::metadata(&request.directory) {
         Ok(found) if found.is_dir() => {}

@@ -75,7 +75,7 @@ pub fn pool_list(gluster: &Cli) -> Result<String, Failure> {
     Ok(if gluster.options.is_xml { xml::peers(&peers, true) } else { text::pool(&peers) })
 }
 
-/// Fetches the status of all servers. This server comes last.
+/// Asks `glusterd` for the status of every server in the trusted pool. The local server comes last.
 fn peers(gluster: &Cli) -> Result<Vec<PeerStatus>, Failure> {
     match gluster.request(&Request::Peers)? {
         Response::Peers(peers) => Ok(peers),

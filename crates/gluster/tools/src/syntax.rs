@@ -130,13 +130,14 @@ pub fn help(about: &str, patterns: &[(&str, &str)]) -> String {
     format!("\n{title}\n{}\n\n{lines}\n\n", "=".repeat(title.len() + 1))
 }
 
-/// The listed commands as a tree of clap subcommands.
+/// Returns the `gluster` commands that its help lists, as a tree of clap subcommands.
 pub fn commands() -> Vec<Command> {
     let rows = [VOLUME, PEER, GLOBAL].concat();
     subcommands(&rows, 0)
 }
 
-/// Builds one subcommand for each distinct word at `depth`. Rows that share the word must be adjacent.
+/// Builds one clap subcommand for each distinct word at position `depth` in the usage patterns of `gluster`
+/// commands. Each row is a pattern and its description; rows that share the word must be adjacent.
 fn subcommands(rows: &[(&'static str, &'static str)], depth: usize) -> Vec<Command> {
     let groups = rows.chunk_by(|a, b| verbs(a.0).nth(depth) == verbs(b.0).nth(depth));
     let command = |rows: &[(&'static str, &'static str)]| {

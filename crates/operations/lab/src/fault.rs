@@ -23,7 +23,7 @@ use crate::state::{Network, Records, Server};
 struct NicSelection {
     server: Server,
     network: Option<Network>,
-    /// Indices into the server's interfaces. Never empty.
+    /// The positions of the selected network interfaces in the lab server's list of interfaces. Never empty.
     indices: Vec<usize>,
 }
 
@@ -51,7 +51,7 @@ impl NicSelection {
         Ok(Self { server, network, indices })
     }
 
-    /// Formats the selection as `SERVER[:NETWORK]`.
+    /// Formats the selected network interfaces as the `SERVER[:NETWORK]` argument of `lockstep lab fault`.
     fn argument(&self) -> String {
         match &self.network {
             Some(network) => format!("{}:{}", self.server.name, network.label),

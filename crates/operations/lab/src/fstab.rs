@@ -119,8 +119,8 @@ fn escape(path: &str) -> String {
     name
 }
 
-/// Resolves `UUID=…` or `LABEL=…` among the server's own devices. mount(8) would consider all loop devices,
-/// including those of other servers.
+/// Finds the block device for `UUID=…` or `LABEL=…` among the disks of this test lab container. mount(8)
+/// would consider all loop devices, including those of other containers.
 fn resolve_tag(what: &str) -> Option<String> {
     let devices = fs::read_dir("/dev").ok()?.flatten();
     let own = devices.filter(|entry| {

@@ -82,8 +82,9 @@ pub fn process(lab: &Lab) -> Option<Process> {
     read_json::<Process>(&process_file(lab)).ok().flatten().filter(|process| process.is_alive())
 }
 
-/// Makes the links of running servers match the recorded impairments, starting or stopping the relay as
-/// needed. The caller must hold the lab's lock.
+/// Applies the configured loss, delay and rate limits to the network links of the test lab's running
+/// containers, and starts or stops the process that emulates them as needed. The caller must hold the lab's
+/// lock.
 pub fn apply(lab: &Lab, records: &Records) -> Result<()> {
     if records.faults.impaired_links.is_empty() && !process_file(lab).exists() {
         return Ok(());

@@ -8,26 +8,29 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Product {
-    /// DRBD resources.
+    /// DRBD and its resources, as software that Lockstep can replace on a host.
     Drbd,
     /// GFS2 mounts.
     Gfs2,
-    /// GlusterFS servers and mounts.
+    /// GlusterFS, both servers and mounts, as software that Lockstep can replace on a host.
     Gluster,
-    /// Corosync, cman and Pacemaker.
+    /// The cluster stack (Corosync, cman and Pacemaker), as software that Lockstep can replace on a host.
     Cluster,
 }
 
 impl Product {
-    /// All products, in the order of the verdicts.
+    /// All the software that Lockstep can replace, in the order in which `lockstep lint --takeover` prints
+    /// its verdicts.
     pub const ALL: [Self; 4] = [Self::Drbd, Self::Gfs2, Self::Gluster, Self::Cluster];
 
-    /// The product with this name.
+    /// Returns the software that Lockstep can replace (DRBD, GFS2, GlusterFS or the cluster stack) whose
+    /// display name is `name`.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|product| product.to_string() == name)
     }
 
-    /// The product that serves a type of file system.
+    /// Returns GFS2 or GlusterFS if the file system type `kind`, with or without the prefix `fuse.`, is one
+    /// of these.
     pub(crate) fn of_file_system(kind: &str) -> Option<Self> {
         match kind.trim_start_matches("fuse.") {
             "gfs2" => Some(Self::Gfs2),
@@ -36,7 +39,8 @@ impl Product {
         }
     }
 
-    /// The product whose configuration is at `path`.
+    /// Returns the software (DRBD, GlusterFS or the cluster stack) to which the configuration file at `path`
+    /// belongs.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
         let owners: [(&[&str], Self); 3] = [
             (&["/etc/drbd"], Self::Drbd),

@@ -15,7 +15,8 @@ pub struct Report {
     pub failed: u64,
     pub elapsed: Duration,
     body_bytes: u64,
-    /// The sum of all response times.
+    /// The sum of the response times of the load test's HTTP requests, from which the mean response time is
+    /// computed.
     busy: Duration,
     longest: Duration,
     shortest: Option<Duration>,
@@ -36,7 +37,7 @@ impl Report {
         self.shortest = Some(self.shortest.unwrap_or(time).min(time));
     }
 
-    /// Label, value and unit of each line.
+    /// Returns the label, value and unit of each of the twelve statistics in siege's final report.
     fn figures(&self) -> [(&'static str, String, &'static str); 12] {
         let ratio = |amount: f64, per: f64| format!("{:.2}", if per > 0.0 { amount / per } else { 0.0 });
         let seconds = |time: Duration| format!("{:.2}", time.as_secs_f64());

@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::hello::Versions;
 use crate::role::Role;
 
-/// The prefix of every error message about a missing role.
+/// The prefix of every error message that says that the user's access role does not allow a request to a
+/// daemon.
 pub const PERMISSION_DENIED: &str = "permission denied";
 
 /// A failure of the control connection itself. A daemon's refusal of a command is part of its response
@@ -18,7 +19,7 @@ pub enum ControlError {
     /// The socket does not exist, or no process listens on it.
     #[error("no daemon answers on {}: it is not running", path.display())]
     NotRunning { path: PathBuf },
-    /// Another daemon already listens on the socket.
+    /// The control socket at `path` cannot be created, because another daemon already listens on it.
     #[error("{} is in use: another daemon listens on it", path.display())]
     AlreadyServed { path: PathBuf },
     /// An inherited descriptor is not a listening Unix stream socket.
@@ -48,7 +49,8 @@ pub enum ControlError {
     /// A read or write failed for a reason other than a timeout or a closed connection.
     #[error("transfer of the {what} failed: {source}")]
     Transfer {
-        /// The message in transfer, such as "request".
+        /// The kind of control socket message that was being sent or received, such as "request", for the
+        /// error text.
         what: &'static str,
         source: io::Error,
     },
@@ -90,7 +92,7 @@ pub enum ControlError {
     /// A message could not be serialized, which is a bug in this program.
     #[error("cannot encode the {what}: {source}")]
     Encode {
-        /// The kind of message, such as "request" or "answer".
+        /// The kind of control socket message, such as "request" or "answer", for the error text.
         what: &'static str,
         source: serde_json::Error,
     },
@@ -107,7 +109,8 @@ pub enum ControlError {
 }
 
 impl ControlError {
-    /// Whether the cause is the user's role or the socket's mode.
+    /// Whether the error means that the user may not use the daemon: either the user's access role is too
+    /// low, or the socket's file permissions deny access.
     pub fn is_permission_denied(&self) -> bool {
         match self {
             Self::NotPermitted | Self::RoleRequired { .. } => true,

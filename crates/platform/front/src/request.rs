@@ -14,7 +14,7 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Op {
     Read(SectorRange),
-    /// Writes the request's payload.
+    /// Writes the data that accompanies the block request to `range`.
     Write {
         range: SectorRange,
         /// Force unit access: complete only when the data is on stable storage.

@@ -31,7 +31,8 @@ struct Template {
     metadata: Vec<usize>,
 }
 
-/// A copy-on-write device on top of a template image.
+/// An in-memory block device for fuzzing. It reads from a shared GFS2 image and keeps its own copies of the
+/// blocks that are written.
 #[derive(Clone)]
 struct Disk {
     below: Arc<Vec<u8>>,
@@ -108,7 +109,8 @@ fn options() -> Options {
     Options { quota: QuotaMode::On, memory_bytes: 1 << 20, ..Options::default() }
 }
 
-/// Builds the two template images once: one cleanly unmounted, and one with a dirty journal.
+/// Returns the two GFS2 images that the fuzzer corrupts: one cleanly unmounted, and one with a dirty journal.
+/// They are built on first use.
 fn templates() -> &'static [Template; 2] {
     static TEMPLATES: OnceLock<[Template; 2]> = OnceLock::new();
     TEMPLATES.get_or_init(|| {
@@ -143,8 +145,8 @@ fn new(kind: FileType, target: &[u8]) -> NewInode<'_> {
     NewInode { mode: kind as u32 | 0o755, umask: 0, uid: 1, gid: 2, device: (0, 0), target }
 }
 
-/// Creates a hashed directory, sparse and stuffed files, extended attributes, a symbolic link and an unlinked
-/// inode.
+/// Populates a GFS2 image for fuzzing with a hashed directory, sparse and stuffed files, extended attributes,
+/// a symbolic link and an unlinked inode.
 fn fill(fs: &FileSystem) -> Result<(), Error> {
     let root = fs.root()?;
     let large = fs.create(root, b"large", &new(FileType::Directory, b""))?.ino;

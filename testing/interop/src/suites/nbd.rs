@@ -39,7 +39,8 @@ const SCENARIOS: &[Scenario<NbdExport>] = &[
     Scenario { name: "same-as-the-device", quick: true, needs: needs!("nbdcopy"), run: same_as_the_device },
 ];
 
-/// The suite's context: a node with a Primary resource, and a directory for files.
+/// The setup that the NBD tests share: a DRBD node that exports a Primary resource on an NBD socket, and a
+/// temporary directory for files.
 struct NbdExport {
     node: LockstepNode,
     socket: String,
@@ -47,7 +48,7 @@ struct NbdExport {
     _segment: Segment,
 }
 
-/// Runs the selected scenarios and returns whether none failed.
+/// Runs the selected tests of the DRBD daemon's NBD socket, and returns true if none failed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || !rustix::process::geteuid().is_root() {
         return scenario::run(SCENARIOS, selection, || anyhow::bail!("not root"));
@@ -72,7 +73,8 @@ impl NbdExport {
         format!("nbd+unix:///drbd0?socket={}", self.socket)
     }
 
-    /// Creates a file of the export's size with non-repeating pseudo-random content.
+    /// Creates a file that is as large as the NBD export under test, with non-repeating pseudo-random
+    /// content.
     fn random_file(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.path().join(name);
         let mut file = File::create(&path)?;

@@ -6,7 +6,8 @@ use testing_lab::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the active faults, each as its command arguments.
+/// Returns the faults that are currently injected into the test lab, each as the arguments of the `lockstep
+/// lab fault` command that describes it.
 #[track_caller]
 fn active_faults(lab: &TestLab) -> Vec<String> {
     let list: serde_json::Value = serde_json::from_str(&lab.lab(&["fault", "list", "--json"])).expect("JSON");
@@ -18,7 +19,8 @@ fn active_faults(lab: &TestLab) -> Vec<String> {
     faults.map(words).collect()
 }
 
-/// Whether packets from `a` arrive at `b`, regardless of the return path. Uses `b`'s receive counter.
+/// Whether packets from the test container `a` arrive at the container `b`. It reads `b`'s receive counter,
+/// so the result does not depend on the return path.
 fn a_reaches_b(lab: &TestLab) -> bool {
     const BYTES: u64 = 20 << 10;
     let came = || {
@@ -165,7 +167,8 @@ fn mistakes_change_nothing() {
     assert!(lab.eventually_reaches("a", "10.1.0.3"));
 }
 
-/// Returns the shortest of three round trips from `a` to `b`, in milliseconds.
+/// Returns the shortest of three ping times from the test container `a` to the container `b`, in
+/// milliseconds.
 #[track_caller]
 fn round_trip_ms(lab: &TestLab) -> f64 {
     let output = lab.inside("a", "ping -c 3 -i 0.2 -q 10.1.0.3");
@@ -174,7 +177,8 @@ fn round_trip_ms(lab: &TestLab) -> f64 {
     shortest.parse().expect("a number")
 }
 
-/// Sends `mib` MiB from `a` to `b` over TCP. Returns the seconds taken and whether the data arrived intact.
+/// Sends `mib` MiB over TCP from the test container `a` to the container `b`. Returns the seconds taken and
+/// whether the data arrived intact.
 fn sends(lab: &TestLab, mib: u32) -> (f64, bool) {
     let receiver = "import socket, hashlib; s = socket.socket(); s.setsockopt(1, 2, 1); s.bind((str(), 9000)); \
                     s.listen(); open(\"/root/ready\", \"w\"); c = s.accept()[0]; h = hashlib.sha256(); \
@@ -255,7 +259,8 @@ fn a_dead_relay_is_restarted_and_an_unused_one_exits() {
     assert!(lab.eventually_reaches("a", "10.1.0.3"));
 }
 
-/// Returns how many seconds the time that `command` prints in a server is ahead of the host's.
+/// Runs `command`, which must print a Unix time, in the test container `server`. Returns how many seconds
+/// that time is ahead of the host's clock.
 #[track_caller]
 fn ahead_s(lab: &TestLab, server: &str, command: &str) -> i64 {
     let output = lab.inside(server, command);

@@ -146,7 +146,8 @@ fn append(path: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates numbered files atomically (write, fsync, rename, fsync) and appends each number to a log.
+/// Generates test load in `directory` until told to stop: creates numbered files atomically (write, fsync,
+/// rename, fsync), starting at `first`, and appends each number to the file `log`.
 fn files(directory: &Path, first: u64) -> io::Result<()> {
     let mut log = OpenOptions::new().create(true).append(true).open(directory.join("log"))?;
     for number in first.. {

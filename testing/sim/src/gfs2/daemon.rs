@@ -27,7 +27,8 @@ const SCAN_TICKS: u64 = 100;
 /// The DLM state of one simulated node's cluster daemon.
 #[derive(Debug)]
 pub struct Daemon {
-    /// The incarnation of the daemon process.
+    /// An id that distinguishes this run of the simulated cluster daemon from earlier runs on the same
+    /// machine.
     pub incarnation: u64,
     pub manager: Manager,
     /// The lock manager's incarnation, which changes whenever all lock state is discarded.
@@ -42,7 +43,8 @@ pub struct Daemon {
     /// The simulated daemon's connection to the lockspace coordinator, and the membership view that it was
     /// opened for.
     session: Option<(Rc<Connection>, ViewId)>,
-    /// Connections from coordinators of views that this node has not installed yet.
+    /// Connections from the lockspace coordinators of cluster memberships that this simulated node has not
+    /// adopted yet, each with that membership's id. They wait here until it has.
     early: Vec<(Rc<Connection>, ViewId)>,
     /// The sequence number of the latest lockspace update from the coordinator.
     last_update: u64,
@@ -118,7 +120,8 @@ impl World {
         );
     }
 
-    /// Passes a client's request to the lock manager. `None` stands for the client's disconnect.
+    /// Passes a DLM client's request to the lock manager of the simulated node `at`. `None` means that the
+    /// client has disconnected.
     pub fn handle_client_request(&mut self, at: usize, client: ClientId, request: Option<ClientRequest>) {
         let Some(request) = request else {
             self.drive_dlm(at, |manager, out| manager.disconnect_client(client, out));
@@ -135,7 +138,8 @@ impl World {
         }
     }
 
-    /// Sends the current write lease to the clients that write to shared storage.
+    /// Sends the write lease of the simulated node `at` (the time until which it may write to shared storage)
+    /// to its DLM clients that write there.
     fn send_write_lease(&mut self, at: usize) {
         let until = self.lease_deadline(at);
         let clients: Vec<ClientId> = daemon!(self, at).manager.clients_needing_recovery().collect();
@@ -297,7 +301,8 @@ impl World {
         self.update_coordinator(at);
     }
 
-    /// Discards all locks and disconnects all clients and peers after an eviction.
+    /// Makes the simulated node `at` discard all its DLM locks, and disconnect all its clients and peers,
+    /// after it was evicted from the cluster.
     pub fn abandon(&mut self, at: usize) {
         let incarnation = self.rng.next();
         let daemon = daemon!(self, at);

@@ -45,7 +45,8 @@ impl Recording {
         self.journal.push(change);
     }
 
-    /// Commits the journal, and flushes the data of the file `only`, or of all files.
+    /// Makes all metadata changes on the simulated disk durable, along with the data of the file `only`, or
+    /// of all files if it is `None`.
     fn sync(&mut self, only: Option<Ino>) {
         self.committed = self.journal.len();
         self.unsynced.retain(|(file, _)| only.is_some_and(|only| only != *file));
@@ -62,7 +63,8 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the root directory. Descriptors must not be used after a crash.
+    /// Opens the root directory of the simulated disk. Descriptors that were opened before a simulated crash
+    /// must not be used after it.
     pub fn mount(&self) -> Fd {
         Open::root(self.clone())
     }
@@ -86,7 +88,7 @@ impl Disk {
         disk.replay();
     }
 
-    /// Makes everything durable, as the kernel's periodic writeback would.
+    /// Makes all changes on the simulated disk survive a power cut, as the kernel's periodic writeback would.
     pub fn write_back(&self) {
         self.lock().sync(None);
     }

@@ -162,7 +162,8 @@ impl Mount {
         Found { inode, at }
     }
 
-    /// An inode that the kernel still has cached, and would use without another lookup.
+    /// Returns the inode `id` if this simulated client still has it cached, in which case a real kernel would
+    /// use it without another lookup.
     pub fn cached_inode(&self, id: Id) -> Option<Found> {
         self.inodes.borrow().get(&id).map(|inode| Found { inode: Arc::clone(inode), at: 0 })
     }
@@ -172,7 +173,7 @@ impl Mount {
         Ok(self.cache_inode(self.volume.root(&self.caller).await?.0, at))
     }
 
-    /// The root directory, which is looked up only once, as the kernel does.
+    /// Returns the simulated volume's root directory. Like the kernel, this client looks it up only once.
     pub async fn root(&self) -> Result<Found, Errno> {
         match self.cached_inode(0) {
             Some(root) => Ok(root),
@@ -246,8 +247,8 @@ impl Mount {
         read
     }
 
-    /// Lists a directory and checks the result. Returns each name with the inode that READDIRPLUS would
-    /// supply.
+    /// Lists a directory through this simulated client, and checks the listing against the history of
+    /// operations. Returns each one-letter name with the inode that READDIRPLUS would supply.
     pub async fn list(&self, directory: &Found) -> Result<Vec<(char, Option<Id>)>, Errno> {
         let (view, epoch) = (self.view(directory), self.transport.epoch());
         let listing = self.volume.open_dir(Arc::clone(&directory.inode))?;

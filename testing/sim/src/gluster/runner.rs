@@ -14,7 +14,8 @@ use super::workload::Action;
 use super::world::{Effect, SharedWorld};
 use super::{MS, S};
 
-/// A job that takes longer than this in simulated time is considered stuck.
+/// The simulated time, in nanoseconds, after which unfinished work on a simulated GlusterFS client counts as
+/// stuck.
 const JOB_TIMEOUT: u64 = 120 * S;
 
 /// A simulated client process. It owns the client's tasks, which are dropped when it is killed.
@@ -73,7 +74,8 @@ impl Runner {
         self.check_at_rest();
     }
 
-    /// Runs the random workload under random faults.
+    /// Makes the simulated GlusterFS clients perform random file operations while random faults are injected,
+    /// until all have finished.
     pub fn run_random_workload(&mut self) {
         self.prepare();
         self.world.lock().injects_faults = true;
@@ -103,8 +105,8 @@ impl Runner {
         world.note(|| "== prepared".into());
     }
 
-    /// Gives all simulated clients, which must be idle, the volfile from before, during or after the brick
-    /// change, as `phase` selects. Their connections and leases are kept.
+    /// Gives all simulated GlusterFS clients, which must be idle, the volfile from before, during or after an
+    /// `add-brick` or `remove-brick`, as `phase` selects. Their connections and leases are kept.
     pub fn remount(&mut self, phase: Phase) {
         self.graph = Graph::read(&self.shape.volfile(phase)).expect("a volfile");
         for (client, process) in self.processes.iter_mut().flatten().enumerate() {
@@ -125,7 +127,7 @@ impl Runner {
         self.poll(client);
     }
 
-    /// Polls a client's tasks until all are blocked.
+    /// Polls the async tasks of a simulated GlusterFS client until all of them are blocked.
     fn poll(&mut self, client: usize) {
         let Some(process) = &mut self.processes[client] else { return };
         loop {
@@ -169,7 +171,8 @@ impl Runner {
         while self.step(until) {}
     }
 
-    /// Runs until all clients are alive and have finished their jobs.
+    /// Runs the simulation until every GlusterFS client is alive and has finished the work that was started
+    /// on it. Panics on a timeout, with `what` in the message.
     pub fn finish(&mut self, what: &str) {
         let until = self.world.lock().now + JOB_TIMEOUT;
         let is_idle = |process: &Process| Rc::strong_count(&process.jobs) == 1;
@@ -178,7 +181,8 @@ impl Runner {
         }
     }
 
-    /// Starts a job on a client, unless that client is dead.
+    /// Starts the async function `job` on a simulated GlusterFS client. Does nothing if that client has been
+    /// killed.
     pub fn start(&mut self, client: usize, job: impl AsyncFnOnce(&Mount) + 'static) {
         if let Some(process) = &self.processes[client] {
             process.start(job);
@@ -186,7 +190,8 @@ impl Runner {
         }
     }
 
-    /// Runs a job on a client to completion and returns its result. No faults may be injected meanwhile.
+    /// Runs the async function `job` on a simulated GlusterFS client until it completes, and returns its
+    /// result. No faults may be injected meanwhile.
     pub fn run_job<T: 'static>(
         &mut self,
         client: usize,

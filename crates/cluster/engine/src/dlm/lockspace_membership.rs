@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 /// The coordinator's command to one node for one lockspace.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum LockspaceCommand {
-    /// Suspends locking.
+    /// Suspends locking in the DLM lockspace, as every member must before recovery with a new member list can
+    /// start.
     Stop,
     /// Recovers with a new member list, then resumes locking.
     Start {
@@ -19,8 +20,8 @@ pub enum LockspaceCommand {
         /// The nodes that join the lockspace afresh. The other members must discard any earlier state about
         /// them.
         new: Vec<NodeId>,
-        /// The first packet sequence number for DLM sessions with new members. It differs from the numbers of
-        /// stale packets that are still in flight.
+        /// The first packet sequence number that the node uses in DLM sessions with nodes that have just
+        /// joined. It differs from the numbers of stale packets that are still in flight.
         #[serde(rename = "first")]
         initial_sequence: u32,
     },
@@ -31,9 +32,12 @@ pub enum LockspaceCommand {
 /// A message from the coordinator to one node, with commands for its lockspaces.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LockspaceUpdate {
-    /// Counts the updates on this connection from 1. A report that carries this number reflects the update.
+    /// The sequence number of this lockspace update, counted from 1 on each connection between the
+    /// coordinator and a node. The node repeats it in its lockspace report, to show that it has applied the
+    /// update.
     pub number: u64,
-    /// The incarnation of each lock manager in the view.
+    /// For each node in the current cluster membership, the incarnation of its DLM lock manager: an id that
+    /// changes whenever that lock manager loses its locks.
     #[serde(rename = "lives")]
     pub incarnations: BTreeMap<NodeId, u64>,
     /// The command for each lockspace, by name.
@@ -83,7 +87,8 @@ struct MemberState {
     reports: Option<(u64, BTreeMap<String, LockspaceReport>)>,
     /// How many lockspace updates the coordinator has sent to the node on the current connection.
     updates_sent: u64,
-    /// The lock managers' incarnations as they were listed in the latest update to this member.
+    /// The incarnation of each node's lock manager (an id that changes when it loses its locks), as last sent
+    /// to this cluster member. A difference means that a lock manager has joined, left or restarted since.
     incarnations: BTreeMap<NodeId, u64>,
 }
 

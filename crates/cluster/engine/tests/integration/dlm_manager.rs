@@ -133,7 +133,8 @@ impl Cluster {
         );
     }
 
-    /// Converts an idle lock to `mode`, or unlocks it if `mode` is `None`.
+    /// Makes a test client convert one of its DLM locks to `mode`, or unlock it if `mode` is `None`. `which`
+    /// selects among the locks that have no operation pending.
     fn change(&mut self, id: u32, client: ClientId, which: usize, mode: Option<Mode>) {
         let known = self.node(id).clients.get_mut(&client).unwrap();
         let idle: Vec<u64> =
@@ -210,8 +211,8 @@ impl Cluster {
         }
     }
 
-    /// Asserts that the clients' granted modes never conflict. A lock with a pending operation does not
-    /// count.
+    /// Asserts that no two DLM locks that the test's clients hold on one resource have conflicting modes.
+    /// Locks with a pending operation are ignored.
     fn check(&self) {
         let mut granted: BTreeMap<(usize, u8), Vec<Mode>> = BTreeMap::new();
         for client in self.nodes.iter().flat_map(|node| node.clients.values()) {

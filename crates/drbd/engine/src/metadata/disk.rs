@@ -18,7 +18,8 @@ pub const BLOCK_SECTORS: u64 = 8;
 pub struct Disk {
     /// The superblock as last read or written. Its UUIDs, flags and size are refreshed only before a write.
     pub superblock: SuperBlock,
-    /// The local data generation UUIDs.
+    /// This disk's data generation UUIDs (current, bitmap and history). The handshake compares them with the
+    /// peer's to decide whether to resync, and in which direction.
     pub uuids: Generations,
     /// The blocks that differ, or may differ, from the peer's.
     pub bitmap: Bitmap,

@@ -10,7 +10,8 @@ use crate::time::Instant;
 /// Identifies what a disk operation is for, so that its completion can be dispatched.
 #[derive(Debug)]
 pub enum DiskOpKind {
-    /// Writes the fragment that has the same tag as the operation.
+    /// Writes one fragment (a part of an application write) to the local disk. The disk operation has the
+    /// same tag as the fragment.
     Fragment,
     /// Serves an application read.
     Read,
@@ -55,7 +56,8 @@ pub enum DiskOpKind {
     },
     /// Writes an activity log transaction.
     ActivityLog,
-    /// Writes this version of the superblock.
+    /// Writes the DRBD metadata superblock. The number identifies which in-memory version of it is being
+    /// written.
     SuperBlock(u64),
     /// Reinitializes the activity log of a newly attached disk.
     FreshActivityLog,

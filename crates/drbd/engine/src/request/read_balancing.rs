@@ -10,7 +10,8 @@ mod policy {
     pub(super) const PREFER_REMOTE: u32 = 1;
     pub(super) const ROUND_ROBIN: u32 = 2;
     pub(super) const LEAST_PENDING: u32 = 3;
-    /// Alternate between the nodes in 32 KiB stripes. Each following value doubles the stripe size.
+    /// `read-balancing 32K-striping`: reads alternate between the local disk and the peer in 32 KiB stripes.
+    /// Each higher value of the option doubles the stripe size.
     pub(super) const STRIPES_32K: u32 = 5;
     pub(super) const STRIPES_1M: u32 = 10;
 }

@@ -26,13 +26,15 @@ const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 /// How often the target writes its bitmap during a resync.
 const BITMAP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A resync request that the target has not finished. It holds the resync gate for its range.
+/// A request for a range of blocks that the sync target has sent or is preparing, and has not finished. Until
+/// then, the range is locked against application writes.
 #[derive(Debug)]
 pub struct ResyncRequest {
     pub range: SectorRange,
-    /// The source's data, once it has arrived.
+    /// The data that the sync source sent in reply to this resync request, once it has arrived.
     pub payload: Option<Payload>,
-    /// The disk write of the reply, once it is submitted.
+    /// The tag of the local disk write that stores the sync source's reply. `None` until that write is
+    /// submitted.
     pub writing: Option<Tag>,
     /// The source replied that the range holds only zeroes.
     is_zero: bool,
@@ -41,7 +43,8 @@ pub struct ResyncRequest {
 }
 
 impl ResyncRequest {
-    /// Whether the source has answered with data or zeroes.
+    /// Whether the sync source has answered this resync request, either with data or by reporting that the
+    /// range holds only zeroes.
     pub fn has_reply(&self) -> bool {
         self.payload.is_some() || self.is_zero
     }
@@ -50,9 +53,10 @@ impl ResyncRequest {
 /// How a `P_RS_DATA_REPLY` relates to the requests in flight.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DataReply {
-    /// The reply answers the request for this range.
+    /// The sync source's data matches the pending resync request for this range, and can be written to disk.
     Accepted(SectorRange),
-    /// The reply has the wrong length, is a duplicate, or cannot be written.
+    /// The sync source's data reply has the wrong length or is a duplicate, or this node has no usable disk
+    /// to write it to.
     Invalid,
     /// No resync request is in flight for the reply's sector.
     Unknown,
@@ -69,7 +73,8 @@ pub struct Resync {
     progress: Progress,
     /// The number of blocks that could not be resynced (`rs_failed`).
     failed: u64,
-    /// Source: the target has reported the end. Its last acknowledgements may still follow on the meta socket.
+    /// On the sync source: the target has reported the end of the resync. Its last acknowledgements may still
+    /// follow on the meta socket.
     target_is_done: bool,
     /// Target: the bitmap write that precedes the first request.
     preparing: Option<Tag>,
@@ -78,12 +83,13 @@ pub struct Resync {
     ready_at: Option<u64>,
     /// Target: the next bitmap bit to examine.
     position: u64,
-    /// Target: the requests, by their first sector.
+    /// On the sync target: the unfinished resync requests, keyed by their first sector.
     in_flight: BTreeMap<u64, ResyncRequest>,
     in_flight_sectors: u64,
     controller: ResyncController,
     bitmap_written: Instant,
-    /// Target: the metadata job that makes the finished resync durable.
+    /// On the sync target: the tag of the final flush and bitmap write, which make the finished resync
+    /// durable.
     ending: Option<Tag>,
 }
 
@@ -143,7 +149,8 @@ impl Resync {
         self.failed
     }
 
-    /// Target: makes the first request wait for the bitmap write `job`.
+    /// On the sync target: holds back the first resync request until the bitmap write with the tag `job` has
+    /// completed.
     pub fn await_initial_bitmap(&mut self, job: Option<Tag>) {
         self.preparing = job;
     }
@@ -156,7 +163,7 @@ impl Resync {
         }
     }
 
-    /// Target: whether the initial bitmap write has completed.
+    /// On the sync target: whether the bitmap write that must precede the first resync request has completed.
     pub fn is_prepared(&self) -> bool {
         self.ready_at.is_some()
     }
@@ -224,7 +231,8 @@ impl Resync {
         ranges
     }
 
-    /// Target: returns true once per [`BITMAP_INTERVAL`], when the cleared bits should be written.
+    /// On the sync target: returns true once per [`BITMAP_INTERVAL`]. The caller should then write the bitmap
+    /// to disk, to save the resync's progress.
     pub fn take_bitmap_write_due(&mut self, now: Instant) -> bool {
         let is_due: bool = now.since(self.bitmap_written) >= BITMAP_INTERVAL;
         if is_due {
@@ -314,7 +322,8 @@ impl Resync {
         Some((tag, request))
     }
 
-    /// Removes the request at `sector` if `tag` is its disk write.
+    /// Removes and returns the resync request at `sector` once its data has been written. Returns `None`
+    /// unless `tag` identifies that request's disk write.
     pub fn finish_write(&mut self, sector: u64, tag: Tag) -> Option<ResyncRequest> {
         self.in_flight.get(&sector).filter(|request| request.writing == Some(tag))?;
         self.remove(sector)

@@ -49,13 +49,15 @@ pub struct SplitBrainInput {
     pub peer_role: Role,
     /// The local bitmap UUID. Its lowest bit is set if this node was Primary when the connection was lost.
     pub bitmap: u64,
-    /// The peer's bitmap UUID.
+    /// The bitmap UUID that the peer reported in the handshake. Its lowest bit is set if the peer was Primary
+    /// when the connection was lost.
     pub peer_bitmap: u64,
     /// The number of locally changed blocks, as reported to the peer.
     pub changes: u64,
     /// The number of changed blocks that the peer reported.
     pub peer_changes: u64,
-    /// The tie-breaker, which is true on exactly one of the nodes.
+    /// DRBD's `RESOLVE_CONFLICTS` flag, which is set on exactly one of the two nodes and so can break a tie
+    /// between them.
     pub resolves_conflicts: bool,
 }
 

@@ -69,7 +69,8 @@ impl Registry {
         Ok(Vec::new())
     }
 
-    /// Stops a resource's thread, then publishes the removal, so that no later state change can follow it.
+    /// Stops the thread of a DRBD resource, and only then announces to status and event listeners that the
+    /// resource is gone, so that no state change can follow that announcement.
     fn stop_thread(&self, resource: &str, worker: &ThreadHandle) {
         worker.stop();
         crate::report::publish(resource, Vec::new());

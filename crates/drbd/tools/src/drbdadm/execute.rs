@@ -37,12 +37,14 @@ pub struct Executor<'a> {
     is_session_tried: bool,
     /// The global `udev-always-use-vnr` option: by-res symlinks always include the volume number.
     always_use_volume_number: bool,
-    /// If set, printed calls are collected here instead of going to stdout.
+    /// If set, the drbdsetup and drbdmeta command lines that drbdadm would print are appended to this string
+    /// instead, so that tests can check them.
     calls: Option<&'a mut String>,
 }
 
 impl<'a> Executor<'a> {
-    /// Creates an executor that has not connected to the daemon yet.
+    /// Creates an executor for a drbdadm command on the host named `node`. It connects to the DRBD daemon
+    /// only when first needed.
     pub fn new(cli: &'a Cli, node: &'a str) -> Self {
         Self {
             cli,
@@ -54,7 +56,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Creates an executor that appends the calls it prints to `calls`.
+    /// Creates a drbdadm executor for tests, which appends drbdsetup and drbdmeta command lines to `calls`
+    /// instead of printing them.
     #[cfg(test)]
     pub fn printing_to(cli: &'a Cli, node: &'a str, calls: &'a mut String) -> Self {
         Self { calls: Some(calls), ..Self::new(cli, node) }
@@ -119,7 +122,8 @@ impl<'a> Executor<'a> {
         Ok(self.session.as_mut())
     }
 
-    /// Executes one step and returns its exit status. Like drbd-utils, prints the call if it fails.
+    /// Executes one step of a drbdadm command (the equivalent of one drbdsetup or drbdmeta call) and returns
+    /// its exit status. Like drbd-utils, prints the equivalent command line if the step fails.
     fn step(&mut self, step: &Step<'_>) -> u8 {
         let line = step.line(self.node);
         if self.cli.dry_run || self.cli.verbose {
@@ -245,7 +249,8 @@ fn not_configured(step: &Step<'_>) -> u8 {
     status
 }
 
-/// Converts a step to the command that the daemon accepts.
+/// Converts one step of a drbdadm command (the equivalent of one drbdsetup call) to a request for the DRBD
+/// daemon.
 fn command(step: &Step<'_>, node: &str, always_uses_numbers: bool) -> Command {
     let name = |resource: &drbd_conf::model::Resource| resource.name.text.clone();
     match step {

@@ -16,7 +16,7 @@ use crate::status_text::{self, Style};
 use crate::wait::{self, WaitCondition, WaitOptions};
 use crate::{status_json, status_shell};
 
-/// Executes the command and returns its exit status.
+/// Executes a parsed drbdsetup command line and returns its exit status.
 pub fn run(call: &Call) -> Result<u8, SessionError> {
     let makes = matches!(call.verb.name, "new-resource");
     let opened = if makes { Some(Session::open_or_start()?) } else { Session::open()? };
@@ -58,7 +58,8 @@ fn minor_of(word: &str) -> Option<u32> {
     crate::minor_of(word)
 }
 
-/// Answers a command when no daemon runs, which means that nothing is configured.
+/// Answers a drbdsetup command when the DRBD daemon is not running, which means that no resource is
+/// configured. Returns the exit status.
 fn without_daemon(call: &Call) -> u8 {
     let first = call.arguments[0].as_str();
     match call.verb.name {
@@ -203,7 +204,8 @@ fn sh_status(session: &mut Session, name: &str) -> Result<u8, SessionError> {
     Ok(0)
 }
 
-/// The name of the command's object in error messages. For some commands drbd-utils prints `??`.
+/// The resource, minor or address that an error message about this drbdsetup command names. For some commands
+/// it is `??`, as in drbd-utils.
 fn object(call: &Call) -> &str {
     match call.verb.name {
         "new-minor" | "disconnect" | "net-options" => "??",
@@ -233,7 +235,8 @@ fn connection(
     }))
 }
 
-/// Converts a call to a daemon command. The inner error is an exit status whose reason has been printed.
+/// Converts a parsed drbdsetup command line to a request for the DRBD daemon. The inner error is an exit
+/// status, returned after the reason for the failure has been printed.
 fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, SessionError> {
     let words: Vec<&str> = call.arguments.iter().map(String::as_str).collect();
     let settings = &call.settings;

@@ -21,7 +21,8 @@ fn raw(name: &str) -> Vec<u8> {
     std::fs::read(format!("{}/tests/meta/{name}.raw", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
 
-/// Creates a disk image that ends with captured meta-data.
+/// Creates a test disk image called `name`, and writes the recorded DRBD meta-data sample `capture` at its
+/// end.
 fn captured(directory: &Path, name: &str, capture: &str) -> PathBuf {
     let path = directory.join(name);
     let file = File::create(&path).unwrap();

@@ -62,8 +62,8 @@ pub struct LeaseTable {
     /// serving thread.
     busy: Vec<(Gfid, ClientId)>,
     contended: HashMap<Gfid, Contention>,
-    /// Holders that recently changed a leased inode, with the time. The holder's kernel shows the old state
-    /// until its system call returns.
+    /// The leased inodes that their lease holder has recently changed, each with that client and the time.
+    /// The client's kernel shows the old state until the modifying system call returns.
     lagging: HashMap<Gfid, (ClientId, Duration)>,
     /// The time at which each outstanding recall was issued.
     recalls: BTreeMap<(ClientId, Gfid), Duration>,

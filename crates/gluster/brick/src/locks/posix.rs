@@ -20,7 +20,8 @@ pub struct PosixLock {
     pub pid: u32,
     /// The client's descriptor through which the lock was requested.
     pub fd: i64,
-    /// The mount that the owner's connection belongs to, if the client has identified it.
+    /// An id of the GlusterFS mount that requested the lock, if the client has sent one. It lets the brick
+    /// recognize the same lock owner on another connection.
     pub mount: Option<u64>,
 }
 

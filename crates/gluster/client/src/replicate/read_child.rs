@@ -138,7 +138,8 @@ impl Replicate {
         }
     }
 
-    /// Those of `members` that are on this machine, or all if none is.
+    /// Returns the bricks in `members` that run on the same machine as this client, or all of `members` if
+    /// none does.
     pub(super) fn nearest(&self, members: BrickSet) -> BrickSet {
         narrow(
             members,

@@ -31,7 +31,8 @@ pub(super) struct RenameIntent<'a> {
 }
 
 impl<'a> RenameIntent<'a> {
-    /// Encodes the xattr value `GFID/OLD/GFID/NEW`.
+    /// Encodes this record of a directory rename as an xattr value:
+    /// `OLD_PARENT_GFID/OLD_NAME/NEW_PARENT_GFID/NEW_NAME`.
     fn encode(self) -> Vec<u8> {
         let path = |(parent, name)| [Uuid::from_bytes(parent).to_string().as_bytes(), name].join(&b'/');
         [path(self.old), path(self.new)].join(&b'/')

@@ -7,14 +7,16 @@ use support::Support::{self, Implemented, NoEffect, Unsupported};
 use crate::findings::{Component, Finding};
 use crate::options::class;
 
-/// A kind of auxiliary file in the working directory, such as a hook script.
+/// A kind of auxiliary file in glusterd's working directory (/var/lib/glusterd), such as a hook script.
 #[derive(Clone, Copy, Debug)]
 pub struct Companion {
-    /// A glob pattern, relative to the working directory.
+    /// A glob pattern that matches files of this kind, relative to glusterd's working directory.
     pub pattern: &'static str,
-    /// How far Lockstep supports the feature that such a file configures.
+    /// How far Lockstep supports the GlusterFS feature that this kind of auxiliary file, such as a hook
+    /// script, configures.
     pub support: Support,
-    /// Whether a file with this name and content actually enables the feature.
+    /// Tells from the name and content of an auxiliary file of glusterd, such as a hook script, whether it
+    /// actually enables a feature rather than merely being installed.
     is_in_use: fn(name: &str, text: &str) -> bool,
 }
 

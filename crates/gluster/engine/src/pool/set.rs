@@ -7,7 +7,8 @@ use super::Pool;
 use crate::store::OP_VERSION;
 use crate::volgen;
 
-/// Keys that must be changed with a dedicated command, and that command's syntax.
+/// The option keys that `gluster volume set` refuses because they have a command of their own, each with that
+/// command's syntax.
 const DEDICATED_COMMANDS: [(&str, &str); 4] = [
     ("features.bitrot", "bitrot <VOLNAME> {enable|disable}"),
     ("features.scrub-freq", "bitrot <VOLNAME> scrub-frequency {hourly|daily|weekly|biweekly|monthly}"),
@@ -113,7 +114,8 @@ impl Pool {
     }
 }
 
-/// Updates a key in place, or inserts it at the front.
+/// Sets the volume option `key` to `value`. An existing entry keeps its position in `options`, and a new one
+/// goes first.
 pub(super) fn replace(options: &mut Vec<(String, String)>, key: &str, value: &str) {
     match options.iter_mut().find(|(own, _)| own == key) {
         Some((_, own)) => value.clone_into(own),

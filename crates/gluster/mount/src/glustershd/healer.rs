@@ -66,7 +66,8 @@ struct History {
     copied_bytes: u64,
     /// The most recent finished crawls, oldest first.
     ended: Vec<CrawlEvent>,
-    /// The running crawl, and the volume that holds its counters.
+    /// The self-heal crawl that is running on this brick, if any, and the client-side volume object that
+    /// counts its progress.
     running: Option<(CrawlEvent, Arc<Volume>)>,
 }
 
@@ -185,7 +186,8 @@ impl Healer {
         healed
     }
 
-    /// The daemon's contribution to the volume's entry in `lockstep status`.
+    /// Builds the self-heal daemon's part of the entry for volume `name` in `lockstep status`, from its crawl
+    /// statistics.
     pub fn report(&self, name: &str) -> Subject {
         let mut total = CrawlStats::default();
         // Replicas on one server find the same files.

@@ -15,9 +15,9 @@ const OFFSET_MS_MAX: i64 = 365_250 * 86_400_000;
 /// A change to a server's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Jump {
-    /// Add this many milliseconds to the current offset.
+    /// Shifts the wall clock of a test lab container by this many milliseconds, on top of any earlier shift.
     By(i64),
-    /// Return to the host's time.
+    /// Sets the wall clock of a test lab container back to the host's time.
     True,
 }
 

@@ -12,7 +12,8 @@ use crate::model::System;
 use crate::model::network::{ipv4, is_address, is_loopback, is_same_host};
 use crate::{Code, Report};
 
-/// An address that a file other than /etc/hosts gives a node.
+/// A node's IP address according to a file other than /etc/hosts, such as DRBD's configuration. Lint compares
+/// it with /etc/hosts.
 struct Stated<'a> {
     node: &'a str,
     address: Ipv4Addr,
@@ -30,7 +31,7 @@ struct Name<'a> {
 enum Usage {
     /// The host name only identifies a node, so it does not have to resolve to an address.
     Label,
-    /// Clients resolve the name to connect to the server.
+    /// The host name is that of a server, so clients must be able to resolve it in order to connect.
     Server,
     /// The name is a node's address on the corosync link with this number. Corosync resolves it both to
     /// connect and to listen.

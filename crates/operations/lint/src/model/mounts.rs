@@ -53,7 +53,8 @@ impl Mount {
         self.kind.ends_with("gfs2") && self.has_cluster_locks()
     }
 
-    /// Whether the file system is known to assume exclusive use of its device.
+    /// Whether the mount is known to be safe on only one node at a time: a local file system such as ext4 or
+    /// XFS, or one with `lockproto=lock_nolock`.
     pub fn is_local(&self) -> bool {
         ["ext2", "ext3", "ext4", "xfs", "btrfs", "jfs", "reiserfs", "f2fs", "vfat", "ntfs"]
             .contains(&&*self.kind)

@@ -2,7 +2,7 @@
 
 use crate::input::{Document, Location};
 
-/// Words that can precede a program's name.
+/// Words that can come before the program's name in a shell command. Lint skips them to find the program.
 const PREFIXES: &[&str] = &["sudo", "do", "then", "else", "if", "time", "exec", "lockstep"];
 
 pub struct Command {

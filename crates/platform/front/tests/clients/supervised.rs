@@ -17,7 +17,8 @@ const KILLS: u32 = 5;
 const RECORDS_BETWEEN: u32 = 40;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running supervisor and its worker, in a temporary directory.
+/// A supervisor process that a test has started in a temporary directory. It runs the worker process that
+/// serves a block device, and restarts it when it dies.
 struct Supervised {
     directory: tempfile::TempDir,
     supervisor: Child,

@@ -10,11 +10,12 @@ use crate::tutorial::{Host, ResourceConfig};
 /// The expected result of reconnecting after a split brain.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Expected {
-    /// Both nodes end up with this node's data.
+    /// The test expects the split brain to be resolved, with both DRBD nodes ending up with the data of the
+    /// given host.
     Wins(Host),
     /// One node's data wins, depending on which node initiated the connection.
     EitherWins,
-    /// The test expects both nodes to go StandAlone.
+    /// The test expects the split brain to stay unresolved, with both DRBD nodes going StandAlone.
     BothLeave,
     /// The test expects this node to go StandAlone, while the other may keep trying to connect.
     Leaves(Host),
@@ -32,11 +33,12 @@ pub struct Case {
     other_net: Option<&'static str>,
     /// The node that is Primary when the test case disconnects the pair to cause the split brain.
     parted: Option<Host>,
-    /// The number of blocks that each node writes while disconnected.
+    /// For each of the two DRBD nodes, the number of blocks that the test writes to it while they are
+    /// disconnected.
     blocks: [u32; 2],
     /// The nodes that are Primary when the pair reconnects after this test case's split brain.
     primaries: &'static [Host],
-    /// The node that connects with `--discard-my-data`.
+    /// The DRBD node, if any, that reconnects with `--discard-my-data` in this split-brain test case.
     discards: Option<Host>,
     end: Expected,
 }
@@ -163,7 +165,8 @@ fn contested_blocks(table: &Testbed) -> anyhow::Result<[Vec<u8>; 2]> {
     Ok([contested_block(table, First)?, contested_block(table, Second)?])
 }
 
-/// Runs a script on both nodes concurrently.
+/// Runs a shell script on both DRBD test nodes concurrently and returns their outputs. `script` builds the
+/// script for each host.
 fn on_both(nodes: &mut [PairNode; 2], script: impl Fn(Host) -> String) -> anyhow::Result<[String; 2]> {
     let [first, second] = nodes;
     let [one, other] = [First, Second].map(|seat| format!("{STATE}\n{IS_ALONE}\n{}", script(seat)));
@@ -244,7 +247,8 @@ fn reconnect(
     Ok(())
 }
 
-/// Brings both nodes back in sync as Secondaries, whatever the case's result was.
+/// Brings both DRBD test nodes back in sync as Secondaries after a split-brain test case, whatever its result
+/// was.
 fn reconcile(nodes: &mut [PairNode; 2]) -> anyhow::Result<()> {
     let states = on_both(nodes, |_| "drbdadm cstate r0".to_owned())?;
     if states.iter().any(|state| state.trim() != "Connected") {

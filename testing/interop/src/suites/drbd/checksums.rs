@@ -73,7 +73,7 @@ pub fn resync(table: &mut Testbed, source: Implementation, net: &'static str) ->
     table.finish(nodes)
 }
 
-/// Checks that a thin resync does not transfer ranges of zeroes.
+/// Checks that a resync with `rs-discard-granularity` set does not send ranges of zeroes over the network.
 pub fn thin(table: &mut Testbed, source: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(source);
     let config = ResourceConfig { disk: "rs-discard-granularity 65536;", ..ResourceConfig::TUTORIAL };

@@ -10,17 +10,19 @@ use mirror::stamp::BLOCK_BYTES;
 
 use crate::drbd_node::DrbdNode;
 
-/// The workload program, which is built next to this executable.
+/// The name of the program that generates writes to a DRBD device in tests. It is built into the same
+/// directory as the test executable.
 const PROGRAM: &str = "mirror-load";
 
-/// The workload writes only to the first 16 MiB, so that the resync after a crash stays smaller than a full
-/// sync.
+/// The number of 4 KiB blocks (16 MiB) at the start of the DRBD device that the test's load generator writes
+/// to. The limit keeps the resync after a crash smaller than a full sync.
 const BLOCKS: u32 = 4096;
 
 /// The size of the region that the workload writes to. Scenarios may use the rest of the device.
 pub const REGION_BYTES: usize = BLOCKS as usize * BLOCK_BYTES;
 
-/// The writes that were acknowledged over several runs of the workload, on any node.
+/// The writes that a DRBD device has acknowledged to the test's load generator, over all its runs on either
+/// node. None of them may be lost.
 #[derive(Default)]
 pub struct Writes {
     /// The minor of the DRBD device that the workload writes to.
@@ -36,7 +38,8 @@ impl Writes {
         Self { minor, ..Self::default() }
     }
 
-    /// Starts the workload on a Primary, and waits for its first acknowledged write.
+    /// Starts the test's load generator on the DRBD Primary `side`, and waits for its first acknowledged
+    /// write.
     pub fn start(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
         let program = std::env::current_exe()?.with_file_name(PROGRAM);
         let copy = side.shared_dir().join(PROGRAM);
@@ -67,7 +70,7 @@ impl Writes {
         self.take()
     }
 
-    /// Records the acknowledged writes of a workload whose node has crashed.
+    /// Records the writes that were acknowledged to the test's load generator before its DRBD node crashed.
     pub fn record_crash(&mut self) -> anyhow::Result<()> {
         self.take()
     }
@@ -101,7 +104,8 @@ impl Writes {
         Ok(())
     }
 
-    /// Checks that the content `disk` holds every acknowledged write.
+    /// Checks that `disk`, the content of a DRBD node's disk, holds every write that was acknowledged to the
+    /// test's load generator.
     pub fn check(&self, disk: &[u8]) -> anyhow::Result<()> {
         let faults = self.ledger.faults(disk);
         ensure!(

@@ -23,7 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of the next test pool. Each pool gets its own network bridges, which are named by this number.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// The containers' setup script. `$1` is the host name and `$2` the hosts file.
+/// The shell script that sets up each container of a GlusterFS test pool. `$1` is the host name and `$2` the
+/// hosts file.
 const SETUP_SCRIPT: &str = r#"hostname "$1"
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/lock /run/gluster /run/lib /run/etc/upper /run/etc/work
@@ -107,7 +108,8 @@ impl Pool {
         (0..count).try_for_each(|server| self.wait_for(server, &all))
     }
 
-    /// Deletes all volumes, brick directories and pool-wide options.
+    /// Resets the GlusterFS test pool: unmounts and deletes all volumes, removes the brick directories, and
+    /// resets the pool-wide options.
     pub fn clear(&self) -> anyhow::Result<()> {
         self.run_at_client("for volume in $(ls /mnt); do umount /mnt/$volume; rmdir /mnt/$volume; done")?;
         self.run(
@@ -135,7 +137,8 @@ impl Pool {
         run(to, &format!("ip addr add {address}/24 dev {card}; ip link set {card} up")).map(drop)
     }
 
-    /// The name of the bridge's end of a host's veth pair. Setting it down drops frames silently.
+    /// The name of the bridge port to which the network interface `card` of the test container `name` is
+    /// connected. Setting that port down drops the container's frames silently.
     pub fn port(&self, name: &str, card: &str) -> String {
         format!("p{}-{}-{card}", self.number, name.trim_start_matches("gluster-"))
     }

@@ -60,15 +60,15 @@ pub struct Setup {
     pub disk: Disk,
     /// The third brick is an arbiter.
     pub has_arbiter: bool,
-    /// One Lockstep process serves all bricks.
+    /// Whether one Lockstep process serves all bricks of the test volume, as with brick multiplexing.
     pub is_shared: bool,
     /// Translator options for bricks and clients: type, name and value.
     pub options: &'static [(&'static str, &'static str, &'static str)],
     /// Additional arguments for the GlusterFS client.
     pub mount: &'static [&'static str],
-    /// The implementation that mounts the volume.
+    /// Whether the test volume is mounted with Lockstep's client or GlusterFS's.
     pub client: Implementation,
-    /// The implementation of the self-heal daemon.
+    /// Whether the test volume's self-heal daemon is Lockstep's or GlusterFS's.
     pub healer: Implementation,
     /// Omit the client's performance translators, so that every result comes from the bricks.
     pub is_bare: bool,
@@ -78,14 +78,15 @@ pub struct Setup {
 pub struct Volume {
     setup: Setup,
     directory: TempDir,
-    /// The first brick's port.
+    /// The TCP port of the test volume's first brick.
     port: u16,
     bricks: Vec<Child>,
     client: Option<Child>,
 }
 
 impl Volume {
-    /// Starts one brick per entry, each on its own disk, and mounts the volume.
+    /// Starts a GlusterFS test volume and mounts it. It has one brick for each element of `implementations`
+    /// (Lockstep or GlusterFS), each on its own disk.
     pub fn start(implementations: &[Implementation]) -> anyhow::Result<Self> {
         Self::start_with(implementations, Setup::default())
     }
@@ -117,7 +118,7 @@ impl Volume {
         Ok(volume)
     }
 
-    /// The path of the mount point.
+    /// The directory on which the test volume is mounted.
     pub fn mount(&self) -> PathBuf {
         self.directory.path().join("mnt")
     }
@@ -126,7 +127,8 @@ impl Volume {
         self.directory.path().join(format!("disk{number}/b"))
     }
 
-    /// Restarts the bricks and the mount with different options.
+    /// Restarts the test volume's bricks and its mount with new translator options, each given as translator
+    /// type, name and value.
     pub fn set(
         &mut self,
         implementations: &[Implementation],
@@ -155,7 +157,8 @@ impl Volume {
         wait_for("the exit of a brick", || process.try_wait().is_ok_and(|status| status.is_some()))
     }
 
-    /// Detaches one brick from a shared process, and waits until its disk can be unmounted.
+    /// Detaches one brick of the test volume from the process that serves all bricks (brick multiplexing),
+    /// and unmounts the brick's disk as soon as it is released.
     pub fn detach(&self, number: usize) -> anyhow::Result<()> {
         let brick = self.brick(number);
         output(Command::new("gf_attach").arg("-d").arg(self.socket()).arg(&brick))?;
@@ -280,7 +283,8 @@ impl Volume {
         })
     }
 
-    /// Reads all files through a second mount, which triggers heals, until the replicas are equal.
+    /// Triggers client-side heals by reading all files of the test volume through a second mount, and repeats
+    /// that until the replicas are equal.
     pub fn heal(&self) -> anyhow::Result<()> {
         let place = self.directory.path().join("look");
         fs::create_dir_all(&place)?;
@@ -293,8 +297,8 @@ impl Volume {
         })
     }
 
-    /// Waits until both bricks have the same contents, attributes and gfid handles. Calls `help`, which can
-    /// trigger heals, before each comparison.
+    /// Waits until both data bricks of the test volume have the same contents, attributes and gfid handles.
+    /// Before each comparison it calls `help`, which can trigger heals.
     fn settle(&self, help: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let until = Instant::now() + TIMEOUT;
         loop {
@@ -433,7 +437,7 @@ impl Volume {
         text
     }
 
-    /// Lists the names, attributes and checksums of all files as the client sees them.
+    /// Lists the names, attributes and checksums of all files in the test volume, as read through its mount.
     pub fn contents(&self) -> anyhow::Result<String> {
         shell(
             &self.mount(),
@@ -502,7 +506,8 @@ fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The volfile text of one translator, with the `options` that apply to its type.
+/// Returns the volfile block for the translator `name` of type `kind`, with `below` as its subvolumes. It has
+/// the option lines in `own`, and those `options` (type, key, value) that are for this type.
 fn translator(name: &str, kind: &str, own: &str, below: &str, options: &[(&str, &str, &str)]) -> String {
     let options: String = options
         .iter()

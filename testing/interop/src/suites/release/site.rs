@@ -23,8 +23,9 @@ const INSTALL: &str = r#"cd /usr/local/bin
         systemctl daemon-reload
     fi"#;
 
-/// A command that removes the host machine's own configuration, state and logs from a lab server. They show
-/// through the server's overlay root, and must not get into a test or a fixture.
+/// A shell command that removes the host machine's own configuration, state and logs from a container of the
+/// test lab. The container's root is an overlay on the host's, so these files show through, and they must not
+/// affect a test or be recorded by one.
 const CLEAR_HOST_STATE: &str = "rm -rf /etc/drbd.d/*.res /etc/corosync /var/lib/{drbd,glusterd,corosync,pacemaker} /var/log/{lockstep,glusterfs}";
 
 const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && journalctl --lines 60 --output cat
@@ -34,12 +35,12 @@ const LOGS: &str = "timeout 5 lockstep status; test -d /run/systemd/system && jo
 /// version's daemons.
 pub const OTHER: &str = "/opt/other/lockstep";
 
-/// The init process that a lab server boots.
+/// The program that runs as PID 1 in a container of the test lab.
 #[derive(Clone, Copy)]
 pub enum Init {
-    /// A minimal init that starts no services.
+    /// The test container boots with a minimal init process that starts no services.
     Tiny,
-    /// systemd, for scenarios that involve the units.
+    /// The test container boots with systemd, for tests that involve Lockstep's unit files.
     Systemd,
 }
 
@@ -82,7 +83,8 @@ impl Site {
         self.names.iter().map(|name| self.server(name))
     }
 
-    /// Runs a script on several servers at once, because some commands wait for the peer.
+    /// Runs a shell script in the named test containers in parallel. Running it in one after another could
+    /// hang, because some commands wait for the peer.
     pub fn on(&self, names: &[&'static str], script: &str) {
         std::thread::scope(|scope| {
             for name in names {
@@ -91,7 +93,7 @@ impl Site {
         });
     }
 
-    /// Runs a script on all servers in parallel.
+    /// Runs a shell script in all containers of the test in parallel, and asserts that it succeeds in each.
     pub fn all(&self, script: &str) {
         self.on(self.names, script);
     }
@@ -131,7 +133,8 @@ impl Server<'_> {
         self.lab.command("nova", &["ssh", self.name, &strict])
     }
 
-    /// Runs a script, which stops at its first failing command, and returns the result unchecked.
+    /// Runs a shell script in this container of the test lab, and returns its exit status and output without
+    /// checking them. The script stops at its first failing command.
     #[track_caller]
     pub fn attempt(&self, script: &str) -> Finished {
         match finish(&mut self.command(script), TIMEOUT) {
@@ -140,7 +143,8 @@ impl Server<'_> {
         }
     }
 
-    /// Runs a script that must exit with this status, and returns its standard output.
+    /// Runs a shell script in this container of the test lab, asserts that it exits with `status`, and
+    /// returns its standard output.
     #[track_caller]
     pub fn expect(&self, status: i32, script: &str) -> String {
         let Finished { status: found, stdout, stderr } = self.attempt(script);
@@ -164,7 +168,7 @@ impl Server<'_> {
         }
     }
 
-    /// Repeats a script until it succeeds.
+    /// Repeats a shell script in this container of the test lab until it succeeds.
     #[track_caller]
     pub fn wait(&self, script: &str) {
         self.wait_for(script, &[]);
@@ -185,7 +189,8 @@ impl Server<'_> {
         }
     }
 
-    /// Runs a script with a file of the host as its standard input.
+    /// Runs a shell script in this container of the test lab, with the host machine's `file` as its standard
+    /// input.
     #[track_caller]
     pub fn upload(&self, file: &Path, script: &str) {
         let input = File::open(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -193,7 +198,8 @@ impl Server<'_> {
         assert!(status.success(), "{}# {script}\n{status}", self.name);
     }
 
-    /// Runs a script with a file of the host as its standard output.
+    /// Runs a shell script in this container of the test lab, and saves its standard output as `file` on the
+    /// host machine.
     #[track_caller]
     pub fn download(&self, script: &str, file: &Path) {
         let output = File::create(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -201,7 +207,7 @@ impl Server<'_> {
         assert!(status.success(), "{}# {script}\n{status}", self.name);
     }
 
-    /// Creates or replaces a text file.
+    /// Creates or replaces a text file in this container of the test lab.
     #[track_caller]
     pub fn write(&self, path: &str, text: &str) {
         self.run(&format!("install -D -m 644 /dev/stdin {path} << 'END_OF_FILE'\n{text}\nEND_OF_FILE"));

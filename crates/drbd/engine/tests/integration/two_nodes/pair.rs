@@ -19,7 +19,8 @@ use crate::two_nodes::fresh_disk::fresh_disk;
 
 const DISK_BYTES: u64 = 9 << 20;
 
-/// More actions than any single packet may legitimately cause on a disk of this size.
+/// An upper bound on the actions (such as sends and disk operations) that a DRBD engine may emit for one
+/// packet, given the test's 9 MiB disks.
 const ACTIONS_MAX: usize = 10_000;
 
 /// A SplitMix64 random number generator.
@@ -38,7 +39,8 @@ impl Rng {
     }
 }
 
-/// An event that is queued for one of the nodes.
+/// An event, such as a disk completion or a packet, that the test harness has yet to deliver to one of its
+/// two DRBD engines.
 pub enum PendingEvent {
     Io(Tag),
     Inspection(Tag, Inspection),
@@ -63,7 +65,7 @@ pub struct Pair {
     numbers: u64,
     /// Every packet sent so far, in order, with the index of its sender.
     pub sent: Vec<(usize, Packet)>,
-    /// The log messages of both engines.
+    /// Every message that the test's two DRBD engines have logged.
     pub log: Vec<String>,
     /// If set, disk operations never fail at random.
     pub is_reliable: bool,
@@ -83,7 +85,8 @@ impl Pair {
         Self::of(seed, 1, &options)
     }
 
-    /// Creates a connecting pair with `volumes` volumes, whose minors equal their volume numbers.
+    /// Creates two DRBD engines for a test and starts connecting them. Each has `volumes` volumes, whose
+    /// minors equal their volume numbers.
     pub fn of(seed: u64, volumes: u16, options: &NetOptions) -> Self {
         let node = |n: u64| {
             let mut stream = Rng(seed ^ (n << 32));
@@ -165,7 +168,8 @@ impl Pair {
         panic!("stuck in {:?} and {:?}: {:#?}", self.state(0), self.state(1), self.log);
     }
 
-    /// Runs until both nodes have this connection state, disk state and peer disk state.
+    /// Runs the two DRBD engines of the test until both have `state`: a connection state, a disk state and a
+    /// peer disk state.
     pub fn until(&mut self, state: (C, D, D)) {
         self.until_holds(|pair| (0..2).all(|n| pair.state(n) == state));
     }
@@ -185,7 +189,7 @@ impl Pair {
         self.attach_generation(n, [0x77aa_0000, peer & !1, 0, 0]);
     }
 
-    /// Attaches an UpToDate disk with the given UUIDs.
+    /// Attaches an UpToDate disk with the given data generation UUIDs to test node `n`.
     pub fn attach_generation(&mut self, n: usize, uuids: [u64; 4]) {
         let mut disk = fresh_disk(DISK_BYTES);
         disk.superblock.uuids = uuids;
@@ -208,7 +212,7 @@ impl Pair {
         self.handle(n, Event::IoDone { tag, outcome: Err(IoFault) });
     }
 
-    /// Attaches `disk` as volume 0, without waiting for the reply.
+    /// Tells test node `n` to attach `disk` as DRBD volume 0, without waiting for the command to complete.
     pub fn attach_disk(&mut self, n: usize, disk: Box<FoundDisk>) {
         let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
         self.command(n, AdminCommand::Attach { volume: 0, disk, options });
@@ -224,7 +228,8 @@ impl Pair {
         self.handle(n, Event::Admin { ticket, command });
     }
 
-    /// Issues a command and runs until it is answered. Returns 0, or the error code of the refusal.
+    /// Issues an administrative command to test node `n`, and runs both DRBD engines until it is answered.
+    /// Returns 0, or DRBD's error code if the command was refused.
     pub fn run_command(&mut self, n: usize, command: AdminCommand) -> i32 {
         let ticket = CommandId(self.number());
         self.handle(n, Event::Admin { ticket, command });
@@ -273,7 +278,8 @@ impl Pair {
         }
     }
 
-    /// Node `n` closes `socket`, and the other node is notified.
+    /// Simulates test node `n` closing `socket`: the other node loses the packets still queued on it, and
+    /// sees it close.
     pub fn close_socket(&mut self, n: usize, socket: SocketId) {
         self.nodes[n].closed += 1;
         self.nodes[1 - n].due.retain(|due| !matches!(due, PendingEvent::Packet(s, ..) if *s == socket));
@@ -285,7 +291,8 @@ impl Pair {
         self.now = self.now + std::time::Duration::from_millis(ms);
     }
 
-    /// Delivers one queued event to node `n`, or a timeout if there is none. Packets stay in order.
+    /// Delivers one queued event to the DRBD engine of test node `n`, or a timeout if none is queued. Disk
+    /// completions may be reordered, but packets stay in order.
     pub fn step(&mut self, n: usize) {
         self.advance(1);
         let hung = self.hung == Some(n);

@@ -26,7 +26,8 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Creates the directory, with a resource r0 between this host and another, both on loopback.
+    /// Creates a temporary directory with a disk image and a drbd.conf. That defines a resource r0 between
+    /// this host and another, both with loopback addresses.
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir(directory.path().join("drbd")).unwrap();
@@ -48,7 +49,7 @@ impl Fixture {
         self.directory.path().join(name)
     }
 
-    /// Runs drbdadm with the fixture's configuration.
+    /// Runs drbdadm with the arguments `words` on the drbd.conf in the test's temporary directory.
     pub fn run(&self, words: &[&str]) -> Printed {
         self.printed(program("drbdadm").arg("-c").arg(self.path("drbd.conf")).args(words))
     }

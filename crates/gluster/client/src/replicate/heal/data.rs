@@ -21,7 +21,7 @@ const BLOCKS_PER_FLUSH: usize = 16;
 
 /// The source brick and the sinks that were chosen for healing a file's data.
 struct DataHealPlan {
-    /// The copies as they were at the start of the heal.
+    /// Each brick's copy of the file, as it was found at the start of the heal.
     copies: Vec<BrickCopy>,
     source: usize,
     sinks: BrickSet,
@@ -39,7 +39,7 @@ impl DataHealPlan {
 /// The number of bytes that a data heal has written to the sinks, and the sinks on which it failed.
 #[derive(Default)]
 struct CopyResult {
-    /// Bytes written, summed over all sinks.
+    /// The number of bytes that self-heal wrote while copying, summed over all sink bricks.
     bytes: u64,
     /// The sinks on which a write or flush failed.
     failed: BrickSet,

@@ -95,14 +95,16 @@ impl<'a> SubvolumeInode<'a> {
         self.transact(change, Request::Truncate(request)).await.map(drop)
     }
 
-    /// The first brick with good data.
+    /// Looks up the file and returns the first brick of the replica set whose copy of the data needs no heal.
+    /// Fails with EIO if there is none.
     pub(super) async fn good_brick(self) -> Result<BrickSet, Errno> {
         self.lookup().await?.readable.data.iter().next().map(BrickSet::one).ok_or(Errno::IO)
     }
 }
 
 impl OpenFile<'_> {
-    /// The bricks on which the descriptors are still valid.
+    /// The bricks on which this file is still open. A descriptor becomes invalid when the connection to its
+    /// brick is lost.
     fn connected(&self) -> BrickSet {
         let now = self.file.subvolume().snapshot_connections().connections;
         (0..now.len())
@@ -184,7 +186,8 @@ impl OpenFile<'_> {
         self.call(self.file.subvolume().data_bricks(), bytes, request).await.map(drop)
     }
 
-    /// The offset of the next data at or after `offset`; `u64::MAX` if there is none.
+    /// Returns the offset of the file's next data at or after `offset` on the brick `member`, like
+    /// `SEEK_DATA`, or `u64::MAX` if only a hole follows.
     pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64, Errno> {
         let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
         match self.call(member, &[], request).await {

@@ -16,8 +16,8 @@ use crate::volume::subvolume_inode::{SubvolumeInode, optional};
 use crate::{Errno, Volume};
 
 impl Volume {
-    /// Waits for a running migration of the file, or recovers an abandoned one. `at` is its source or
-    /// destination.
+    /// Waits for a running rebalance migration of the file `gfid`, or completes or rolls back an abandoned
+    /// one. `at` is the index of the migration's source or destination subvolume.
     pub(in crate::volume) async fn recover_migration(
         &self,
         at: usize,
@@ -55,8 +55,8 @@ pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<
     Ok(())
 }
 
-/// Whether these replicas are a migration's source. Upstream's rebalance leaves no record, so phase-1 bits
-/// count too.
+/// Whether these copies of a file are the source of a rebalance migration. Lockstep stores a migration record
+/// on the source. Upstream's rebalance does not, so DHT's phase-1 mode bits count too.
 fn is_source(replicas: &[ReplicaState]) -> bool {
     replicas.iter().any(|replica| replica.recorded_mode().is_some())
         || replicas.iter().all(|replica| replica.record.is_none())

@@ -90,12 +90,14 @@ impl SessionMac {
         Self { key: key.into_bytes().into(), calls: 0 }
     }
 
-    /// The proof of the secret that the called server sends in its reply to HELLO.
+    /// Computes the MAC with which a server proves, in its reply to the HELLO handshake call, that it knows
+    /// the pool's shared secret.
     pub fn proof(&self) -> Vec<u8> {
         mac(&self.key, &[b"hello"]).finalize().into_bytes().to_vec()
     }
 
-    /// Verifies the proof in the reply to HELLO.
+    /// Checks that `proof`, from another server's reply to the HELLO handshake call, shows that this server
+    /// knows the pool's shared secret.
     pub fn verify_proof(&self, proof: &[u8]) -> bool {
         mac(&self.key, &[b"hello"]).verify_slice(proof).is_ok()
     }

@@ -141,7 +141,7 @@ pub fn send_request(
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Sends an invitation to a server, without authentication.
+/// Asks another server to join this server's trusted pool. The call is not authenticated.
 ///
 /// # Errors
 /// If no valid reply arrives.
