@@ -7,7 +7,8 @@ use crate::process;
 use crate::setup;
 use crate::workspace::{Profile, Workspace};
 
-/// Builds and runs the program `bench`.
+/// Implements `cargo xtask bench`: makes release builds of Lockstep and the benchmark program, and runs the
+/// benchmark `name`.
 pub fn run(
     workspace: &Workspace,
     name: &str,

@@ -12,7 +12,8 @@ use crate::workspace::Workspace;
 /// The staging directory, below the target directory, that `assets` in crates/lockstep/Cargo.toml refers to.
 const STAGE: &str = "release/run `cargo xtask package` instead";
 
-/// The products of `lockstep links`, each with the substrings that identify its files.
+/// The directories below lib/lockstep among which the Debian package divides the files that `lockstep links`
+/// creates, such as `drbd` and `gluster`. Each has the substrings that identify its files' paths.
 const PRODUCTS: &[(&str, &[&str])] = &[
     ("drbd", &["drbd"]),
     ("gfs2", &["gfs2"]),

@@ -10,7 +10,8 @@ mod text;
 use crate::process;
 use crate::workspace::Workspace;
 
-/// Prints every violation, and returns whether there was none.
+/// Implements `cargo xtask tidy`: prints every violation of the project's dependency rules and source
+/// conventions, and returns whether there was none.
 pub fn run(workspace: &Workspace) -> anyhow::Result<bool> {
     let files = tracked(workspace)?;
     let mut violations = Vec::new();

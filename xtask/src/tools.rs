@@ -8,15 +8,16 @@ use anyhow::Context;
 
 use crate::process;
 
-/// A program from the crate of the same name.
+/// A development tool that `cargo xtask setup` installs, from the crate of the same name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Tool {
     pub name: &'static str,
-    /// A requirement that both cargo and conda understand.
+    /// The version of the development tool to install, in a syntax that both cargo and conda understand.
     version: &'static str,
     /// Whether conda-forge has a build, which saves minutes of compiling where micromamba is installed.
     is_prebuilt: bool,
-    /// The optimisation level to build with: 0 if optimising would take longer than it saves.
+    /// The `opt-level` with which the development tool is compiled: 0 if optimising would take longer than it
+    /// saves.
     opt_level: &'static str,
 }
 
@@ -29,7 +30,8 @@ pub const NEXTEST: Tool = Tool { name: "cargo-nextest", version: "*", is_prebuil
 pub const PJDFSTEST: Tool = Tool { name: "pjdfstest", version: "*", is_prebuilt: false, opt_level: "0" };
 
 impl Tool {
-    /// Installs the tool. Returns false if it could be neither downloaded nor built.
+    /// Installs this development tool from conda-forge if possible, and otherwise builds it from source.
+    /// Returns false if both fail.
     pub fn install(self) -> anyhow::Result<bool> {
         Ok((self.is_prebuilt && process::is_installed("micromamba") && self.download()?) || self.build()?)
     }

@@ -7,7 +7,8 @@ use anyhow::{Context, ensure};
 use crate::figure::{Figure, Goal};
 use crate::lab::Lab;
 
-/// A boot benchmark: the init, the number of servers, and the target time.
+/// A benchmark of how fast containers of the test lab boot: their init program, how many are booted, and the
+/// time in seconds to beat.
 pub struct Boot {
     init: &'static str,
     servers: usize,

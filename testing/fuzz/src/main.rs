@@ -70,7 +70,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one input without catching panics, so that the panic's message is printed.
+/// Runs the fuzz target on one input without catching panics, so that a panic's message is printed.
 fn replay(target: &Target, input: &[u8]) -> bool {
     (target.run)(input);
     println!("fuzz {}: {} bytes read without a panic", target.name, input.len());

@@ -3,7 +3,8 @@
 use crate::coverage;
 use crate::random::Random;
 
-/// Boundary values for lengths, counts and signs.
+/// Integers that the fuzzer writes into inputs because they are edge cases for lengths, counts and signed
+/// values.
 const INTERESTING: &[u64] = &[
     0,
     1,

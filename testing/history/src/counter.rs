@@ -15,7 +15,8 @@ fn ticks() -> u64 {
     0
 }
 
-/// Measures the counter's frequency in kHz by sampling it for the duration `watched`.
+/// Measures the frequency of the CPU's time stamp counter in kHz, by reading it before and after sleeping for
+/// `watched`.
 pub fn khz(watched: Duration) -> u64 {
     let (begun, before) = (Instant::now(), ticks());
     std::thread::sleep(watched);

@@ -21,21 +21,21 @@ use crate::event::{Event, EventKind, FileOperation, LOG_RECORD_BYTES, LockKind, 
 /// A workload of the linearizability test: one family of operations on files or names that all workers share.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Kind {
-    /// Write and read whole one-page files
+    /// Overwrite and read shared files of one page each
     Data,
-    /// Store and load values through shared mappings
+    /// Store and load values in files mapped with `MAP_SHARED`
     Mapped,
-    /// Append to a common log file and read it
+    /// Append to a file that all test workers share, and read it
     Log,
-    /// Create, remove, rename and look up names
+    /// Create, remove, rename and look up entries of a shared directory
     Names,
-    /// Create, remove, replace and look up names, without `RENAME_NOREPLACE`
+    /// Create, remove, replace and look up entries of a shared directory, without `RENAME_NOREPLACE`
     Replace,
-    /// Change and read the owners of files, which needs root
+    /// Change and read the owners of shared files, which needs root
     Owner,
     /// List a directory while entries are added and removed
     Listing,
-    /// Increment a counter under flock(2) and fcntl(2) locks
+    /// Increment a counter in a shared file under flock(2) and fcntl(2) locks
     Locks,
 }
 
@@ -43,9 +43,9 @@ pub enum Kind {
 /// files.
 #[derive(Args, Clone, Debug)]
 pub struct Work {
-    /// The shared directory, which must have been prepared
+    /// The directory that all test workers share, with their files already created
     pub top: PathBuf,
-    /// This worker's number, unique among all workers
+    /// This test process's number, unique among all that share the directory
     #[arg(long)]
     pub worker: u32,
     /// How long to run
@@ -68,7 +68,8 @@ pub struct Work {
 const FILES: u32 = 2;
 const NAMES: u32 = 3;
 
-/// The size of a data file: one page, so that reads and writes are atomic.
+/// The size of each file that the linearizability test overwrites and reads as a whole: one page, so that
+/// both are atomic.
 const FILE_BYTES: usize = 4096;
 
 /// The maximum pause between two operations of a thread.
@@ -79,14 +80,14 @@ struct Thread<'a> {
     log: &'a (dyn Fn(&Event) + Sync),
     number: u32,
     values: u64,
-    /// The values that name the files which this test thread has created in the shared directory that the
-    /// workers list.
+    /// The numbers after which this test thread has named the files that it created for the directory listing
+    /// workload.
     entered: Vec<u64>,
     readers: Vec<File>,
     mapped: Vec<Mapped>,
 }
 
-/// A value at the start of a file, accessed through a shared mapping.
+/// The 64-bit value at the start of a test file, accessed through a `MAP_SHARED` mapping.
 struct Mapped(NonNull<AtomicU64>);
 
 impl Mapped {

@@ -58,7 +58,8 @@ pub struct Nodes {
     nodes: Vec<String>,
 }
 
-/// The locks by callback tag, each with its resource name and the kernel's lock id.
+/// The test's locks in the kernel's DLM, keyed by the tag that their callbacks carry. Each has its resource
+/// name and the kernel's lock id.
 type LockTable = Arc<Mutex<BTreeMap<u64, (String, u32)>>>;
 
 impl Nodes {
@@ -86,7 +87,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// Joins the lockspace and executes commands until `leave`. Returns `false` if the input ends first.
+    /// Makes the kernel's DLM join the test lockspace, and executes the test's commands from `lines` until
+    /// `leave`. Returns `false` if the input ends first.
     fn run_lockspace(&self, lines: &mut impl Iterator<Item = String>) -> anyhow::Result<bool> {
         fs::create_dir(format!("{CLUSTER}/spaces/{LOCKSPACE}"))?;
         let mut control = device("dlm-control")?;

@@ -37,8 +37,8 @@ impl KernelReader {
         Ok(Self { process, to, from })
     }
 
-    /// Mounts the image and reads every directory and file. The image's path must also be visible inside the
-    /// node.
+    /// Has the kernel's GFS2, in User Mode Linux, mount the image `disk` and read every directory and file.
+    /// The path must also be visible inside that User Mode Linux node.
     pub fn read(&mut self, disk: &Path) -> anyhow::Result<()> {
         writeln!(self.to, "{}", disk.display())?;
         let mut reply = String::new();

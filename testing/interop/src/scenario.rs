@@ -10,13 +10,14 @@ use crate::subprocess;
 
 /// One test, which runs on its suite's shared context `C`.
 pub struct Scenario<C> {
-    /// The name that is printed and that `--only` matches.
+    /// The test scenario's name, which is printed with its result and which `--only` matches.
     pub name: &'static str,
     /// Whether `--quick` selects the scenario. The automated tests run only such scenarios.
     pub quick: bool,
     /// The prerequisites, without which the scenario is skipped.
     pub needs: &'static [Need],
-    /// The test. An error is a failure.
+    /// The body of the test scenario, which gets its suite's shared context. The scenario fails if it returns
+    /// an error.
     pub run: fn(&mut C) -> anyhow::Result<()>,
 }
 
@@ -25,20 +26,22 @@ pub struct Scenario<C> {
 pub enum Need {
     /// Root privileges, for mounts, namespaces and devices.
     Root,
-    /// A program in `PATH`, /usr/sbin or /sbin.
+    /// The test scenario needs this program in `PATH`, /usr/sbin or /sbin.
     Program(&'static str),
-    /// An existing file or device.
+    /// The test scenario needs this file or device to exist.
     Path(&'static str),
     /// A program name that the `lockstep` executable must offer.
     Personality(&'static str),
-    /// A prerequisite that is known to be missing. The text explains how to provide it.
+    /// The test scenario needs something that is already known to be missing. The text explains how to
+    /// provide it.
     Absent(&'static str),
-    /// All prerequisites of another list.
+    /// The test scenario needs every prerequisite in this list.
     All(&'static [Need]),
 }
 
 impl Need {
-    /// Describes the prerequisite if it is not met.
+    /// Returns a message that says what is missing, if this machine does not meet this prerequisite of a test
+    /// scenario.
     fn missing(self) -> Option<String> {
         let (is_met, what) = match self {
             Self::Root => (rustix::process::geteuid().is_root(), "not root".to_owned()),
@@ -100,15 +103,16 @@ struct Tally {
     skipped: usize,
 }
 
-/// Formats the summary line.
+/// Formats the numbers of passed, failed and skipped test scenarios as one line.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
     }
 }
 
-/// Runs the selected scenarios in order, and returns whether at least one ran and none failed. `prepare` creates
-/// the context, and is called only if a scenario can run.
+/// Runs the test scenarios that `selection` picks, in order, and returns whether at least one ran and none
+/// failed. `prepare` creates the value that is passed to each of them, and is called only if a scenario can
+/// run.
 pub fn run<'a, C: 'a>(
     scenarios: impl IntoIterator<Item = &'a Scenario<C>>,
     selection: &Selection,

@@ -22,13 +22,16 @@ const PROMPTS: &[&str] = &["fdisk", "mkfs.gfs2"];
 /// Whether the command in a row of the tutorial works in Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RowStatus {
-    /// The tutorial's original command works in Lockstep.
+    /// The command from the original 2013 tutorial works unchanged in Lockstep.
     Works,
-    /// The original command must fail, and the corrected one works.
+    /// The command from the original 2013 tutorial must fail, and the corrected one in docs/tutorial.md must
+    /// work.
     Corrected,
-    /// The feature is not implemented, so the command, if there is one, must fail.
+    /// Lockstep does not implement what this step of the tutorial needs, so its command, if there is one,
+    /// must fail.
     NotYet,
-    /// The original command is impossible in user space. Its replacement, if there is one, works.
+    /// The command from the original 2013 tutorial cannot work in user space. Its replacement in
+    /// docs/tutorial.md, if there is one, must work.
     Cannot,
     /// This step of the tutorial is unnecessary in Lockstep and is skipped.
     NotNeeded,
@@ -40,7 +43,7 @@ pub type Line = String;
 /// A row of the tutorial's tables.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The row's line number in the document, for messages.
+    /// The line number of this table row in docs/tutorial.md, for error messages.
     pub number: usize,
     /// The `###` heading that precedes the row in the tutorial, or an empty string.
     pub chapter: String,
@@ -49,15 +52,17 @@ pub struct Row {
     pub place: String,
     /// The command of the 2013 tutorial. `None` if it has none or only opens an editor.
     pub original: Option<Line>,
-    /// The command to run in Lockstep, if there is one.
+    /// The command that this table row of docs/tutorial.md runs in Lockstep, if there is one.
     pub command: Option<Line>,
     pub status: RowStatus,
-    /// The notes column of the tutorial's row, which can name expected output.
+    /// The notes column of this table row in docs/tutorial.md, which can quote output that the command must
+    /// print.
     pub notes: String,
 }
 
 impl Row {
-    /// Returns the servers in which the command runs. Empty for `cloud`.
+    /// Returns the names of the servers in which this row of the tutorial runs its command. Empty if its
+    /// "where" column says `cloud`, which stands for the host.
     pub fn servers(&self) -> Vec<&str> {
         match GROUPS.iter().find(|(name, _)| *name == self.place) {
             Some((_, servers)) => servers.to_vec(),
@@ -87,9 +92,9 @@ impl Row {
 /// A command of the tutorial, with the answers to its prompts.
 #[derive(Debug)]
 pub struct Step<'a> {
-    /// The row of the tutorial's table that contains the command.
+    /// The table row of docs/tutorial.md that contains this step's command.
     pub row: &'a Row,
-    /// The answers to the command's prompts, for its stdin.
+    /// The text to pass to the tutorial command's stdin, which answers its interactive prompts.
     pub answers: String,
     /// The strings that the command's output must contain, from its own row of the tutorial and the rows that
     /// answer its prompts.
@@ -140,7 +145,7 @@ pub fn parts() -> Vec<Vec<Row>> {
     parts
 }
 
-/// Returns the code blocks by name, which follows `sh` on the opening fence.
+/// Returns the named shell code blocks of a Markdown text. A block's name follows `sh` on its opening fence.
 fn blocks(text: &str) -> BTreeMap<&str, Line> {
     let mut blocks = BTreeMap::new();
     for block in text.split("\n```sh ").skip(1) {

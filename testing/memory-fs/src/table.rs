@@ -10,7 +10,7 @@ use fuse::abi::ROOT_ID;
 use crate::entries::Entries;
 use crate::node::{Body, Node, State};
 
-/// Number of independently locked parts of the table, to reduce contention.
+/// Number of independently locked parts of the inode table, to reduce contention.
 const SHARDS: usize = 64;
 
 type Shard = HashMap<u64, Arc<Node>>;
@@ -40,7 +40,7 @@ impl Table {
     /// Returns the inode with number `ino`.
     ///
     /// # Errors
-    /// ESTALE if it has been dropped.
+    /// ESTALE if the inode no longer exists.
     pub fn get(&self, ino: u64) -> Result<Arc<Node>, Errno> {
         self.read(ino).get(&ino).cloned().ok_or(Errno::STALE)
     }
@@ -67,7 +67,7 @@ impl Table {
         }
     }
 
-    /// The number of inodes in the table.
+    /// The number of inodes that exist in this in-memory file system.
     pub fn len(&self) -> u64 {
         (0..SHARDS as u64).map(|shard| self.read(shard).len() as u64).sum()
     }

@@ -17,7 +17,8 @@ pub enum Found {
     Nothing,
     /// The block holds one complete test write, which this number (its stamp) identifies.
     Stamp(u64),
-    /// A torn, misplaced or otherwise invalid block.
+    /// The disk block holds neither zeroes nor one complete test write: it is torn, belongs at another
+    /// address, or is otherwise corrupt.
     Torn,
 }
 

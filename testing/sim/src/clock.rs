@@ -21,7 +21,7 @@ impl Clock {
         Self { world, permille }
     }
 
-    /// Returns the node's local time.
+    /// Returns the time as this simulated node sees it, including its clock's drift.
     pub fn now(&self) -> Instant {
         Instant(self.world.get() * self.permille / EVEN)
     }

@@ -44,11 +44,11 @@ enum InFlight {
 pub enum Kind {
     /// A read of data or metadata.
     Read,
-    /// A write or zeroing of user data.
+    /// A write or zeroing in the simulated disk's data area, as opposed to DRBD's metadata.
     Write,
-    /// A write of metadata.
+    /// A write to DRBD's metadata on the simulated disk.
     Meta,
-    /// A flush of the write cache.
+    /// A flush of the simulated disk's write cache.
     Flush,
 }
 
@@ -66,7 +66,7 @@ impl Kind {
 /// The fault injection settings of a disk.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// The number of operations in 10,000 that fail at random.
+    /// How many of every 10,000 operations on the simulated disk fail at random.
     pub per_10000: u64,
     /// Makes the simulated disk fail its next operations of one kind: the kind, and how many of them fail.
     pub next: Option<(Kind, u32)>,
@@ -87,7 +87,8 @@ impl Failures {
     }
 }
 
-/// The part of the cached writes that survives a power cut.
+/// What survives a power cut of the simulated disk's cached writes: nothing, everything, a random choice of
+/// whole writes, or a random choice of sectors.
 #[derive(Clone, Copy)]
 enum Survival {
     Nothing,
@@ -105,7 +106,7 @@ pub struct Disk {
     in_flight: BTreeMap<u64, (Kind, InFlight)>,
     submitted: u64,
     completed: u64,
-    /// The disk's size, shared with the node's driver.
+    /// The simulated disk's size, shared with the code that runs the node's DRBD engine.
     pub size_bytes: Rc<Cell<u64>>,
     pub failures: Failures,
 }
@@ -125,12 +126,14 @@ impl Disk {
         }
     }
 
-    /// Returns the visible content of all sectors.
+    /// Returns all sectors of the simulated disk as a read would see them, including writes that are only in
+    /// its volatile cache.
     pub fn sectors(&self) -> &[Sector] {
         self.visible.sectors()
     }
 
-    /// Reads the visible content at a byte offset, without delay or faults.
+    /// Reads the simulated disk at a byte offset, including writes that are only in its volatile cache,
+    /// without delay or injected faults.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) {
         self.visible.read(offset, bytes);
     }
@@ -151,7 +154,7 @@ impl Disk {
         }
     }
 
-    /// Returns the number of operations in flight.
+    /// Returns the number of operations that were submitted to the simulated disk and have not completed.
     pub fn busy(&self) -> usize {
         self.in_flight.len()
     }
@@ -218,8 +221,8 @@ impl Disk {
         self.unflushed.push(change);
     }
 
-    /// Completes all writes in flight without FUA and without notification, as happens when only the daemon
-    /// dies.
+    /// Applies all writes in flight to the simulated disk, ignoring FUA and reporting no completions, as
+    /// happens when the daemon dies but the machine keeps running.
     pub fn abandon(&mut self) {
         for (_, op) in std::mem::take(&mut self.in_flight).into_values() {
             self.complete(change_of(op).map(|change| Change { forced: false, ..change }));
@@ -242,7 +245,8 @@ impl Disk {
     }
 }
 
-/// Returns the change that an operation makes, or `None` for reads and flushes.
+/// Returns the sectors that a write or zeroing on the simulated disk changes, with their new content, or
+/// `None` for reads and flushes.
 fn change_of(op: InFlight) -> Option<Change> {
     let sector = |offset: u64| offset / SECTOR as u64;
     let (offset, content, forced) = match op {

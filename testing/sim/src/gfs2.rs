@@ -20,7 +20,8 @@ type World = world::World<Stack>;
 /// The node counts from which a simulation run draws its cluster size. Small clusters are more likely.
 const SIZES: [u32; 12] = [2, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5];
 
-/// Occasional large clusters: one seed in as many as the first value draws its node count from the array.
+/// Makes an occasional simulation run use a large cluster: one seed in `LARGE.0` draws its node count from
+/// `LARGE.1`.
 const LARGE: (u64, [u32; 4]) = (100, [6, 8, 12, 16]);
 
 /// Runs the simulation for one seed. With `tracing`, it prints every event.

@@ -25,7 +25,7 @@ impl Screen {
         Self { is_terminal: std::io::stdout().is_terminal() && !dumb, has_bar: Cell::new(false) }
     }
 
-    /// Whether lines can be redrawn.
+    /// Whether the demo's stdout is a terminal, on which a progress line can be redrawn.
     pub fn is_terminal(&self) -> bool {
         self.is_terminal
     }

@@ -132,7 +132,8 @@ impl<'a> Story<'a> {
         self.side_by_side([line, line]).map(drop)
     }
 
-    /// Shows and runs one command in each server concurrently. Identical output is shown once.
+    /// Prints and concurrently runs one command in each of the demo's two DRBD servers, and returns their
+    /// outputs. Identical output is printed once.
     fn side_by_side(&self, lines: [&str; 2]) -> anyhow::Result<[String; 2]> {
         self.screen.typed("drbd0#", lines[0]);
         match lines[1].split_once('\n') {

@@ -5,11 +5,11 @@ use anyhow::Context;
 /// One of the tutorial's two DRBD servers.
 #[derive(Clone, Copy, Debug)]
 pub struct Server {
-    /// The host name, which is also the name of its volume.
+    /// The host name of this demo server, which is also the name of the virtual disk attached to it.
     pub name: &'static str,
-    /// The device to which the volume is attached.
+    /// The device path under which this demo server sees its virtual disk.
     pub disk: &'static str,
-    /// The partition that is DRBD's backing device.
+    /// The partition of this demo server's virtual disk that DRBD uses as its backing device.
     pub partition: &'static str,
 }
 

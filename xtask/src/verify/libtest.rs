@@ -3,7 +3,7 @@
 use super::junit::{TestCase, skip_reason};
 use super::tally::Outcome;
 
-/// The test cases of a run over several binaries.
+/// Extracts the test cases from the output of a `cargo test` run, which may cover several test binaries.
 pub fn test_cases(lines: &[String]) -> Vec<TestCase> {
     let mut cases: Vec<TestCase> = Vec::new();
     let mut begin = 0;

@@ -65,7 +65,8 @@ pub fn findings(unpacked: &UnpackedCib) -> impl Iterator<Item = String> {
     })
 }
 
-/// Whether no operation is running and none is due, apart from those that wait for fencing.
+/// Whether the cluster is idle: it has a coordinator, no resource operation is running, and none is due,
+/// apart from starts and promotions that wait for fencing.
 pub fn is_settled(status: &Status) -> bool {
     let Ok(cib) = cib(status) else { return false };
     let is_idle =

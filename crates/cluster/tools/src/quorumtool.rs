@@ -105,7 +105,8 @@ mod tests {
 
     use super::{members, quorum};
 
-    /// The output of Corosync 3.1.7 on the first of two nodes, when the second has never joined.
+    /// The output of Corosync 3.1.7's `corosync-quorumtool` on the first of two nodes, when the second has
+    /// never joined.
     const ALONE: &str = include_str!("../tests/alone.txt");
 
     #[test]

@@ -32,7 +32,8 @@ fn escaped(text: &str) -> String {
     escape(text, Style::Quotes)
 }
 
-/// Writes an element. `tag` is its name followed by its attributes.
+/// Writes an XML element whose content the callback writes. `tag` is the element's name followed by its
+/// attributes.
 fn element(out: &mut Indented, tag: &str, content: impl FnOnce(&mut Indented)) {
     let name = tag.split(' ').next().unwrap_or(tag);
     out.between(format_args!("<{tag}>"), format_args!("</{name}>"), content);

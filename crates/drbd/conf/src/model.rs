@@ -10,7 +10,7 @@ use super::options::{OptionDef, Section};
 /// A word or quoted string of the configuration, with its position.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Word {
-    /// The text, without quotes and escapes.
+    /// The word as it stands in drbd.conf, with its quotes removed and its escapes resolved.
     pub text: String,
     pub span: Span,
 }
@@ -105,7 +105,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Creates a volume without any statements.
+    /// Creates a drbd.conf volume that has no device, disk or meta-data statements yet. `is_implicit` means
+    /// that it has no `volume` section of its own.
     pub fn new(number: u16, is_implicit: bool, span: Span) -> Self {
         Self {
             number,
@@ -188,7 +189,7 @@ pub enum HostSelector {
 /// One `on`, `floating` or `stacked-on-top-of` section.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// The form of the section's header.
+    /// Whether this is an `on`, a `floating` or a `stacked-on-top-of` section of drbd.conf.
     pub selector: HostSelector,
     /// The host names. A floating section has its address here; a stacked one has the lower resource's hosts.
     pub names: Vec<Word>,
@@ -198,12 +199,13 @@ pub struct Host {
     pub volumes: Vec<Volume>,
     /// The host's own `options` section.
     pub options: Vec<Setting>,
-    /// The position of the section's header.
+    /// The position of this host section's header, such as `on alice`, in the configuration file.
     pub span: Span,
 }
 
 impl Host {
-    /// Whether the section applies to `node`.
+    /// Whether this host section of drbd.conf applies to `node`. A `floating` section applies if its address
+    /// is `node` or belongs to this machine; any other if it lists that host name.
     pub fn applies_to(&self, node: &str) -> bool {
         match (&self.selector, &self.address) {
             (HostSelector::Floating, Some(address)) => address.written == node || address.is_local(),
@@ -216,7 +218,8 @@ impl Host {
         matches!(self.selector, HostSelector::StackedOn(_))
     }
 
-    /// Whether `--peer WORD` selects this section: by host name, or by address if it is floating.
+    /// Whether drbdadm's `--peer WORD` selects this host section of drbd.conf: by host name, or by address if
+    /// it is a `floating` section.
     fn is_called(&self, word: &str) -> bool {
         match (&self.selector, &self.address) {
             (HostSelector::Floating, Some(address)) => address.written == word,
@@ -224,7 +227,7 @@ impl Host {
         }
     }
 
-    /// The host names, separated by spaces.
+    /// The host names of this drbd.conf host section, separated by spaces.
     pub fn names_text(&self) -> String {
         self.names.iter().map(|name| name.text.as_str()).collect::<Vec<_>>().join(" ")
     }
@@ -273,7 +276,7 @@ impl Resource {
 /// A parsed configuration, including all files that it includes.
 #[derive(Debug)]
 pub struct Config {
-    /// The text of the files, for diagnostics.
+    /// The text of drbd.conf and the files that it includes, kept for error messages.
     pub sources: Sources,
     pub global: Global,
     /// The `common` section, if there is one.

@@ -79,7 +79,8 @@ impl ResourceRecord {
         }
     }
 
-    /// Converts the record to the form that `drbdsetup show` receives.
+    /// Converts the saved configuration of a DRBD resource to the form that the daemon sends to `drbdsetup
+    /// show`.
     pub fn configuration(&self) -> Configuration {
         let disk = |attach: &Command| match attach {
             Command::Attach { disk, meta_disk, meta_index, options, .. } => Some(ConfiguredDisk {
@@ -134,7 +135,8 @@ impl ResourceRecord {
     }
 }
 
-/// The inherited descriptors of one minor's frontends, each with the record needed to resume it.
+/// The descriptors through which one DRBD minor is exported (FUSE session, loop device and NBD socket), as
+/// inherited from the previous worker process. Each comes with the serialized state needed to resume it.
 #[derive(Debug)]
 pub struct InheritedFrontends {
     /// The hand-over record and the /dev/fuse descriptor of the minor's FUSE session.
@@ -196,7 +198,8 @@ impl HandoverStore {
         self.with_supervisor(Supervisor::cancel_stop);
     }
 
-    /// Stores a resource's configuration for the next worker.
+    /// Saves a DRBD resource's configuration in the supervisor process, so that the next worker process can
+    /// restore it after a crash or an upgrade.
     pub fn store_resource(&self, resource: &ResourceRecord) {
         match serde_json::to_vec(resource) {
             Ok(bytes) => self.store(&format!("resource/{}", resource.name), &bytes, &[]),

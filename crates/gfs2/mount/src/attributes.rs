@@ -85,9 +85,9 @@ pub fn changes(setattr: &SetattrIn, now: Timestamp) -> AttributeChanges {
 
 /// Maps one chattr(1) flag to the dinode flags of files and of directories.
 struct Flag {
-    /// The flag's `FS_*_FL` bit in linux/fs.h.
+    /// The `FS_*_FL` bit of this chattr(1) flag in linux/fs.h.
     bit: u32,
-    /// The flag's `FS_XFLAG_*` bit, or 0 if it has none.
+    /// The `FS_XFLAG_*` bit of this chattr(1) flag in linux/fs.h, or 0 if it has none.
     xflag: u32,
     of_file: Flags,
     of_directory: Flags,

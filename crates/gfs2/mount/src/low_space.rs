@@ -22,7 +22,8 @@ use fuse::{Call, Device, Errno, Notifier};
 use gfs2_fs::{Error, FileSystem};
 use rustc_hash::FxHashMap;
 
-/// The file handle that marks a file as written through the writeback cache.
+/// The FUSE file handle (`fh`) that OPEN returns for a file whose writes go through the kernel's writeback
+/// cache, so that later requests on it can be recognized.
 const WRITEBACK_HANDLE: u64 = 1;
 
 /// The kernel lets dirty pages use about one fifth of the memory.
@@ -51,7 +52,8 @@ pub struct LowSpace {
     enforces_quotas: AtomicBool,
     /// Sends deferred GETATTR requests to a thread outside the FUSE server; `None` once the mount has ended.
     deferred: Mutex<Option<Sender<Call>>>,
-    /// The error of each inode's refused writeback, until it is reported.
+    /// For each inode whose cached writes the file system has refused, for example with ENOSPC, the error
+    /// that has yet to be reported to the application.
     refused: Mutex<FxHashMap<u64, Errno>>,
 }
 
@@ -131,8 +133,9 @@ impl LowSpace {
         let _ = self.notifier.invalidate_inode(node, -1, 0);
     }
 
-    /// Returns whether this GETATTR precedes a cached write while space is low, and so must wait for
-    /// writeback.
+    /// Returns whether this GETATTR must wait until the kernel has written back the file's dirty pages. That
+    /// is so if free space is low and the file is written through the writeback cache: the kernel then sends
+    /// GETATTR before each write(2), which is the chance to report ENOSPC.
     pub fn must_defer(&self, fs: &FileSystem, getattr: &GetattrIn) -> bool {
         self.has_writeback_cache
             && getattr.getattr_flags & GETATTR_FH != 0

@@ -21,9 +21,10 @@ pub enum StatisticsQuery {
     Busiest {
         /// The ranking, as a `gf1_cli_top_op`. 0 clears all rankings.
         with: u32,
-        /// The maximum number of files to list.
+        /// The maximum number of files that `volume top` lists for a brick (`list-cnt`).
         files_max: u32,
-        /// The block size in bytes and the block count, to also measure disk throughput.
+        /// The block size in bytes and the block count, if `volume top` should also measure the throughput of
+        /// each brick's disk.
         blocks: Option<(u32, u32)>,
     },
 }
@@ -37,21 +38,23 @@ pub struct BrickStatistics {
     /// The requested `volume profile` statistics: the cumulative ones, those of the current interval, or
     /// both.
     pub periods: Vec<Period>,
-    /// The current number of open files, the maximum, and the time of the maximum.
+    /// For `volume top`: the number of files open on the brick now, the highest number so far, and when that
+    /// was reached.
     pub open_files: Option<(u64, u64, String)>,
-    /// The ranked files, highest first.
+    /// The brick's busiest files for `volume top`, the busiest first.
     pub busiest: Vec<TopFile>,
-    /// The throughput in MB/s and the duration in microseconds, if the disk was measured.
+    /// For `volume top`: the throughput of the brick's disk in MB/s and the duration of that measurement in
+    /// microseconds, if it was measured.
     pub speed: Option<(f64, f64)>,
 }
 
 /// One row of `volume top`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct TopFile {
-    /// A call count, or a throughput in MB/s.
+    /// The figure by which `volume top` ranks this file: a number of calls, or a throughput in MB/s.
     pub value: u64,
-    /// The file's path in the volume.
+    /// The path of a file that `volume top` lists, within its GlusterFS volume.
     pub path: String,
-    /// When the value was recorded, in seconds and microseconds since the epoch.
+    /// When this file's `volume top` figure was recorded, in seconds and microseconds since the Unix epoch.
     pub at: (i64, i64),
 }

@@ -18,7 +18,7 @@ pub struct OpenFile {
     /// The brick's descriptor, as opposed to the number that the client uses.
     pub fd: Fd,
     pub is_directory: bool,
-    /// Serializes listings, which move the descriptor's position.
+    /// Serializes the READDIR calls on this open directory, because each moves the descriptor's position.
     pub listing: Mutex<()>,
 }
 
@@ -100,7 +100,8 @@ impl OpenInodes {
         all.files = OpenFileCount { current: all.files.current, ..OpenFileCount::default() };
     }
 
-    /// Keeps the link in `.glusterfs/unlink` until the inode's last descriptor is closed.
+    /// Keeps an unlinked inode's hard link in `.glusterfs/unlink` until its last descriptor is closed. If the
+    /// inode is not open, `parked` is dropped at once.
     pub fn park(&self, gfid: Gfid, parked: ParkedLink) {
         let mut all = self.state();
         if all.by_gfid.contains_key(&gfid) {
@@ -186,7 +187,8 @@ impl FdTable {
         self.all().get(number).cloned().flatten().ok_or(Errno::BADF)
     }
 
-    /// Closes a descriptor number or alias and returns its file.
+    /// Removes an open file from this client's descriptor table and returns it. `number` is either the
+    /// descriptor number that the brick assigned, or one that the client chose for a deferred OPEN.
     pub fn remove(&self, number: i64, opened: &OpenInodes) -> Result<Arc<OpenFile>> {
         let number = self.aliases().remove(&number).unwrap_or(Ok(number))?;
         let number = usize::try_from(number).map_err(|_| Errno::BADF)?;

@@ -30,7 +30,8 @@ pub struct Pool {
     /// Incremented with each change of the pool-wide options (`global-option-version`).
     #[serde(default)]
     pub options_version: u32,
-    /// The store has been handed back to GlusterFS's `glusterd`. Every change except `Adopt` is refused.
+    /// `gluster hand-back` has returned the pool's configuration files to upstream's `glusterd`. Every change
+    /// is refused until `gluster adopt`.
     #[serde(default)]
     pub is_handed_back: bool,
     /// The `operating-version` of a pool that was taken over from GlusterFS. Servers that join store the same
@@ -49,7 +50,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The primary name, or an empty string if the peer has none.
+    /// The server's first host name or address, or an empty string if it has none.
     pub fn name(&self) -> &str {
         self.names.first().map_or("", String::as_str)
     }

@@ -66,7 +66,8 @@ pub struct Options {
     pub inodes_max: usize,
 }
 
-/// An open file or directory, and the graph in which it is open.
+/// An open file or directory, and the translator graph in which it was opened, which may have been replaced
+/// since.
 struct Open<T> {
     volume: Arc<Volume>,
     handle: T,
@@ -85,7 +86,7 @@ pub struct Handler {
     connections: Arc<BrickConnections>,
     nodes: Arc<Nodes>,
     kernel: Arc<KernelCache>,
-    /// Counts the kernel's requests.
+    /// Statistics about the FUSE requests that the kernel has sent to this mount.
     pub traffic: Traffic,
     files: HandleTable<Open<Arc<Handle>>>,
     directories: HandleTable<Open<DirStream>>,
@@ -101,8 +102,8 @@ pub struct Handler {
     can_restart: bool,
     /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
     can_map_uncached: bool,
-    /// Nodes that may have cached pages which no lease recall will drop, with the file size at their last
-    /// read if known.
+    /// The FUSE node IDs of files that may have cached pages which no lease recall will drop, each with the
+    /// file's size at its last read if known.
     unleased_pages: Mutex<rustc_hash::FxHashMap<u64, Option<u64>>>,
     options: Options,
     groups: Mutex<HashMap<u32, (Instant, Vec<u32>)>>,
@@ -113,8 +114,8 @@ fn to_fuse_errno(errno: gluster_client::Errno) -> Errno {
 }
 
 impl Handler {
-    /// Creates the handler. `root` is the mount's root directory; a successor passes `None` and restores it
-    /// from `store`.
+    /// Creates the FUSE file system of a GlusterFS mount. `root` is the mount's root directory. A process
+    /// that takes over a running mount passes `None`, and the root is restored from `store`.
     pub fn new(
         connections: &Arc<BrickConnections>,
         volume: Arc<Volume>,

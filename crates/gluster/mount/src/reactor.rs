@@ -37,7 +37,8 @@ pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
 
 /// A descriptor that the reactor watches with epoll.
 pub trait Source: AsFd + Send + Sync {
-    /// Called when the descriptor is readable, or writable if that was requested.
+    /// Called on the event loop's thread when this descriptor is readable, or writable if
+    /// `Reactor::watch_writable` asked for that. `start` spawns a task on that thread.
     fn ready(self: Arc<Self>, start: Start<'_>);
 
     /// Called after [`Reactor::flush_soon`] once all tasks are idle, to send what they have queued in one
@@ -117,7 +118,8 @@ impl Reactor {
         Ok(())
     }
 
-    /// Sets whether a watched source is also called when it is writable.
+    /// Sets whether the event loop calls `Source::ready` when the descriptor `source` is writable, in
+    /// addition to when it is readable.
     pub fn watch_writable(&self, source: &impl Source, is_wanted: bool) {
         let flags = if is_wanted { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
         // This fails only if the source is no longer watched.
@@ -130,7 +132,8 @@ impl Reactor {
         drop(removed);
     }
 
-    /// Schedules one call of [`Source::flush`].
+    /// Makes the event loop call [`Source::flush`] once, when all tasks are idle, so that what they have
+    /// queued on `source` is sent in one batch.
     pub fn flush_soon(&self, source: Arc<dyn Source>) {
         locked(&self.registrations).to_flush.push(source);
         self.notify();

@@ -22,11 +22,11 @@ const OUTBOX_BYTES_BUSY: usize = 4 << 20;
 /// The outcome of an attempt to read one RPC record from a client's connection.
 #[derive(Debug)]
 pub(super) enum Received {
-    /// A complete record, and whether more input may already be waiting.
+    /// A complete RPC record from the client, and whether more input may already be waiting.
     Record(Vec<u8>, bool),
-    /// No complete record is available to this thread yet.
+    /// No complete RPC record has arrived yet, or another thread is reading the client's socket.
     Nothing,
-    /// The connection must be closed, with the reason unless the client closed it normally.
+    /// The client's connection must be closed. Holds the reason, unless the client closed it normally.
     End(Option<String>),
 }
 
@@ -34,13 +34,13 @@ pub(super) enum Received {
 /// any thread may send.
 #[derive(Debug)]
 pub struct Connection<S> {
-    /// An identifier that the server never reuses.
+    /// Identifies this client connection. The RPC server never reuses an identifier.
     pub id: u64,
     /// The client's address; `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
     /// Set by the service once the client has identified itself. This lifts the lower limit on record size.
     pub is_identified: AtomicBool,
-    /// The service's state for this client, set before the first call.
+    /// The state that the RPC service keeps for this client, set before the client's first call.
     pub session: std::sync::OnceLock<S>,
     socket: OwnedFd,
     inbox: Mutex<Inbox>,
@@ -52,7 +52,8 @@ pub struct Connection<S> {
     /// Total bytes received, including record marks.
     received: AtomicU64,
     sent: AtomicU64,
-    /// A reference count: one for each running call, and one while the connection is open.
+    /// The number of references to this connection: one for each running RPC call, and one while it is open.
+    /// The service is told of the disconnect when the last is dropped.
     pub(super) refs: AtomicU32,
 }
 
@@ -84,7 +85,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// The state that `Service::connected` created for this client.
+    /// The state that the RPC service created for this client in `Service::connected`.
     pub fn session(&self) -> &S {
         self.session.get().expect("set before the first call")
     }
@@ -94,8 +95,9 @@ impl<S> Connection<S> {
         (self.received.load(Ordering::Relaxed), self.sent.load(Ordering::Relaxed))
     }
 
-    /// Reads until a record is complete or the socket is drained. `spare` is a buffer to reuse. `has_ended`
-    /// means that epoll has reported a hang-up.
+    /// Reads from the client until an RPC record is complete or the socket is drained. `spare` is a buffer to
+    /// reuse. `has_ended` means that epoll has reported a hang-up. `unidentified_bytes_max` limits the record
+    /// size until the client has identified itself.
     pub(super) fn receive(
         &self,
         spare: &mut Vec<u8>,
@@ -165,8 +167,8 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Sends a record made of at most three parts, without blocking. Bytes that do not fit in the socket are
-    /// queued.
+    /// Sends the client an RPC record that is the concatenation of at most three `parts`, without blocking.
+    /// Bytes that do not fit in the socket are queued.
     pub fn send(&self, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.sent.fetch_add((MARK_BYTES + length) as u64, Ordering::Relaxed);

@@ -149,7 +149,8 @@ impl<S: Service> Server<S> {
         });
     }
 
-    /// Makes every thread exit after its current call. Does not wait for them.
+    /// Makes every thread of the RPC server exit once it has finished the call that it is executing. Does not
+    /// wait for them.
     pub fn shutdown(&self) {
         self.is_stopping.store(true, Ordering::Release);
         // The eventfd is never read, so it stays ready and wakes every thread in turn.

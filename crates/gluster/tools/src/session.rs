@@ -15,7 +15,7 @@ pub enum Failure {
     Cancelled,
     /// A message for standard output, where upstream prints connection errors.
     Stdout(String),
-    /// A message for standard error.
+    /// The `gluster` command failed with this message, which goes to standard error.
     Refused(String),
     /// A syntax error, with an optional explanation. The command's usage follows it.
     Usage(String),

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// How often the deadline and signals are checked.
+/// How often `lockstep bundle`, while it waits for a child process, checks whether the time limit has passed
+/// or a signal has arrived.
 const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 
 pub struct Runner {
@@ -29,8 +30,8 @@ impl Runner {
         self.interruption().map_or(Ok(()), |_| Err(io::Error::other("interrupted; nothing was written")))
     }
 
-    /// Runs a command within the time and size limits. Returns its standard output and error together, and
-    /// its exit status.
+    /// Runs a command for `lockstep bundle`, and kills it if it takes too long or prints more than
+    /// `bytes_max`. Returns its standard output and error together, and its exit status.
     pub fn run(&self, command: Command, bytes_max: usize) -> (String, io::Result<ExitStatus>) {
         let mut output = Vec::new();
         let status = self.check().and_then(|()| spawn(command)).and_then(|(mut child, pipe)| {

@@ -28,7 +28,8 @@ const PROGRAMS: &[(&str, &str)] = &[
 /// The files that make a lab server look like one of the tutorial's distributions instead of Debian.
 #[derive(Debug)]
 pub struct Distribution {
-    /// Paths and contents. They are written on a server's first boot and can be edited afterwards.
+    /// The path and contents of each file that imitates the distribution in a container of the test lab. They
+    /// are written on the container's first boot and can be edited afterwards.
     pub files: &'static [(&'static str, &'static str)],
 }
 

@@ -190,13 +190,14 @@ pub fn unmount_disks() {
     unmount_where(|mount| mount.device.0 != 0);
 }
 
-/// Unmounts everything except the server's base mounts and overlays.
+/// Unmounts everything in this container of the test lab, except overlay file systems and the mounts that it
+/// booted with, such as /, /proc and /dev.
 fn unmount_all() {
     unmount_where(|mount| mount.kind != "overlay");
 }
 
-/// Unmounts the selected mounts, newest first, sparing the base mounts. Repeats until a pass makes no
-/// progress.
+/// Unmounts the mounts for which `chosen` is true, newest first, but never those that this container of the
+/// test lab booted with, such as /, /proc and /dev. Repeats until a pass makes no progress.
 fn unmount_where(chosen: impl Fn(&Mount) -> bool) {
     let base =
         ["/", "/proc", "/sys", "/dev", "/dev/pts", "/dev/shm", "/run", root::PROGRAM, "/var/lib/lockstep"];

@@ -185,7 +185,8 @@ fn complete_boot(
     events::append(lab, EventKind::Boot, &[&server.name])
 }
 
-/// Reads a line from init. Any line other than `word` is an error message.
+/// Reads a line from the init process of a booting container of the test lab. Any line other than `word` is
+/// returned as an error message.
 fn expect(channel: &mut BufReader<UnixStream>, word: &str) -> Result<()> {
     let mut line = String::new();
     channel.read_line(&mut line).context(|| format!("wait for {word:?} from the server's init"))?;

@@ -40,7 +40,8 @@ pub fn open_and_send(namespaces: &OwnedFd, caller: &UnixStream) -> io::Result<()
     Ok(())
 }
 
-/// Receives the pseudo-terminal's master from the child. Fails if the child exits first.
+/// Receives over the socket `command` the master side of the pseudo-terminal that a child process has opened
+/// inside a container of the test lab. Fails if the child exits first.
 pub fn receive(command: &UnixStream) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);

@@ -20,7 +20,8 @@ impl Host {
         Self::at(Path::new("/"))
     }
 
-    /// The host whose /proc, /dev and programs are below `root`.
+    /// Describes a machine for lint to check, whose /proc, /dev and programs are looked up below `root`
+    /// instead of /.
     pub fn at(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }
@@ -41,7 +42,7 @@ impl Host {
         self.path(path).try_exists().is_ok_and(|exists| !exists)
     }
 
-    /// Whether a path is known not to be an executable file.
+    /// Whether `path` is certainly missing, a directory or not executable on the machine that lint checks.
     pub(crate) fn lacks_program(&self, path: &str) -> bool {
         let is_unusable = |file: fs::Metadata| file.is_dir() || file.permissions().mode() & 0o111 == 0;
         self.lacks(path) || fs::metadata(self.path(path)).is_ok_and(is_unusable)

@@ -112,7 +112,8 @@ impl Siege {
         Ok(request)
     }
 
-    /// Requests a URL; each redirect is a transaction of its own.
+    /// Fetches `url` for the HTTP load test, following redirects unless they are disabled. The report counts
+    /// each redirect as a request of its own.
     fn visit(&self, client: &mut Client, url: &Uri) -> Result<(), Error> {
         let mut call = Call::new(self.request(url)?)?;
         for _ in 0..=REDIRECTS_MAX {

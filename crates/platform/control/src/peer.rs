@@ -10,7 +10,7 @@ use crate::role::Role;
 /// because a hung name service must not lock root out of a storage daemon.
 const GROUP_FILE: &str = "/etc/group";
 
-/// A client that has been granted a role.
+/// A client of a daemon's control socket, with the access role that it has been granted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Peer {
     /// The process id, or 0 if the client is in a PID namespace that the daemon cannot see.
@@ -21,11 +21,12 @@ pub struct Peer {
     pub role: Role,
 }
 
-/// The identity of a connected process, which may have no role.
+/// The identity of a process that has connected to a daemon's control socket, before it is known to have any
+/// access rights.
 pub struct Credentials {
     /// The client's process id, or 0 if it is in another PID namespace.
     pub pid: u32,
-    /// The effective user id.
+    /// The effective user id of the client process when it connected to the control socket.
     pub uid: u32,
     /// The client's access role, or `None` if its user may make no requests.
     pub role: Option<Role>,

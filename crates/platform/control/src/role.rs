@@ -71,7 +71,7 @@ impl fmt::Display for Role {
 /// The access rule for one request. A [`Role`] converts to this.
 #[derive(Clone, Copy, Debug)]
 pub struct Access {
-    /// The lowest role that may make the request.
+    /// The lowest access role that a client of the control socket needs for this request.
     pub role: Role,
     /// Whether other daemons send this request periodically. Such a request is written to the audit log only
     /// when it is refused.

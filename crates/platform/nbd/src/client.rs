@@ -139,8 +139,8 @@ fn exchange(socket: &mut UnixStream, head: &RequestHead, from: &[u8], into: &mut
 }
 
 impl NbdDisk {
-    /// Connects to the server. If it is Lockstep's, all requests of disconnected clients have completed when
-    /// this returns.
+    /// Connects to the NBD server at `path`. If the server is Lockstep's, all requests of its earlier,
+    /// disconnected clients have completed when this returns.
     ///
     /// # Errors
     /// If no NBD server listens at `path`.
@@ -219,7 +219,8 @@ impl NbdDisk {
         Err(last)
     }
 
-    /// The offset and length of the block-aligned range that covers the given bytes.
+    /// Widens `len` bytes at `offset` to the alignment that the NBD server requires, and returns the new
+    /// offset and length.
     fn blocks_around(&self, offset: u64, len: usize) -> (u64, usize) {
         let start = offset - offset % self.block_bytes;
         (start, ((offset + len as u64).next_multiple_of(self.block_bytes) - start) as usize)

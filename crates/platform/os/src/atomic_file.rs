@@ -11,9 +11,9 @@ pub const DEFAULT_MODE: u32 = 0o666;
 /// What a power cut may do to a replaced file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Durability {
-    /// The file and its directory are synced, so the new contents survive.
+    /// The new file and its directory are synced, so the new contents survive a power cut.
     Synced,
-    /// Nothing is synced, so the file may be old or empty afterwards.
+    /// Nothing is synced, so after a power cut the replaced file may have its old contents or be empty.
     Unsynced,
 }
 
@@ -36,7 +36,8 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates the temporary file, whose path is `target` with its extension replaced by `extension`.
+    /// Starts replacing `target` atomically, by creating a temporary file whose path is `target` with its
+    /// extension replaced by `extension`.
     pub fn create(target: &Path, extension: &str, mode: u32) -> io::Result<Self> {
         let temporary: PathBuf = target.with_extension(extension);
         let file: File =
@@ -49,7 +50,8 @@ impl AtomicFile {
         &mut self.file
     }
 
-    /// Renames the temporary file over the target.
+    /// Completes the atomic replacement by renaming the temporary file over the file that it replaces.
+    /// `durability` decides whether the file and its directory are synced.
     pub fn commit(self, durability: Durability) -> io::Result<()> {
         if durability == Durability::Unsynced {
             return fs::rename(&self.temporary, &self.target);

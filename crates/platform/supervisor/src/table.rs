@@ -25,10 +25,10 @@ pub struct Table<const WORDS: usize> {
     file: File,
     base: *mut [AtomicU64; WORDS],
     capacity: usize,
-    /// One past the highest slot in use.
+    /// One more than the highest index at which a record is stored.
     end: usize,
-    /// The unused slots below the highest one in use. The lowest is reused first, which lets the table
-    /// shrink.
+    /// The unused record indexes below the highest one in use. The lowest is reused first, which lets the
+    /// table shrink.
     free: BTreeSet<usize>,
 }
 
@@ -38,7 +38,7 @@ unsafe impl<const WORDS: usize> Send for Table<WORDS> {}
 impl<const WORDS: usize> Table<WORDS> {
     const RECORD_BYTES: usize = size_of::<[AtomicU64; WORDS]>();
 
-    /// Creates an empty table. `name` appears in /proc/PID/fd.
+    /// Creates an empty table of records in shared memory (a memfd). `name` appears in /proc/PID/fd.
     ///
     /// # Errors
     /// From memfd_create(2) and mmap(2).
@@ -46,7 +46,7 @@ impl<const WORDS: usize> Table<WORDS> {
         Self::inherit(memfd_create(name, MemfdFlags::CLOEXEC)?)
     }
 
-    /// Maps the table that a previous worker left in `fd`.
+    /// Maps the table of records that the daemon's previous worker process left in the memfd `fd`.
     ///
     /// # Errors
     /// From ftruncate(2) and mmap(2).
@@ -77,17 +77,20 @@ impl<const WORDS: usize> Table<WORDS> {
         self.file.set_len(new as u64)
     }
 
-    /// Iterates over the records in use, in slot order.
+    /// Iterates over the records stored in this shared-memory table, each with its position, in ascending
+    /// order of position.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, [u64; WORDS])> {
         (0..self.end).map(|at| (Slot(at), self.get(Slot(at)))).filter(|(_, record)| record[0] != 0)
     }
 
-    /// Reads the record in `slot`. Its first word is 0 if the slot is unused.
+    /// Reads the record at position `slot` of this shared-memory table. Its first word is 0 if no record is
+    /// stored there.
     pub fn get(&self, slot: Slot) -> [u64; WORDS] {
         self.records()[slot.0].each_ref().map(|word| word.load(Acquire))
     }
 
-    /// Stores a record in the lowest free slot. Its first word must not be 0.
+    /// Stores a record at the lowest free position of this shared-memory table, and returns that position.
+    /// The record's first word must not be 0, which marks a free position.
     ///
     /// # Panics
     /// If memory is exhausted.
@@ -104,7 +107,7 @@ impl<const WORDS: usize> Table<WORDS> {
         Slot(at)
     }
 
-    /// Atomically changes one word of a record.
+    /// Atomically sets word number `word` of the record at position `slot` of this shared-memory table.
     pub fn set(&mut self, slot: Slot, word: usize, value: u64) {
         self.records()[slot.0][word].store(value, Release);
     }

@@ -20,11 +20,11 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub struct Scale {
     /// The number of directories, each with [`FILES_PER_DIRECTORY`] small files.
     pub directories: usize,
-    /// The size of the large file.
+    /// The size in MiB of the one large file that the GFS2 benchmark uses.
     pub large_mib: usize,
-    /// A tar archive of a source tree.
+    /// The tar archive of source code that the GFS2 benchmark unpacks as one of its workloads.
     pub tree: PathBuf,
-    /// The number of entries in the archive.
+    /// The number of entries in the tar archive that the GFS2 benchmark unpacks.
     pub tree_files: usize,
 }
 
@@ -60,7 +60,7 @@ impl Scale {
 pub struct Step {
     pub what: &'static str,
     pub unit: &'static str,
-    /// Whether caches are dropped before the workload is measured.
+    /// Whether the benchmark drops the kernel's caches before it measures this workload.
     pub is_cold: bool,
     work: fn(&Path, &Scale) -> anyhow::Result<()>,
     /// The benchmarked file systems on which this workload is not run.
@@ -69,7 +69,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// Whether the result is a throughput rather than a duration.
+    /// Whether this benchmark workload's result is a throughput rather than a duration.
     pub fn is_rate(&self) -> bool {
         self.unit == RATE
     }
@@ -143,7 +143,7 @@ fn create(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     create_files(small_files(directory, scale))
 }
 
-/// Creates each file with 4 KiB of data.
+/// Creates a file with 4 KiB of data at each of `paths`, for the benchmark's small-file workloads.
 pub fn create_files(paths: impl Iterator<Item = PathBuf>) -> anyhow::Result<()> {
     for path in paths {
         File::create(path)?.write_all(&[b'x'; FILE_BYTES])?;
@@ -171,7 +171,7 @@ fn remove(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     fs::remove_dir_all(directory.join("small")).map_err(Into::into)
 }
 
-/// Unpacks the source tree.
+/// A benchmark workload: unpacks the tar archive `scale.tree` into `directory`/tree.
 pub fn untar(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
     let into = directory.join("tree");
     fs::create_dir(&into)?;

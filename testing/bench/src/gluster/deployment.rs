@@ -9,7 +9,7 @@ use super::steps::{COLD, Measure, STEPS, Step};
 use crate::Effort;
 use crate::fio::{self, Target};
 
-/// The number of servers, as in the tutorial.
+/// The number of brick servers in the GlusterFS benchmark, the same as in docs/tutorial.md.
 const SERVERS: usize = 4;
 
 const HEAL_TIME_MAX: Duration = Duration::from_secs(150);
@@ -24,7 +24,7 @@ const RESIDENT_KIB: &str = "grep VmRSS /proc/$pid/status | tr -dc '0-9\\n'";
 /// A file system that the GlusterFS benchmark mounts and measures.
 #[derive(Clone, Copy, Debug)]
 pub enum Contender {
-    /// A local ext4 on the client.
+    /// A local ext4 file system on the benchmark's client machine, for comparison with the GlusterFS volumes.
     Disk,
     /// An in-memory FUSE file system, as a baseline that shows the cost of FUSE alone.
     Floor,
@@ -171,7 +171,8 @@ impl Deployment {
         Ok(self.sum_at_client(RESIDENT_KIB)? / 1024.0)
     }
 
-    /// Runs `command` for each brick process and sums the numbers that it prints.
+    /// Runs the shell command `command` for each brick process of the benchmarked volume, and sums the
+    /// numbers that it prints.
     fn sum(&self, command: &str) -> anyhow::Result<f64> {
         (0..SERVERS).map(|server| total(&self.pool.run(server, &for_each(BRICKS, command))?)).sum()
     }

@@ -36,7 +36,7 @@ const NEEDS: &[Need] = &[
 /// The timeout for any expected event, which is longer than a recovery takes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The node id and address of Lockstep's lock manager.
+/// The node id and IP address with which Lockstep's lock manager joins the kernel DLM nodes in these tests.
 const OURS: (u32, &str) = (3, "172.16.16.5");
 
 const fn scenario(
@@ -138,7 +138,8 @@ impl Kernel {
         self.node.run(&format!("echo '{line}' >/run/orders")).map(drop)
     }
 
-    /// Waits for an unmatched output line with the given prefix, and returns the rest of that line.
+    /// Waits until this kernel DLM test node has printed a line that starts with `prefix` and that no earlier
+    /// call has returned. Returns the rest of that line.
     fn expect_line(&mut self, prefix: &str) -> anyhow::Result<String> {
         let until = Instant::now() + TIMEOUT;
         loop {

@@ -109,7 +109,8 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
     assert!(output.ends_with("said\n"), "{output}");
 }
 
-/// Checks that tshark, if it is installed, finds the same packets.
+/// Checks that tshark, if it is installed, finds exactly `echoes` ICMP packets in the file `capture`, all on
+/// `eth0` of `server`.
 fn wireshark_agrees(capture: &Path, server: &str, echoes: usize) {
     let mut tshark = Command::new("tshark");
     tshark.args(["-r"]).arg(capture).args(["-Y", "icmp", "-T", "fields", "-e", "frame.interface_name"]);

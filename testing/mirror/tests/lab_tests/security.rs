@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// can be recognized.
 const PLANTED: &str = "planted-secret";
 
-/// A control client's greeting, for printf(1).
+/// The bytes with which a client opens a connection to a daemon's control socket, escaped for printf(1).
 const HELLO: &str = r"LKSTPctl\000\001\000\001";
 
 /// The access roles that the test tries, in ascending order. `nothing` is a group that gives no role.

@@ -19,7 +19,7 @@ use crate::world::{MS, S, US};
 /// The index of the witness's machine. Node N runs on machine N.
 const WITNESS_AT: usize = WITNESS as usize;
 
-/// The pause between attempts to fence a machine.
+/// The pause between attempts to fence a simulated machine, in nanoseconds.
 const FENCE_INTERVAL: u64 = 500 * MS;
 
 /// An event in the simulation's queue. `E` is the workload's event type.
@@ -43,11 +43,12 @@ pub enum WorldEvent<E> {
     },
     /// A machine boots, unless it is already running.
     Boots { at: usize },
-    /// A fence agent tries to power off the target's machine.
+    /// A simulated fence agent tries to power off the machine of the node `target`.
     Fences { by: (usize, u64), target: Member },
     /// The fence agent reports success to the node that ran it.
     Fenced { by: (usize, u64), target: Member },
-    /// An event of the workload that runs on the simulated cluster.
+    /// An event that belongs to the software running on top of the simulated cluster, such as GFS2, rather
+    /// than to its membership layer.
     Workload(E),
 }
 
@@ -57,7 +58,8 @@ pub struct World<L: Workload> {
     queue: Queue<WorldEvent<L::Event>>,
     /// The state of the workload that runs on the simulated cluster's membership layer.
     pub workload: L,
-    /// The simulated machines: first that of the witness, then those of the nodes.
+    /// The simulated machines: index 0 is for the cluster's witness, which only votes, and node N runs at
+    /// index N.
     pub machines: Vec<Machine>,
     pub network: Network,
     /// The record on the witness disk, or `None` if the witness is a machine or absent.
@@ -73,7 +75,8 @@ pub struct World<L: Workload> {
     net_rng: Rng,
     /// The random source for the witness disk.
     disk_rng: Rng,
-    /// The random source for everything but the network and the disk.
+    /// The simulation's random number generator for everything but the network and the witness disk, which
+    /// have their own.
     pub rng: Rng,
     /// The invariant violation that ended the run, if any.
     pub fault: Option<String>,

@@ -31,8 +31,9 @@ const STEPS: [Step; 15] = [
     break_connections,
 ];
 
-/// How many token timeouts the simulated cluster may take to converge, finish all work and unmount. It is
-/// multiplied by the node count, because journals are recovered one after another.
+/// How long the simulated cluster may take to converge, finish all work and unmount, in multiples of the
+/// membership's token timeout (Corosync's `token`). It is multiplied by the node count, because journals are
+/// recovered one after another.
 const SETTLE_TOKENS: u64 = 60;
 
 /// Boots the simulated GFS2 cluster and injects random faults. Any invariant violation is left in

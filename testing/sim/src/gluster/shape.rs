@@ -58,14 +58,14 @@ pub struct Shape {
     /// The total number of operations that the simulated applications perform in one run.
     pub steps: u64,
     pub actions: Vec<Action>,
-    /// The number of distinct file names in each directory.
+    /// The number of distinct file names that the simulated applications use in each directory.
     pub names: usize,
     pub faults: Vec<Fault>,
-    /// On average, one in this many modifying calls triggers a fault.
+    /// On average, the simulation injects a fault at one in this many modifying calls.
     pub fault_period: u64,
     /// The longest time for which a simulated fault keeps a brick or connection down, in nanoseconds.
     pub outage: u64,
-    /// Whether the self-heal daemon runs during the workload.
+    /// Whether the simulated self-heal daemon already runs while the applications are working.
     pub heals_early: bool,
 }
 

@@ -15,13 +15,13 @@ use crate::pattern;
 /// Identifies an inode in the test workload's model of the tree.
 pub type Id = u32;
 
-/// The ID of the root directory.
+/// The ID of the root directory in the random test workload's in-memory model of the file tree.
 pub const TOP: Id = 0;
 
 /// The type and content of an inode in the test workload's model of the tree.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// A regular file and its data.
+    /// A regular file, with the data that the test expects it to hold.
     File(Extents),
     /// A directory, with its entries and its parent.
     Directory {
@@ -41,7 +41,8 @@ pub struct Node {
     mode: u32,
     owner: (u32, u32),
     links: u32,
-    /// The modification time, if it was set explicitly and nothing has changed it since.
+    /// The modification time that the test expects, in seconds and nanoseconds. It is known only if it was
+    /// set explicitly and nothing has changed it since.
     mtime: Option<(i64, i64)>,
     /// The chattr(1) flags, as `FS_*_FL` bits.
     flags: u32,
@@ -56,7 +57,7 @@ impl Node {
         Self { body, mode, owner: (0, 0), links, mtime: None, flags: 0, attributes: BTreeMap::new() }
     }
 
-    /// The size of a regular file, or 0 for other types.
+    /// The size in bytes that the test expects if this inode is a regular file, or 0 for other types.
     pub fn size(&self) -> u64 {
         if let Body::File(extents) = &self.body { extents.size() } else { 0 }
     }
@@ -75,12 +76,13 @@ impl Node {
     }
 }
 
-/// The expected state of the tree: all inodes, and the files held open.
+/// An in-memory model of the directory tree that the random test workload modifies, which predicts the result
+/// of each operation. It has all inodes, and the files that the workload keeps open.
 #[derive(Clone, Debug)]
 pub struct Model {
     nodes: HashMap<Id, Node>,
     next: Id,
-    /// The files held open, in the order in which they were opened.
+    /// The files that the random test workload keeps open, in the order in which it opened them.
     held: Vec<Id>,
 }
 
@@ -100,7 +102,7 @@ impl Model {
         self.nodes.get_mut(&id).expect("numbers come from the tree")
     }
 
-    /// The entries of a directory, or `None` for other types.
+    /// The entries that the test expects the directory `id` to have, or `None` if it is not a directory.
     pub fn names(&self, id: Id) -> Option<&BTreeMap<String, Id>> {
         match &self.node(id).body {
             Body::Directory { names, .. } => Some(names),
@@ -115,7 +117,7 @@ impl Model {
         }
     }
 
-    /// The number of files held open.
+    /// The number of files that the random test workload currently keeps open.
     pub fn held(&self) -> u32 {
         self.held.len() as u32
     }
@@ -125,7 +127,7 @@ impl Model {
         self.find(path).is_ok_and(|id| self.held.contains(&id))
     }
 
-    /// The total number of data bytes in all files, excluding holes.
+    /// The total number of data bytes in all files of the modelled test tree, excluding holes.
     pub fn written_bytes(&self) -> u64 {
         let bytes =
             |node: &Node| if let Body::File(extents) = &node.body { extents.written_bytes() } else { 0 };
@@ -139,7 +141,7 @@ impl Model {
         })
     }
 
-    /// Splits a path into its parent directory's ID and its last component.
+    /// Splits a path in the modelled test tree into its parent directory's ID and its last component.
     fn split_parent<'p>(&self, path: &'p str) -> Result<(Id, &'p str), Errno> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let parent = self.find(parent)?;
@@ -147,7 +149,8 @@ impl Model {
         Ok((parent, name))
     }
 
-    /// Resolves an operation's target to an inode.
+    /// Returns the inode of the modelled test tree that `target` names, either by its path or as one of the
+    /// files that the workload keeps open.
     pub fn target(&self, target: &Target) -> Result<Id, Errno> {
         match target {
             Target::Path(path) => self.find(path),
@@ -155,7 +158,7 @@ impl Model {
         }
     }
 
-    /// Returns the data that reading this range of the file must produce.
+    /// Returns the data that the test expects from reading `bytes` bytes at `offset` of the file `target`.
     pub fn read(&self, target: &Target, offset: u64, bytes: u64) -> Result<Vec<u8>, Errno> {
         match &self.node(self.target(target)?).body {
             Body::File(extents) => Ok(extents.read(offset, usize::try_from(bytes).unwrap_or(usize::MAX))),
@@ -241,7 +244,8 @@ impl Model {
         Ok(())
     }
 
-    /// Adds the entry `name` to `parent`, replacing any existing one.
+    /// Adds the entry `name` for inode `id` to the directory `parent` of the modelled test tree, replacing
+    /// any existing one.
     fn add_entry(&mut self, parent: Id, name: &str, id: Id) {
         self.names_mut(parent).insert(name.to_owned(), id);
         self.node_mut(parent).mtime = None;
@@ -253,7 +257,8 @@ impl Model {
         }
     }
 
-    /// Applies `change` to a regular file's content, if the file may be written.
+    /// Applies `change` to the expected content of a regular file in the modelled test tree, unless the
+    /// file's chattr(1) flags forbid the write.
     fn change(
         &mut self,
         file: &Target,
@@ -278,7 +283,8 @@ impl Model {
         Ok(())
     }
 
-    /// The manifest that a scan of the real tree must produce.
+    /// Lists all paths of the modelled test tree with their attributes. A scan of the real directory tree
+    /// must produce the same list.
     pub fn manifest(&self) -> Manifest {
         let mut manifest = Manifest::default();
         let mut linked: HashMap<Id, String> = HashMap::new();

@@ -3,7 +3,7 @@
 /// The file that a read, write or other data operation of the random test workload acts on.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Target {
-    /// The file at this path from the root.
+    /// The file at this path, relative to the root of the directory tree under test.
     Path(String),
     /// The file with this index among those that the test workload keeps open. It may have been unlinked
     /// since it was opened.
@@ -18,14 +18,14 @@ pub enum NewKind {
     /// A symbolic link with this target.
     Symlink(String),
     Fifo,
-    /// A character device node.
+    /// The test operation creates a character device node.
     Device,
 }
 
 /// The behavior of a rename when the destination exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RenameMode {
-    /// Replace the destination.
+    /// The rename replaces an existing destination, as plain rename(2) does.
     Replace,
     /// Fail with EEXIST (`RENAME_NOREPLACE`).
     NoReplace,
@@ -40,14 +40,14 @@ pub enum WriteMode {
     Plain,
     /// A write with `O_APPEND`, which ignores the offset.
     Append,
-    /// A pwrite(2) followed by fsync(2).
+    /// The test workload writes with pwrite(2) followed by fsync(2).
     Synced,
 }
 
 /// One operation of the random test workload. The `mode` fields are permission bits, as for chmod(1).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
-    /// Creates a new inode at `path`.
+    /// A test operation that creates an inode of the type `new` at `path`.
     Make {
         path: String,
         new: NewKind,
@@ -69,7 +69,8 @@ pub enum Operation {
         to: String,
         how: RenameMode,
     },
-    /// Opens a file and keeps it open until the end of the current batch of `TURN_STEPS` operations.
+    /// A test operation that opens a file and keeps it open until the end of the current batch of
+    /// `TURN_STEPS` operations.
     Hold {
         path: String,
     },
@@ -81,7 +82,7 @@ pub enum Operation {
         stamp: u64,
         way: WriteMode,
     },
-    /// Reads a range and compares it with the model.
+    /// A test operation that reads a range of `file` and compares it with the expected content.
     Read {
         file: Target,
         offset: u64,

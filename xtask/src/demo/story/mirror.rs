@@ -132,7 +132,7 @@ impl Story<'_> {
     }
 }
 
-/// Extracts the id from a `Property | Value` table.
+/// Extracts the value of the row `id` from a `Property | Value` table as `nova` prints it.
 fn id_in(table: &str) -> anyhow::Result<String> {
     let id = table.lines().find_map(|line| {
         let mut cells = line.split('|').map(str::trim).skip(1);

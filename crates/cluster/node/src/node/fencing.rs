@@ -21,7 +21,7 @@ use crate::resources::Devices;
 
 /// The pause between attempts to fence a node.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a node that may not fence yet checks again.
+/// How often a node that must fence another, but is not allowed to yet, checks again whether it may.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// After start-up, a node that stays unseen for this long is fenced, as in Pacemaker (`dc-deadtime`,
@@ -146,8 +146,10 @@ impl Node {
         state.startup_timeout = configuration.startup_timeout.unwrap_or(STARTUP_TIMEOUT);
     }
 
-    /// Merges in what the coordinator knows about nodes outside the cluster, and about the unmanaged
-    /// resources that members would leave running.
+    /// Merges in the cluster coordinator's knowledge. `states` tells, for each configured node that is not a
+    /// member, whether it may still be running resources. `unmanaged` lists the unmanaged resources that each
+    /// member would leave running. `awaited` holds the unclean nodes that block resources until they are
+    /// fenced.
     pub fn merge_absences(
         &self,
         states: AbsenceStates,

@@ -12,15 +12,17 @@ pub const RUNS_MAX: usize = 32;
 /// The work that continues when a handler exits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Continuation {
-    /// Nothing depends on the handler.
+    /// Nothing waits for the DRBD handler script to exit.
     Nothing,
-    /// Start the volume's resync, unless its connection state has changed since.
+    /// When the `before-resync-*` handler has exited, start the volume's resync, unless its connection state
+    /// has changed in the meantime.
     Resync { volume: u16 },
-    /// Apply the result of `fence-peer`. `connect_count` detects whether the peer has reconnected since.
+    /// When the `fence-peer` handler has exited, apply its result. `connect_count` detects whether the peer
+    /// has reconnected in the meantime.
     Fence { connect_count: u64, reason: FenceReason },
 }
 
-/// A handler that has not exited yet.
+/// A DRBD handler script, such as `fence-peer`, that has not exited yet, and the work that waits for it.
 #[derive(Debug)]
 pub struct Running {
     pub handler: Handler,
@@ -36,7 +38,8 @@ pub(crate) struct Handlers {
 }
 
 impl Handlers {
-    /// Registers a handler that is about to start. Returns `None` if [`RUNS_MAX`] are running.
+    /// Registers a DRBD handler script that is about to start, and returns an identifier for this run of it.
+    /// Returns `None` if [`RUNS_MAX`] handlers are already running.
     pub fn start(&mut self, running: Running) -> Option<HandlerRun> {
         if self.runs.len() >= RUNS_MAX {
             return None;

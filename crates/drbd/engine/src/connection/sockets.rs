@@ -11,9 +11,9 @@ const UNIDENTIFIED_SOCKETS_MAX: usize = 4;
 /// The two sockets of a DRBD connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SocketRole {
-    /// Carries writes, requests and state.
+    /// DRBD's data socket, which carries writes, read requests and state changes.
     Data,
-    /// Carries acknowledgements and pings.
+    /// DRBD's meta socket, which carries acknowledgements and pings.
     Meta,
 }
 

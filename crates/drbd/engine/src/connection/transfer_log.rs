@@ -54,7 +54,7 @@ pub struct TransferLog {
 }
 
 impl TransferLog {
-    /// Creates an empty log whose first epoch has number 1.
+    /// Creates an empty transfer log whose first epoch has barrier number 1.
     pub fn new() -> Self {
         Self { closed: VecDeque::new(), open: Epoch::new(1), sectors: BTreeMap::new() }
     }
@@ -165,7 +165,8 @@ impl TransferLog {
         }
     }
 
-    /// Empties the log after the connection was lost, and returns all unconfirmed writes.
+    /// Empties the transfer log after the connection was lost, and returns all writes that the peer has not
+    /// confirmed as durable.
     pub fn take_all(&mut self) -> Vec<SentWrite> {
         let next = Epoch::new(self.open.number.wrapping_add(1));
         let open = std::mem::replace(&mut self.open, next);

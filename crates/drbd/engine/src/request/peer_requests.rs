@@ -42,11 +42,11 @@ pub struct PeerWriteProgress {
     pub write: PeerWrite,
     /// The activity log extents that the write references. Empty unless the peer is diskless.
     pub extents: Vec<u32>,
-    /// At least one disk operation failed.
+    /// At least one local disk operation for this write from the peer has failed.
     pub failed: bool,
-    /// The write itself was submitted, not only the preceding flush.
+    /// The data of this write from the peer was submitted to the disk, not only the flush that precedes it.
     written: bool,
-    /// The number of this write's disk operations in flight.
+    /// The number of local disk operations that are still in flight for this write from the peer.
     steps_left: u32,
 }
 
@@ -109,17 +109,18 @@ impl PeerWrites {
         self.writes.len()
     }
 
-    /// Returns the total size of the writes' payloads.
+    /// Returns the total payload size in bytes of the peer's writes that have not finished.
     pub fn buffer_bytes(&self) -> u64 {
         self.writes.values().filter(|p| p.write.payload.is_some()).map(|p| p.write.range.bytes()).sum()
     }
 
-    /// Whether a single write covers all of `range`.
+    /// Whether a single unfinished write from the peer covers all of `range`.
     pub fn covers(&self, range: SectorRange) -> bool {
         self.writes.values().any(|p| p.write.range.start <= range.start && range.end() <= p.write.range.end())
     }
 
-    /// Returns a write's extents, which the caller must acquire in the activity log.
+    /// Records and returns the activity log extents that the peer's write `tag` touches. The caller must
+    /// acquire them in the activity log.
     pub fn claim_extents(&mut self, tag: Tag) -> Option<&[u32]> {
         let progress: &mut PeerWriteProgress = self.writes.get_mut(&tag)?;
         progress.extents = extents_of(progress.write.range);
@@ -131,7 +132,7 @@ impl PeerWrites {
         self.writes.values_mut().for_each(|progress| progress.extents.clear());
     }
 
-    /// Marks a write as failed before it has reached the disk.
+    /// Marks the peer's write `tag` as failed before it has reached the local disk.
     pub fn fail(&mut self, tag: Tag) {
         if let Some(progress) = self.writes.get_mut(&tag) {
             progress.failed = true;
@@ -189,7 +190,8 @@ impl PeerWrites {
         self.early.push_back(tag);
     }
 
-    /// Takes the oldest queued write if all packets before it have been processed.
+    /// Takes the oldest of the peer's writes that wait for their turn by sequence number, if all packets with
+    /// lower numbers have been processed.
     pub fn next_in_sequence(&mut self, now: Instant) -> Option<Tag> {
         let sequence: u32 = self.get(*self.early.front()?).map_or(0, |write| write.sequence);
         if seq_greater(sequence.wrapping_sub(1), self.peer_sequence) {
@@ -205,7 +207,8 @@ impl PeerWrites {
         (!self.early.is_empty()).then_some(self.early_since)
     }
 
-    /// Whether the write `tag` overlaps any of the local writes in `unacked`.
+    /// Whether the peer's write `tag` overlaps any range in `unacked`, the local writes that the peer has not
+    /// acknowledged.
     pub fn conflicts(&self, tag: Tag, unacked: &[SectorRange]) -> bool {
         self.get(tag).is_some_and(|write| unacked.iter().any(|local| local.overlaps(write.range)))
     }
@@ -215,8 +218,9 @@ impl PeerWrites {
         self.conflicting.push(tag);
     }
 
-    /// Takes the held-back writes that overlap no unacknowledged local write any more. Calls `unacked` only
-    /// if a write is held back.
+    /// Takes the peer's writes that were waiting because of a write conflict, and that no longer overlap an
+    /// unacknowledged local write. `unacked` lists those local writes, and is called only if a write is
+    /// waiting.
     pub fn take_resolved(&mut self, unacked: impl FnOnce() -> Vec<SectorRange>) -> Vec<Tag> {
         if self.conflicting.is_empty() {
             return Vec::new();
@@ -285,7 +289,7 @@ pub struct PeerReads {
     /// The resync and verify reads that have not started, oldest first.
     throttled: VecDeque<Tag>,
     throttled_until: Instant,
-    /// The verify reads that wait at the resync gate for local writes.
+    /// The peer's online verify reads that wait until overlapping application writes have finished.
     at_gate: BTreeSet<Tag>,
 }
 
@@ -312,7 +316,8 @@ impl PeerReads {
         self.reads.len()
     }
 
-    /// Returns the buffer memory of the reads that have started.
+    /// Returns the bytes of buffer memory that the peer's read requests occupy. Reads that are still queued
+    /// for throttling have no buffer yet.
     pub fn buffer_bytes(&self) -> u64 {
         let queued: u64 =
             self.throttled.iter().filter_map(|&tag| self.get(tag)).map(|r| r.range.bytes()).sum();
@@ -330,7 +335,7 @@ impl PeerReads {
         self.throttled_until = until;
     }
 
-    /// Returns when the next queued read may start.
+    /// Returns when the peer's next throttled resync or verify read may start, or `None` if none is queued.
     pub fn deadline(&self) -> Option<Instant> {
         (!self.throttled.is_empty()).then_some(self.throttled_until)
     }

@@ -14,7 +14,8 @@ use crate::request::write_packets::pieces;
 use crate::resource::Resource;
 
 impl Device {
-    /// Whether the policy sends this read to the peer.
+    /// Whether the `read-balancing` policy sends an application read of `range` to the peer instead of the
+    /// local disk.
     pub(crate) fn prefers_peer(&mut self, range: SectorRange) -> bool {
         let setting: u32 = self.disk.as_ref().map_or(0, |disk| disk.options.read_balancing);
         let is_disk_busier =

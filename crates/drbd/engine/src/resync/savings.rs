@@ -11,14 +11,16 @@ use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 /// The first protocol version with checksum-based resync.
 const PROTOCOL_CHECKSUMS: u32 = 89;
 
-/// The most that one checksum covers, 128 KiB. All of it is sent if a single byte differs.
+/// The most 4 KiB blocks that one checksum covers in a checksum-based resync, which is 128 KiB. All of it is
+/// sent if a single byte differs.
 const CHECKSUM_BLOCKS_MAX: u64 = 32;
 
 /// Whether a resync uses checksum-based or thin requests to save bandwidth, and the number of blocks that
 /// checksums have saved.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Savings {
-    /// Requests carry the target's checksum, and the source sends data only if its own differs.
+    /// The resync is checksum-based (`csums-alg`): requests carry the sync target's checksum, and the source
+    /// sends data only if its own differs.
     pub checksums: bool,
     /// The number of blocks with equal checksums (`rs_same_csum`).
     pub equal: u64,

@@ -37,7 +37,8 @@ pub struct ResyncSetup {
     early_sync_uuid: Option<u64>,
     /// The `before-resync-*` handler that the resync waits for.
     handler: Option<HandlerRun>,
-    /// The tag of the resync attempt that starts once its sync UUID is durable.
+    /// Identifies the resync that will start once its sync UUID is durable in the metadata, so that the
+    /// completion of an earlier, aborted attempt is ignored.
     attempt: Option<Tag>,
     /// This node has agreed to become the target of a full resync that has not started yet.
     is_invalidated: bool,

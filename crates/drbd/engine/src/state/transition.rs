@@ -58,8 +58,9 @@ fn log_state_change(ctx: &mut Context, minor: u32, os: State, ns: State) {
 
 impl Device {
     /// Decides the state of a Negotiating disk when the connection is lost: the disk gets the state that its
-    /// metadata implies. The returned flag is set if applications have seen another generation, so that the
-    /// disk must be detached.
+    /// metadata implies. The returned flag is set if this node is Primary and its applications have seen a
+    /// data generation (current UUID) that the disk does not hold. The disk is then Failed and must be
+    /// detached.
     fn resolve_aborted_negotiation(&self, next: State) -> (State, bool) {
         let Some(disk) =
             self.disk.as_ref().filter(|_| next.conn < C::Connected && next.disk == D::Negotiating)

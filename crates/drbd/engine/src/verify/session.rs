@@ -13,7 +13,7 @@ use crate::resync::controller::ResyncController;
 use crate::resync::progress::Progress;
 use crate::time::Instant;
 
-/// The maximum amount of data under comparison at a time, 8 MiB.
+/// The maximum number of sectors that an online verify has under comparison at a time, which is 8 MiB.
 const IN_FLIGHT_SECTORS_MAX: u64 = 16 << 10;
 
 /// The part of the device that a verify started on this node covers. It outlives the verify, so that an
@@ -59,7 +59,7 @@ impl VerifyRange {
 #[derive(Debug)]
 struct VerifyRequest {
     range: SectorRange,
-    /// The target's digest, once it has arrived.
+    /// The verify target's digest of the block, once it has arrived at the verify source.
     digest: Option<Payload>,
     /// The tag of this block's local read or digest comparison in progress. Completions with another tag come
     /// from an aborted verify and are ignored.
@@ -71,7 +71,8 @@ struct VerifyRequest {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Ending {
     NotYet,
-    /// All blocks are compared. A new ping is needed, because an older one does not cover the last results.
+    /// The online verify has compared all blocks, and must now ping the peer. An earlier ping will not do,
+    /// because its answer does not prove that the last results have arrived.
     Due,
     Pinged,
 }
@@ -84,14 +85,16 @@ pub enum EndStep {
     Finish,
 }
 
-/// The resources that an ended verify still holds, for the caller to release.
+/// The locks and buffers that an online verify still holds when it ends, for the caller to release.
 #[derive(Debug)]
 pub struct VerifyRemains {
     /// The ranges that the verify still had locked in the resync gate.
     pub gates: Vec<SectorRange>,
-    /// The tag of the verify request that was waiting at the resync gate, if there was one.
+    /// Identifies the online verify request that was still waiting for overlapping application writes, if
+    /// there was one.
     pub waiter: Option<Tag>,
-    /// The first sectors of the source's requests, which may wait for a range lock.
+    /// The first sector of each block that the verify source had requested. Any range lock request that still
+    /// waits for one of them must be withdrawn.
     pub requested: Vec<u64>,
     pub digests: Vec<Payload>,
 }
@@ -106,15 +109,16 @@ pub struct Verify {
     progress: Progress,
     /// The number of blocks still to compare (`ov_left`).
     left: u64,
-    /// No request has been sent or received yet.
+    /// This online verify has not sent or received a request yet.
     is_fresh: bool,
     /// The latest run of differing blocks, which has not been logged yet.
     differs: Option<SectorRange>,
-    /// Source: the first sector of the next request.
+    /// On the source of an online verify: the first sector of the next block to request.
     position: u64,
     /// Source: the blocks in flight, by their first sector.
     requests: BTreeMap<u64, VerifyRequest>,
-    /// Source: the next block, while it waits at the resync gate for local writes.
+    /// On the source of an online verify: the next block to request, while it waits for overlapping
+    /// application writes to finish.
     waiting: Option<(Tag, SectorRange)>,
     controller: ResyncController,
     ending: Ending,
@@ -153,17 +157,19 @@ impl Verify {
         self.left
     }
 
-    /// Source: returns the number of blocks in flight.
+    /// On the source of an online verify: returns the number of blocks that were requested from the peer and
+    /// whose result has not been sent yet.
     pub fn pending_requests(&self) -> usize {
         self.requests.len()
     }
 
-    /// Target: returns the number of blocks whose result has not arrived.
+    /// On the target of an online verify: returns the number of blocks whose digest was sent and whose
+    /// comparison result has not arrived.
     pub fn pending_results(&self) -> usize {
         self.answered.len()
     }
 
-    /// Counts one block as compared.
+    /// Counts one block of the online verify as compared, and updates the progress statistics.
     pub fn count_compared(&mut self, now: Instant) {
         self.left = self.left.saturating_sub(1);
         self.progress.mark(now, self.left);
@@ -178,7 +184,8 @@ impl Verify {
         std::mem::replace(&mut self.differs, (!is_equal).then_some(range))
     }
 
-    /// Takes the run of differing blocks that has not been reported yet.
+    /// Takes the latest run of adjacent blocks that the online verify found to differ, if it has not been
+    /// logged yet.
     pub fn take_differing_run(&mut self) -> Option<SectorRange> {
         self.differs.take()
     }
@@ -312,7 +319,8 @@ impl Verify {
         }
     }
 
-    /// Target: restarts the verify at sector `start` if this is the source's first request. Returns whether it did.
+    /// On the target of an online verify: if this is the source's first request, restarts the verify at its
+    /// sector, `start`. `blocks` is the device's size. Returns whether it restarted.
     pub fn adopt_start(&mut self, now: Instant, start: u64, blocks: u64) -> bool {
         let is_first: bool = self.is_fresh && self.answered.is_empty() && start / BLOCK_SECTORS < blocks;
         if is_first {

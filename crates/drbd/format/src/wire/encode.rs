@@ -255,7 +255,8 @@ fn put_features(out: &mut Vec<u8>, features: &Features) {
     put(out, &body);
 }
 
-/// Returns the bytes of `name`, truncated to fit its field. Real algorithm names are much shorter.
+/// Returns the bytes of an algorithm name, such as `verify-alg`, truncated to fit its NUL-terminated packet
+/// field. Real names are much shorter.
 fn name_bytes(name: &str) -> &[u8] {
     let bytes = name.as_bytes();
     &bytes[..bytes.len().min(NAME_BYTES - 1)]

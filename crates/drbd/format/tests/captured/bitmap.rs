@@ -26,7 +26,8 @@ fn bitmap_packets(file: &str) -> Vec<(u8, Packet)> {
     decoded.collect()
 }
 
-/// Decodes one node's bitmap packets, and checks that encoding the result gives the same packets.
+/// Decodes the bitmap packets that one kernel DRBD node sent in a capture, and checks that encoding the
+/// resulting bitmap gives the same packets.
 fn exchange(sent: &[Packet], use_rle: bool) -> Bitmap {
     let mut bitmap = Bitmap::of_device(130_992);
     let mut receiver = BitmapReceiver::new();
@@ -128,7 +129,7 @@ fn runs() -> impl Strategy<Value = (u64, Vec<(u64, u64)>)> {
     (1u64..400_000, proptest::collection::vec(run, 0..60))
 }
 
-/// Generates random words, which run-length encoding cannot compress.
+/// Generates random 64-bit words for a test bitmap that run-length encoding cannot compress.
 fn noise() -> impl Strategy<Value = Vec<u64>> {
     proptest::collection::vec(any::<u64>(), 0..1500)
 }

@@ -19,7 +19,7 @@ fn reactors() -> [Reactor; 2] {
     [Reactor::new().unwrap(), with_threads]
 }
 
-/// Submits all operations at once and returns their outcomes in submission order.
+/// Submits all of `ops` to `disk` at once, waits for them, and returns their outcomes in submission order.
 fn run(ring: &mut Reactor, disk: &Rc<Disk>, ops: Vec<DiskOp>) -> Vec<Result<Option<Vec<u8>>, IoFault>> {
     let count = ops.len();
     for (number, op) in (0..).zip(ops) {

@@ -25,7 +25,7 @@ pub struct Uring {
 }
 
 impl Uring {
-    /// Creates the ring.
+    /// Creates the io_uring instance for disk I/O.
     ///
     /// # Errors
     /// If the kernel is older than 6.1 or io_uring is disabled.
@@ -36,7 +36,8 @@ impl Uring {
         Ok(Self { uring, backlog: VecDeque::new(), is_watching: false })
     }
 
-    /// Queues a transfer. `file` must stay open until `wait` returns the result under `index`.
+    /// Queues a read, write or flush of `file` for io_uring. `file` must stay open until `wait` returns the
+    /// result under `index`.
     pub fn transfer(&mut self, index: usize, file: BorrowedFd<'_>, call: Transfer) {
         let fd = types::Fd(file.as_raw_fd());
         let sqe: squeue::Entry = match call {

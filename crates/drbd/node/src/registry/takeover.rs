@@ -211,7 +211,8 @@ impl Takeover {
         false
     }
 
-    /// Resumes the device of a minor that is Primary again, or creates a new device if the old one is lost.
+    /// Resumes I/O on the block device of a minor that is Primary again after a worker restart, or creates a
+    /// new block device if the old one is lost.
     fn serve(&mut self, minor: u32, volume: u16) {
         let entry: ResourceEntry = self.entry.clone();
         let mut config = lock(&entry.config);

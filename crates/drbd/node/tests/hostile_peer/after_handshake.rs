@@ -12,8 +12,8 @@ use crate::daemon::{Daemon, is_closed, resident_kib};
 /// A sector number far beyond the end of any device.
 const FAR: u64 = 1 << 50;
 
-/// Memory that a flooding peer may tie up: 8 MiB for `max-buffers`, plus room for the socket buffers at both
-/// ends.
+/// The most daemon memory, in KiB, that the test allows a peer to tie up by flooding it with requests: 8 MiB
+/// for `max-buffers`, plus room for the socket buffers at both ends.
 const HELD_KIB_MAX: u64 = 64 << 10;
 
 fn ack(sector: u64, block_id: u64) -> BlockAck {

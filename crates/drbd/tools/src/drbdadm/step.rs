@@ -117,7 +117,7 @@ impl Endpoints<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct VerifyRange {
     pub start_sector: Option<u64>,
-    /// The sector at which to stop.
+    /// The sector at which the online verify stops (`--stop`), if one was given.
     pub stop_sector: Option<u64>,
 }
 
@@ -177,7 +177,7 @@ pub enum Step<'c> {
 }
 
 impl<'c> Step<'c> {
-    /// The resource that the step applies to.
+    /// The DRBD resource that this drbdsetup or drbdmeta call applies to.
     pub fn resource(&self) -> &'c Resource {
         match self {
             Self::NewResource(resource)
@@ -256,7 +256,8 @@ impl<'c> Step<'c> {
         line.split(' ').nth(at).unwrap_or_default().to_owned()
     }
 
-    /// The equivalent drbd-utils command line, escaped for a shell.
+    /// The drbdsetup or drbdmeta command line that drbd-utils would run for this call on the host `node`,
+    /// escaped for a shell.
     pub fn line(&self, node: &str) -> String {
         let program = if self.is_for_drbdmeta() { "drbdmeta" } else { "drbdsetup-84" };
         let mut words = vec![program.to_owned()];

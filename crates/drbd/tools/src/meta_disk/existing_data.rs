@@ -22,13 +22,14 @@ const TRUNCATED: &str = "Device size would be truncated, which\n\
 /// What the start of a device contains.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Contents {
-    /// The examined start of the device holds only zeroes.
+    /// The first bytes of the device, which are probed for existing data, are all zero.
     Nothing,
     /// The device holds data without a known signature.
     SomeData,
     /// A file system that occupies `bytes` bytes.
     FileSystem { name: &'static str, bytes: u64 },
-    /// The device holds data with a known signature, but the size of that data cannot be determined.
+    /// The device holds data with a known signature, called `name`, but how much of the device that data
+    /// occupies cannot be determined.
     Unsized { name: &'static str },
 }
 

@@ -33,9 +33,9 @@ enum PageCacheState {
     /// The kernel has no pages of the inode.
     #[default]
     Empty,
-    /// The kernel may have pages of the inode.
+    /// The kernel's page cache may hold pages of the glock's inode.
     Cached,
-    /// An invalidation is in progress.
+    /// The kernel is being made to drop its cached pages of the glock's inode.
     Invalidating {
         /// The kernel read pages of the inode after their invalidation began, so the invalidation must be
         /// repeated.
@@ -54,7 +54,8 @@ struct Glock {
     holders: u64,
     /// A request to the lock manager for another mode is in progress.
     is_changing: bool,
-    /// An asynchronous exclusive request is outstanding; no thread waits for it.
+    /// This glock has been requested from the lock manager in exclusive mode in the background; no thread
+    /// waits for the grant.
     is_async_pending: bool,
     /// Another node is waiting for the glock, so no new holders are admitted until it has been demoted.
     is_demote_pending: bool,
@@ -105,7 +106,7 @@ pub(crate) struct GlockTable {
     idle_inodes: VecDeque<u64>,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.
     mapped: FxHashMap<u64, u32>,
-    /// The glocks that the latest attempt used, possibly with duplicates.
+    /// The glocks that the latest attempt at a file system operation has used, possibly with duplicates.
     used: Vec<LockName>,
 }
 
@@ -122,7 +123,8 @@ impl GlockTable {
         Self { glocks, ..Self::default() }
     }
 
-    /// Forgets which glocks the previous attempt used.
+    /// Starts a new attempt at a file system operation, by clearing the list of glocks that the previous
+    /// attempt used.
     pub fn begin_attempt(&mut self) {
         self.used.clear();
     }
@@ -138,7 +140,8 @@ impl GlockTable {
         })
     }
 
-    /// Records that the current attempt uses these glocks, or returns those that are not usable.
+    /// Records that the running file system operation uses these glocks in these modes. If any cannot be used
+    /// without waiting, records nothing and returns those.
     pub fn require(&mut self, needs: &[(LockName, LockMode)]) -> Result<(), Vec<(LockName, LockMode)>> {
         let missing: Vec<(LockName, LockMode)> =
             needs.iter().filter(|(name, mode)| !self.is_usable(*name, *mode)).copied().collect();

@@ -90,7 +90,7 @@ impl Acl {
         [(USER_OBJ, 6), (if has_mask { MASK } else { GROUP_OBJ }, 3), (OTHER, 0)]
     }
 
-    /// The permission bits of the mode that corresponds to this ACL.
+    /// The owner, group and other permission bits of the file mode that corresponds to this POSIX ACL.
     pub fn mode(&mut self) -> u32 {
         let classes = self.classes();
         classes.iter().fold(0, |mode, (tag, shift)| {

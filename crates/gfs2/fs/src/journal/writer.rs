@@ -35,7 +35,8 @@ impl FlushGuard<'_> {
 pub(crate) struct JournalWriter {
     /// The location of this node's journal on the device, or `None` on a spectator mount.
     journal: Option<Journal>,
-    /// The flush lock. Its value is the number of the last durable transaction.
+    /// The lock that allows only one journal commit or checkpoint at a time. It holds the number of the last
+    /// durable transaction.
     durable: Mutex<u64>,
     /// For each transaction, the number of operations whose data writes are in flight.
     data_writes: Mutex<BTreeMap<u64, usize>>,
@@ -44,12 +45,14 @@ pub(crate) struct JournalWriter {
     flushes: AtomicU64,
     /// A background thread flushes the journal. Otherwise operations do that themselves.
     has_thread: AtomicBool,
-    /// Wakes the thread that flushes the journal in the background. Used with the mutex of the in-core state.
+    /// Wakes the thread that flushes the journal in the background. Used with the mutex that guards the file
+    /// system's in-memory state.
     due: Condvar,
 }
 
 impl JournalWriter {
-    /// Creates a writer for `journal`. The default writer has no journal, and refuses to write.
+    /// Creates a writer for this node's GFS2 journal. A writer made with `Default` instead has no journal,
+    /// and refuses to write.
     pub fn new(journal: Journal) -> Self {
         Self { journal: Some(journal), ..Self::default() }
     }

@@ -42,7 +42,8 @@ pub fn for_request<T>(request: u64, operations: impl FnOnce() -> T) -> T {
     done
 }
 
-/// The ID of the request that this thread is executing, or 0, and the index of the thread's slot.
+/// Returns the ID of the FUSE request that this thread is executing, or 0 if there is none, and the index of
+/// the redo log slot in which this thread stores that ID.
 pub(super) fn current_request() -> (u64, u64) {
     (REQUEST.get(), THREAD_SLOT.with(|slot| slot.0 as u64))
 }

@@ -16,7 +16,7 @@ use crate::transaction::Transaction;
 pub(crate) struct AllocRequest {
     /// The inode that the blocks are for, whose reservation may be used.
     pub owner: u64,
-    /// The address at which the search starts.
+    /// The disk block address at which the search for free blocks starts.
     pub goal: u64,
     /// The desired number of contiguous blocks. Fewer may be allocated.
     pub blocks: u32,

@@ -32,7 +32,7 @@ struct Changes {
 #[derive(Clone)]
 pub struct Disk {
     base: Arc<Vec<u8>>,
-    /// The numbers of the base image's few non-zero pages.
+    /// The numbers of the few pages that were non-zero in this in-memory disk's initial image.
     filled: Arc<Vec<usize>>,
     changes: Arc<Mutex<Changes>>,
 }

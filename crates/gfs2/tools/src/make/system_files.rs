@@ -24,9 +24,9 @@ const QUOTA_FORMAT: u32 = 1500;
 /// The content of one system file block. Bulky content is generated only when it is written.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// The block's complete content, already serialized.
+    /// The complete content of a system file's block, already in its on-disk format.
     Bytes(Vec<u8>),
-    /// An empty block of a `quota_change` file.
+    /// An empty block of a GFS2 `quota_change` system file, generated when it is written.
     QuotaChange,
     /// The part of the `rindex` file that starts at this byte offset.
     ResourceIndex(u64),
@@ -43,7 +43,7 @@ pub struct SystemFiles<'a> {
 /// The system files and root directory of a new file system, built in memory with their block addresses
 /// assigned.
 pub struct Placed<'a> {
-    /// The content of each block, by address.
+    /// The blocks that mkfs must write for the system files and the root directory, by block address.
     pub blocks: BTreeMap<u64, Content>,
     /// The block allocator, in which the blocks of the system files and the root directory are marked as
     /// used.
@@ -54,7 +54,8 @@ pub struct Placed<'a> {
 }
 
 impl<'a> SystemFiles<'a> {
-    /// Prepares to allocate the system files from the space left after the journals.
+    /// Prepares to build the system files of a new GFS2 file system, in the blocks that `space` has left
+    /// after the journals.
     pub fn new(geometry: &'a Geometry, space: Allocator<'a>, numbers: DinodeFactory) -> Self {
         Self { geometry, space, numbers, blocks: BTreeMap::new() }
     }
@@ -161,7 +162,7 @@ impl<'a> SystemFiles<'a> {
         self.blocks.extend(directory.blocks().into_iter().map(|(addr, block)| (addr, Content::Bytes(block))));
     }
 
-    /// Stores a file whose content is stuffed into its dinode.
+    /// Adds a system file to the blocks that mkfs will write, with `content` stuffed into its dinode.
     fn store_stuffed_file(&mut self, mut dinode: Dinode, content: &[u8]) {
         dinode.size = U64::new(content.len() as u64);
         let block = inode::block(&dinode, content, self.geometry.block.bytes());

@@ -92,13 +92,14 @@ impl Lock<'_> {
 /// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
 #[derive(Debug)]
 pub(crate) struct HeldLocks<'a> {
-    /// The credentials with the lock owner that holds the locks.
+    /// The RPC credentials, including the lock owner, under which these AFR locks were taken.
     pub owner: Caller<'static>,
-    /// The bricks on which all of the locks are held.
+    /// The bricks of the replica set that granted every one of these locks.
     pub members: BrickSet,
-    /// The connections on which the locks were taken. A reconnect releases them.
+    /// The state of the brick connections when these locks were taken. A brick that has reconnected since has
+    /// released them.
     pub connected: ConnectionSnapshot,
-    /// Each lock, with the bricks that granted it.
+    /// Each INODELK or ENTRYLK that is held, with the bricks that granted it.
     locks: Vec<(Lock<'a>, BrickSet)>,
 }
 
@@ -108,7 +109,8 @@ pub(crate) struct HeldLocks<'a> {
 pub(super) struct LockPid(AtomicI32);
 
 impl Replicate {
-    /// Takes all later locks on behalf of the internal client `pid`, so that they do not delay its unlinks.
+    /// Makes this replica set send the negative `pid` of an internal client, such as rebalance, in all later
+    /// lock requests. Bricks then do not delay that client's UNLINKs for those locks.
     pub fn lock_as_internal_client(&self, pid: i32) {
         self.lock_pid.0.store(pid, Ordering::Relaxed);
     }

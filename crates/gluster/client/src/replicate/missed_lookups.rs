@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// An operation normally acts on the result of a lookup within this many seconds.
+/// For this many seconds after a brick failed to answer a lookup, operations are assumed to possibly rely on
+/// that lookup's incomplete result.
 const LOOKUP_AGE_S: u64 = 10;
 
 /// For each replica, when a lookup last got no reply from it, in seconds since the Unix epoch.

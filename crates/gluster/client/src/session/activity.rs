@@ -23,14 +23,15 @@ impl LogicalTime {
 /// valid reply from being cached.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slot {
-    /// The number of this client's modifying calls in flight on this group of inodes.
+    /// The number of this client's modifying calls in flight on the inodes whose gfids hash to this slot.
     pub changing: u32,
-    /// When one of this client's changes to an inode of this group last completed or was deferred.
+    /// When a change by this client last completed or was deferred, on any inode whose gfid hashes to this
+    /// slot.
     pub changed: LogicalTime,
-    /// When a lease on any inode of this group was last recalled or returned.
+    /// When a lease was last recalled or returned, on any inode whose gfid hashes to this slot.
     pub ended: LogicalTime,
-    /// When a reply about an inode of this group last came without a lease, or with one that the client did
-    /// not keep.
+    /// When a brick's reply last came without a lease, or with one that the client did not keep, for any
+    /// inode whose gfid hashes to this slot.
     pub uncovered: LogicalTime,
 }
 

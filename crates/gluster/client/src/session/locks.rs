@@ -58,7 +58,8 @@ impl LockRequest {
         })
     }
 
-    /// Whether two locks may conflict. A false positive only leaves the decision to the brick.
+    /// Whether two INODELK or ENTRYLK requests may conflict. A false positive is harmless: the client then
+    /// asks the brick instead of granting the lock locally.
     fn may_conflict(&self, other: &Self) -> bool {
         const METADATA: Extent = Extent::Range(METADATA_START, 0);
         let overlaps = match (&self.key.extent, &other.key.extent) {
@@ -97,7 +98,8 @@ impl Locks {
         is_free
     }
 
-    /// Handles the unlock of a lock that the brick never saw. Returns false for any other request.
+    /// If `request` unlocks a lock that this client granted locally and never sent to the brick, releases
+    /// that lock and returns true. Returns false for any other request.
     pub fn release(&mut self, caller: &Caller<'_>, request: &Request<'_>) -> bool {
         LockRequest::of(caller, request).is_some_and(|lock_request| {
             lock_request.kind == LockKind::Unlock && self.remove(&lock_request, false)

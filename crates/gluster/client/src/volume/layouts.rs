@@ -190,7 +190,8 @@ pub(super) async fn replicate_from_mds(
     Ok(false)
 }
 
-/// The SETATTR that sets the owner and mode of `like`.
+/// The arguments of a SETATTR that gives an inode the same owner, group and permissions as the attributes
+/// `like`.
 pub(super) fn ownership(like: &Iatt) -> SetAttributes {
     let (mode, uid, gid) = (Some(like.mode & 0o7777), Some(like.uid), Some(like.gid));
     SetAttributes { mode, uid, gid, ..SetAttributes::default() }

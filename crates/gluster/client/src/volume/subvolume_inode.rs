@@ -54,7 +54,7 @@ pub(super) struct SubvolumeInode<'a> {
     pub volume: &'a Volume,
     pub at: usize,
     pub gfid: Gfid,
-    /// A change fails unless every brick applies it, not just a quorum.
+    /// A change to this inode fails unless every brick of the replica set applies it, not just a quorum.
     pub is_strict: bool,
     /// The caller already holds AFR's metadata lock on the inode.
     pub is_locked: bool,
@@ -79,7 +79,8 @@ impl<'a> SubvolumeInode<'a> {
         BrickSet::first(self.subvolume().replica_count())
     }
 
-    /// Calls `members` directly, outside any AFR transaction. Fails unless all succeed.
+    /// Sends a request directly to each brick in `members`, outside any AFR transaction. Fails unless it
+    /// succeeds on all of them.
     pub async fn call<'r>(
         self,
         members: BrickSet,
@@ -155,7 +156,8 @@ impl<'a> SubvolumeInode<'a> {
         self.set_on_each(changes).await.map(drop)
     }
 
-    /// Changes the mode, and returns the previous attributes from a brick with good metadata.
+    /// Changes the inode's permission bits on this subvolume, and returns its previous attributes from a
+    /// brick whose metadata needs no heal.
     pub async fn replace_mode(self, mode: u32) -> Result<Iatt, Errno> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
@@ -261,7 +263,8 @@ impl<'a> SubvolumeInode<'a> {
         self.transact(change, request).await.map(drop)
     }
 
-    /// Removes a name if it still refers to this inode and the brick finds the `conditions` met.
+    /// Removes `name` from `parent` if it still refers to this inode. `conditions` are xdata keys with which
+    /// the brick refuses the UNLINK in some cases, for example if the file is open.
     pub async fn unlink(self, parent: Gfid, name: &[u8], conditions: &[&'static str]) -> Result<(), Errno> {
         if !self.has_name(parent, name).await? {
             return Ok(());

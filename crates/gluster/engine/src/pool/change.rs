@@ -73,7 +73,7 @@ pub enum Change {
     /// Records a new rebalance task for the volume (`volume rebalance … start`).
     StartRebalance {
         volume: String,
-        /// The id of the new task.
+        /// The task id of the new rebalance.
         id: Uuid,
         mode: RebalanceMode,
     },
@@ -87,7 +87,7 @@ pub enum Change {
         /// The replica count that follows the keyword `replica` in the command, if given.
         replicas: Option<u32>,
         step: RemovalStep,
-        /// The id of the task that `start` creates.
+        /// The task id for the data migration, if the subcommand is `remove-brick … start`.
         id: Uuid,
     },
     /// `gluster hand-back`: freezes the configuration.

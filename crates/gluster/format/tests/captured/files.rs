@@ -56,7 +56,8 @@ fn gfid(hex: &str) -> [u8; 16] {
     u128::from_str_radix(hex, 16).expect("hexadecimal").to_be_bytes()
 }
 
-/// The expected values were taken from `od/g1` and its siblings on an upstream brick.
+/// Checks the `gfid2path` xattrs and `.glusterfs` paths that Lockstep computes against those of files such as
+/// `od/g1` on an upstream brick.
 #[test]
 fn attributes_are_those_of_a_real_brick() {
     let parent = gfid("1f71f380aba044df82bf70618d7451b6");

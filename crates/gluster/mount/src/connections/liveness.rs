@@ -52,7 +52,8 @@ pub(super) enum PeerState {
 /// Detects a dead server on one brick's connection.
 #[derive(Default)]
 pub(super) struct Liveness {
-    /// A duplicate of the connection's socket.
+    /// A duplicate of the brick connection's socket, through which its TCP statistics are read and it is shut
+    /// down if the server is dead.
     socket: Mutex<Option<TcpStream>>,
     ping_timeout_s: AtomicU32,
     /// The other replicas were also unreachable while this server was silent, which suggests a network
@@ -62,8 +63,8 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    /// Reads `ping-timeout` from a `protocol/client` translator, and applies it to the current connection
-    /// too.
+    /// Reads `ping-timeout` from a brick's `protocol/client` translator in the volfile, and applies it to the
+    /// open connection to that brick as well as to later ones.
     pub fn configure(&self, brick: &Volume) -> io::Result<()> {
         let seconds = brick.get("ping-timeout").and_then(|seconds| seconds.parse().ok());
         self.ping_timeout_s.store(seconds.unwrap_or(PING_TIMEOUT_S), Relaxed);

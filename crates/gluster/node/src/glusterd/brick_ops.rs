@@ -102,7 +102,8 @@ pub fn statistics(socket: &Path, spec: BrickSpec, query: &StatisticsQuery) -> io
     })
 }
 
-/// Sends one brick op and returns its output, a serialized dictionary.
+/// Sends one of glusterd's management requests (a "brick op") to the brick or self-heal daemon at `socket`,
+/// and returns its output, a serialized dictionary.
 fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Result<Vec<u8>> {
     let request = BrickOp {
         name: name.as_bytes().into(),

@@ -16,9 +16,10 @@ struct Progress {
     reconciled: u64,
 }
 
-/// Passes each configuration from the Raft thread to its readers and to the reconciler.
+/// Passes each version of the pool's configuration from the Raft thread to its readers, and to the
+/// reconciler: the thread that updates this server's files and processes to match.
 ///
-/// A configuration is visible and counted before the reconciler receives it, so `reconciled` never exceeds
+/// A version is visible and counted before the reconciler receives it, so `reconciled` never exceeds
 /// `published`.
 #[derive(Debug)]
 pub struct Configuration {
@@ -29,7 +30,8 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Starts with an empty configuration. Each later one is sent to `reconciler`.
+    /// Starts with an empty pool configuration. Each later version is sent through `reconciler` to the thread
+    /// that updates this server's files and processes to match.
     pub fn new(reconciler: Sender<Committed>) -> Self {
         Self {
             current: RwLock::default(),
@@ -39,7 +41,7 @@ impl Configuration {
         }
     }
 
-    /// A snapshot of the latest configuration.
+    /// A snapshot of the pool's configuration, as far as this server has applied the Raft log.
     pub fn current(&self) -> Arc<Pool> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }

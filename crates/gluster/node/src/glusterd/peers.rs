@@ -24,7 +24,8 @@ pub use client::{
 };
 pub use raft_transport::{PeerConnector, RaftTransport};
 
-/// The RPC program number ("LKST") and version.
+/// The RPC program number ("LKST" in ASCII) and version of Lockstep's own protocol between the servers of a
+/// pool.
 pub const PROGRAM: (u32, u32) = (0x4c4b_5354, 1);
 
 /// The peer RPC procedure that opens a session. It carries the caller's UUID and a nonce. The reply holds
@@ -47,11 +48,12 @@ pub struct Invitation {
     pub from: Uuid,
     /// The pool's shared secret.
     pub secret: Secret,
-    /// For an adoption: the digest of the volumes in the inviter's GlusterFS store.
+    /// Set by `gluster adopt`: a digest of the volume configuration that the inviting server took over from
+    /// GlusterFS. It proves to the invited server that both have the same configuration.
     #[serde(default)]
     #[serde(rename = "likeness")]
     pub volumes_digest: Option<[u8; 32]>,
-    /// Only ask whether the server would join.
+    /// Only ask whether the invited server would join the pool, without making it join.
     #[serde(default)]
     #[serde(rename = "is_question")]
     pub is_dry_run: bool,
@@ -62,7 +64,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// An ordinary invitation to the pool of the server `from`.
+    /// Creates an ordinary invitation, as for `peer probe`, to join the pool of the server `from`.
     pub const fn new(from: Uuid, secret: Secret) -> Self {
         Self { from, secret, volumes_digest: None, is_dry_run: false, roster: None }
     }
@@ -82,23 +84,25 @@ pub struct Roster {
 /// Sent by a server that has lost the pool's secret, to be invited again.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct RejoinRequest {
-    /// The UUID that the sender claims.
+    /// The UUID of the server that asks to rejoin the pool. The request is not authenticated, so this is only
+    /// a claim.
     pub id: Uuid,
-    /// A value that the invitation sent in response repeats, so that the sender of this request can recognize
-    /// that invitation.
+    /// A value that the pool repeats in the invitation with which it answers this request to rejoin, so that
+    /// the requesting server can recognize that invitation.
     pub token: Vec<u8>,
-    /// The names and ids of the volumes in the sender's store.
+    /// The names and ids of the volumes in the configuration files of the server that asks to rejoin the
+    /// pool.
     pub volumes: Vec<(String, Uuid)>,
 }
 
 /// The reply to a [`RejoinRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum RejoinReply {
-    /// The sender was invited and is a member again.
+    /// The server that asked to rejoin the pool was invited and is a member again.
     Granted,
     /// The sender is not a member of the pool, or the pool can still reach it, so it is not invited again.
     NotMissed,
-    /// The sender cannot rejoin, for this reason.
+    /// The server that asked to rejoin the pool cannot do so, for this reason.
     Refused(Refusal),
 }
 
@@ -107,21 +111,23 @@ pub enum RejoinReply {
 pub enum InvitationReply {
     /// The server has accepted the invitation, and waits for the pool's Raft leader to contact it.
     Joined {
-        /// The invited server's UUID.
+        /// The UUID of the server that was invited to the pool.
         id: Uuid,
         /// The inviter's host name, as the invited server resolves it.
         caller: String,
     },
-    /// The server is already a member of this pool.
+    /// The invited server is already a member of the inviting server's pool.
     Member {
         /// The invited server's UUID.
         id: Uuid,
     },
-    /// The server belongs to another pool, or has volumes.
+    /// The invited server cannot join, because it belongs to another pool or has volumes of its own.
     Taken,
-    /// The inviter has reached itself.
+    /// The invitation to the pool has reached the server that sent it, so the probed host name is one of its
+    /// own.
     Yourself,
-    /// The server cannot recover its log now, or its own files use an unsupported setting.
+    /// The invited server cannot join the pool: it cannot recover its lost Raft log now, or its GlusterFS
+    /// configuration files use an unsupported setting.
     Refused(Refusal),
 }
 
@@ -131,15 +137,15 @@ pub enum InvitationReply {
 pub enum PeerRequest {
     /// Checks that the server is reachable.
     Ping,
-    /// Asks whether the server can set the options of GlusterFS 11 and reset unknown keys. An earlier release
-    /// does not reply.
+    /// Asks whether the receiving server's Lockstep release can set all volume options of GlusterFS 11 and
+    /// reset unknown option keys. An earlier release does not reply.
     KnowsAllKeys,
     /// Lists the bricks that should be running and are not.
     DownBricks,
     /// Creates and validates a brick's directory, and marks it with the volume id.
     PrepareBrick {
         path: String,
-        /// The server's name as the user typed it, for error messages.
+        /// The host name of the brick's server as the user typed it, for error messages.
         host: String,
         volume_id: Uuid,
         /// Skip the checks for mount points, the root file system and earlier use.
@@ -161,10 +167,10 @@ pub enum PeerRequest {
         #[serde(rename = "wanted")]
         query: StatisticsQuery,
     },
-    /// Signals the volume's running bricks.
+    /// Sends `signal` to the volume's brick processes that run on the receiving server.
     Signal {
         volume: String,
-        /// Limits the signal to the brick with this path.
+        /// If set, only the process of the brick with this path gets the signal.
         path: Option<String>,
         signal: BrickSignal,
     },
@@ -193,12 +199,12 @@ pub enum PeerRequest {
         volume: String,
         volume_id: Uuid,
         brick: Brick,
-        /// The `brick-id`s of all bricks in the replica set of the brick to inspect.
+        /// The `brick-id`s of all bricks in the replica set of the brick whose heal state is requested.
         set: Vec<String>,
     },
     /// Requests a copy of the Raft log, for a server that has lost its own.
     Log,
-    /// Restarts a brick with the given implementation.
+    /// Restarts a brick with Lockstep's or with upstream GlusterFS's brick daemon, as `implementation` says.
     #[serde(rename = "Exchange")]
     SwitchBrick {
         volume: String,
@@ -208,7 +214,7 @@ pub enum PeerRequest {
         /// Proceed even if other replicas still need healing from this brick.
         force: bool,
     },
-    /// Tells the server that it has been detached from the pool.
+    /// Tells the receiving server that `peer detach` has removed it from the pool.
     Leave,
     /// Asks the server to write its store files and to confirm that it has applied `gluster hand-back`.
     HandBack,
@@ -217,19 +223,19 @@ pub enum PeerRequest {
 /// The reply to a [`PeerRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum PeerReply {
-    /// The request succeeded and has no result.
+    /// The other server has carried out the request, which has no result.
     Done,
-    /// The request failed, for this reason.
+    /// The other server could not carry out the request, for this reason.
     Refused(Refusal),
-    /// The bricks that are down, each as `HOST:PATH`.
+    /// The replying server's bricks that should be running and are not, each as `HOST:PATH`.
     Bricks(Vec<String>),
-    /// The heal state of the inspected brick.
+    /// The reply to `InspectBrick`: the heal state that was read from the brick's disk.
     Inspection(Inspection),
-    /// A copy of the Raft log.
+    /// A copy of the pool's Raft log, for a server that has lost its own.
     Log(LogCopy),
-    /// The server's processes for the volume.
+    /// The status of the processes that the replying server runs for the requested volume.
     Status(Vec<ProcessStatus>),
-    /// The server's progress in the volume's task.
+    /// The replying server's progress in the volume's rebalance or `remove-brick`.
     NodeState(gluster_api::rebalance::NodeState),
     /// The statistics of the server's running bricks.
     Statistics(Vec<BrickStatistics>),

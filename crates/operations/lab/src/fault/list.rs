@@ -14,7 +14,7 @@ use crate::table;
 pub enum Component {
     Network(Uuid),
     Server(Uuid),
-    /// A server's id and the index of one of its interfaces.
+    /// A network interface in the test lab: its server's id, and its index among that server's interfaces.
     Interface(Uuid, usize),
     Volume(Uuid),
 }

@@ -7,7 +7,8 @@ use clap::Parser;
 use super::error::{LineError, ROUNDS_MAX, ScriptError, TIME_MAX};
 use crate::fault::command::Fault;
 
-/// The result of parsing part of a line. The caller adds the line number to an error.
+/// The result of parsing part of a line in a fault scenario file. The caller adds the line number to an
+/// error.
 type Parsed<T> = Result<T, ScriptError>;
 
 /// An inclusive range from which a scenario draws a random time.
@@ -34,7 +35,7 @@ pub struct Entry {
 #[derive(Clone, Debug)]
 pub enum Item {
     Once(Entry),
-    /// A `repeat` block.
+    /// A `repeat` block of a fault scenario file, which injects the same faults in each of `rounds` rounds.
     Repeat {
         rounds: u32,
         /// The start time of the first round of a scenario's `repeat` block.

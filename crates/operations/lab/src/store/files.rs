@@ -49,8 +49,8 @@ pub struct OpenVolume {
     generation: u32,
     file: File,
     size_bytes: AtomicU64,
-    /// Whether the power is cut. Requests hold the read lock during I/O, so none is in flight once a cut
-    /// returns.
+    /// Whether a simulated power cut has hit this virtual disk. Requests hold the read lock during I/O, so
+    /// none is in flight once the cut has taken effect.
     cut: RwLock<bool>,
     /// The simulated write cache, which only `volatile` volumes have.
     unflushed: Option<Mutex<WriteCache>>,
@@ -197,7 +197,8 @@ impl OpenVolume {
         *self.lock_exclusive() = false;
     }
 
-    /// Compares and swaps one byte, without flushing earlier writes.
+    /// Replaces the virtual disk's byte at offset `at` if it equals `expected`, and returns whether it did.
+    /// Earlier writes are not flushed.
     fn exchange_byte(&self, at: u64, expected: u8, new: u8) -> io::Result<bool> {
         let _alone = self.lock_exclusive();
         exchange_byte(&self.file, at, expected, new)

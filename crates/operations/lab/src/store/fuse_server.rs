@@ -66,7 +66,7 @@ pub fn serve(mut session: Session, volumes: &Volumes, parked: &Parked) -> io::Re
     }
 }
 
-/// The I/O operation of a request.
+/// The operation that a FUSE request performs on a virtual disk of the test lab.
 #[derive(Debug)]
 enum IoOp {
     Read { offset: u64, size: usize },
@@ -75,7 +75,8 @@ enum IoOp {
     Allocate { mode: u32, offset: u64, length: u64 },
 }
 
-/// An I/O request with everything needed to retry it and reply from another thread.
+/// An I/O request to a virtual disk of the test lab, with everything needed to retry it and reply from
+/// another thread after an injected fault has delayed it.
 #[derive(Debug)]
 pub struct Job {
     replies: Arc<Session>,

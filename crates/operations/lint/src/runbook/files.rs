@@ -124,8 +124,8 @@ fn crm_statements(lines: &[Line<'_>], files: &mut Files) -> usize {
     length
 }
 
-/// Extracts the file that a pipeline writes with `echo` or a here-document, and returns the number of lines
-/// in the here-document.
+/// If a shell pipeline in a runbook writes a configuration file with `echo` or a here-document, stores its
+/// text in `files`. Returns how many of the `following` lines the here-document takes up.
 fn written(pipeline: &[Command], following: &[Line<'_>], files: &mut Files, report: &mut Report) -> usize {
     let first = &pipeline[0];
     let target = pipeline.iter().find_map(|command| match command.operands()[..] {

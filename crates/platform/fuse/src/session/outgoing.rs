@@ -9,7 +9,8 @@ use crate::abi::OutHeader;
 use crate::device::Transport;
 use crate::request::Unique;
 
-/// Up to this many body parts are sent without an allocation.
+/// A FUSE reply or notification whose body consists of at most this many buffers is sent without a heap
+/// allocation.
 const PARTS_USUAL: usize = 7;
 
 /// Sends one answer or notification. Empty parts are left out.

@@ -39,8 +39,8 @@ fn called(party: &mut PairNode, name: &str) -> anyhow::Result<String> {
     ))
 }
 
-/// Converts a handler's environment to the other node's point of view, by swapping names, addresses and
-/// disks.
+/// Converts the environment of a DRBD handler on one test node to what the other node should see, by swapping
+/// their host names, addresses and disks.
 fn mirrored(text: &str) -> String {
     let [first, second] = Host::ALL;
     let pairs =

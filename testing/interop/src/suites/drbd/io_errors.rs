@@ -14,16 +14,19 @@ const PUT_THIN_DISK: &str = "set -e\n\
      mkdir -p /run/thin; mount -t tmpfs -o size=64m thin /run/thin; truncate -s 48M /run/thin/disk.img\n\
      losetup --find --show /run/thin/disk.img >/run/thin.loop";
 
-/// A shell command that shrinks the tmpfs, so that writes to unallocated blocks fail.
+/// A shell command that shrinks the tmpfs that holds a test node's sparse backing disk, so that writes to its
+/// unallocated blocks fail.
 const FILL: &str =
     "mount -o remount,size=$(df -k --output=used /run/thin | tail -n 1 | tr -d ' ')k /run/thin";
 
-/// A shell command that gives the tmpfs free space again.
+/// A shell command that enlarges the tmpfs that holds a test node's sparse backing disk, so that writes to it
+/// succeed again.
 const EMPTY: &str = "mount -o remount,size=64m /run/thin";
 
 const LOSE_DISK: &str = "losetup -d $(cat /run/thin.loop); umount /run/thin; rm -f /run/thin.loop";
 
-/// A shell command that writes `WRITTEN_KIB` to unallocated blocks.
+/// A shell command that writes `WRITTEN_KIB` KiB to /dev/drbd0, at blocks that the sparse backing disk has
+/// not allocated.
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=4 seek=5000 oflag=direct 2>/dev/null";
 const WRITTEN_KIB: u64 = 16;
 

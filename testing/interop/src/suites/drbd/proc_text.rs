@@ -66,7 +66,8 @@ pub fn in_a_verify(table: &mut Testbed) -> anyhow::Result<()> {
     same(&shape(&texts[1][1]), &shape(&texts[0][1]))
 }
 
-/// Replaces each number and the progress bar in `text` with a single `#`.
+/// Replaces each number and the progress bar in a /proc/drbd text with a single `#`, so that only the layout
+/// is compared.
 fn shape(text: &str) -> String {
     let mut shape = String::new();
     for next in text.chars() {

@@ -9,14 +9,16 @@ use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
 
-/// A shell command that writes one contiguous range and some scattered blocks.
+/// The shell command with which the test's Primary writes one contiguous range and some scattered blocks
+/// while its peer is disconnected.
 const ALONE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=15 seek=100 oflag=direct 2>/dev/null\n\
      for k in $(seq 1 2 32); do dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=$((9000 + k)) oflag=direct 2>/dev/null; done";
 
 /// The amount of data that the test writes while the Secondary is disconnected.
 const ALONE_KIB: u64 = 1024;
 
-/// A shell command with writes that exceed the older packet size limits, and a zeroing discard.
+/// A shell command that sends /dev/drbd0 writes larger than a packet of the older protocol versions can
+/// carry, and then zeroes a range with `blkdiscard -z`.
 const LARGE_CHANGES: &str = "set -e\n\
      dd if=/dev/urandom of=/dev/drbd0 bs=1M count=8 seek=40 oflag=direct 2>/dev/null\n\
      blkdiscard -z -o 44040192 -l 1048576 /dev/drbd0; sync";

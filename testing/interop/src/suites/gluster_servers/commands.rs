@@ -23,7 +23,8 @@ use crate::subprocess::Finished;
 /// unprobed.
 const SERVERS: usize = 3;
 
-/// Patterns for output that legitimately differs between two pools, each with its placeholder.
+/// Patterns for the parts of `gluster` output that legitimately differ between a Lockstep pool and a
+/// GlusterFS pool, each with the text that replaces it before the outputs are compared.
 const PLACEHOLDERS: &[(&str, &str)] = &[
     // Processes: TCP port, RDMA port, online, pid.
     (r"\b\d{5} {5}0 {10}Y {7}\d+ *", "PORT 0 Y PID"),
@@ -63,11 +64,13 @@ macro_rules! commands {
     };
 }
 
-/// The scenarios that share one pair of pools.
+/// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that can all reuse
+/// the same two pools.
 pub const COMMANDS: &[Scenario<GlusterContext>] =
     commands!["words" "create" "life" "set" "bricks" "rebalance" "looks"];
 
-/// The scenarios that need fresh pools, because they probe or kill servers.
+/// The test scenarios that compare `gluster` commands on Lockstep and on GlusterFS, and that need new pools
+/// because they probe or kill servers.
 pub const OF_SERVERS: &[Scenario<GlusterContext>] = &[
     Scenario {
         name: "gluster-peers",
@@ -106,14 +109,16 @@ fn mixed_pool_is_refused() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A command, with Lockstep's expected output if that differs from GlusterFS's.
+/// A `gluster` command that a test runs on both Lockstep and GlusterFS, with Lockstep's expected output if
+/// the two are meant to differ.
 struct Line<'a> {
     typed: &'a str,
     instead: Option<String>,
 }
 
 impl Pools {
-    /// Starts both pools, with the first `joined` servers of each as peers.
+    /// Starts a Lockstep pool and a GlusterFS pool for comparison, with the first `joined` servers of each as
+    /// peers.
     fn start(joined: usize) -> anyhow::Result<Self> {
         let pool = |implementation| {
             let pool = Pool::start(&[implementation; SERVERS])?;

@@ -52,7 +52,8 @@ macro_rules! trials {
     };
 }
 
-/// One scenario per group of options.
+/// One test scenario for each group of volume options, which checks that they have the same effect on a
+/// Lockstep brick as on a GlusterFS brick.
 #[rustfmt::skip]
 pub const TRIALS: &[Scenario<GlusterContext>] = trials![
     "read-only-volume" &[], &[("features/read-only", "read-only", "on")],

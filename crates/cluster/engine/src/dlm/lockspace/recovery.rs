@@ -33,7 +33,7 @@ pub(super) struct Recovering {
     step: Option<usize>,
     /// The latest recovery progress (`DLM_RS_…` bits) that each other lockspace member has reported.
     reports: BTreeMap<NodeId, u32>,
-    /// Recovery requests without a reply, by request id.
+    /// The DLM recovery messages (RCOM) that this node has sent and that still await a reply, by request id.
     pending: BTreeMap<u64, PendingRcom>,
     /// The ids of the locks that this node masters for nodes that have left. They are tracked by lock instead
     /// of by node, because such a node may rejoin before recovery completes.

@@ -47,8 +47,9 @@ impl Pair {
     }
 }
 
-/// Runs a pair normally for a seed-dependent time, then injects invalid packets. Returns the number of
-/// packets, the number of dropped connections, and the state at the first packet.
+/// Runs two simulated DRBD nodes normally for a seed-dependent time, then injects invalid packets. Returns
+/// the number of injected packets, the number of dropped connections, and the DRBD state at the first
+/// injection.
 fn run(seed: u64) -> (usize, usize, String) {
     let (mut dropped, mut sent) = (0, 0);
     let verifies = seed % 20 == 7;

@@ -17,7 +17,8 @@ fn settings(setup: &[SetupOption]) -> Vec<Setting> {
     setup.iter().map(|option| option.setting.clone()).collect()
 }
 
-/// Warns about options that Lockstep accepts but ignores.
+/// Prints a warning, prefixed with `object`, for each DRBD option in `settings` that Lockstep accepts but
+/// ignores.
 fn warn_without_effect(object: &str, settings: &[Setting]) {
     for setting in effective::without_effect(settings) {
         eprintln!("{object}: `{} {}` is accepted but has no effect", setting.option.name, setting.value);

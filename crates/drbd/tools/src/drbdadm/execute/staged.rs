@@ -55,8 +55,9 @@ impl Executor<'_> {
         Ok(status)
     }
 
-    /// Runs the steps of one stage and returns whether any failed. A failed prerequisite adds its resource to
-    /// `skipped`.
+    /// Runs the drbdsetup and drbdmeta calls of one stage of `drbdadm up` or `adjust`, and returns whether
+    /// any failed. If `is_prerequisite` says that later stages depend on this one, a failure adds its
+    /// resource to `skipped`.
     fn run_stage<'c>(
         &mut self,
         steps: Vec<Step<'c>>,

@@ -107,8 +107,9 @@ impl Replicate {
             .direction(|accusers| self.quorum_count() > 0 && !self.has_quorum(accusers))
     }
 
-    /// Determines sources and sinks among the job's bricks. While a brick is down, only unblamed bricks are
-    /// sources, and interrupted transactions are left until it returns.
+    /// Determines the sources and sinks of a heal among the bricks that take part in it. While a brick of the
+    /// replica set is down, only unblamed bricks are sources, and interrupted transactions are left until it
+    /// returns.
     pub(super) fn direction_of(
         &self,
         job: &HealJob,

@@ -59,8 +59,8 @@ impl RaftDriver {
         }
     }
 
-    /// Writes the log to disk. Panics on failure, because Raft must not acknowledge state that is not
-    /// durable.
+    /// Writes the pool's Raft log to disk. Panics on failure, because Raft must not acknowledge state that is
+    /// not durable.
     pub(super) fn persist(&self) {
         if let Err(error) = self.node.store().write() {
             panic!("cannot write the pool's Raft log: {error}");
