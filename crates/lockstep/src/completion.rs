@@ -33,7 +33,7 @@ pub fn files() -> impl Iterator<Item = String> {
     scripts().map(|(path, _)| path)
 }
 
-/// Returns the completion script with this path.
+/// Returns the text of the shell completion script that is installed as `file`, a path relative to share/.
 pub fn script(file: &str) -> Option<String> {
     scripts().find(|(path, _)| path == file).map(|(_, text)| text)
 }

@@ -19,7 +19,7 @@ const RUNS: usize = 50;
 /// The target time from a fault to the first write on the surviving node.
 const SECONDS_MAX: f64 = 3.0;
 
-/// The cluster sizes at which idle cost is measured.
+/// The node counts for which the benchmark measures the CPU and network use of an idle cluster.
 const IDLE: [usize; 3] = [2, 3, 16];
 
 const IDLE_TIME: Duration = Duration::from_secs(10);

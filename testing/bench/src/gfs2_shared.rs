@@ -28,7 +28,7 @@ const TWO: &str = "lock_dlm, two nodes at once";
 /// The target for lock requests and conversions per second in the DLM engine, on one core.
 const LOCKS_A_SECOND: f64 = 500_000.0;
 
-/// How long the DLM engine is measured.
+/// How long the benchmark drives the DLM's locking logic, without I/O, to measure its throughput.
 const ENGINE_TIME: Duration = Duration::from_secs(1);
 
 const ADDRESS: &str = "10.1.0.2:7001";
@@ -139,7 +139,8 @@ fn locks(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// Measures writes to one file from two nodes, alternating and concurrent.
+/// Benchmarks writes to one GFS2 file from two nodes, first with the nodes writing alternately and then with
+/// both writing at once.
 fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     [0, 1].iter().for_each(|node| stage.mount_with(*node, ALONE[0].1));
     stage.lab.inside("a", "touch /clustered/turns");

@@ -13,9 +13,10 @@ use clap::Subcommand;
 use cluster_engine::dlm::{ClientEvent, ClientRequest, Flags, LockResult, Mode};
 use control::{Client, frame};
 
-/// The size of a request, which matches a replicated write.
+/// The size of a request in the network round-trip benchmark, chosen to match a 4 KiB write that DRBD
+/// replicates.
 const REQUEST_BYTES: usize = 4096;
-/// The size of a reply, which matches a DRBD acknowledgement.
+/// The size of a reply in the network round-trip benchmark, chosen to match a DRBD acknowledgement.
 const REPLY_BYTES: usize = 24;
 const ROUND_TRIPS: usize = 5000;
 const CHUNK_BYTES: usize = 1 << 20;
@@ -23,9 +24,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// A small measurement program that a benchmark runs inside a lab server.
 #[derive(Subcommand)]
 pub enum Probe {
-    /// Reply to each request of one client
+    /// Serve the round-trip benchmark: reply to each request of one `ask` client
     Echo { address: SocketAddr },
-    /// Print the median round trip time, in microseconds
+    /// Send requests to an `echo` server, and print the median round trip time in microseconds
     Ask { address: SocketAddr },
     /// Write what one client sends to a device, and acknowledge once it is on stable storage
     Take { address: SocketAddr, device: PathBuf },
@@ -42,7 +43,7 @@ pub enum Probe {
     Turns {
         address: SocketAddr,
         file: PathBuf,
-        /// Write first
+        /// Make the first write; the other node then alternates with this one
         #[arg(long)]
         begins: bool,
     },

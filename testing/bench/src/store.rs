@@ -38,7 +38,7 @@ const RATIOS: &[Ratio] = &[
     Ratio { of: STORE, to: DIRECT_LOOP, goals: &[] },
 ];
 
-/// Measures boot times and volume throughput.
+/// Benchmarks the test lab: how long its servers take to boot, and the throughput of its virtual disks.
 pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut figures = Vec::new();
     let mut absent = Vec::new();

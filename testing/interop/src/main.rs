@@ -17,7 +17,7 @@ struct Cli {
     program: Option<Program>,
     /// The suite to run; without one, list the suites
     suite: Option<String>,
-    /// Run only the scenarios that the tests run
+    /// Run only the quick scenarios, as the automated tests do
     #[arg(long)]
     quick: bool,
     /// List the scenarios instead of running them
@@ -46,12 +46,12 @@ enum Program {
     /// Fill, change and describe trees of files
     #[command(subcommand)]
     Tree(tree::Command),
-    /// Create the files that several workers share
+    /// Create the files that the `work` processes of a shared GFS2 test use
     Prepare {
-        /// The directory for the files
+        /// The directory in which to create the shared test files
         top: PathBuf,
     },
-    /// Operate on the shared files and print each result
+    /// Run a test workload on the files from `prepare`, and print each result
     Work(Work),
     /// Read disk images with the kernel's GFS2
     KernelReader,

@@ -49,7 +49,7 @@ pub struct PairOptions {
     pub flavor: &'static str,
     /// The lab's volume type for the servers' disks, such as `SATA`.
     pub volume_type: &'static str,
-    /// Size of the partitions that are mirrored.
+    /// The size of the partition on each lab server that the DRBD test uses as its backing device.
     pub partition_mib: u32,
 }
 

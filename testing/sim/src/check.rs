@@ -42,7 +42,8 @@ fn data(node: &Node) -> &[Sector] {
     &node.disk.sectors()[..node.size_sectors as usize]
 }
 
-/// Checks that a node's disk contains every write that must have survived.
+/// Checks that a simulated node's disk contains every write that, according to the reference model, no
+/// injected fault was allowed to lose.
 pub fn disk_holds_promises(model: &mut Model, node: &Node, index: usize) -> Result<(), Fault> {
     let now = model.now();
     read_is_permitted(model, now, 0, data(node).iter().map(Sector::stamp))

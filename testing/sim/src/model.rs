@@ -45,11 +45,13 @@ impl Write {
     }
 }
 
-/// The history of a device's writes, from which the legal content of each sector follows.
+/// The DRBD simulation's reference model: a history of all writes to the replicated device, from which the
+/// checks derive what each sector may legally contain.
 #[derive(Clone, Debug)]
 pub struct Model {
     writes: Vec<Write>,
-    /// For each sector, the indexes of its writes in submission order. Empty if it was never written.
+    /// For each sector, the writes that touched it, as indexes into `writes` in submission order. Empty if it
+    /// was never written.
     sectors: Vec<Vec<u32>>,
     clock: u64,
     /// The logical time at which the oldest pending read began. That read may still return data that was
@@ -87,7 +89,8 @@ impl Model {
         self.clock
     }
 
-    /// Advances the model's logical clock and returns the new time.
+    /// Advances the logical clock with which the simulation's reference model orders reads and writes, and
+    /// returns the new time.
     pub fn now(&mut self) -> u64 {
         self.tick()
     }
@@ -131,7 +134,8 @@ impl Model {
         self.forget_replaced(index);
     }
 
-    /// Records that a write failed, or that its application is gone.
+    /// Records in the simulation's reference model that write `index` has ended without an acknowledgement,
+    /// because it failed or the application that submitted it is gone.
     pub fn ended(&mut self, index: usize) {
         let now = self.tick();
         self.writes[index].ended.get_or_insert(now);
@@ -177,7 +181,8 @@ impl Model {
         }
     }
 
-    /// Records a power cut, in which a node loses the writes that are not durable on it.
+    /// Records in the simulation's reference model that `node` lost power, and with it the writes that were
+    /// not durable on its disk.
     pub fn power_cut(&mut self, node: usize) {
         self.lost_at[node] = self.tick();
         for write in &mut self.writes {

@@ -57,7 +57,9 @@ impl World {
         self.run_until(S, |w| w.nodes.iter().all(|n| n.disk.busy() == 0));
     }
 
-    /// Repeats the first promotion if a failing disk prevented it or lost its superblock.
+    /// Promotes a simulated DRBD node again at the end of a run if both disks still have freshly created
+    /// metadata. That happens when a disk failure prevented the initial promotion or lost the superblock that
+    /// recorded it.
     fn retry_first_promotion(&mut self) {
         let untouched = |n: &Node| n.device().is_some_and(|d| d.uuids[0] & !1 == JUST_CREATED);
         if self.fault.is_some() || !self.nodes.iter().all(untouched) {

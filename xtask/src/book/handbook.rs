@@ -5,7 +5,8 @@
 
 use super::{Files, captures, code_spans, pattern, rows, shipped};
 
-/// Patterns of source paths, and of the texts in them that the handbook must explain.
+/// The messages that docs/failures*.md must explain. Each pair is a regular expression for source file paths,
+/// and one that extracts the messages from those files.
 const REQUIRED: &[(&str, &str)] = &[
     ("drbd/format/src/names.rs", r#"= \d+, "(\w+)";"#),
     ("drbd/tools/src/refusal.rs", r#"\s\(\s*[-\w]+,\s+"([^"]+)""#),
@@ -16,7 +17,8 @@ const REQUIRED: &[(&str, &str)] = &[
     ),
 ];
 
-/// A shorter fragment could match by chance, and explains only a text that it equals.
+/// The minimum length of a quotation in docs/failures*.md that counts as documenting any message that
+/// contains it. A shorter quotation could match by chance, so it must equal the whole message.
 const FRAGMENT_BYTES_MIN: usize = 10;
 
 pub fn check(pages: &Files, sources: &Files) -> Vec<String> {

@@ -28,7 +28,8 @@ pub fn files_below(directory: &str) -> String {
     )
 }
 
-/// Removes the continuation prompts from a displayed command.
+/// Turns a multi-line shell command as the demo shows it into a runnable script, by removing the `> ` prompt
+/// from each continuation line.
 fn script(line: &str) -> String {
     line.replace("\n> ", "\n")
 }
@@ -64,7 +65,7 @@ impl Workload {
         Ok(Self { child, lines, done: Vec::new() })
     }
 
-    /// Returns the number of operations completed so far.
+    /// Returns the number of operations that the demo's background workload has completed so far.
     pub fn count(&mut self) -> usize {
         self.done.extend(self.lines.try_iter());
         self.done.len()
@@ -91,7 +92,8 @@ impl Workload {
         Ok(())
     }
 
-    /// Waits for the first operation after `instant`, and returns the gap between it and the previous one.
+    /// Waits until the demo's background workload completes its first operation after `instant`, and returns
+    /// the time between that operation and the previous one.
     pub fn pause_at(&mut self, lab: &Lab, instant: Instant, timeout: Duration) -> anyhow::Result<Duration> {
         loop {
             self.count();
@@ -106,7 +108,8 @@ impl Workload {
         }
     }
 
-    /// Returns the longest gap between operations since `since`.
+    /// Returns the longest time between two consecutive operations completed by the demo's background
+    /// workload since `since`. It measures how long a fault stalled I/O.
     pub fn longest_pause(&mut self, since: Instant) -> Duration {
         self.count();
         let begin = self.done.partition_point(|(at, _)| *at <= since).saturating_sub(1);
@@ -118,14 +121,15 @@ impl Workload {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 
-    /// Waits for the workload to exit and returns all of its lines.
+    /// Waits for the demo's background workload to exit and returns all lines that it printed.
     pub fn lines(mut self) -> anyhow::Result<Vec<String>> {
         self.child.wait().context("waiting for the work's end")?;
         self.done.extend(self.lines.iter());
         Ok(self.done.into_iter().map(|(_, line)| line).collect())
     }
 
-    /// Waits for the writer to exit and returns its acknowledgements, in the format of sha256sum.
+    /// Waits for the demo's background writer to exit. Returns a line in the format of sha256sum for each
+    /// file that it wrote and fsynced in `directory`.
     pub fn acknowledged(self, directory: &str) -> anyhow::Result<Vec<String>> {
         let lines = self.lines()?;
         let is_wrong = |&index: &usize| !is_acknowledgement(&lines[index], directory, index + 1);

@@ -7,7 +7,8 @@ use cargo_metadata::Package;
 use regex::Regex;
 use walkdir::WalkDir;
 
-/// Requires a description, and the workspace's licence, `publish` setting and lints.
+/// Checks that the Cargo.toml of each workspace member has a description and inherits the workspace's
+/// licence, `publish` setting and lints. Adds a message to `violations` for each problem.
 pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Result<()> {
     for package in members {
         let name = &package.name;

@@ -13,7 +13,8 @@ pub enum Outcome {
     Skipped(String),
 }
 
-/// The results so far, with the names of all tests that did not pass.
+/// The results of a verification run so far: the number of passed tests, and the names of those that failed
+/// or were skipped.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub struct Tally {
     passed: usize,
@@ -43,7 +44,8 @@ impl Tally {
         self.failed.len()
     }
 
-    /// Counts the results of a test runner whose exit status was `success`.
+    /// Adds the test cases of `suite` to the counts of passed, failed and skipped tests. `success` tells
+    /// whether the test runner exited successfully.
     pub fn test_cases(&mut self, suite: &str, success: bool, cases: Vec<TestCase>) {
         let mut results: Self = Self::default();
         for case in cases {

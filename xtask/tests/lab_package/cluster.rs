@@ -4,7 +4,8 @@ use crate::site::{EXAMPLES, INSTALL, Site};
 
 const BY_HAND: &str = "mount -t gfs2 /dev/drbd0 /srv/shared";
 
-/// Makes the cluster manage a second GFS2 on alpha's other disk, with a process that keeps it busy.
+/// A test script that makes the cluster manager run a second GFS2, on a spare disk of the server `alpha`,
+/// with a process that keeps the mount busy.
 const MANAGED: &str = "mkfs.gfs2 -O -K -J 8 -p lock_nolock /dev/xvdc; mkdir /srv/managed
     crm configure << END
 primitive fs ocf:lockstep:Filesystem params device=/dev/xvdc directory=/srv/managed fstype=gfs2

@@ -57,9 +57,10 @@ pub struct View {
 /// A node's permission to write to shared or replicated data until a deadline.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct WriteLease {
-    /// The view in which the lease was granted. No node outside it holds a lease.
+    /// The membership view in which this permission to write was granted. No node outside that view may
+    /// write.
     pub view: ViewId,
-    /// When the lease expires, on this node's clock.
+    /// The time, on this node's clock, at which its permission to write to shared data expires.
     pub until: Instant,
 }
 
@@ -70,7 +71,8 @@ struct Peer {
     /// The time since which the peer has been proposing a view without this node, although it receives this
     /// node's heartbeats.
     refuses_since: Option<Instant>,
-    /// The send time of the peer's latest heartbeat that this node answered with a vote.
+    /// The send time, on the peer's clock, of the peer's latest heartbeat that this node answered with a
+    /// quorum vote for that peer.
     granted_ns: Option<u64>,
 }
 
@@ -104,11 +106,11 @@ pub struct Membership {
     /// When each voter's vote for this node expires.
     votes: BTreeMap<NodeId, Instant>,
     write_lease: WriteLease,
-    /// The latest membership view that included this node and in which a member is known to have held a write
-    /// lease.
+    /// The latest membership view (agreed set of cluster members) that included this node and in which a
+    /// member is known to have held a write lease, the time-limited permission to write to shared data.
     last_write_view: ViewId,
-    /// The views with a write lease that this node lists in its heartbeats: its own views once they are saved
-    /// to disk, and views that excluded it.
+    /// The membership views in which some node was allowed to write, as this node announces them in its
+    /// heartbeats. They are its own views, once saved to disk, and views that excluded it.
     write_history: ViewHistory,
     /// The membership view whose members have all reported that they know of a write lease in it.
     agreed: Option<ViewId>,
@@ -117,8 +119,9 @@ pub struct Membership {
     /// This node has learned that it was evicted: other nodes held a write lease in a view that it did not
     /// know.
     was_evicted: bool,
-    /// This node is the coordinator and was evicted, so it must install a view with a new id before it writes
-    /// again. Nodes that already know the old id would not notice the new writes.
+    /// Set when this node coordinates membership changes and has learned that other nodes wrote without it.
+    /// It must then install a membership view with a new id before it writes again, because nodes that
+    /// already know the old id would not notice the new writes.
     needs_new_view: bool,
     /// The last heartbeat sent, without the timestamps that change every time.
     last_sent: Option<Heartbeat>,
@@ -181,9 +184,10 @@ impl Membership {
         self.last_write_view
     }
 
-    /// Whether all members have saved to disk that the current view has held a write lease. Until then,
-    /// nothing may be taken over from a node outside the view, because that node could still form a view with
-    /// a member that is unaware of the lease.
+    /// Whether all members have saved to disk that a write lease (time-limited permission to write to shared
+    /// data) was held in the current membership view. Until then, nothing may be taken over from a node
+    /// outside the view, because that node could still form a view with a member that is unaware of the
+    /// lease.
     pub fn is_agreed(&self) -> bool {
         self.agreed == Some(self.view.id)
     }
@@ -346,9 +350,9 @@ impl Membership {
         self.gone.insert(member.node, member);
     }
 
-    /// Processes the ids of views that are reported to have held a write lease. An unknown view means that
-    /// this node was evicted, unless its own lease is still valid: in that case the view is either long past
-    /// or includes this node.
+    /// Processes reports that nodes were allowed to write in these membership views. A view unknown to this
+    /// node means that the others went on without it, so it counts as evicted. The exception is when its own
+    /// write lease is still valid: then the view is either long past or includes this node.
     fn learn_write_views(&mut self, now: Instant, write_views: impl IntoIterator<Item = ViewId>) {
         for view in write_views {
             if view == self.view.id {
@@ -517,9 +521,10 @@ impl Membership {
         out.push(Action::Install { view: self.view.clone(), was_evicted });
     }
 
-    /// Applies `wait_for_all`: lets this node vote once its view contains all nodes, or contains peers that
-    /// may already vote and whose votes all lie within the view. Only then is it certain that no node known
-    /// before this node's restart still writes in another view.
+    /// Applies Corosync's `wait_for_all` option. After a restart, this node may vote for quorum once its
+    /// membership view contains all nodes. It may also vote if some peers in the view may already vote and
+    /// have voted only for nodes in the view. Only then is it certain that no node known before the restart
+    /// still writes in another view.
     fn admit(&mut self) {
         let is_complete = self.view.members.len() == self.config.votes.len();
         let here = || self.proposed_peers().filter(|heartbeat| heartbeat.view == self.view.id);

@@ -28,10 +28,10 @@ pub enum Malformed {
     Size {
         /// The number of peer entries that the heartbeat's header announces.
         rows: u16,
-        /// The actual length of the datagram.
+        /// The actual length of the malformed heartbeat datagram.
         bytes: usize,
     },
-    /// The entries are not sorted by member, or a member appears twice.
+    /// The heartbeat's entries are not sorted by member, or a member appears twice.
     #[error("the heartbeat's entries are not sorted")]
     Unsorted,
 }
@@ -67,7 +67,8 @@ struct Header {
     write_history: HistoryBytes,
 }
 
-/// Bits of `Header::flags`.
+/// The bit in a heartbeat's `Header::flags` that says that the sender has accepted a proposed membership
+/// view.
 const HAS_ACCEPTED: u32 = 1;
 const IS_LEAVING: u32 = 2;
 const IS_ADMITTED: u32 = 4;
@@ -81,7 +82,8 @@ struct EntryBytes {
     granted_ns: U64,
 }
 
-/// Bits of `EntryBytes::flags`.
+/// The bit in a heartbeat entry's `EntryBytes::flags` that says that the sender receives the heartbeats of
+/// the member that the entry describes.
 const REACHABLE: u32 = 1;
 const PROPOSED: u32 = 2;
 const IN_VIEW: u32 = 4;

@@ -9,7 +9,8 @@ pub struct Heartbeat {
     pub from: Member,
     /// The send time on the sender's clock, in nanoseconds.
     pub sent_ns: u64,
-    /// The view that the sender has installed.
+    /// The id of the membership view (agreed set of cluster members) that the heartbeat's sender currently
+    /// belongs to.
     pub view: ViewId,
     /// The id of a proposed view that the sender has accepted. A node that accepts a view no longer takes
     /// part in the previous one.
@@ -18,21 +19,23 @@ pub struct Heartbeat {
     pub write_history: ViewHistory,
     /// The sender is shutting down cleanly and has stopped writing.
     pub is_leaving: bool,
-    /// The sender may vote: it has met the `wait_for_all` condition, or that option is off.
+    /// The heartbeat's sender may vote for quorum: it has met the condition of Corosync's `wait_for_all`
+    /// option, or that option is off.
     pub is_admitted: bool,
-    /// Every unexpired vote that the sender has given went to a node in its current view.
+    /// Every unexpired quorum vote that the heartbeat's sender has given went to a node in its current
+    /// membership view.
     pub is_unbound: bool,
     /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
     /// preferred.
     pub weight: u32,
-    /// The sender's knowledge of each member, sorted by member.
+    /// What the heartbeat's sender knows about each cluster member, sorted by member.
     pub entries: Vec<PeerEntry>,
 }
 
 /// What the sender of a heartbeat knows about one member, which may be the sender itself.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PeerEntry {
-    /// The member that this entry describes.
+    /// The cluster member that this entry of a heartbeat describes.
     pub member: Member,
     /// The sender receives this member's heartbeats.
     pub is_reachable: bool,
@@ -48,7 +51,7 @@ pub struct PeerEntry {
 }
 
 impl Heartbeat {
-    /// The members whose entries satisfy `predicate`.
+    /// The cluster members whose entries in this heartbeat satisfy `predicate`.
     pub fn members<'a>(
         &'a self,
         predicate: impl Fn(&PeerEntry) -> bool + 'a,

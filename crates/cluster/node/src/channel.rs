@@ -27,7 +27,8 @@ const SILENCE_MS_MAX: u32 = 3000;
 /// The largest message: enough for a CIB with several thousand resources.
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 
-/// The sending or the receiving direction of a channel.
+/// The sending or the receiving half of a TCP connection that carries JSON messages between two cluster
+/// nodes.
 pub struct ChannelHalf {
     clone_stream: TcpStream,
     codec: Arc<Codec>,

@@ -29,8 +29,8 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// not fence each other.
 const FENCE_RACE_DELAY: Duration = Duration::from_secs(15);
 
-/// How long to wait before repeating a fence request that was accepted but had no effect. The next constant
-/// applies to a refused request.
+/// How long the fence-peer handler waits before it repeats a fence request that the cluster accepted but that
+/// had no effect.
 const RETRY_AFTER_ACCEPTED: Duration = Duration::from_secs(120);
 const RETRY_AFTER_REFUSED: Duration = Duration::from_secs(1);
 
@@ -173,8 +173,8 @@ fn is_stopped_on_peer(peer: &str, resource: &str) -> bool {
     there.is_some_and(|instance| instance.at_most() == Role::Stopped && instance.running.is_none())
 }
 
-/// Finds the peer by name or address, and tells whether it is outside the view while this node holds a write
-/// lease.
+/// Finds the DRBD peer in the cluster status by name or address. Also returns whether the peer is no longer a
+/// member while this node is allowed to write, which proves that the peer cannot write.
 fn is_out<'a>(
     status: &'a Status,
     name: Option<&str>,

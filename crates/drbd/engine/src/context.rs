@@ -6,11 +6,13 @@ use crate::time::Instant;
 /// A source of random bytes. The daemon passes the system's generator, the simulation a seeded one.
 pub type Entropy = Box<dyn FnMut(&mut [u8]) + Send>;
 
-/// The current time, the output list, and the sources of tags and randomness.
+/// What all parts of the DRBD state machine share while it handles one event: the current time, the list of
+/// actions for the daemon to perform, a counter for operation ids, and a source of randomness.
 pub struct Context {
     /// The time of the event that is being handled.
     pub now: Instant,
-    /// The actions that the event has produced so far.
+    /// The actions, such as disk I/O and packets to send, that the DRBD state machine has requested so far
+    /// while handling the current event.
     pub out: Actions,
     next_tag: u64,
     entropy: Entropy,
@@ -23,7 +25,8 @@ impl Context {
         Self { now: Instant(0), out: Vec::new(), next_tag: 1, entropy, prefix: name.to_owned() }
     }
 
-    /// Allocates a tag that is unique within the resource.
+    /// Allocates an id with which to match a disk operation to its completion. It is unique within the DRBD
+    /// resource.
     pub fn tag(&mut self) -> Tag {
         let tag = Tag(self.next_tag);
         self.next_tag += 1;

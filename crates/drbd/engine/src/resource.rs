@@ -41,17 +41,19 @@ pub(crate) struct DurableWaiter {
 /// The work to do once a superblock is durable.
 #[derive(Debug)]
 pub(crate) enum OnDurable {
-    /// Reply to an administrative command.
+    /// Once the superblock is durable, reply to this administrative command.
     Reply { ticket: CommandId, warnings: Vec<String> },
-    /// Complete an application write.
+    /// Once the superblock is durable, report this write as complete to the application.
     Complete { request: IoRequestId },
-    /// Continue a write from a diskless peer.
+    /// Once the superblock is durable, continue this write that was received from a diskless peer.
     PeerWrite { tag: Tag },
-    /// Start a resync as its source, unless the connection state has changed since.
+    /// Once the superblock is durable, start a resync as the sync source, unless the connection state has
+    /// changed in the meantime.
     BeginResync { attempt: Tag },
-    /// Detach the disk and reply to the command.
+    /// Once the superblock is durable, detach the disk and reply to the command that asked for it.
     Detach { ticket: CommandId },
-    /// Agree to the peer's promotion, unless the connection has been replaced since.
+    /// Once the superblock is durable, consent to the peer's request to become Primary, unless the connection
+    /// has been replaced in the meantime.
     AgreeToPromotion { incarnation: u64 },
 }
 
@@ -75,7 +77,7 @@ pub struct Resource {
     pub(crate) devices: BTreeMap<u16, Device>,
     pub(crate) lease: WriteLease,
     pub(crate) durable_waiters: Vec<DurableWaiter>,
-    /// The demotion in progress.
+    /// A `secondary` command that is waiting until its volume has no request in flight and has been flushed.
     pub(crate) demoting: Option<Demotion>,
     /// Commands that wait for the initial state exchange with the peer.
     pub(crate) delayed: VecDeque<(CommandId, AdminCommand)>,
@@ -83,9 +85,9 @@ pub struct Resource {
     pub(crate) suspended: Suspended,
     /// Writes that the lost peer did not confirm, kept while I/O is suspended for fencing.
     pub(crate) frozen: Vec<SentWrite>,
-    /// Whether suspended I/O waits or fails.
+    /// Whether application requests wait or fail while DRBD has suspended I/O.
     pub(crate) io_policy: SuspendedIoPolicy,
-    /// A promotion waits for the `fence-peer` handler.
+    /// Whether a request to become Primary is waiting for the `fence-peer` handler to exit.
     pub(crate) promoting: bool,
     /// A promotion that was refused because the peer is Primary, and the time of its retry.
     pub(crate) promotion_retry: Option<(Instant, Promotion)>,

@@ -18,7 +18,7 @@ pub const EXTENT_SECTORS: u64 = 8192;
 /// The extent number that marks an unused slot (`LC_FREE`).
 pub const EXTENT_FREE: u32 = u32::MAX;
 
-/// The on-disk size of one transaction.
+/// The on-disk size of one activity log transaction.
 pub const BLOCK_BYTES: usize = 4096;
 
 /// The maximum number of slot changes in one transaction (`AL_UPDATES_PER_TRANSACTION`).

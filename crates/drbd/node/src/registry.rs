@@ -49,7 +49,8 @@ fn refused(code: i32, detail: impl std::fmt::Display) -> Refusal {
     Refusal { code, detail: detail.to_string() }
 }
 
-/// The part of a resource's state that commands change. Its lock serializes the commands on that resource.
+/// The DRBD daemon's settings and open block devices for one resource, which drbdsetup commands change. The
+/// lock around it serializes the commands on that resource.
 struct ResourceConfig {
     record: ResourceRecord,
     frontends: BTreeMap<u32, Frontends>,
@@ -81,7 +82,8 @@ impl ResourceConfig {
     }
 }
 
-/// A shared reference to one resource: its thread, configuration and takeover progress.
+/// A shared handle to one DRBD resource in the daemon: its thread, its configuration, and the progress of its
+/// recovery after a daemon restart.
 #[derive(Clone)]
 struct ResourceEntry {
     thread: ThreadHandle,
@@ -112,7 +114,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Registry {
-    /// Creates an empty registry. Frontends and sockets will be created under `run`.
+    /// Creates the DRBD daemon's table of resources, initially empty. The FUSE files and sockets through
+    /// which the devices are accessed will be created under the directory `run`.
     pub fn new(run: PathBuf, handover: HandoverStore) -> Self {
         Self {
             run,
@@ -198,8 +201,9 @@ impl Registry {
         }
     }
 
-    /// Passes the cluster's write lease to every resource. Takes no configuration lock, because a command
-    /// that is waiting for a disk may hold one.
+    /// Tells every DRBD resource until when the cluster allows this node to write; `None` removes the limit.
+    /// It does not take the resources' configuration locks, because a command that is waiting for a disk may
+    /// hold one.
     fn set_write_lease(&self, until_ns: Option<u64>) -> Outcome {
         for (name, entry) in lock(&self.resources).iter() {
             if entry.requires_lease.swap(until_ns.is_some(), Relaxed) != until_ns.is_some() {

@@ -19,7 +19,7 @@ use crate::drbdadm::cli::sector;
 use crate::status_text::Color;
 use verbs::{VERBS, ValueForm, Verb};
 
-/// Exit status for an invalid command line or an unreachable daemon.
+/// drbdsetup's exit status for an invalid command line or an unreachable DRBD daemon.
 const EXIT_OTHER: u8 = 20;
 
 /// The clap id of the positional arguments.

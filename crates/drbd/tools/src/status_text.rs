@@ -10,7 +10,7 @@ use crate::wrapped::Wrapped;
 /// Line width when stdout is not a terminal.
 const COLUMNS: usize = 80;
 
-/// The options that control the output of `status`.
+/// The options that control the output of `drbdsetup status`.
 #[derive(Clone, Copy, Debug)]
 pub struct Style {
     /// `--verbose`: also show fields that have their normal value.
@@ -24,7 +24,7 @@ pub struct Style {
 }
 
 impl Style {
-    /// The style of `status` without options, adapted to the terminal.
+    /// The output settings of `drbdsetup status` without options. Colour and line width follow the terminal.
     pub fn plain() -> Self {
         let has_color = Color::Auto.is_wanted();
         Self { is_verbose: false, has_statistics: false, has_color, columns: columns() }

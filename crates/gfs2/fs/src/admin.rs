@@ -61,7 +61,7 @@ pub enum Request {
     Warn(Account, u64),
     /// Overwrites an account's recorded usage, in bytes, after a recount.
     Used(Account, u64),
-    /// Blocks all changes to the disk until `Thaw`.
+    /// Freezes the file system, as FIFREEZE does: all changes to the disk block until a `Thaw` request.
     Freeze,
     /// Ends a freeze, so that blocked writers continue.
     Thaw,
@@ -101,10 +101,10 @@ pub enum Reply {
         are_counted: bool,
         /// Limits are enforced (`quota=on` or `quota=quiet`).
         are_enforced: bool,
-        /// Users first, then groups, each sorted by ID.
+        /// The usage and limits of each user, then of each group, both sorted by ID.
         quotas: Vec<Quota>,
     },
-    /// The space that `Grow` added, or would add in a dry run.
+    /// The space that a `Grow` request added to the file system, or would add in a dry run.
     Growth {
         /// Block address of the first new resource group.
         begin: u64,

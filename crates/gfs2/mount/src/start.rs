@@ -18,7 +18,8 @@ use crate::options::MountRequest;
 use crate::remount::remount;
 use crate::{namespace, worker};
 
-/// The marker that a worker stores with its supervisor if the mount cannot survive a restart.
+/// The marker that a GFS2 mount's daemon stores with its supervising process to say that the mount cannot
+/// survive a restart of the daemon.
 pub const NOT_RESTARTABLE: &str = "alone";
 
 /// The environment variable with the NBD socket of the DRBD daemon, if the device is a DRBD device. It is
@@ -55,8 +56,8 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Starts the daemon and waits until it has mounted the file system. Errors carry an exit status and a
-/// message.
+/// Starts the FUSE daemon for a GFS2 mount and waits until it has mounted the file system. An error holds the
+/// exit status and message for `mount.gfs2`.
 fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     let failed = |why: String| (FAILED, why);
     let kind = std::fs::metadata(&request.device).map_err(|why| failed(why.to_string()))?.file_type();
@@ -111,7 +112,8 @@ fn tune_bdi(device: &Path) {
     }
 }
 
-/// The log of the supervisor and the worker. The mount proceeds even if the log cannot be opened.
+/// The log configuration for the two daemon processes of a GFS2 mount of `device`: the worker that serves it
+/// and the supervisor that restarts the worker. The mount proceeds even if the log cannot be opened.
 fn log(device: &Path) -> logging::Log {
     logging::Log::new("mount.gfs2").instance(device.display()).or_kernel()
 }

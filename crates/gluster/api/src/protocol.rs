@@ -45,13 +45,14 @@ pub enum Request {
     },
     /// `hand-back`: freezes the configuration so that GlusterFS's `glusterd` can take over the store.
     HandBack,
-    /// `adopt` or `hand-back` for one brick: restarts it with the other implementation.
+    /// Restarts one brick with the given `implementation`, Lockstep's or GlusterFS's (`gluster adopt` or
+    /// `hand-back` for one brick).
     #[serde(rename = "exchange")]
     SwitchBrick {
         brick: BrickSpec,
         #[serde(rename = "maker")]
         implementation: Implementation,
-        /// Proceed even if clients lose access to files during the restart.
+        /// Restart the brick even if clients lose access to files while it is down.
         force: bool,
     },
     /// Lists the peers, for `peer status` and `pool list`.
@@ -163,7 +164,7 @@ pub enum Request {
     /// Collects statistics from the volume's bricks (`volume profile … info` and `volume top`).
     Statistics {
         volume: String,
-        /// Limits the query to one brick.
+        /// The only brick whose statistics are collected. `None` means all bricks of the volume.
         brick: Option<BrickSpec>,
         #[serde(rename = "wanted")]
         query: StatisticsQuery,
@@ -171,16 +172,16 @@ pub enum Request {
     /// Makes the volume's bricks start new log files (`volume log … rotate`).
     RotateLogs {
         volume: String,
-        /// Limits the rotation to one brick.
+        /// The only brick whose log is rotated. `None` means all bricks of the volume.
         brick: Option<BrickSpec>,
     },
     /// Makes each running brick of the volume write a statedump (`volume statedump`).
     Statedump { volume: String },
     /// `get-state`: writes glusterd's state to a file.
     GetState {
-        /// The output directory. The default is the run directory.
+        /// The directory in which `gluster get-state` writes its file. The default is the runtime directory.
         directory: Option<String>,
-        /// The file name. The default contains a timestamp.
+        /// The name of the file that `gluster get-state` writes. The default contains a timestamp.
         file: Option<String>,
     },
     /// `system:: getwd`: returns glusterd's working directory.

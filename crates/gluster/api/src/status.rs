@@ -30,7 +30,7 @@ pub enum ProcessRole {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ProcessStatus {
     pub role: ProcessRole,
-    /// The UUID of the server that runs the process.
+    /// The UUID of the server that runs this brick process or self-heal daemon.
     pub server: Uuid,
     /// The server's name, or `localhost` for the responding server.
     pub host: String,

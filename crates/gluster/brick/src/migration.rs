@@ -13,8 +13,9 @@ pub const AVOID_OVERWRITE: &str = "glusterfs.avoid.overwrite";
 /// `GF_CLEAN_WRITE_PROTECTION`: the rebalance process is starting the copy afresh.
 const CLEAN_WRITE_PROTECTION: &str = "glusterfs.clean.writexattr";
 
-/// Runs before each write. A client's write marks the destination file as changed. A write by the rebalance
-/// process fails with EBUSY once that mark is set.
+/// Keeps the rebalance process from overwriting client data in a file that it is migrating to this brick.
+/// Runs before each write. A client's write whose xdata asks for protection marks the file with an xattr, and
+/// from then on the rebalance process's writes fail with EBUSY.
 pub fn check_write_protection(object: &Object, request_xdata: &Dict<'_>) -> Result<()> {
     if let Some(value) = request_xdata.get(PROTECT_WRITES).and_then(Value::as_bytes) {
         return object.set_xattr(PROTECT_WRITES, value, XattrFlags::empty());

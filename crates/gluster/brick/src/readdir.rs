@@ -22,7 +22,7 @@ pub const ENTRY_BYTES: usize = 256;
 /// The `op_errno` of a successful reply that reached the end of the directory.
 pub const EOF_ERRNO: i32 = Errno::NOENT.raw_os_error();
 
-/// The entries for one reply, and whether they end the directory.
+/// The directory entries for one READDIR reply, and whether they reach the end of the directory.
 struct Batch {
     entries: Vec<Entry<'static>>,
     is_end: bool,
@@ -106,7 +106,8 @@ impl Brick {
     }
 }
 
-/// Reads the entries after `offset` that fit in `size` bytes. Hides `.glusterfs` and the index's base files.
+/// Reads the directory entries after `offset` that fit in `size` bytes. Hides `.glusterfs`, and the base
+/// files to which the entries of the heal index are hard links.
 fn entries(file: &OpenFile, offset: u64, size: usize) -> rustix::io::Result<Batch> {
     let _listing = file.listing.lock().unwrap_or_else(PoisonError::into_inner);
     let (mut entries, mut remaining, mut is_end) = (Vec::new(), size, true);

@@ -89,7 +89,7 @@ pub struct Period {
 /// The call count and latency of one file operation.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct FopStats {
-    /// The operation's index in [`OPERATIONS`].
+    /// Which file operation these statistics count, as an index into [`OPERATIONS`] (`glusterfs_fop_t`).
     pub operation: usize,
     pub count: u64,
     /// Mean latency; 0 if latency was not measured.

@@ -35,8 +35,9 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
         self.objects.get(&number)?.1.clone()
     }
 
-    /// Stores an object under the node ID or file handle that is the first word of `record`. Writes `record`
-    /// to shared memory unless that number already has a record.
+    /// Stores an inode or open file under its FUSE node ID or file handle, which is `record[0]`. Unless that
+    /// number already has one, also writes `record` to shared memory, from which a restarted daemon can
+    /// restore the object.
     fn put(&mut self, record: [u64; WORDS], object: Arc<T>) -> Slot {
         let entry = self.objects.entry(record[0]).or_insert_with(|| (self.records.insert(record), None));
         entry.1 = Some(object);
@@ -54,7 +55,8 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
     }
 }
 
-/// The inodes that the kernel knows. A record is the node id, the two halves of the gfid, and the lookup count.
+/// The inodes that the kernel knows by FUSE node id. So that they survive a daemon restart, each has a record
+/// in shared memory: the node id, the two halves of the gfid, and the lookup count.
 pub struct Nodes {
     all: Mutex<Mirrored<Inode, 4>>,
     pruning: Mutex<Pruning>,
@@ -152,7 +154,8 @@ impl Nodes {
     }
 }
 
-/// Open files or directories. A record is the file handle, the node id, and the flags of open(2).
+/// The open files or directories of a mount, by FUSE file handle. So that they survive a daemon restart, each
+/// has a record in shared memory: the file handle, the node id, and the flags of open(2).
 pub struct HandleTable<T>(Mutex<Mirrored<T, 3>>);
 
 impl<T> HandleTable<T> {
@@ -160,8 +163,9 @@ impl<T> HandleTable<T> {
         Self(Mirrored::new(records).into())
     }
 
-    /// Registers an open file or directory, and returns its handle. That is the request's number, which is
-    /// never reused and stays the same if the request is resent.
+    /// Registers an open file or directory, and returns its FUSE file handle. The handle is the id of the
+    /// FUSE request that opened it, because that id is never reused and stays the same if the kernel resends
+    /// the request.
     pub fn add(&self, request: Unique, node: u64, flags: u32, opened: T) -> u64 {
         locked(&self.0).put([request.number(), node, flags.into()], Arc::new(opened));
         request.number()

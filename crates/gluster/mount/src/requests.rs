@@ -13,7 +13,8 @@ use crate::identity;
 use crate::reactor::{Reactor, Source, Start};
 use crate::sync::locked;
 
-/// The most requests to read before running any, so that their calls go to the bricks together.
+/// The most FUSE requests to read from the kernel before running any, so that the resulting calls go to the
+/// bricks together.
 const BATCH_MAX: usize = 32;
 
 struct Requests {

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::Item;
 
-/// Writes redacted items below one top-level directory.
+/// Writes a support archive to `file` as a tar.gz, with a manifest and `items` below the top-level
+/// `directory`. Secrets must already have been removed from the items.
 pub fn write(file: &File, directory: &str, time: jiff::Timestamp, items: &[Item]) -> io::Result<()> {
     let describe = |item: &Item| {
         let text = item.text.as_ref();

@@ -24,7 +24,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use child::Runner;
 
-/// The size limit for one file or one command's output.
+/// The size limit for one file or one command's output in a support archive.
 const ITEM_BYTES_MAX: usize = 2 << 20;
 
 /// Write a support archive with secrets removed
@@ -45,7 +45,7 @@ struct Arguments {
     /// Time limit for each command and each directory
     #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
-    /// Internal: print the files that start with this path as unredacted items
+    /// Internal: print the files with this path prefix, without removing secrets
     #[arg(long, hide = true)]
     read: Option<PathBuf>,
 }

@@ -9,11 +9,12 @@ use std::fmt::Write as _;
 use crate::catalog::flavor_of;
 use crate::state::{Nic, PUBLIC, Server};
 
-/// The minimum bucket size: one maximal frame from segmentation offload.
+/// The minimum burst size of the token bucket that limits a lab server's bandwidth. It must hold the largest
+/// frame that segmentation offload produces.
 const BURST_BYTES_MIN: u32 = 65536;
 
-/// The minimum bucket size, as time at the full rate. The kernel's timer may refill buckets only 100 times a
-/// second.
+/// The minimum burst size of the token bucket that limits a lab server's bandwidth, as time at the full rate.
+/// The kernel's timer may refill buckets only 100 times a second.
 const BURST_MS: u32 = 10;
 
 /// The longest time that the bandwidth limiter may queue a frame before it drops it.

@@ -99,7 +99,8 @@ pub fn processes(lab: &Lab) -> Vec<Process> {
     daemons(lab, DAEMON_SUBCOMMANDS)
 }
 
-/// Finds the lab's daemons that run one of the subcommands in `chosen`.
+/// Finds the background processes of a test lab: those whose command line is `lockstep lab SUBCOMMAND --lab
+/// NAME`, with a subcommand from `chosen`.
 fn daemons(lab: &Lab, chosen: &[&str]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries
@@ -114,8 +115,8 @@ fn daemons(lab: &Lab, chosen: &[&str]) -> Vec<Process> {
         .collect()
 }
 
-/// Collects the loop devices and FUSE connections of each mount namespace, other than ours, that these
-/// processes are in.
+/// Lists the loop devices and FUSE connections in the mount namespaces of the `living` processes, so that the
+/// test lab's teardown can release them. This process's own namespace is skipped.
 fn leftovers(living: impl Iterator<Item = Process>) -> Vec<Leftovers> {
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
     let own = namespace("self");

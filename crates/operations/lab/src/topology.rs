@@ -39,7 +39,8 @@ pub struct ShowArgs {
     svg: Option<Option<PathBuf>>,
 }
 
-/// A snapshot of a lab, which is also the schema of `--json`.
+/// The networks, servers, volumes and injected faults of a test lab, as `lockstep lab show` presents them.
+/// This is also the schema of its `--json` output.
 #[derive(Debug, Serialize)]
 struct Topology {
     lab: String,
@@ -50,7 +51,8 @@ struct Topology {
     /// The unattached volumes, in order of creation.
     volumes: Vec<VolumeView>,
     forwards: Vec<Forward>,
-    /// All active faults. Servers, networks and volumes refer to them by number.
+    /// All faults currently injected into the test lab. The servers, networks and volumes in the output refer
+    /// to them by number.
     faults: Vec<Fault>,
 }
 
@@ -152,7 +154,8 @@ impl Topology {
         Ok(Self::from_records(lab.name(), &records, &statuses, forward::all(lab), &list::active_faults(lab)?))
     }
 
-    /// Builds a topology. `statuses` has one entry per server, in the order of `records`.
+    /// Builds the description of a test lab that `lockstep lab show` prints. `statuses` has one entry per
+    /// server, in the order of `records`.
     fn from_records(
         lab: &str,
         records: &Records,
@@ -265,7 +268,7 @@ fn interfaces(server: &Server, networks: &[&Network], active: &[ActiveFault]) ->
     .collect()
 }
 
-/// Returns the numbers of the faults that affect a component.
+/// Returns the reference numbers, counted from 1, of the injected faults that affect `part` of the test lab.
 fn fault_numbers(active: &[ActiveFault], part: Component) -> Vec<usize> {
     (1..)
         .zip(active)

@@ -9,7 +9,8 @@ use ureq_proto::http::{HeaderName, HeaderValue, Uri};
 
 use crate::http::UrlError;
 
-/// Each user has a thread and a socket; this fits the usual limit of 1,024 descriptors.
+/// The most concurrent users that `siege` simulates. Each has a thread and a socket, so this fits the usual
+/// limit of 1,024 descriptors.
 const USERS_MAX: i64 = 1000;
 
 const URL_FILE_BYTES_MAX: u64 = 64 << 20;

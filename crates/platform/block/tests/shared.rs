@@ -40,7 +40,7 @@ fn disk(test: &str) -> Option<tempfile::NamedTempFile> {
     Some(file)
 }
 
-/// Sectors written so far, in units of 512 bytes.
+/// The number of 512-byte sectors written to the loop device so far, according to /sys/block.
 fn written(device: &Loop) -> usize {
     let stat = Path::new("/sys/block").join(device.0.file_name().expect("a name")).join("stat");
     let stat = std::fs::read_to_string(stat).expect("statistics");

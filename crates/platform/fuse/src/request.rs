@@ -60,7 +60,8 @@ pub enum Malformed {
     /// A name is empty or does not end with NUL.
     #[error("FUSE opcode {opcode}: empty or unterminated name")]
     Name { opcode: u32 },
-    /// An extension's contents exceed its length.
+    /// The contents of a request extension (`fuse_ext_header`), such as a security context, exceed its
+    /// declared length.
     #[error("FUSE opcode {opcode}: malformed extension")]
     Extension { opcode: u32 },
 }

@@ -4,14 +4,14 @@ use crate::fio::{READ_16, WRITE_1, WRITE_16, Workload};
 
 /// The metric that a workload of the GlusterFS benchmark reports.
 pub enum Measure {
-    /// The duration of the workload's script.
+    /// The benchmark reports how many seconds the workload's shell script takes.
     Seconds,
     /// The given amount of work divided by the duration of the workload's script, and the unit of that rate.
     Rate(f64, &'static str),
-    /// The IOPS of an fio workload, with extra arguments.
+    /// The benchmark reports the IOPS of this fio workload, run with these extra fio arguments.
     Fio(Workload, &'static [&'static str]),
-    /// The CPU time that the previous workload used in all bricks, plus in the client if the benchmark
-    /// compares clients.
+    /// The benchmark reports the CPU time that all bricks used during the previous workload. When it compares
+    /// GlusterFS clients, the client's CPU time is added.
     Processor,
     /// The throughput of siege against an nginx that serves the volume. The workload's script field holds
     /// siege's arguments.
@@ -26,8 +26,8 @@ pub struct Goals {
 /// A workload of the GlusterFS benchmark, which becomes one row of the report.
 pub struct Step {
     pub what: &'static str,
-    /// The target ratios of Lockstep's result to upstream's best, for the comparison of servers and for that
-    /// of clients.
+    /// The performance targets of this workload, as ratios of Lockstep's result to upstream GlusterFS's best.
+    /// There is one for the benchmark that compares servers, and one for the benchmark that compares clients.
     pub goals: Goals,
     pub measure: Measure,
     /// A shell script that prepares the workload. It runs in the mounted file system and is not timed.

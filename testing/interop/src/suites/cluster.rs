@@ -92,9 +92,9 @@ fn breaks(cached: &mut CachedSite, stack: Stack, name: &str) -> anyhow::Result<(
     Ok(())
 }
 
-/// Runs `act` on the lab's test cluster (a `Site`), set up with the membership layer and resource manager
-/// that `stack` selects. The cached cluster is reused if it has the same software, and is discarded if `act`
-/// panics.
+/// Runs `act` on a test cluster that uses the membership layer and resource manager selected by `stack`. The
+/// cluster left in `cached` by the previous test is reused if it runs the same software; otherwise a new one
+/// is booted. The cluster is discarded if `act` panics.
 fn with_site<T>(cached: &mut CachedSite, stack: Stack, act: impl FnOnce(&Site) -> T) -> anyhow::Result<T> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let left = cached.take().filter(|(theirs, _)| *theirs == stack);

@@ -58,12 +58,13 @@ const fn scenario(name: &'static str, run: fn(&mut Testbed) -> anyhow::Result<()
     Scenario { name, quick: false, needs: NEEDS, run }
 }
 
-/// Defines a scenario that is also part of the quick selection.
+/// Defines a test scenario that also runs with `--quick`, the subset that the automated tests use.
 const fn quick(name: &'static str, run: fn(&mut Testbed) -> anyhow::Result<()>) -> Scenario<Testbed> {
     Scenario { name, quick: true, needs: NEEDS, run }
 }
 
-/// Returns the tutorial's resource configuration with another replication protocol.
+/// Returns the default DRBD resource configuration of these tests, with replication protocol `letter` (A, B
+/// or C).
 const fn protocol(letter: char) -> ResourceConfig {
     ResourceConfig { protocol: letter, ..ResourceConfig::TUTORIAL }
 }

@@ -29,8 +29,8 @@ const NEEDS: &[Need] = &[
 
 const ALL: &[Kind] = &[Kind::Data, Kind::Mapped, Kind::Log, Kind::Names, Kind::Listing, Kind::Locks];
 
-/// The running test cluster, and the kernel node that reads its disk, which a scenario can reuse from the
-/// previous scenario.
+/// What a shared GFS2 test scenario can reuse from the previous one: the running test cluster, and the
+/// machine that reads the cluster's disk image with the kernel's GFS2.
 #[derive(Default)]
 struct Reusable {
     stage: Option<Stage>,
@@ -49,7 +49,8 @@ macro_rules! together {
     };
 }
 
-/// Defines a scenario with the entry of [`FAULTS`] whose name is a prefix of the scenario's.
+/// Defines a test scenario in which several nodes work on one GFS2 while a fault is injected. The fault is
+/// the entry of [`FAULTS`] whose name is a prefix of the scenario's name.
 macro_rules! breaks {
     ($name:literal, $quick:literal, $nodes:literal) => {
         breaks!($name, $quick, $nodes, ALL)
@@ -112,7 +113,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     scenario::run(SCENARIOS, selection, || Ok(Reusable::default()))
 }
 
-/// Runs one scenario. Its cluster is kept for the next scenario only if it passes.
+/// Runs one shared GFS2 test on the cluster in `left`, or on a new one if that does not suit the plan. The
+/// cluster is kept for the next test only if this one passes.
 fn run_scenario(left: &mut Reusable, course: &TestPlan) -> anyhow::Result<()> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let stage = left.stage.take().filter(|stage| stage.is_for(course));

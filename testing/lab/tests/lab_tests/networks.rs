@@ -11,10 +11,11 @@ use testing_lab::{TestLab, can_run};
 /// The amount of data that the bandwidth test sends.
 const SENT_BYTES: u64 = 2 << 20;
 
-/// The bandwidth limit of the flavor that these tests boot.
+/// The bandwidth limit of the public network interface of the lab servers that these tests boot. It comes
+/// from their flavor (machine size).
 const MBIT_PER_S: u64 = 20;
 
-/// The tutorial's `/etc/sysconfig/iptables`.
+/// The firewall rules (`/etc/sysconfig/iptables`) from the tutorial that the test lab reproduces.
 const IPTABLES: &str = "\
 # Firewall configuration written by system-config-firewall
 # Manual customization of this file is not recommended.
@@ -159,7 +160,8 @@ fn send(lab: &TestLab, from: &str, to: &str, address: &str) -> Duration {
     took
 }
 
-/// Returns the interface and the byte count of each token bucket filter in the lab.
+/// Returns the interface name and the bytes sent for each `tbf` qdisc with which the test lab limits
+/// bandwidth. Asserts that each has the expected rate.
 fn buckets(lab: &TestLab) -> Vec<(String, u64)> {
     let fabric = format!("lockstep-{}", lab.name());
     json("tc", &["-s", "-n", &fabric, "qdisc"])

@@ -82,7 +82,8 @@ fn settle(world: &mut World<()>) {
     world.fault = world.fault.take().or(why.map(|why| format!("all faults have ended, but {why}")));
 }
 
-/// Why the nodes are not yet one cluster with write leases, or `None` if they are.
+/// Describes why the simulated cluster has not converged. Returns `None` if all nodes are members of the same
+/// membership view and may write in it.
 fn unsettled(world: &World<()>) -> Option<String> {
     let nodes = || world.nodes().map(|at| &world.machines[at]);
     let views: Vec<_> = nodes().filter_map(|machine| machine.node()).map(|node| node.view()).collect();

@@ -50,7 +50,7 @@ pub enum IoResult {
     Written,
     /// The contents of the block that was read.
     Block(Content),
-    /// The contents of the journal that was read.
+    /// The result of reading a node's journal from the simulated shared disk.
     Journal(Journal),
 }
 

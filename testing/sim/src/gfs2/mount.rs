@@ -23,7 +23,8 @@ use super::disk::{Content, Io, IoResult, Transaction};
 use crate::rng::Rng;
 use locks::Glock;
 
-/// The block with the statfs counters, which every journal replay changes.
+/// The number of the simulated disk block that stands for the statfs counters. Every journal replay changes
+/// it.
 const STATFS_BLOCK: u64 = 0;
 
 /// A simulated mount's request to the simulation, or an observation that it reports for the invariant checks.
@@ -31,7 +32,8 @@ const STATFS_BLOCK: u64 = 0;
 pub enum Out {
     /// Sends a request to the lock manager.
     Request(ClientRequest),
-    /// Submits a disk request with this id.
+    /// The simulated mount submits a request to the shared disk. The number identifies the request in its
+    /// completion.
     Io(u64, Io),
     /// The mount asks to be polled again at this simulation time.
     Wake(u64),
@@ -40,7 +42,8 @@ pub enum Out {
     /// The mount received a valid lock value block, according to which the disk block with this number has
     /// these contents.
     Lvb(u64, Content),
-    /// The mount read these contents from a block that has no local changes.
+    /// The simulated mount read this block number, which it had not changed itself, and found these contents.
+    /// The simulation checks that they are current.
     Saw(u64, Content),
     /// A simulated file system operation has completed.
     Done,
@@ -55,7 +58,7 @@ type Thread = Pin<Box<dyn Future<Output = ()>>>;
 struct State {
     /// The simulation time in nanoseconds.
     now: u64,
-    /// The time on the machine's own clock.
+    /// The current time on the clock of the simulated machine that runs this mount.
     clock_ns: u64,
     rng: Rng,
     blocks: u64,
@@ -81,9 +84,10 @@ struct State {
     wanted: BTreeMap<LockName, Mode>,
 
     cache: BTreeMap<u64, Content>,
-    /// The contents to store in each block's lock value block.
+    /// By block number, the contents that the simulated mount will store in the lock value block of that
+    /// block's DLM lock.
     lvbs: BTreeMap<u64, Content>,
-    /// Changes that are not committed to the journal yet.
+    /// The simulated mount's block changes that are not committed to its journal yet.
     changed: Transaction,
     /// Changes that are committed, or being committed, but not yet written to their home locations.
     committed: BTreeMap<u64, Content>,
@@ -94,7 +98,7 @@ struct State {
     io_results: BTreeMap<u64, IoResult>,
     latest_io: u64,
     latest_content: Content,
-    /// The number of worker threads that are still running.
+    /// The number of the simulated mount's threads that are still performing file system operations.
     operations: u32,
     /// An unmount was requested: the simulated worker threads finish, and the last one unmounts.
     should_unmount: bool,
@@ -233,7 +237,7 @@ impl Mount {
         });
     }
 
-    /// Records the result of the disk request with id `io`.
+    /// Gives the simulated mount the result of its disk request with id `io`.
     pub fn complete_io(&mut self, io: u64, found: IoResult) {
         self.fs.with(|state| state.io_results.insert(io, found));
     }

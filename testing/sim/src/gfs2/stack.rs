@@ -25,11 +25,12 @@ pub enum Message {
     Hello,
     /// A DLM packet between two lock managers.
     Packet(Packet),
-    /// Opens the coordinator's session with a member, for this view.
+    /// The cluster's coordinator node opens a session with a member, to manage its lockspaces in this
+    /// membership view.
     Coordinate(ViewId),
-    /// The coordinator's lockspace commands for a member.
+    /// The cluster's coordinator node tells a member how to update its DLM lockspaces.
     Update(LockspaceUpdate),
-    /// A member's lockspace reports for the coordinator.
+    /// A cluster member reports the state of its DLM lockspaces to the coordinator node.
     Report { number: u64, incarnation: u64, reports: BTreeMap<String, LockspaceReport>, is_evicted: bool },
 }
 
@@ -40,7 +41,7 @@ pub enum Event {
     Arrives { to: usize, connection: Rc<Connection>, message: Message },
     /// A simulated daemon notices that a connection is closed.
     Disconnected { at: usize, connection: Rc<Connection> },
-    /// A lock manager's attempt to connect to `node` completes.
+    /// A simulated lock manager on machine `at` completes its attempt to connect to the one on `node`.
     Connect { at: usize, incarnation: u64, node: NodeId },
     /// The simulated lockspace coordinator on machine `at` connects to the member `node`.
     ConnectMember { at: usize, incarnation: u64, node: NodeId, view: ViewId },
@@ -54,7 +55,7 @@ pub enum Event {
     ToClient { at: usize, mount: u64, event: Option<ClientEvent> },
     /// The simulated shared disk performs a mount's request.
     Io { at: usize, mount: u64, number: u64, io: Io },
-    /// The result of a disk request reaches the mount.
+    /// The result of a request to the simulated disk reaches the mount that submitted it.
     IoDone { at: usize, mount: u64, number: u64, found: IoResult },
     /// A simulated mount's sleep ends.
     Wakes { at: usize, mount: u64 },
@@ -68,9 +69,9 @@ pub struct Stack {
     pub daemons: Vec<Option<Daemon>>,
     pub mounts: Vec<Option<Mount>>,
     pub disk: Disk,
-    /// The latency between a client and its local daemon.
+    /// The simulated latency between a GFS2 mount and the lock manager daemon on the same machine.
     pub socket_ns: u64,
-    /// The id of the latest mount.
+    /// The id given to the most recently created simulated mount.
     last_mount: u64,
     /// The simulation run is finishing: a node that has unmounted cleanly does not mount again.
     pub is_finishing: bool,
@@ -81,7 +82,8 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// Creates the workload for `machines` machines, of which the first is the witness's.
+    /// Creates the state of a GFS2 simulation with `machines` machines. The first machine is the quorum
+    /// witness, and each of the others gets a journal.
     pub fn new(machines: usize, mut rng: Rng) -> Self {
         let blocks = rng.within(2, 6) as usize;
         Self {

@@ -3,17 +3,19 @@
 use crate::scenario::Step;
 use crate::world::{MS, S, World};
 
-/// Blocks all traffic in both directions for a while.
+/// A simulated network fault that blocks all traffic between the two DRBD nodes for a while.
 pub const PARTITION: Step = Step { name: "partition", run: World::partition };
-/// Blocks the traffic in one direction for a while.
+/// A simulated network fault that blocks the traffic between the two DRBD nodes in one direction for a while.
 pub const ONE_WAY: Step = Step { name: "one_way", run: World::one_way };
-/// Resets connections, visibly to both nodes.
+/// A simulated network fault that resets the TCP connections between the two DRBD nodes, so that both notice.
 pub const RESET: Step = Step { name: "reset", run: World::reset };
-/// Breaks connections so that only one node notices.
+/// A simulated network fault that breaks the DRBD connections so that only one of the two nodes notices.
 pub const HALF_OPEN: Step = Step { name: "half_open", run: World::half_open };
-/// Makes the next connection attempts succeed only from the initiator's point of view.
+/// A simulated network fault in which the next TCP connection attempts between the two DRBD nodes succeed
+/// only from the initiator's point of view.
 pub const LOST_ACCEPT: Step = Step { name: "lost_accept", run: World::lost_accept };
-/// Delays one of the two sockets, so that packets on the other overtake it.
+/// A simulated network fault that delays one of DRBD's two sockets, so that packets on the other socket
+/// overtake its packets.
 pub const LAG: Step = Step { name: "lag", run: World::lag };
 
 impl World {

@@ -43,8 +43,9 @@ pub type AbsenceStates = BTreeMap<NodeId, AbsenceState>;
 pub struct Absences {
     /// For each node outside the cluster, the incarnation that departed and what is known about its state.
     absent: BTreeMap<NodeId, (Member, AbsenceState)>,
-    /// The unmanaged resources that each node would leave running if it left, as the coordinator reported
-    /// while the node was a member.
+    /// For each node, the resources that the cluster manager does not manage there (as with
+    /// `is-managed=false`), and that would keep running if the node left. The cluster's coordinator reported
+    /// them while the node was a member.
     unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
 }
 
@@ -116,7 +117,8 @@ impl Absences {
         })
     }
 
-    /// A copy of the state of every node outside the cluster.
+    /// For each configured node that is not a cluster member now, what is known about its departure: for
+    /// example, whether it left cleanly, was fenced or just stopped answering.
     pub fn states(&self) -> AbsenceStates {
         self.absent.iter().map(|(node, (_, state))| (*node, state.clone())).collect()
     }

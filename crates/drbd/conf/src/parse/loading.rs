@@ -11,7 +11,7 @@ use crate::model::Config;
 /// The errors of a configuration that could not be loaded.
 #[derive(Debug)]
 pub struct Invalid {
-    /// The files that were read, for rendering the findings.
+    /// The configuration files that were read, kept so that each error message can quote the offending line.
     pub sources: Sources,
     /// The errors and warnings.
     pub findings: Vec<Diagnostic>,
@@ -76,7 +76,7 @@ pub fn load_default(also: Option<&Path>) -> Result<Config, Invalid> {
     load_with(&FileSystem, also, |sources| sources.add(file, default_includes(&FileSystem).into()))
 }
 
-/// The text used in place of a missing /etc/drbd.conf.
+/// The `include` statements for /etc/drbd.d that are parsed in place of a missing /etc/drbd.conf.
 pub(crate) fn default_includes(files: &dyn Files) -> &'static str {
     if files.exists(Path::new("/etc/drbd.d/global_common.conf")) {
         "include \"drbd.d/global_common.conf\";\ninclude \"drbd.d/*.res\";\n"

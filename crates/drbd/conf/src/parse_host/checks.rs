@@ -6,8 +6,8 @@ use crate::model::{Host, HostSelector, MetaDisk, Resource, Volume, Word};
 use crate::parse::Parser;
 
 impl Parser<'_> {
-    /// Runs after the last file: merges shared volumes into the hosts, and checks for missing and duplicate
-    /// statements.
+    /// Completes the DRBD configuration after the last file is parsed. Merges resource-level volume
+    /// definitions into each host section, and checks for missing and duplicate statements.
     pub(crate) fn finish(&mut self) {
         let mut resources = std::mem::take(&mut self.resources);
         for resource in &mut resources {

@@ -50,7 +50,8 @@ impl Resource {
         self.devices.values().any(|device| device.fencing() == STONITH)
     }
 
-    /// Returns the strictest policy among the volumes whose disk is Consistent or better.
+    /// Returns the strictest `fencing` policy among the volumes whose disk is Consistent or better, or `None`
+    /// if there is no such volume.
     fn highest_fencing(&self) -> Option<u32> {
         let consistent = self.devices.values().filter(|d| d.disk.is_some() && d.state.disk >= D::Consistent);
         consistent.map(Device::fencing).max()

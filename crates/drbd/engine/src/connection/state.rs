@@ -22,7 +22,7 @@ use crate::event::{Action, Payload, Slice, SocketId};
 use crate::state::pending_change::PendingStateChange;
 use crate::time::{Instant, tenths};
 
-/// The network configuration from the `Connect` command.
+/// The addresses and options with which a resource connects to its peer, as given to `drbdsetup connect`.
 #[derive(Clone, Debug)]
 pub struct NetConfig {
     pub local: SocketAddr,
@@ -72,7 +72,8 @@ pub struct Connection {
     incarnation: u64,
     /// The last sequence number used for writes and acknowledgements, per volume (`packet_seq`).
     sequences: BTreeMap<u16, u32>,
-    /// Packets from the data socket that wait until a resize caused by the peer has finished.
+    /// Packets received on the data socket whose processing is postponed until a device resize that the peer
+    /// caused has finished.
     deferred: VecDeque<DeferredPacket>,
 }
 
@@ -191,13 +192,15 @@ impl Connection {
         self.state == C::WFReportParams
     }
 
-    /// Restarts the sequence numbers and the peer's epochs, after a successful handshake.
+    /// Restarts the packet sequence numbers and the tracking of the peer's write barriers, after a successful
+    /// DRBD handshake.
     pub fn opened(&mut self) {
         self.sequences.clear();
         self.peer_epochs.restart();
     }
 
-    /// Enters `Connected`, after a device has accepted the peer's state.
+    /// Sets the connection state to `Connected` and increments `connect_cnt`. Called after a DRBD device has
+    /// accepted the state that its peer sent.
     pub fn established(&mut self) {
         self.state = C::Connected;
         self.connect_count += 1;
@@ -214,8 +217,10 @@ impl Connection {
         self.incarnation
     }
 
-    /// Closes all sockets, and drops the state that belongs to them. Returns whether any socket was open. The
-    /// caller must empty the transfer log, and resolve the pending state change and the deferred packets.
+    /// Closes all sockets to the DRBD peer, and resets the send queues, handshake, pings and epochs that
+    /// belong to them. Returns whether any socket was open. The caller must still empty the transfer log, and
+    /// deal with any state change that awaits the peer's consent and any received packets that await a
+    /// resize.
     pub fn reset(&mut self, ctx: &mut Context, drain: bool) -> bool {
         let sockets: Vec<SocketId> = self.sockets.take_all();
         ctx.out.extend(sockets.iter().map(|&socket| Action::Close { socket, drain }));
@@ -264,7 +269,8 @@ impl Connection {
         self.send_queues.is_blocked(self.sockets.data())
     }
 
-    /// Accounts for a reply with `bytes` of data, if it has to wait in the send queue.
+    /// Adds a reply with `bytes` of data to the count of unsent reply bytes, if the data socket is blocked
+    /// and the reply has to wait in memory.
     pub fn account_reply(&mut self, bytes: u64) {
         self.send_queues.account_reply(&self.sockets, bytes);
     }
@@ -292,12 +298,13 @@ impl Connection {
         }
     }
 
-    /// Returns when the open epoch is closed for being idle.
+    /// Returns the time at which the current epoch (the writes sent since the last `P_BARRIER`) is to be
+    /// closed if no further write arrives. Returns `None` if it is empty or the connection is not open.
     pub fn idle_epoch_deadline(&self) -> Option<Instant> {
         self.barriers.idle_deadline(&self.transfer_log).filter(|_| self.is_open())
     }
 
-    /// Queues a received packet behind a resize.
+    /// Postpones the processing of a received packet until the device resize in progress has finished.
     pub fn defer(&mut self, packet: DeferredPacket) {
         self.deferred.push_back(packet);
     }

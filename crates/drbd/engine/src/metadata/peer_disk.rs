@@ -7,7 +7,8 @@ fn is_block_size(bytes: u32) -> bool {
     bytes.is_power_of_two() && (512..=4096).contains(&bytes)
 }
 
-/// The properties of the peer's disk from its last `P_SIZES`. They outlive the connection.
+/// The size and logical block size of the peer's disk, as reported in its last `P_SIZES` packet. They are
+/// remembered after the connection is lost.
 #[derive(Debug, Default)]
 pub struct PeerDisk {
     sectors: u64,
@@ -15,7 +16,8 @@ pub struct PeerDisk {
 }
 
 impl PeerDisk {
-    /// Takes over the values of `sizes`. A missing or invalid block size leaves the previous one.
+    /// Stores the peer's disk size and logical block size from a `P_SIZES` packet. If the block size is
+    /// missing or invalid, the previous one is kept.
     pub fn update(&mut self, sizes: &Sizes) {
         self.sectors = sizes.d_size;
         if let Some(limits) = sizes.limits.filter(|limits| is_block_size(limits.logical_block_size)) {

@@ -42,8 +42,8 @@ impl Device {
 }
 
 impl Resource {
-    /// Whether the driver should read the data socket. This is the back pressure that limits the peer's
-    /// requests in flight.
+    /// Whether the daemon should read more packets from DRBD's data socket. Leaving it unread is the back
+    /// pressure that limits the peer's requests in flight.
     pub fn wants_data(&self) -> bool {
         let of_verify = |d: &Device| d.verify.as_ref().map_or(0, |verify| verify.pending_results());
         let in_flight = |d: &Device| d.peer_writes.count() + d.peer_reads.count() + of_verify(d);
@@ -128,10 +128,12 @@ impl Resource {
         self.sequence_peer_write(volume, tag);
     }
 
-    /// Continues a peer write once it is in sequence.
+    /// Continues a write received from the peer, once its sequence number shows that all earlier packets have
+    /// been handled.
     ///
     /// A write from a diskless peer must be marked out of sync even after a crash. So it waits until the
-    /// superblock says that the activity log applies, and then until the log contains its extents.
+    /// on-disk superblock says that the activity log must be applied after a crash, and then until the log
+    /// contains the write's extents.
     pub(crate) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get(&volume) else { return };
         if device.has_usable_disk() && device.peer_writes.get(tag).is_some_and(|write| write.is_peer_diskless)
@@ -151,7 +153,9 @@ impl Resource {
         }
     }
 
-    /// Takes the activity log extents for a diskless peer's write, now that the superblock is durable.
+    /// Activates the activity log extents for a write received from a diskless peer, and continues the write
+    /// once they are active. Called when the on-disk superblock says that the log must be applied after a
+    /// crash.
     pub(crate) fn log_peer_write(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.has_usable_disk()
@@ -270,8 +274,8 @@ impl Resource {
         self.connection.peer_epochs.barrier_received(barrier);
     }
 
-    /// Issues one flush for all of the peer's epochs whose writes have completed. They are confirmed when the
-    /// flush completes.
+    /// Flushes the local disks once for all epochs (groups of writes between two `P_BARRIER`s) whose writes
+    /// from the peer have completed. The epochs are acknowledged to the peer when the flush completes.
     pub(crate) fn acknowledge_epochs(&mut self) {
         let Self { devices, ctx, connection, .. } = self;
         let epoch_writes_max: usize = connection.epoch_writes_max();
@@ -289,7 +293,9 @@ impl Resource {
         self.confirm_flushed_epochs();
     }
 
-    /// Handles the completion of one volume's flush for the peer's epochs.
+    /// Handles the completion of one volume's disk flush that was issued to acknowledge the peer's
+    /// `P_BARRIER`s. A failed flush counts as a disk failure; a successful one is ignored if the connection
+    /// has been replaced since.
     pub(crate) fn epoch_flush_done(&mut self, volume: u16, incarnation: u64, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
             // The epochs stay unconfirmed. Dropping the disk also drops the connection, so the peer marks

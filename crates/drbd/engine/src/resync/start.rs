@@ -111,8 +111,8 @@ impl Resource {
         }
     }
 
-    /// Handles the completion of the target's initial bitmap write. Requests may start once the superblock
-    /// says Inconsistent.
+    /// Handles the completion of the bitmap write with which a sync target prepares a resync. The target may
+    /// request data only once its on-disk superblock says Inconsistent.
     pub(crate) fn bitmap_written_before_resync(
         &mut self,
         volume: u16,

@@ -93,7 +93,8 @@ impl Magic {
     pub const V84_UNCLEAN: Self = Self(0x8374_026c);
 }
 
-/// The other formats' magic numbers, with their description for error messages.
+/// The magic numbers of the DRBD metadata formats other than v08, each with its description for error
+/// messages.
 const OTHER_VERSIONS: [(Magic, &str); 2] =
     [(Magic::V07, "that of version 07"), (Magic::V09, "that of version 09")];
 
@@ -120,7 +121,8 @@ pub struct SuperBlock {
     pub bytes_per_bit: u32,
     /// The largest request that the peer last accepted (`la_peer_max_bio_size`).
     pub peer_max_bio_bytes: u32,
-    /// The number of stripes in the activity log.
+    /// The number of stripes across which successive activity log transactions are spread (`al-stripes` of
+    /// `drbdmeta create-md`).
     pub al_stripes: u32,
     /// The number of 4 KiB blocks in each activity log stripe.
     pub al_stripe_size_4k: u32,
@@ -155,7 +157,7 @@ impl SuperBlock {
         self.magic == Magic::V84_UNCLEAN || !self.flags.has(MetaFlags::AL_CLEAN)
     }
 
-    /// Encodes the on-disk block.
+    /// Encodes the DRBD superblock in its big-endian on-disk format.
     pub fn encode(&self) -> [u8; SUPER_BLOCK_BYTES] {
         let on_disk = OnDisk {
             la_size_sect: self.la_size_sectors.into(),

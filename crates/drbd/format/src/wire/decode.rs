@@ -13,7 +13,7 @@ use super::{
 };
 use crate::Malformed;
 
-/// The valid lengths of what follows the header of a packet type.
+/// The valid lengths of the body and payload that follow the header in one type of DRBD packet.
 enum Shape {
     /// The packet has a body of exactly this many bytes, and no payload.
     Fixed(usize),

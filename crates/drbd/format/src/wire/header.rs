@@ -51,7 +51,7 @@ impl HeaderForm {
         }
     }
 
-    /// Returns the header's length.
+    /// Returns the length in bytes of a DRBD packet header of this form.
     pub const fn bytes(self) -> usize {
         match self {
             Self::H80 | Self::H95 => H80_BYTES,

@@ -10,7 +10,7 @@ use crate::device_names::DeviceNames;
 use crate::frontends::{CloseError, FrontendContext, Frontends, Geometry};
 use crate::resource_thread::{Outcome, ThreadHandle};
 
-/// Why the frontends of a Primary minor cannot be created.
+/// Why the loop device, FUSE file and NBD socket that give access to a Primary DRBD device cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
     #[error("the resource's thread has exited")]
@@ -57,8 +57,8 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// Closes the minor's frontends and makes it Secondary. If the engine refuses, the frontends are
-    /// reopened.
+    /// Makes a DRBD minor Secondary, after closing the loop device, FUSE file and NBD socket that give access
+    /// to it. If the role change is refused, they are reopened.
     pub(super) fn demote(&self, entry: &ResourceEntry, config: &mut ResourceConfig, minor: u32) -> Outcome {
         let Some(&(volume, _)) = config.record.minors.get(&minor) else { return Ok(Vec::new()) };
         self.close_frontends(entry, config, minor, volume)?;
@@ -72,7 +72,8 @@ impl Registry {
         outcome
     }
 
-    /// Creates the frontends of a Primary minor, unless they exist or the device's size is zero.
+    /// Creates the loop device, FUSE file and NBD socket that give access to a Primary DRBD minor, unless
+    /// they exist or the device's size is zero.
     pub(super) fn open_frontends(
         &self,
         thread: &ThreadHandle,

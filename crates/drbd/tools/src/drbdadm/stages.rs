@@ -14,27 +14,30 @@ use super::Selected;
 use super::plan::{Plan, attach_steps};
 use super::step::{Step, VolumeRef};
 
-/// The steps for all resources, grouped by stage. Each stage runs for all resources before the next begins.
+/// The operations that `drbdadm up` or `adjust` plans to run, grouped into stages such as creating resources,
+/// attaching disks and connecting. Each stage runs for all resources before the next begins.
 #[derive(Debug, Default)]
 pub struct Stages<'c> {
-    /// The first steps to run. They create resources and, for `up`, minors. For `adjust`, they also remove
-    /// what is no longer configured.
+    /// The drbdsetup calls that `drbdadm up` and `adjust` run first. They create resources and, for `up`,
+    /// minors. For `adjust`, they also remove what is no longer configured.
     pub prerequisites: Vec<Step<'c>>,
-    /// The steps that change resource options.
+    /// The planned drbdsetup calls that change resource options.
     pub resource: Vec<Step<'c>>,
-    /// The steps with which `adjust` creates minors before their disks are attached.
+    /// The planned drbdsetup calls with which `drbdadm adjust` creates minors before their disks are
+    /// attached.
     pub disk_prerequisites: Vec<Step<'c>>,
-    /// The steps that attach disks and change their options.
+    /// The planned drbdadm operations that attach disks and change disk options.
     pub disk: Vec<Step<'c>>,
-    /// The steps that disconnect connections whose addresses have changed.
+    /// The planned drbdsetup calls that disconnect resources whose configured addresses have changed.
     pub net_prerequisites: Vec<Step<'c>>,
-    /// The steps that connect to the peer and change network options.
+    /// The planned drbdsetup calls that connect to the peer and change net options.
     pub net: Vec<Step<'c>>,
 }
 
 impl<'c> Stages<'c> {
-    /// The stages in execution order. Each has its label for `adjust-with-progress`, and a flag for whether a
-    /// failure skips the resource's remaining steps.
+    /// Returns the groups of planned drbdadm operations in execution order. Each has its label for
+    /// `adjust-with-progress`, and a flag for whether a failure in it skips the resource's remaining
+    /// operations.
     pub fn in_order(self) -> [(&'static str, bool, Vec<Step<'c>>); 6] {
         [
             ("create res", true, self.prerequisites),
@@ -46,20 +49,23 @@ impl<'c> Stages<'c> {
         ]
     }
 
-    /// Drops the steps that change disks (`--skip-disk`).
+    /// Removes the planned drbdsetup calls that attach or reconfigure disks, or create or remove minors, for
+    /// `drbdadm adjust --skip-disk`.
     pub fn skip_disk(&mut self) {
         self.disk_prerequisites.clear();
         self.disk.clear();
         self.prerequisites.retain(|step| !matches!(step, Step::RemoveMinor(..)));
     }
 
-    /// Drops the steps that change connections (`--skip-net`).
+    /// Removes the planned drbdsetup calls that connect, disconnect or change net options, for `drbdadm
+    /// adjust --skip-net`.
     pub fn skip_net(&mut self) {
         self.net_prerequisites.clear();
         self.net.clear();
     }
 
-    /// Adds the steps of `up` for one resource, omitting those that `present` shows to be done already.
+    /// Plans the operations with which `drbdadm up` starts one resource, omitting those that its current
+    /// status `present` shows to be done already.
     pub fn up(
         &mut self,
         plan: &Plan<'c>,
@@ -84,7 +90,8 @@ impl<'c> Stages<'c> {
         Ok(())
     }
 
-    /// Adds the steps of `adjust` for one resource: the differences between `running` and the configuration.
+    /// Plans the operations with which `drbdadm adjust` brings one resource from its `running` configuration
+    /// to the one in drbd.conf. `running` is `None` if the resource does not exist yet.
     pub fn adjust(
         &mut self,
         plan: &Plan<'c>,

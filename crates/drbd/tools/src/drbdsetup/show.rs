@@ -29,8 +29,8 @@ pub fn show(session: &mut Session, name: &str, has_defaults: bool) -> Result<u8,
     Ok(0)
 }
 
-/// Formats the configuration of one resource. With `has_defaults`, includes options that have their default
-/// value.
+/// Formats the running configuration of one resource in drbd.conf syntax, for `drbdsetup show`. With
+/// `has_defaults`, includes options that have their default value.
 pub fn text(configuration: &Configuration, has_defaults: bool) -> String {
     let mut out = Indented::default();
     out.block(&format!("resource {}", configuration.name), |out| {
@@ -113,7 +113,8 @@ struct ShownValue {
     is_default: bool,
 }
 
-/// Finds the serialized field for an option. A field's name may have a unit suffix, as in `timeout_ds`.
+/// Finds the value of a drbd.conf option in `fields`, an options struct serialized as JSON. The field's name
+/// may have a unit suffix, as in `timeout_ds` for `timeout`.
 fn field<'f>(fields: &'f serde_json::Value, option: &OptionDef) -> Option<&'f serde_json::Value> {
     let stem = option.name.replace('-', "_");
     let named = fields.as_object()?.iter().filter(|(name, _)| name.starts_with(&stem));

@@ -53,7 +53,7 @@ impl LastKnown {
         text
     }
 
-    /// Reads a minor's file. Returns `None` if it is missing or malformed.
+    /// Reads a minor's .lkbd (last known backing device) file. Returns `None` if it is missing or malformed.
     pub fn load(minor: u32) -> Option<Self> {
         let path = path_of(minor);
         let text = std::fs::read_to_string(&path).ok()?;
@@ -64,7 +64,7 @@ impl LastKnown {
         known
     }
 
-    /// Writes a minor's file. A failure is only reported on stderr.
+    /// Writes a minor's .lkbd (last known backing device) file. A failure is only reported on stderr.
     pub fn save(&self, minor: u32) {
         let path = path_of(minor);
         let written =
@@ -77,7 +77,8 @@ impl LastKnown {
         }
     }
 
-    /// Removes a minor's file, because its meta-data was wiped or is not internal.
+    /// Removes a minor's .lkbd (last known backing device) file, because its meta-data was wiped or is not
+    /// internal.
     pub fn remove(minor: u32) {
         let path = path_of(minor);
         match std::fs::remove_file(&path) {
@@ -88,7 +89,9 @@ impl LastKnown {
         }
     }
 
-    /// Records the size and UUID of an attached disk, without opening it exclusively.
+    /// Saves the size and device UUID of an attached disk in the minor's .lkbd (last known backing device)
+    /// file, without opening the disk exclusively. Removes that file instead if the meta-data is not
+    /// internal.
     pub fn record_attached(minor: u32, disk: &Path, placement: Placement) {
         if placement != Placement::Internal {
             return Self::remove(minor);

@@ -14,10 +14,11 @@ use tokens::{Lexer, SyntaxError, Token};
 /// The bitmap is written in chunks of this many 64-bit words.
 const PIECE_WORDS: usize = 1 << 17;
 
-/// Longest dump that is read: enough for an incompressible bitmap of a 16 TiB device.
+/// The most `drbdmeta dump-md` text that is read for a restore: enough for an incompressible bitmap of a 16
+/// TiB device.
 const TEXT_BYTES_MAX: u64 = 2 << 30;
 
-/// A parsed meta-data dump.
+/// The parsed output of `drbdmeta dump-md`: a superblock and an out-of-sync bitmap.
 #[derive(Debug)]
 pub struct Dump {
     block: SuperBlock,
@@ -27,7 +28,7 @@ pub struct Dump {
     is_too_long: bool,
 }
 
-/// Why a dump cannot be restored.
+/// Why the text from `drbdmeta dump-md` cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     #[error(transparent)]
@@ -45,7 +46,7 @@ pub enum DumpError {
     ActivityLogSize(AlSize),
     #[error("{}: {error}", .path.display())]
     TooSmall { path: PathBuf, error: TooSmall },
-    /// A warning about the dump could not be written to the output.
+    /// A warning about the input of `restore-md` or `verify-dump` could not be printed.
     #[error("{}", super::system_text(.0))]
     Notes(io::Error),
 }
@@ -180,7 +181,8 @@ fn layout(disk: &MetaDisk, al: AlSize) -> Result<Layout, DumpError> {
         .map_err(|error| DumpError::TooSmall { path: disk.path.clone(), error })
 }
 
-/// Parses the bitmap into runs, truncated to `words_max` words. Also returns whether it was truncated.
+/// Parses the `bm { … }` section of `drbdmeta dump-md` output into pairs of a repeat count and a 64-bit word.
+/// Keeps at most `words_max` words, and also returns whether there were more.
 fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)>, bool), DumpError> {
     const WHAT: &str = "repeat count, 16-digit hex number, or closing brace (})";
     tokens.word("bm")?;

@@ -10,7 +10,7 @@ use crate::error::{Abort, AtBlock, Attempt};
 use crate::transaction::Transaction;
 use crate::transaction::data_write::WriteSource;
 
-/// The source of one contiguous part of a read.
+/// One contiguous part of a file read, and where its bytes come from: the cache, the device or a hole.
 #[derive(Debug)]
 pub(crate) enum ReadSegment {
     /// Data copied from the cache: stuffed or journaled data.
@@ -33,7 +33,7 @@ pub enum Seek {
 /// The maximum file size: the largest value of the kernel's `loff_t`.
 const SIZE_MAX: u64 = i64::MAX as u64;
 
-/// Maximum number of blocks that one attempt preallocates (64 MiB with 4 KiB blocks).
+/// Maximum number of blocks that fallocate allocates in one transaction (64 MiB with 4 KiB blocks).
 const PREALLOCATE_BLOCKS_MAX: u64 = 16384;
 
 impl Transaction<'_> {

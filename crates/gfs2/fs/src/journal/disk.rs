@@ -142,8 +142,8 @@ impl Journal {
         self.next(to, self.blocks - from % self.blocks)
     }
 
-    /// Calls `visit` for each descriptor between the tail and the header `last`, with its position, block,
-    /// kind, length and count.
+    /// Calls `visit` for each log descriptor between the journal's tail and the log header `last`. It passes
+    /// the descriptor's journal block number, its bytes, its kind, its length in blocks and its entry count.
     fn walk(
         &self,
         device: &dyn Device,
@@ -232,8 +232,9 @@ impl Journal {
         Ok(stats)
     }
 
-    /// Appends and returns a header with an empty active region, so that a repeated recovery does not
-    /// overwrite later changes. The journal stays dirty, because its statfs changes are still to be merged.
+    /// Appends and returns a log header that leaves nothing to replay, so that a repeated recovery does not
+    /// overwrite later changes. The journal is not marked clean, because its statfs changes are still to be
+    /// merged.
     pub fn mark_replayed(&self, device: &dyn Device, last: &LogHeader) -> Result<LogHeader, JournalError> {
         if last.tail == last.block {
             return Ok(*last);

@@ -60,8 +60,9 @@ pub(crate) struct Core {
     pub(super) log: Option<Log>,
     /// The log that lets the next daemon redo uncommitted operations, if the mount supports restarts.
     pub(super) redo: Option<RedoLog>,
-    /// Number of attempts at operations so far. It also identifies the current attempt, so that an attempt
-    /// saves each block for undo only once.
+    /// The number of times that a file system operation has been started, counting each retry after a
+    /// rollback. It also serves as the ID of the current try, so that each block is saved for rollback only
+    /// once per try.
     attempts: u64,
 }
 
@@ -103,7 +104,8 @@ impl Core {
         self.log.as_ref()
     }
 
-    /// Starts recording attempts in `redo`, and resumes a freeze that the previous daemon recorded there.
+    /// Starts recording operations in `redo`, the log from which a restarted mount daemon repeats uncommitted
+    /// ones. If the previous daemon recorded a freeze there, the file system is frozen again.
     pub fn start_redo(&mut self, redo: RedoLog) -> io::Result<()> {
         if redo.is_frozen()? {
             self.gate.close(Closure::Freeze);
@@ -112,7 +114,8 @@ impl Core {
         Ok(())
     }
 
-    /// Records for the next daemon whether the file system is frozen. Does nothing without a redo log.
+    /// Records in the redo log whether the file system is frozen, so that a restarted mount daemon keeps it
+    /// frozen. Does nothing if the mount has no redo log.
     pub fn record_frozen(&self, is_frozen: bool) -> io::Result<()> {
         self.redo.as_ref().map_or(Ok(()), |redo| redo.set_frozen(is_frozen))
     }
@@ -124,13 +127,15 @@ impl Core {
         self.cache.pin(inodes.statfs_change);
     }
 
-    /// Empties the cache. From here on, a block is cached only under its glock.
+    /// Switches the mount to cluster locking. Empties the block cache, because from here on a block may be
+    /// cached only while its glock is held.
     pub fn enable_glocks(&mut self, glocks: GlockTable) {
         self.cache.enable_glock_tracking();
         self.glocks = Some(glocks);
     }
 
-    /// Resets all per-attempt state, and returns the ID of the new attempt.
+    /// Starts one try of a file system operation, which may be rolled back and retried. Resets the quota and
+    /// glock bookkeeping of the previous try, and returns the ID of the new one.
     pub(super) fn begin_attempt(&mut self) -> u64 {
         self.attempts += 1;
         self.quotas.begin();
@@ -158,8 +163,9 @@ impl Core {
         self.wants_commit() || self.log.as_ref().is_some_and(Log::wants_checkpoint)
     }
 
-    /// Modifies one of this node's own system file blocks as part of a commit, outside any operation. It uses
-    /// journal space that is kept in reserve for this. Returns false if the block is not cached.
+    /// Modifies a block of one of this node's system files, such as `statfs_change`, during a journal commit
+    /// rather than in a file system operation. It uses journal space that is kept in reserve for this.
+    /// Returns false if the block is not cached.
     fn update_during_commit(&mut self, addr: u64, change: impl FnOnce(&mut [u8])) -> bool {
         let Some(log) = self.log.as_mut() else { return false };
         let Some(buffer) = self.cache.get(addr) else { return false };
@@ -171,8 +177,9 @@ impl Core {
         true
     }
 
-    /// Closes the running transaction, after adding this node's statfs changes to it. Returns `None` if the
-    /// mount has no log.
+    /// Starts a journal commit: adds this node's statfs changes to the running transaction, closes it, and
+    /// returns the blocks to write. Returns `None` if the mount has no journal of its own, as on a spectator
+    /// mount.
     pub fn begin_commit(&mut self) -> Option<Batch> {
         self.log.as_ref()?;
         if let Some(local) = self.statfs.take_unrecorded() {
@@ -192,8 +199,8 @@ impl Core {
         }))
     }
 
-    /// Records that `batch` is durable, which makes the blocks that it freed available for allocation.
-    /// `is_clean` is set if its header marks the journal as clean.
+    /// Records that the journal commit `batch` is durable, which makes the blocks that it freed available for
+    /// allocation. `is_clean` is set if its log header marks the journal as clean.
     pub fn end_commit(&mut self, batch: &Batch, is_clean: bool) {
         if let Some(log) = self.log.as_mut() {
             log.end_commit(batch, is_clean);
@@ -215,7 +222,8 @@ impl Core {
         }
     }
 
-    /// The block ranges that the committed `batch` freed. They cannot be reallocated before `end_commit`.
+    /// The block ranges that the journal commit `batch` frees. They cannot be reallocated before `end_commit`
+    /// has recorded the commit as durable.
     pub fn freed_by(&mut self, batch: &Batch) -> Vec<Range<u64>> {
         let mut freed = Vec::new();
         for (addr, after) in batch.metadata() {

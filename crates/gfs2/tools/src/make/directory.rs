@@ -24,7 +24,7 @@ pub struct Directory<'a> {
 
 #[derive(Debug)]
 enum Entries {
-    /// The entry area that follows the dinode.
+    /// The directory entries of a small directory, stored in the dinode's own block after the dinode header.
     Stuffed(Vec<u8>),
     Hashed(Table),
 }
@@ -36,7 +36,8 @@ struct Table {
     leaf: Vec<usize>,
     depth: u16,
     leaves: Vec<LeafBlock>,
-    /// The block map of the table, or `None` while the table is stuffed into the dinode.
+    /// The block map of the directory's hash table, or `None` while the hash table is stuffed into the
+    /// dinode.
     tree: Option<BlockMap>,
 }
 
@@ -65,13 +66,14 @@ impl LeafBlock {
     }
 }
 
-/// Inserts an entry into an entry area. Returns false if it does not fit.
+/// Inserts a directory entry into `names`, the entry bytes of a leaf or a stuffed directory. Returns false if
+/// it does not fit.
 fn try_insert(names: &mut [u8], new: &NewEntry<'_>) -> bool {
     let room = find_space(names, new.name.len()).expect(VALID_ENTRIES);
     room.inspect(|at| insert(names, *at, new)).is_some()
 }
 
-/// Returns the name, inode and type of each entry, in on-disk order.
+/// Returns the name, inode and type of each directory entry encoded in `names`, in on-disk order.
 fn list(names: &[u8]) -> Vec<(Vec<u8>, Inum, u16)> {
     let entries = entries(names).collect::<Result<Vec<_>, Malformed>>().expect(VALID_ENTRIES);
     let owned = |entry: &gfs2_format::directory::Entry<'_>| {

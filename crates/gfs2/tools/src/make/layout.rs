@@ -24,10 +24,11 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Plans the resource groups, giving each journal one with at least `journal_blocks` blocks.
+    /// Plans the resource groups of a new file system. Each journal gets a resource group of its own with at
+    /// least `journal_blocks` allocatable blocks.
     ///
     /// # Errors
-    /// If they do not fit on the device.
+    /// If the resource groups do not fit on the device.
     pub fn new(wanted: &NewFileSystem, journal_blocks: u64) -> Result<Self, LayoutError> {
         let (block, stripe) = (wanted.block, wanted.stripe);
         let superblock = SUPERBLOCK_OFFSET >> block.shift();

@@ -14,7 +14,7 @@ pub fn block(page: &mut Page, block: &[u8]) {
     table(page, rows);
 }
 
-/// Adds a table of all extended attributes of an inode.
+/// Adds a table of all extended attributes of an inode to `page`, the output of `lockstep gfs2 show`.
 ///
 /// # Errors
 /// If a block cannot be read.

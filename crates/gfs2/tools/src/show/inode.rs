@@ -137,7 +137,7 @@ fn words(kind: FileType) -> &'static str {
     }
 }
 
-/// Shows the pointers of an indirect block.
+/// Adds the block pointers in an indirect block to `page`, the output of `lockstep gfs2 show`.
 pub fn indirect(page: &mut Page, map: &DiskMap<'_>, block: &[u8]) {
     page.check(BlockKind::Indirect.check(block));
     pointers(page, map, &block[HEADER_BYTES..], 0);

@@ -10,7 +10,8 @@ use super::log;
 use super::page::Page;
 use crate::reader::{Inode, ReadError, Reader};
 
-/// Decodes the content of the system file at `path`. Returns false if its format is not known.
+/// Adds the decoded content of the GFS2 system file at `path`, such as `rindex` or a journal, to the output
+/// of `lockstep gfs2 show`. Returns false if its format is not known.
 ///
 /// # Errors
 /// If a block cannot be read.

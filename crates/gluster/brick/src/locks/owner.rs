@@ -12,12 +12,12 @@ pub struct Owner {
     pub name: Vec<u8>,
 }
 
-/// The reply to a blocked call, to be sent when the call is unblocked.
+/// The RPC reply to a client's blocking lock request, held back until the request no longer has to wait.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PendingReply {
     pub client: ClientId,
     /// The RPC transaction id of the call.
     pub xid: u32,
-    /// The encoded reply.
+    /// The RPC reply to the blocked lock request, already encoded for sending.
     pub reply: Vec<u8>,
 }

@@ -12,7 +12,7 @@ use crate::transport::RawReply;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     pub(super) all: Vec<(usize, Result<RawReply, Errno>)>,
-    /// The bricks on which the transaction created its new inode.
+    /// The bricks on which this AFR transaction created a new file or directory.
     pub created: BrickSet,
     /// The brick connections that were current when the transaction ran, so that a later reconnect can be
     /// detected.
@@ -55,14 +55,15 @@ impl Replies {
             .collect()
     }
 
-    /// The gfid that each successful brick acted on. Only for replies that start with the inode's attributes.
+    /// The replica index of each brick that succeeded, with the gfid in its reply. Use it only for operations
+    /// whose reply starts with the inode's attributes.
     pub(super) fn inodes(&self) -> Vec<(usize, Gfid)> {
         let gfid =
             |reply: &RawReply| Some(reply.decode::<Reply<'_, Attributes>>().ok()?.0.body.attributes.gfid);
         self.successes().map(|(replica, reply)| (replica, gfid(reply).unwrap_or_default())).collect()
     }
 
-    /// Replaces the results of `members` with EIO.
+    /// Replaces the reply of each brick in `members` with the error EIO.
     pub(super) fn mark_failed(&mut self, members: BrickSet) {
         self.all
             .iter_mut()
@@ -70,7 +71,7 @@ impl Replies {
             .for_each(|(_, reply)| *reply = Err(Errno::IO));
     }
 
-    /// Moves the replies of `members` to the front.
+    /// Reorders the bricks' replies so that those from the bricks in `members` come first.
     pub(super) fn prefer(&mut self, members: BrickSet) {
         self.all.sort_by_key(|(replica, _)| !members.contains(*replica));
     }

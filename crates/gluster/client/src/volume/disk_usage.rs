@@ -11,8 +11,8 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use crate::layout::Layout;
 
-/// The assumed worst-case fill rate. A measurement is cached until a subvolume that fills this fast would
-/// reach its reserve.
+/// The fastest rate at which a subvolume is assumed to fill up. A free-space measurement is cached until a
+/// subvolume that fills this fast would reach its `min-free-disk` limit.
 const FILL_BYTES_PER_S: u64 = 256 << 20;
 const FILL_INODES_PER_S: u64 = 10_000;
 const CACHE_MIN_S: u64 = 1;
@@ -29,7 +29,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Whether a file of this size leaves the reserves untouched.
+    /// Whether the subvolume stays above `min-free-disk` and `min-free-inodes` if a file of `bytes` bytes is
+    /// added.
     pub const fn fits(&self, bytes: u64) -> bool {
         self.spare_bytes > bytes && self.spare_inodes > 0
     }
@@ -42,7 +43,8 @@ impl Usage {
 /// Each subvolume's usage; `None` for one that did not reply.
 pub(super) type Usages = Arc<[Option<Usage>]>;
 
-/// The last measurement, and the period in which it is valid, in seconds since the Unix epoch.
+/// The last measured free space of each subvolume, and the period in which that measurement may be reused, in
+/// seconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub(super) struct UsageCache(Mutex<(Usages, std::ops::Range<u64>)>);
 

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 
 use crate::layout::Layout;
 
-/// The number of names to remember while no rebalance is known, in case one starts during the listing.
+/// The number of names that a directory listing remembers for duplicate detection while no rebalance is known
+/// to run, in case one starts during the listing.
 const IDLE_NAMES_MAX: usize = 16 << 10;
 
 /// Tracks the names that one directory listing has returned, so that files that migrate meanwhile are neither
@@ -19,7 +20,8 @@ const IDLE_NAMES_MAX: usize = 16 << 10;
 #[derive(Debug, Default)]
 pub(super) struct ListingDedup {
     names: BTreeSet<Box<[u8]>>,
-    /// The names of link files whose data file has not been seen.
+    /// The names that this directory listing has seen as DHT link files, but not yet as data files on any
+    /// subvolume.
     unresolved: BTreeSet<Box<[u8]>>,
     /// The listing had too many names to remember, so listing the subvolumes a second time would return
     /// duplicates.
@@ -42,14 +44,16 @@ impl ListingDedup {
         !self.has_overflowed && (self.is_disturbed || self.names.len() < IDLE_NAMES_MAX)
     }
 
-    /// Records a name. Returns false if it has been listed before.
+    /// Records that the directory listing has met `name`. Returns false if it is a duplicate that must not be
+    /// returned again.
     pub fn admit(&mut self, name: &[u8]) -> bool {
         self.unresolved.remove(name);
         self.has_overflowed = !self.has_room();
         if self.has_overflowed { !self.names.contains(name) } else { self.names.insert(name.into()) }
     }
 
-    /// Records a link file, whose data file should appear on another subvolume.
+    /// Records that the directory listing met a DHT link file called `name`. Its data file should appear on
+    /// another subvolume.
     pub fn note_link_file(&mut self, name: &[u8]) {
         if !self.has_overflowed && self.unresolved.len() < IDLE_NAMES_MAX && !self.names.contains(name) {
             self.unresolved.insert(name.into());

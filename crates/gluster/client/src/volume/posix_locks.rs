@@ -142,7 +142,8 @@ impl Volume {
     }
 }
 
-/// Updates the client's record of locks: `range` replaces what its owner held there through any open file.
+/// Updates the client's own list of granted POSIX locks after a lock or unlock through `handle`. `range`
+/// replaces whatever its lock owner held on those bytes through any open file of the same inode.
 fn record(handle: &Handle, range: &LockRange<'static>) {
     for other in handle.inode.handles() {
         other.change_locks(|locks| {

@@ -26,7 +26,8 @@ use crate::sync::locked;
 /// A brick is pinged when a reply is outstanding and it has been silent for this long.
 const PING_AFTER: Duration = Duration::from_secs(1);
 
-/// A payload up to this size is copied to the send queue, to be batched with other calls.
+/// A call's payload up to this size is copied to the brick connection's send queue, so that it can be sent
+/// together with other calls.
 const BATCHED_BYTES_MAX: usize = 16 << 10;
 
 /// The clock for lease terms: monotonic, and running during suspend (`CLOCK_BOOTTIME`).
@@ -34,8 +35,8 @@ pub fn uptime() -> Duration {
     os::clock::boottime()
 }
 
-/// An established connection to a brick. The reactor does its I/O, and the brick's thread runs its timers in
-/// [`Self::run_timers`].
+/// A client's established connection to a brick. The event loop thread does its socket I/O, and a thread
+/// dedicated to this brick sends its pings and lease renewals in [`Self::run_timers`].
 pub struct Connection {
     socket: TcpStream,
     reactor: Arc<Reactor>,
@@ -54,11 +55,12 @@ struct State {
     is_congested: bool,
     waiting: FxHashMap<u32, (oneshot::Sender<RawReply>, Option<InFlightCall>)>,
     xid: u32,
-    /// The number of calls that have carried a request, deferred or not.
+    /// The number of RPC calls to the brick that have carried a file request, including requests that were
+    /// held back to travel with a later call.
     calls: u64,
     has_received: bool,
-    /// Deferred requests are waiting, and the timer thread will send them unless another call carries them
-    /// first.
+    /// Requests are being held back to travel with the next call to the brick. If no such call comes, the
+    /// connection's timer thread sends them.
     is_lingering: bool,
     failure: Option<io::Error>,
     has_ended: bool,
@@ -71,7 +73,8 @@ impl AsFd for Connection {
 }
 
 impl Connection {
-    /// Registers a connected socket with the reactor. Pass `leasing` only if the brick has negotiated leases.
+    /// Wraps a socket that is connected to a brick, and registers it with the event loop `reactor`. Pass
+    /// `leasing` only if the brick has agreed to grant caching leases.
     pub fn start(
         socket: TcpStream,
         reactor: &Arc<Reactor>,
@@ -89,19 +92,20 @@ impl Connection {
         self.leasing.is_some()
     }
 
-    /// Calls `look` with the lease session. Returns `None` if leases were not negotiated or the connection
-    /// has failed.
+    /// Calls `look` with the client's state of the caching leases on this brick connection. Returns `None` if
+    /// leases were not negotiated or the connection has failed.
     pub fn with_session<T>(&self, look: impl FnOnce(&mut Session) -> T) -> Option<T> {
         locked(&self.state).session.as_mut().map(look)
     }
 
-    /// The number of calls made, excluding pings and empty renewals.
+    /// The number of RPC calls sent to the brick on this connection, excluding pings and calls that only
+    /// renew leases.
     pub fn calls(&self) -> u64 {
         locked(&self.state).calls
     }
 
-    /// Sends a call, unless the lease session can answer it. The receiver is cancelled if the connection
-    /// closes first.
+    /// Sends an RPC call to the brick, unless the client can answer it locally under a lease. The returned
+    /// receiver gets the reply, or is cancelled if the connection closes first.
     pub fn call(
         self: &Arc<Self>,
         caller: &Caller<'_>,
@@ -220,8 +224,9 @@ impl Connection {
         drop(self.call(&Caller::default(), CompoundPurpose::Renewal, &[]));
     }
 
-    /// Until the connection fails, renews leases, sends deferred requests that no call has carried, and pings
-    /// a silent brick. Returns the failure.
+    /// Runs the periodic work of a brick connection until it fails, and returns the failure. It renews the
+    /// client's caching leases, sends held-back requests that no later call has taken along, and pings the
+    /// brick if it is silent.
     pub fn run_timers(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
         let mut state = locked(&self.state);
         let [mut renewed_at, mut received_at] = [Instant::now(); 2];
@@ -261,7 +266,8 @@ impl Connection {
         }
     }
 
-    /// Cancels all waiting calls, and invalidates what the kernel has cached under leases.
+    /// Cancels all calls that await a reply from the brick, and invalidates what the kernel has cached under
+    /// leases from it.
     pub fn close(&self) {
         let ended =
             std::mem::replace(&mut *locked(&self.state), State { has_ended: true, ..State::default() });

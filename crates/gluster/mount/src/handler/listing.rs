@@ -86,7 +86,8 @@ impl Handler {
         Ok(Answer::Bytes(out.into_bytes()))
     }
 
-    /// The READDIRPLUS attributes of an entry, if they are reliable. The kernel counts them as a lookup.
+    /// The attributes to return with a directory entry in a READDIRPLUS reply, or `None` if they might be
+    /// stale. Returning them raises the kernel's lookup count of the inode.
     async fn entry_of(
         &self,
         caller: &Caller<'_>,

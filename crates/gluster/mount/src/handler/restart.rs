@@ -56,8 +56,9 @@ impl Handler {
         }
     }
 
-    /// Serves the upgrade ioctl: drains requests and exits without replying. The successor gets the request
-    /// resent, and replies.
+    /// Handles the ioctl that asks for this FUSE daemon to be replaced by a new process. It lets running
+    /// requests finish and exits without replying. The kernel resends the ioctl to the new daemon, which
+    /// replies.
     pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();
         if request.uid != 0 {

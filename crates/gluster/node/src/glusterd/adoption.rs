@@ -110,7 +110,8 @@ impl Glusterd {
         )))
     }
 
-    /// Invites a server named in the store. With `is_dry_run`, only asks whether it would join.
+    /// Invites a peer listed in GlusterFS's /var/lib/glusterd store to join this server's pool, during
+    /// `gluster adopt`. With `is_dry_run`, only asks whether it would join.
     fn invite(&self, peer: &Peer, is_dry_run: bool) -> std::io::Result<InvitationReply> {
         let invitation = Invitation {
             from: self.id,

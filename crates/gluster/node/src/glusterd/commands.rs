@@ -13,7 +13,8 @@ use super::resolve;
 use super::server::Glusterd;
 use super::signals::BrickSignal;
 
-/// How long a command waits for bricks to start or stop, or for the reconciler.
+/// How long a `gluster` command waits for bricks to start or stop, or for this server's files and processes
+/// to match a new configuration.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Selects the wording of an error from another server. Upstream has two generations of its transaction
@@ -149,7 +150,8 @@ impl Glusterd {
         self.commit(change)
     }
 
-    /// Commits a change, then waits until this server's reconciler has applied it and notified its clients.
+    /// Commits a change to the pool's configuration through Raft. Then waits, up to a timeout, until this
+    /// server has updated its files and processes to match and has notified its clients.
     pub(super) fn commit(&self, change: Change) -> Result<(), Refusal> {
         self.consensus().propose(change)?;
         self.configuration.wait_until_reconciled(SETTLE_TIMEOUT);

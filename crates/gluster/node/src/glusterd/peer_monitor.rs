@@ -12,13 +12,14 @@ use uuid::Uuid;
 use super::peers::{PeerReply, PeerRequest};
 use super::server::Glusterd;
 
-/// The interval at which each peer is polled.
+/// The interval at which glusterd asks each peer whether it is up and which of its bricks are down.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer that takes longer to reply counts as down.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long processes may take to start after a change before they count as down.
+/// How long bricks and self-heal daemons may take to start after a configuration change before they are
+/// reported as down.
 const START_GRACE: Duration = Duration::from_secs(30);
 
 /// The latest poll results for all peers.
@@ -28,14 +29,15 @@ pub struct PeerMonitor(Mutex<MonitorState>);
 #[derive(Default)]
 struct MonitorState {
     peers: HashMap<Uuid, PeerPoll>,
-    /// The latest configuration whose processes this server has finished starting.
+    /// The latest pool configuration for which this server has finished starting the bricks and self-heal
+    /// daemons.
     reconciled: Arc<Pool>,
     changed: Option<Instant>,
 }
 
 #[derive(Default)]
 struct PeerPoll {
-    /// When the outstanding poll was sent.
+    /// When glusterd sent this peer the status request that is still unanswered, if there is one.
     sent_at: Option<Instant>,
     has_failed: bool,
     down_bricks: Vec<String>,
@@ -52,13 +54,14 @@ impl PeerMonitor {
         self.lock().changed = Some(Instant::now());
     }
 
-    /// Records that the reconciler has started this configuration's processes.
+    /// Records that this server has finished starting the bricks and self-heal daemons that the configuration
+    /// `pool` requires. From now on, any of them that is not running counts as down.
     pub fn record_reconciled(&self, pool: &Arc<Pool>) {
         self.lock().reconciled = Arc::clone(pool);
     }
 
-    /// Whether one of the volume's processes has had time to start, and so counts as down if it is not
-    /// running. `needs` tells whether a given configuration of the volume requires that process.
+    /// Whether a brick or self-heal daemon of `volume` should be running by now, and so counts as down if it
+    /// is not. `needs` tells whether a given configuration of the volume requires that process.
     pub fn is_due(&self, volume: &Volume, needs: impl Fn(&Volume) -> bool) -> bool {
         let state = self.lock();
         let is_late = state.changed.is_none_or(|at| at.elapsed() > START_GRACE);

@@ -29,13 +29,14 @@ pub struct Glusterd {
     pub settings: Settings,
     /// This server's UUID (`MYUUID`).
     pub id: Uuid,
-    /// The brick processes and self-heal daemons.
+    /// The brick processes and self-heal daemons that glusterd runs on this server.
     pub processes: Processes,
-    /// The rebalance processes.
+    /// The rebalance processes that glusterd has started on this server.
     pub rebalance: RebalanceProcesses,
     /// The bricks that wait for server quorum.
     pub withheld_bricks: WithheldBricks,
-    /// The applied configuration and the reconciler's progress.
+    /// The pool configuration that this server has applied, and how far it has got in updating its files and
+    /// processes to match.
     pub configuration: Configuration,
     /// The secret that authenticates peers.
     pub pool_secret: PoolSecret,
@@ -43,7 +44,7 @@ pub struct Glusterd {
     pub address_book: AddressBook,
     /// The clients to notify when their volfile changes.
     pub watchers: Watchers,
-    /// The outgoing Raft messages.
+    /// For each peer, the queue of Raft messages that wait to be sent to it.
     pub raft_transport: RaftTransport,
     /// The cached reachability of peers and their bricks.
     pub peer_monitor: PeerMonitor,
@@ -76,7 +77,8 @@ impl Glusterd {
         }
     }
 
-    /// Stores the handle to the Raft thread. Call this exactly once, before serving any request.
+    /// Stores the handle to the thread that replicates the pool's configuration with Raft. Call this exactly
+    /// once, before glusterd serves any request.
     pub fn set_consensus(&self, consensus: Consensus) {
         assert!(self.consensus.set(consensus).is_ok(), "the Raft thread is set only once");
     }
@@ -96,7 +98,7 @@ impl Glusterd {
         self.pool_secret.current()
     }
 
-    /// The route to the management port at this address.
+    /// The destination and the local source address for a connection to the glusterd at `address`.
     pub(super) fn route(&self, address: IpAddr) -> Route {
         Route { to: SocketAddr::new(address, self.settings.port), from: self.settings.bind }
     }

@@ -37,7 +37,8 @@ impl Watchers {
         self.all().insert(connection.id, watcher);
     }
 
-    /// Removes a closed connection.
+    /// Forgets the client on a connection that has closed, so that it is no longer notified of volfile
+    /// changes.
     pub fn remove(&self, connection: u64) {
         self.all().remove(&connection);
     }

@@ -40,7 +40,8 @@ pub enum Impairment {
 }
 
 impl Impairment {
-    /// Returns the arguments of `lockstep lab fault` that set this impairment.
+    /// Returns the arguments of `lockstep lab fault` that inject this packet loss, delay or rate limit on the
+    /// interfaces `nics`.
     fn words(self, nics: &str, direction: Option<&str>) -> Vec<String> {
         let mut words = match self {
             Self::Loss(percent) => vec!["loss".to_owned(), nics.to_owned(), percent.to_string()],
@@ -115,8 +116,9 @@ pub fn set(lab: &Lab, wanted: &str, impairment: Impairment, direction: Direction
     events::append(lab, kind, &impairment.words(&nics.argument(), direction.flag()))
 }
 
-/// Lists a link's impairments, each as its `lockstep lab fault` arguments and a description. `cable` names
-/// the interface in them.
+/// Lists the packet loss, delay and rate limits injected on a link of the test lab. Each comes as the
+/// `lockstep lab fault` arguments that set it, and a description. `cable` is the interface name to use in
+/// both.
 pub fn active(cable: &str, link: &ImpairedLink) -> Vec<(Vec<String>, String)> {
     let (inbound, outbound) = (Impairment::all(&link.inbound), Impairment::all(&link.outbound));
     let both: Vec<Impairment> =

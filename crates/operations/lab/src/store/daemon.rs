@@ -19,7 +19,7 @@ use crate::process::Process;
 /// The prctl(2) option that marks a process as part of the block I/O path (`linux/prctl.h`).
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
-/// The state that the threads of the lab's volume daemon share.
+/// The state shared by the threads of the FUSE daemon that serves the virtual disks of the test lab.
 struct Worker {
     volumes: Volumes,
     parked: Parked,
@@ -117,7 +117,8 @@ impl Worker {
         Ok(true)
     }
 
-    /// Suspends writes to a volume, and resumes them when the requesting process `tool` exits.
+    /// Suspends writes to a virtual disk of the test lab, and resumes them when the requesting process `tool`
+    /// exits.
     fn freeze(self: &Arc<Self>, volume: uuid::Uuid, tool: Process) -> Result<()> {
         let Some(alive) = tool.pidfd() else {
             return Err(Error::refused("the process that requested the freeze has exited"));

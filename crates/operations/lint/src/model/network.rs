@@ -23,7 +23,7 @@ pub struct Network {
 }
 
 pub struct Interface {
-    /// The interface's name, or `None` if the file selects it by other properties.
+    /// The network interface's name, or `None` if its configuration file selects it by other properties.
     pub name: Option<String>,
     pub address: Ipv4Net,
 }

@@ -10,10 +10,11 @@ use crate::model::System;
 use crate::text::{duration, list, size};
 use crate::{Code, Report};
 
-/// How far lint searches before or after a claim in a runbook for the figures or output that it rests on.
+/// How many bytes before or after a statement in a runbook (a setup guide that lint checks) are searched for
+/// the figures or command output that support it.
 const NEARBY_BYTES: usize = 4096;
 
-/// The duration from which a sync is reported as slow.
+/// Lint reports a DRBD sync shown in a runbook as slow if it takes this many seconds or more.
 const SLOW_SYNC_S: f64 = 4.0 * 3600.0;
 
 pub fn check(document: &Document, commands: &[Command], system: &System, report: &mut Report) {

@@ -16,9 +16,10 @@ pub struct Model {
     /// The recent events, newest first.
     pub events: VecDeque<Event>,
     pub shows_only_events: bool,
-    /// The number of lines scrolled off the top. Drawing clamps it.
+    /// The number of lines scrolled off the top in `lockstep status --watch`. It is clamped when the screen
+    /// is drawn.
     pub scroll: usize,
-    /// The height of the scrolling pane when it was last drawn.
+    /// The height in lines of the scrolling pane of `lockstep status --watch` when it was last drawn.
     pub page_lines: usize,
 }
 
@@ -37,8 +38,8 @@ impl Model {
         self.events.truncate(EVENTS_MAX);
     }
 
-    /// A counter's increase per second between the last two status reports. Samples that are new or were
-    /// reset are left out, as they would show a spike.
+    /// The increase per second of a daemon's counter between the last two refreshes of `lockstep status
+    /// --watch`. Samples that are new or were reset are left out, as they would show a spike.
     pub fn rate(&self, subject: &Subject, counter: &Metric) -> Option<u64> {
         let ((_, now), (previous, then)) = self.current.as_ref().zip(self.previous.as_ref())?;
         let before =

@@ -18,8 +18,8 @@ use crate::inflight::InFlight;
 const MAGIC: [u8; 4] = *b"LSff";
 const VERSION: u16 = 1;
 
-/// The fixed-size start of the record from which the next worker resumes a mounted FUSE file. The mount point
-/// and the file name follow it.
+/// The fixed-size start of the record from which a restarted daemon resumes serving a device that is exposed
+/// as a FUSE file. The mount point and the file name follow it.
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout)]
 #[repr(C)]
 struct Header {

@@ -37,7 +37,8 @@ pub fn is_reserved_node(node: &Path) -> bool {
 pub(super) struct StagedNode(PathBuf);
 
 impl StagedNode {
-    /// Chooses a temporary name next to `node`, after checking that `node` may be replaced.
+    /// Chooses a hidden temporary name in the directory of `node`, under which a block device node can be
+    /// created and then renamed to `node`. Fails if `node` exists and is not a block device.
     pub(super) fn beside(node: &Path) -> Result<Self, LoopError> {
         if node.symlink_metadata().is_ok_and(|found| !found.file_type().is_block_device()) {
             return Err(LoopError::NodeOccupied { node: node.to_owned() });

@@ -10,13 +10,13 @@ const AHEAD_BYTES_MAX: usize = 64 << 10;
 /// into their own buffers instead of being copied from the read-ahead buffer.
 const LONG_PAYLOAD_BYTES: usize = 16 << 10;
 
-/// Bytes that have been received but not yet parsed.
+/// The read-ahead buffer of an NBD connection: bytes that have been received but not yet parsed.
 #[derive(Debug)]
 pub(super) struct Input {
     bytes: Box<[u8]>,
     start: usize,
     end: usize,
-    /// How many bytes one read may fetch beyond the current payload.
+    /// How many bytes one read from the NBD socket may fetch beyond the payload of the current command.
     read_ahead: usize,
 }
 
@@ -25,8 +25,9 @@ impl Input {
         Self { bytes: vec![0; AHEAD_BYTES_MAX].into(), start: 0, end: 0, read_ahead: AHEAD_BYTES_MAX }
     }
 
-    /// Adapts the read-ahead to the next payload. After a large payload, only a header of `head_bytes` is
-    /// read ahead.
+    /// Sets how far the next read from the NBD socket may go beyond a payload of `payload_bytes`. After a
+    /// large payload it fetches only the next command's header of `head_bytes`, so that another large payload
+    /// need not be copied.
     pub(super) fn expect(&mut self, payload_bytes: usize, head_bytes: usize) {
         self.read_ahead = if payload_bytes < LONG_PAYLOAD_BYTES { AHEAD_BYTES_MAX } else { head_bytes };
     }

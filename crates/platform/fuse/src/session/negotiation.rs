@@ -25,7 +25,8 @@ pub struct InitOptions {
     pub congestion_threshold: u16,
 }
 
-/// The outcome of INIT. It must be handed over to resume a session.
+/// The protocol version, features and limits agreed with the kernel in FUSE_INIT. A new daemon process needs
+/// them to resume the session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Negotiated {
     /// The negotiated minor version of the FUSE protocol: the lower of the kernel's and this crate's.

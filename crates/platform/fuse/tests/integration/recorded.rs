@@ -24,7 +24,8 @@ fn recorded() -> impl Iterator<Item = (Vec<u8>, &'static str)> {
     })
 }
 
-/// A transport that replays requests and records the replies. Always readable.
+/// A stand-in for /dev/fuse in tests, which replays recorded requests and collects the replies. It always
+/// polls as readable.
 struct Tape {
     readable: OwnedFd,
     requests: Mutex<VecDeque<Vec<u8>>>,

@@ -7,7 +7,8 @@ use super::testbed::{Implementation, Testbed};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::ResourceConfig;
 
-/// A shell command that prints the DRBD log of either implementation.
+/// A shell command that prints the DRBD log of a test node: dmesg for the kernel's DRBD, or the log file for
+/// Lockstep's.
 const LOG: &str = "if [ -e /proc/drbd ]; then dmesg; else cat /var/log/lockstep/drbd.log; fi";
 
 /// Exceeds `congestion-fill` on the Primary. It must go Ahead and its peer Behind, and a resync must follow

@@ -10,7 +10,8 @@ use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::{DrbdNode, PROC};
 use crate::tutorial::{Host, ResourceConfig};
 
-/// Returns a mixed pair in sync, with the fencing policy and the `fence-peer` handler on both nodes.
+/// Starts a kernel DRBD node and a Lockstep node and brings them in sync. Both get the fencing `policy` and
+/// the shell command `handler` as their `fence-peer` handler.
 fn fencing_pair(
     table: &mut Testbed,
     policy: &'static str,
@@ -37,8 +38,8 @@ fn fencing_pair(
     Ok(nodes)
 }
 
-/// Disconnects the peer by force. After `handler` has run, the peer's disk state must be `peer_disk` and the
-/// Primary must continue.
+/// Tests how a Primary reacts to the `fence-peer` handler, the shell command `handler`. After a forced
+/// disconnect, the Primary must show the peer's disk state as `peer_disk` and keep accepting writes.
 pub fn handler_result(
     table: &mut Testbed,
     primary: Implementation,
@@ -87,8 +88,8 @@ pub fn stonith_freezes(table: &mut Testbed, primary: Implementation) -> anyhow::
     table.finish(nodes)
 }
 
-/// Checks that I/O stays suspended when `fence-peer` fails. When the peer returns, the frozen writes must be
-/// resent without a new generation.
+/// Checks that I/O stays suspended when the `fence-peer` handler fails. When the peer reconnects, the
+/// suspended writes must be resent without creating a new current UUID.
 pub fn peer_returns_to_frozen(table: &mut Testbed, primary: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(primary);
     let mut nodes = fencing_pair(table, "fencing resource-and-stonith;", "exit 1", seat)?;
@@ -137,8 +138,8 @@ pub fn disconnect_outdates(table: &mut Testbed, primary: Implementation) -> anyh
     table.finish(nodes)
 }
 
-/// Checks exit status 6 (the peer is Primary). A Secondary outdates itself and is not promoted, and a Primary
-/// stays Primary.
+/// Tests a `fence-peer` handler that exits with 6 (the peer is Primary). A Secondary must outdate itself and
+/// refuse promotion, and a Primary must stay Primary.
 pub fn peer_is_primary(table: &mut Testbed, implementation: Implementation) -> anyhow::Result<()> {
     let seat = seat_of(implementation);
     let mut nodes = fencing_pair(table, "fencing resource-only;", "exit 6", seat.other())?;

@@ -52,9 +52,10 @@ pub fn sends_what_differs(
 /// The way in which a scenario interrupts the connection.
 #[derive(Clone, Copy, Debug)]
 pub enum Loss {
-    /// `drbdadm disconnect` on the Secondary.
+    /// The test interrupts replication by running `drbdadm disconnect` on the Secondary.
     Disconnect,
-    /// All frames are lost in both directions, until a timeout expires.
+    /// The test simulates a pulled cable: all network frames are lost in both directions, until DRBD times
+    /// out.
     Cable,
     /// The network frames sent by the node that runs this implementation are lost, while it still receives.
     Mute(Implementation),
@@ -166,11 +167,12 @@ fn ordered(nodes: [PairNode; 2], seat: Host) -> [PairNode; 2] {
 /// The metadata setup of a disk that moves from one implementation to the other.
 #[derive(Clone, Copy)]
 pub struct DiskSetup {
-    /// Prepares each node that gets the disk, before the resource is brought up.
+    /// A setup function that runs on each test node that uses the disk, before the DRBD resource is brought
+    /// up.
     pub prepare: fn(&mut PairNode) -> anyhow::Result<()>,
-    /// The shell command that creates the metadata.
+    /// The shell command that creates the DRBD metadata for the test's disk, such as `drbdadm create-md`.
     pub create: &'static str,
-    /// The metadata is internal.
+    /// Whether the test disk holds its own DRBD metadata (`meta-disk internal`).
     pub is_internal: bool,
 }
 

@@ -10,10 +10,12 @@ use super::verify::{clear_log, log};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
 
-/// The limit for reconnecting. It allows for several `connect-int` periods and for a busy machine.
+/// The longest time that two DRBD test nodes may take to reconnect. It allows for several `connect-int`
+/// periods and for a busy machine.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The number of measurements for each case.
+/// How many reconnects the test times, and averages, for each pair of DRBD implementations and each way of
+/// disconnecting.
 const ROUNDS: u32 = 3;
 
 /// Waits until both nodes are connected and UpToDate, and returns the seconds since `begun`.

@@ -21,7 +21,7 @@ const VOLUME_BYTES: u64 = HALF_BYTES - (DISK_BYTES - USABLE_BYTES);
 const SHORT_TIMEOUTS: ResourceConfig =
     ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
 
-/// A configuration with short timeouts and `allow-two-primaries`.
+/// A DRBD resource configuration for tests, with short timeouts and `allow-two-primaries`.
 const BOTH: ResourceConfig =
     ResourceConfig { net: "allow-two-primaries; timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
 
@@ -41,7 +41,8 @@ fn split(side: &mut PairNode) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes the resource down, flushes the disk image and stops the node.
+/// Shuts down a DRBD test node: takes the resource down, detaches its volumes' loop devices and flushes its
+/// disk image.
 fn end(mut party: PairNode) -> anyhow::Result<()> {
     party.run(
         "set -e; drbdadm down r0; sync; for f in /run/volume*.loop; do losetup -d $(cat $f); done; sync",
@@ -154,8 +155,8 @@ pub fn one_primary_node(table: &mut Testbed) -> anyhow::Result<()> {
     nodes.into_iter().try_for_each(end)
 }
 
-/// Replaces the Secondary node with another implementation on the same disk, while the other node's workloads
-/// continue.
+/// Shuts down the test node on the host `leaving`, which is Secondary, and starts a node with the DRBD
+/// `implementation` on the same disk. The Primary's workloads continue meanwhile.
 fn replace(
     table: &mut Testbed,
     nodes: [PairNode; 2],

@@ -59,7 +59,8 @@ fn script(text: &str) -> String {
     format!("cluster={cluster} table={table}\n{CONTROL}\n{text}")
 }
 
-/// Boots two kernel nodes and mounts a new file system on both.
+/// Boots two test machines that use the kernel's GFS2 and DLM, and mounts a new file system from one shared
+/// disk on both.
 pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
     // The single kernel node occupies one of the two network addresses.
     stage.cut_power(Implementation::Kernel)?;
@@ -82,7 +83,8 @@ pub fn start(stage: &mut Stage) -> anyhow::Result<[Node; 2]> {
     Ok([first, second])
 }
 
-/// Cuts the power of both nodes while each works in its own tree, so that two journals need replay.
+/// Cuts the power of two kernel GFS2 nodes while each is changing files in its own directory of a shared file
+/// system, so that two journals need replay.
 pub fn both_lose_power(stage: &mut Stage) -> anyhow::Result<()> {
     const STEP: u64 = 500;
     let [mut first, mut second] = start(stage)?;

@@ -6,8 +6,8 @@ use tree::manifest::Comparison;
 use super::images::IGNORED;
 use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
-/// Builds a script that fills `$top/full` with the command `with`. It must report ENOSPC and no other error;
-/// its exit status is ignored.
+/// Builds a test script that runs the shell command `with` to fill the file system, in the directory
+/// `$top/full`. The command must report ENOSPC and no other error; its exit status is ignored.
 fn filling(with: &str) -> String {
     format!(
         r#"mkdir -p $top/full

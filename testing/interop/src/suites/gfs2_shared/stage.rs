@@ -31,7 +31,8 @@ const SERVERS: [(&str, &str); 16] = [
     ("p", "10.1.0.17"),
 ];
 
-/// The witness that breaks ties in a two-node cluster.
+/// The name and address of the lab server that acts as quorum witness, which breaks ties in a two-node test
+/// cluster.
 const WITNESS: cluster::Witness<'static> = cluster::Witness { server: "w", address: "10.1.0.4" };
 
 /// The timeout for the cluster to settle after any change.
@@ -41,7 +42,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const WORK_MS: u64 = 4000;
 const FAULT_DELAY: Duration = Duration::from_secs(1);
 
-/// The duration of the final workload on a surviving node.
+/// How long the shared GFS2 test runs one last workload on a node that survived the injected fault.
 const FINAL_WORK_MS: u64 = 300;
 
 const DISK_BYTES: u64 = 300 << 20;
@@ -50,7 +51,7 @@ const DISK_BYTES: u64 = 300 << 20;
 pub struct TestPlan {
     /// Number of servers, at most 16.
     pub nodes: usize,
-    /// The workloads that every server runs.
+    /// The kinds of file operations that every server runs on the shared GFS2 during the test.
     pub kinds: &'static [Kind],
     /// The fault to inject during the workload.
     pub fault: &'static Fault,
@@ -65,7 +66,8 @@ const CLUSTER_CONF: &str = r#"<cluster name="lab">
  <fencedevices><fencedevice name="pdu" agent="fence_pdu" action="off"/></fencedevices>
 </cluster>"#;
 
-/// The size to which a failed disk shrinks, which keeps only the superblock readable.
+/// The size to which the test shrinks a node's loop device to simulate a disk failure. Only the GFS2
+/// superblock stays readable.
 const FAILED_DISK_BYTES: u64 = 128 << 10;
 
 /// A running test cluster of lab servers (containers that stand in for machines), with the lock manager
@@ -212,7 +214,8 @@ impl Stage {
         }
     }
 
-    /// Starts a worker on a server. Its standard output carries the history's events.
+    /// Starts a process on server number `node` that operates on the shared GFS2 for `ms` milliseconds. It
+    /// prints its operations on standard output, for the later consistency check.
     fn work(&self, node: usize, worker: u32, ms: u64, course: &TestPlan) -> anyhow::Result<Child> {
         let program = std::env::current_exe()?;
         let kinds: Vec<String> = course.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase()).collect();
@@ -228,8 +231,8 @@ impl Stage {
         command.stdout(Stdio::piped()).spawn().context("nova")
     }
 
-    /// Formats and mounts the disk, runs the workload with its fault, and checks the history and the file
-    /// system.
+    /// Runs one shared GFS2 test: formats and mounts the disk, runs the workload while the plan's fault is
+    /// injected, and then checks the recorded operations and the file system for consistency.
     pub fn run(&self, course: &TestPlan) -> anyhow::Result<Summary> {
         self.format(8)?;
         (0..self.nodes()).for_each(|node| self.mount(node));
@@ -264,7 +267,8 @@ impl Stage {
     }
 }
 
-/// Collects a worker's events until it exits, ignoring a truncated last line.
+/// Reads the JSON events that a test workload process prints, one per line, and waits for it to exit. A
+/// truncated last line is ignored.
 fn collect_events(mut worker: Child) -> anyhow::Result<Vec<Event>> {
     let lines = BufReader::new(worker.stdout.take().context("the worker's output is piped")?).lines();
     let events = lines.map_while(Result::ok).map_while(|line| serde_json::from_str(&line).ok()).collect();

@@ -14,7 +14,8 @@ pub type Name = (Ino, Vec<u8>);
 /// The effect of one successful system call on a simulated disk.
 #[derive(Debug)]
 pub enum Change {
-    /// Creates an inode with the next number. `data` is a symbolic link's target.
+    /// Creates an inode in the simulated file system, with the next unused inode number. `data` is the target
+    /// if it is a symbolic link.
     Make {
         name: Option<Name>,
         mode: u32,

@@ -32,7 +32,8 @@ fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
     })
 }
 
-/// Returns a pair with two volumes in sync, all Secondary.
+/// Returns two connected test nodes whose DRBD resource has two volumes, UpToDate and Secondary on both
+/// nodes.
 fn mirrored(allow_two_primaries: bool) -> Pair {
     let mut pair = Pair::of(1, 2, &NetOptions { allow_two_primaries, ..NetOptions::default() });
     pair.is_reliable = true;

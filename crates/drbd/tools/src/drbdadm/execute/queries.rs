@@ -56,7 +56,9 @@ impl Executor<'_> {
         Ok(0)
     }
 
-    /// Prints a state of a detached device, reading it from the meta-data where possible.
+    /// Answers a drbdadm query for a volume that is not attached. `dstate`, `show-gi` and `get-gi` read the
+    /// on-disk meta-data unless the volume is configured as diskless; other queries report the volume as
+    /// unconfigured.
     fn print_detached_state(&mut self, of: VolumeRef<'_>, verb: &str) -> Result<u8, SessionError> {
         match verb {
             "dstate" | "show-gi" | "get-gi" if !of.volume.is_diskless() => self.meta(of, verb, false),

@@ -105,8 +105,9 @@ impl Replicate {
         Ok(())
     }
 
-    /// The inodes that name heal considers keeping under a name, each with its brick. Normally these are the
-    /// ones on the bricks that are sources for the parent directory.
+    /// Returns the candidates when self-heal decides which inode a directory entry should refer to: each is a
+    /// replica index and the inode that this brick has under the name. Normally only bricks that are heal
+    /// sources for the parent directory count.
     fn claims<'a>(
         &self,
         job: &HealJob,
@@ -217,10 +218,12 @@ impl Replicate {
         Ok(false)
     }
 
-    /// Finds the name under which exactly one of the bricks in `others` has the inode, if a heal would remove
-    /// that name. With more than two bricks, both that brick and the one being healed may have missed a real
-    /// removal. One of the two must therefore be a source, and no source may have removed the inode.
-    /// `sources` are those of the directory being healed.
+    /// Looks for another name of the inode `gfid` that self-heal is going to remove. Returns it only if
+    /// exactly one of the bricks in `others` has a name for the inode.
+    ///
+    /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
+    /// One of the two must therefore be a heal source, and no source may have removed the inode. `sources`
+    /// are the heal sources of the directory being healed.
     async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<Entry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let named: BrickSet = others

@@ -43,7 +43,8 @@ pub enum ResolveError {
     /// A metadata split-brain cannot be resolved by size or mtime.
     #[error("Use source-brick option to heal metadata split-brain")]
     Metadata,
-    /// The named brick is in another replica set, or is an arbiter and has no data.
+    /// The brick that the administrator chose as the source for resolving a split-brain is in another replica
+    /// set, or is an arbiter and has no data.
     #[error("Invalid brick name")]
     Brick,
     /// A call to the bricks failed.

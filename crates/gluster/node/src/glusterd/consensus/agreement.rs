@@ -27,7 +27,8 @@ const STEPS: usize = 1500;
 /// The number of Raft ticks within which all simulated servers must agree after fault injection ends.
 const CONVERGENCE_TICKS: usize = 500;
 
-/// A message in flight: its recipient, whether it is a snapshot, and its bytes.
+/// A Raft message in the simulated network: the recipient's id, whether it is a snapshot, and its encoded
+/// bytes.
 type Envelope = (u64, bool, Vec<u8>);
 
 struct Outbox(Sender<Envelope>);

@@ -42,7 +42,8 @@ fn name(peer: Uuid, name: &str) -> Change {
     Change::NamePeer { peer, name: name.into() }
 }
 
-/// Restarts a server without its peers and returns the first configuration that it publishes.
+/// Restarts a glusterd's Raft thread from the log at `path`, without its peers, and returns the first pool
+/// configuration that it reports as committed.
 fn restart_alone(path: &Path, id: Uuid) -> Arc<Pool> {
     let storage = RaftStorage::read(path, id).expect("a log").expect("a file");
     let (published, receiver) = channel();

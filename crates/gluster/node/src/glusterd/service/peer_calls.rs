@@ -12,7 +12,8 @@ use crate::glusterd::consensus::raft_id;
 use crate::glusterd::peers::{self, SessionMac, random, read_parts, write_parts};
 use gluster_rpc::{Connection, Outcome};
 
-/// Why a caller is disconnected. The text follows the caller's address in the log.
+/// Why glusterd closes a connection on which it received a call of its server-to-server protocol. The message
+/// is worded to follow the remote address in a log line.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeerCallError {
     #[error(transparent)]

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use super::{Condition, Dialect, Firewall, Verdict};
 use crate::input::{Document, Location, Root};
 
-/// The limit on files in one rule set, which also bounds the nesting of includes.
+/// The most files that lint reads for one nftables configuration, counting included files. This also bounds
+/// the nesting of `include`.
 const FILES_MAX: usize = 64;
 
 /// Keywords whose braces hold statements. Other braces hold the elements of a set.
@@ -106,7 +107,8 @@ impl Reader<'_> {
     }
 }
 
-/// Parses a rule. Returns `None` for one that cannot decide the fate of a new connection.
+/// Parses an nftables rule into its match conditions and verdict. Returns `None` for a rule that lint ignores
+/// when it decides whether a new connection is accepted.
 fn rule(mut words: &[&str], table: &str) -> Option<(Vec<Condition>, Verdict)> {
     let has = |part| words.iter().any(|word| word.contains(part));
     if words.starts_with(&["ct", "state", "vmap"]) && !has("new") && !has("@") {
