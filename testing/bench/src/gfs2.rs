@@ -29,7 +29,8 @@ pub use uml::measure;
 /// program itself.
 const RESIDENT_MIB: f64 = 300.0;
 
-/// The divisor for the amount of work in User Mode Linux, whose system calls are ten times slower.
+/// The benchmark's workloads are made this many times smaller in User Mode Linux, whose system calls are ten
+/// times slower.
 const UML_PART: usize = 10;
 
 /// Runs the GFS2 benchmark: measures all workloads on each compared file system, counts FUSE requests, and

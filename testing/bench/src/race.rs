@@ -8,7 +8,7 @@ pub struct Race {
     /// The workload's label in the benchmark report.
     pub what: String,
     pub unit: &'static str,
-    /// Whether higher values are better.
+    /// Whether the benchmark workload measures a rate, so that higher values are better.
     pub is_rate: bool,
     /// The name of each benchmarked implementation, and its result in each round. The first is Lockstep.
     pub entrants: Vec<(&'static str, Vec<f64>)>,

@@ -18,7 +18,7 @@ pub struct Row {
     pub contender: &'static str,
     /// The name of the fio workload, as the benchmark report prints it.
     pub work: &'static str,
-    /// The round, starting at 0.
+    /// Which repetition of the benchmark produced this result, counted from 0.
     pub round: usize,
     pub measured: Measured,
 }
@@ -44,7 +44,8 @@ pub struct Report {
     pub ratios: &'static [Ratio],
     /// The fio results of every round.
     pub rows: Vec<Row>,
-    /// The comparisons of upstream and Lockstep.
+    /// The GlusterFS benchmark's results: for each workload, those of upstream GlusterFS, Lockstep and the
+    /// baselines.
     pub beside: Vec<Comparison>,
     /// The results of the workloads that were measured on several implementations.
     pub races: Vec<Race>,
@@ -92,7 +93,8 @@ impl Report {
         names
     }
 
-    /// Prints the machine, a table per workload with its ratios, and the other results.
+    /// Prints the benchmark report: a description of the host, a table for each workload with the ratios
+    /// between the implementations, and the remaining results.
     pub fn print(&self) {
         let machine = &self.machine;
         println!(

@@ -22,8 +22,8 @@ const KERNEL_A: &str = "UML: kernel, A";
 const OURS_A: &str = "UML: ours, A";
 const OURS_NBD_A: &str = "UML: ours NBD, A";
 
-/// The ratios to the raw disk. The targets are what the kernel's DRBD reaches on an idle machine: 0.60 with
-/// protocol C, 0.79 with A.
+/// The IOPS ratios of replicated disks to the raw disk that the benchmark reports. Lockstep's targets are
+/// what the kernel's DRBD reaches on an idle machine: 0.60 with protocol C, 0.79 with A.
 const RATIOS: &[Ratio] = &[
     Ratio { of: KERNEL_C, to: RAW, goals: &[] },
     Ratio { of: OURS_C, to: RAW, goals: &[(WRITE_16, 0.6)] },
@@ -140,7 +140,8 @@ impl Pair {
     }
 }
 
-/// Returns a shell prefix that selects an implementation's `drbdadm` and device node.
+/// Returns shell commands to run before a script, so that its `drbdadm` and /dev/drbd0 are those of
+/// `implementation`: the kernel's DRBD or Lockstep's.
 fn stage(implementation: Implementation) -> &'static str {
     match implementation {
         Implementation::Kernel => "[ -b /dev/drbd0 ] || mknod /dev/drbd0 b 147 0",

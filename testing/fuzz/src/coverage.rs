@@ -32,7 +32,8 @@ fn record_comparison(a: u64, b: u64) {
 macro_rules! comparisons {
     ($($name:ident($type:ty) $constant:ident)*) => {
         $(
-            /// Records the operands of a comparison of two variables.
+            /// SanitizerCoverage callback: records the operands of a comparison of two variables, for the
+            /// fuzzer's mutator.
             #[unsafe(no_mangle)]
             extern "C" fn $name(a: $type, b: $type) {
                 record_comparison(a.into(), b.into());
@@ -75,7 +76,8 @@ extern "C" fn __sanitizer_cov_trace_switch(value: u64, cases: *const u64) {
 
 /// The edge coverage accumulated over all inputs so far.
 pub struct Coverage {
-    /// For each edge, one bit for each power-of-two bucket of hit counts seen in a run.
+    /// For each control-flow edge of the fuzzed code, a bit mask of the hit counts that any input has caused,
+    /// with one bit per power of two.
     seen: Vec<u8>,
 }
 
@@ -87,7 +89,7 @@ impl Coverage {
         (count > 0).then(|| Self { seen: vec![0; count] })
     }
 
-    /// Resets the edge counters before running an input.
+    /// Resets the hit counters of all control-flow edges, before the fuzzer runs an input.
     pub fn begin(&mut self) {
         counters().fill(0);
     }
@@ -103,7 +105,7 @@ impl Coverage {
         is_new | merge(&mut self.seen[words.len() * 64..], rest)
     }
 
-    /// The number of distinct edges covered so far.
+    /// Returns the number of control-flow edges that at least one fuzz input has reached.
     pub fn edges(&self) -> usize {
         self.seen.iter().filter(|seen| **seen != 0).count()
     }

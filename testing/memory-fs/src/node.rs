@@ -36,13 +36,13 @@ pub struct State {
     pub xattrs: BTreeMap<OsString, Vec<u8>>,
     /// The chattr(1) flags, as `FS_*_FL` bits.
     pub inode_flags: u32,
-    /// The values last set with `FS_IOC_FSSETXATTR`.
+    /// The inode's project ID and extended flags, as last set with the `FS_IOC_FSSETXATTR` ioctl.
     pub project: FsXattr,
     /// The kernel's lookup count, which FORGET decrements.
     pub lookups: u64,
 }
 
-/// An inode: its number, and its state behind a mutex.
+/// An inode of the in-memory file system that tests use.
 #[derive(Debug)]
 pub struct Node {
     pub ino: u64,

@@ -15,7 +15,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Creates a packet in transit, of which nothing has been read yet.
+    /// Creates a packet for the simulated network from its encoded header and body, `head`, and its data. The
+    /// receiver has read none of it yet.
     pub fn new(head: Vec<u8>, payload: Option<Chunk>) -> Self {
         Self { head, payload, read: 0 }
     }
@@ -31,7 +32,7 @@ impl Segment {
         }
     }
 
-    /// Marks `bytes` more bytes as read.
+    /// Records that the receiver has read `bytes` more bytes of this simulated packet.
     pub fn consume(&mut self, bytes: usize) {
         self.read += bytes;
     }
@@ -42,7 +43,7 @@ impl Segment {
 pub enum Item {
     /// The bytes of one packet in transit.
     Bytes(Segment),
-    /// The other end has closed or reset the connection.
+    /// Notifies the receiver that the other end has closed or reset the simulated connection.
     End,
 }
 
@@ -51,9 +52,9 @@ pub enum Item {
 pub struct End {
     /// The index of the node that owns the endpoint.
     pub node: usize,
-    /// The socket's ID on that node.
+    /// The ID by which the simulated DRBD node at this end of the connection refers to its socket.
     pub socket: SocketId,
-    /// The owning node has closed the socket or has stopped.
+    /// Whether the simulated node at this end of the connection has closed its socket or has stopped.
     pub closed: bool,
     /// The packets and close notifications in transit to this end of the simulated connection.
     pub wire: VecDeque<Item>,
@@ -64,14 +65,16 @@ pub struct End {
     /// The other end has closed the simulated connection, so the stream ends after the packets that have
     /// already arrived.
     pub ended: bool,
-    /// The number of arrivals that a network partition is holding back.
+    /// The number of deliveries to this end of the connection that are overdue because a simulated network
+    /// partition holds them back.
     pub held: u32,
-    /// Everything sent to this endpoint is dropped silently.
+    /// Whether the simulated network silently drops everything that is sent to this end of the connection.
     pub mute: bool,
 }
 
 impl End {
-    /// Creates an open endpoint with nothing in transit.
+    /// Creates one end of a simulated TCP connection, owned by the node with index `node`. It is open and has
+    /// nothing in transit.
     pub fn new(node: usize, socket: SocketId) -> Self {
         Self {
             node,

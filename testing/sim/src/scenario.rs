@@ -69,7 +69,8 @@ pub fn run(world: &mut World) {
 }
 
 impl World {
-    /// Creates metadata on both disks, connects the nodes, and runs `primary --force` on one.
+    /// Sets up a DRBD simulation: creates metadata on both nodes' disks, connects the nodes, and runs
+    /// `primary --force` on one.
     fn begin(&mut self) {
         let first = self.rng.below(2) as usize;
         for node in [first, 1 - first] {

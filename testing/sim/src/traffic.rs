@@ -8,7 +8,7 @@ use drbd_node::driver::Chunk;
 use crate::network::{End, Item, Segment};
 use crate::world::{Event, MS, S, World};
 
-/// The timeout of a connection attempt to an unreachable host.
+/// How long a simulated connection attempt to an unreachable host takes to fail, in nanoseconds.
 const DIAL_TIMEOUT: u64 = 3 * S;
 
 impl World {
@@ -99,7 +99,8 @@ impl World {
         self.put(connection, 1 - side, Item::Bytes(Segment::new(head, data)));
     }
 
-    /// Occasionally flips a bit in the data or digest of a packet that has an integrity digest.
+    /// Simulates corruption on the network: occasionally flips a bit in the data or digest of a DRBD packet
+    /// that `node` sends with an integrity digest.
     fn alter(&mut self, node: usize, head: &mut [u8], data: &mut Option<Chunk>) {
         let is_protected = Header::decode(head).is_ok_and(|header| {
             let commands = [Command::Data, Command::DataReply, Command::RsDataReply];

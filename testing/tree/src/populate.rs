@@ -17,9 +17,9 @@ use crate::pattern;
 /// The seed and the largest directory size for filling a test file system with every kind of file.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The seed for file contents.
+    /// The seed of the pseudo-random data that is written to the test files.
     pub seed: u64,
-    /// Number of entries in the largest directory.
+    /// The number of entries to create in the largest directory of the test file system.
     pub entries: u32,
 }
 

@@ -31,7 +31,8 @@ pub struct Lab {
     name: String,
     lockstep: PathBuf,
     interrupted: Arc<AtomicBool>,
-    /// The background processes, which are killed when the lab is taken down.
+    /// The processes that `cargo xtask demo` has started in the background. They are killed when it removes
+    /// its test lab.
     background: Mutex<Vec<Child>>,
 }
 
@@ -163,7 +164,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Fails if a signal has asked the demo to stop.
+    /// Fails if a signal, such as that of Ctrl-C, has asked `cargo xtask demo` to stop.
     pub fn check_interrupt(&self) -> anyhow::Result<()> {
         if self.is_interrupted() {
             bail!("interrupted");
@@ -188,7 +189,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Returns suggested commands for exploring a lab that is left running.
+    /// Returns the commands that `cargo xtask demo` suggests to the user for exploring the test lab, if it
+    /// leaves the lab running.
     pub fn how_to_look_around(&self, plot: Plot) -> String {
         let suggestions = match plot {
             Plot::Mirror | Plot::Gfs2 => [

@@ -2,30 +2,31 @@
 
 use cargo_metadata::{DependencyKind, Package};
 
-/// From the lowest layer to the highest.
+/// The architectural layers of the workspace's crates, from the lowest to the highest. No crate may depend on
+/// a higher layer.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Layer {
-    /// Small types and functions without I/O that every layer may use.
+    /// The layer of crates with small types and functions that do no I/O. Every other layer may use them.
     Base,
-    /// Disk and wire formats.
+    /// The layer of crates that encode and decode on-disk and wire formats.
     Format,
-    /// The protocol between a daemon and its clients.
+    /// The layer of crates that define the protocol between a daemon and its clients.
     Api,
-    /// State machines without I/O.
+    /// The layer of crates that implement state machines without I/O.
     Engine,
-    /// Access to the operating system.
+    /// The layer of crates that provide access to the operating system.
     System,
-    /// Code that several programs share.
+    /// The layer of crates with code that several programs share.
     Library,
-    /// Daemons and command-line tools.
+    /// The layer of crates that implement daemons and command-line tools.
     Program,
-    /// The `lockstep` binary.
+    /// The layer of the crate that links all programs into the `lockstep` executable.
     Binary,
-    /// Tests, benchmarks and xtask.
+    /// The topmost layer of crates: tests, benchmarks and xtask.
     Test,
 }
 
-/// The crates of each layer.
+/// Assigns each crate of the workspace to an architectural layer, which limits what it may depend on.
 const LAYERS: &[(Layer, &[&str])] = &[
     (Layer::Base, &["support", "units", "xml-escape"]),
     (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-conf", "gluster-format"]),
@@ -104,7 +105,8 @@ const LAYERS: &[(Layer, &[&str])] = &[
     ),
 ];
 
-/// The permitted dependencies within one layer, as dependent and dependency.
+/// The exceptions to the rule that a crate depends only on lower architectural layers: pairs of a crate and a
+/// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
@@ -116,7 +118,8 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("observe", "os"),
 ];
 
-/// Each daemon, and an engine that it drives.
+/// The permitted dependencies on engine crates (state machines without I/O): pairs of a daemon's crate and an
+/// engine that it runs.
 const ENGINE_DRIVERS: &[(&str, &str)] = &[
     ("cluster-node", "cluster-engine"),
     ("drbd-node", "drbd-engine"),
@@ -127,7 +130,8 @@ const ENGINE_DRIVERS: &[(&str, &str)] = &[
 
 const PRODUCTS: [&str; 4] = ["cluster", "drbd", "gfs2", "gluster"];
 
-/// The crates outside the products' directories that work with the products. All others are independent of them.
+/// The shared crates that may depend on crates specific to DRBD, GFS2, GlusterFS or the cluster manager. All
+/// other shared crates must be independent of those.
 const CROSS_PRODUCT: &[&str] = &["installation", "lint", "lockstep", "metrics", "mount-options", "status"];
 
 fn layer(name: &str) -> Option<Layer> {
@@ -159,7 +163,8 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) {
     }
 }
 
-/// The rule that forbids `from` to depend on `to`, if there is one.
+/// Returns the text of the architectural rule that forbids the crate `from` to depend on the crate `to`, if
+/// there is one.
 fn violation(from: &str, to: &str) -> Option<&'static str> {
     let (upper, lower): (Layer, Layer) = (layer(from)?, layer(to)?);
     if upper == Layer::Test {

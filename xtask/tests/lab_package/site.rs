@@ -61,7 +61,8 @@ impl Site {
         Server { lab: &self.lab, name }
     }
 
-    /// Runs a script on all servers at once: some commands wait for the peer.
+    /// Runs a shell script on all of the test's servers concurrently, because some commands wait for the same
+    /// command on a peer.
     pub fn all(&self, script: &str) {
         std::thread::scope(|scope| {
             for name in self.names {
@@ -100,7 +101,7 @@ impl Server<'_> {
         }
     }
 
-    /// Repeats a script until it succeeds.
+    /// Repeats a shell script on this test server until it succeeds, and panics on a timeout.
     #[track_caller]
     pub fn wait(&self, script: &str) {
         self.lab.wait_until(TIMEOUT, self.name, &bash(script));

@@ -49,7 +49,8 @@ mod tests {
 
     use super::partition_of;
 
-    /// The partitions of nodes 1 to `nodes`, given these links.
+    /// Returns the fully connected groups into which the nodes 1 to `nodes` split if only the pairs in
+    /// `links` can reach each other.
     fn parts(nodes: u32, links: &[(u32, u32)]) -> Vec<Vec<u32>> {
         let config = Config {
             votes: (1..=nodes).map(|node| (node, 1)).collect::<BTreeMap<_, _>>(),

@@ -49,10 +49,11 @@ pub struct DlmService {
     me: NodeId,
     /// The addresses of every node, including this one.
     addresses: BTreeMap<NodeId, Vec<IpAddr>>,
-    /// Returns the write lease's deadline in nanoseconds of `CLOCK_BOOTTIME`, and the node's eviction count.
+    /// Returns the time until which this node may write to shared storage (its write lease), in nanoseconds
+    /// of `CLOCK_BOOTTIME`, and how often the node has been evicted from the cluster.
     write_lease: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
     state: Mutex<State>,
-    /// Signalled when the lockspace reports change.
+    /// Wakes the threads that wait for a change in what this node reports about its lockspaces.
     changed: Condvar,
 }
 
@@ -61,11 +62,14 @@ struct State {
     /// The lock manager's listening sockets, or `None` while it is stopped.
     run: Option<Running>,
     runs: u64,
-    /// A random id that changes whenever all lock state is discarded.
+    /// A random id for this run of the lock manager. It changes whenever the lock manager discards all its
+    /// locks.
     incarnation: u64,
-    /// The node's eviction count when the lock state was last discarded.
+    /// How often this node had been evicted from the cluster when it last discarded its locks. A higher count
+    /// means that the current locks are invalid.
     evictions: u64,
-    /// The incarnations of all lock managers, from the coordinator's latest update.
+    /// For each node, the random id that changes whenever its lock manager discards all locks, as last
+    /// announced by the node that coordinates the cluster.
     incarnations: BTreeMap<NodeId, u64>,
     reports: LockspaceReports,
     /// The connection used for sending to each node, with its id.
@@ -123,8 +127,9 @@ impl DlmService {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Until when clients may rely on their locks. This is 0 after an eviction, even if the node has a new
-    /// lease, until the old locks are discarded.
+    /// Returns the time until which clients may rely on their locks: the end of this node's lease for writing
+    /// to shared storage. After an eviction from the cluster it is 0 until the old locks are discarded, even
+    /// if the node has a new lease.
     fn lease_deadline(&self, state: &State) -> u64 {
         let (until, evictions) = (self.write_lease)();
         if evictions == state.evictions { until } else { 0 }
@@ -189,7 +194,8 @@ impl DlmService {
         }
     }
 
-    /// This lock manager's incarnation and its current lockspace reports.
+    /// Returns the random id of this run of the lock manager, which changes whenever it discards all locks,
+    /// and the current state of each of its lockspaces.
     pub fn reports(&self) -> (u64, LockspaceReports) {
         let state = self.state();
         (state.incarnation, state.reports.clone())

@@ -23,7 +23,8 @@ pub struct ConnectParams {
     pub tentative: bool,
 }
 
-/// A request on the control socket. Commands that set options carry the complete set, not only the changes.
+/// An administrative command to the DRBD daemon, sent over its control socket. Commands that set options
+/// carry the complete set, not only the changes.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
@@ -119,13 +120,14 @@ pub enum Command {
     /// Until the resource is Secondary, fails I/O that would otherwise be suspended, so that applications can
     /// close the device.
     GiveUp {
-        /// Any device of the resource.
+        /// The minor of any one of the DRBD resource's devices. It only serves to identify the resource.
         minor: u32,
     },
-    /// Renews the cluster's write lease. It applies to the resources with `fencing resource-and-stonith`.
+    /// Renews the write lease, the time-limited permission from the cluster manager for this node to write.
+    /// It applies to the resources with `fencing resource-and-stonith`.
     Permit {
-        /// The lease's expiry in nanoseconds of `CLOCK_BOOTTIME`, which also runs during system suspend.
-        /// `None` never expires.
+        /// When this node's permission to write expires, in nanoseconds of `CLOCK_BOOTTIME`, which also runs
+        /// during system suspend. `None` never expires.
         until_ns: Option<u64>,
     },
     /// Marks the local data as Outdated.
@@ -185,7 +187,7 @@ pub struct StateChange {
 pub enum Response {
     /// The command succeeded or had nothing to do (`NO_ERROR`, `SS_SUCCESS`).
     Done {
-        /// Lines for the tool to print on stderr.
+        /// Warnings about a command that succeeded, for drbdsetup or drbdadm to print on stderr.
         warnings: Vec<String>,
     },
     /// The command was refused and changed nothing.
@@ -194,7 +196,7 @@ pub enum Response {
     Status(Vec<ResourceStatus>),
     /// The reply to [`Command::Show`], sorted by resource name.
     Configuration(Vec<Configuration>),
-    /// The reply to [`Command::Follow`].
+    /// The reply to a long poll for changes in the resources' states ([`Command::Follow`]).
     Changes {
         /// The total number of state changes so far. The client passes it as `seen` in its next
         /// [`Command::Follow`].
@@ -287,7 +289,7 @@ impl ResizeParams {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MetaIndex {
-    /// At the end of the backing device.
+    /// The metadata is at the end of the backing device (`meta-disk internal`).
     Internal,
     /// On a dedicated device, with a flexible size.
     FlexExternal,

@@ -83,7 +83,8 @@ impl<P: Ports> Driver<P> {
         payload
     }
 
-    /// Number of buffers the engine has not released.
+    /// Returns the number of data buffers that are stored for the DRBD state machine and that it has not
+    /// released yet.
     pub fn payload_count(&self) -> usize {
         self.payloads.len()
     }
@@ -234,8 +235,9 @@ impl<P: Ports> Driver<P> {
         Some(Chunk { buffer, offset: slice.offset as usize, len: slice.len as usize })
     }
 
-    /// Computes or compares a digest, or tests for zeroes, on behalf of the engine. Runs inline; the work is
-    /// bounded by the engine's limit on requests in flight.
+    /// Computes or compares a digest of `data`, or tests it for zeroes. The DRBD state machine delegates this
+    /// because it never sees data. It runs on the calling thread; the limit on requests in flight bounds the
+    /// work.
     fn inspect(&mut self, data: Option<Slice>, question: Inspection) -> InspectionResult {
         let chunk = data.and_then(|slice| self.chunk(slice));
         match question {

@@ -27,8 +27,8 @@ impl Stripe {
         addr.next_multiple_of(u64::from(self.unit).max(1))
     }
 
-    /// The distance in blocks between the starts of consecutive resource groups that span at least `blocks`
-    /// blocks.
+    /// Returns how many blocks apart resource groups of at least `blocks` blocks must start on a RAID: a
+    /// whole number of stripes plus one chunk, so that each group starts on the next disk.
     pub fn distance(self, blocks: u64) -> u64 {
         blocks.next_multiple_of(u64::from(self.width).max(1)) + u64::from(self.unit)
     }
@@ -66,7 +66,7 @@ impl RgrpRun {
         Self { addr, groups, distance, header_blocks, data }
     }
 
-    /// The number of resource groups in the run.
+    /// Returns the number of resource groups in this sequence of equally sized groups.
     pub fn groups(&self) -> u64 {
         self.groups
     }
@@ -81,7 +81,7 @@ impl RgrpRun {
         self.data
     }
 
-    /// The address of the first block after the run.
+    /// Returns the address of the first block after this sequence of equally sized resource groups.
     pub fn end(&self) -> u64 {
         self.addr + self.groups * u64::from(self.distance)
     }

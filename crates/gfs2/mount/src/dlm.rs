@@ -75,7 +75,8 @@ impl State {
 }
 
 thread_local! {
-    /// This thread takes part in recovery, so it does not wait for recovery to finish.
+    /// Whether the current thread is recovering from another node's failure. If so, its glock requests do not
+    /// wait for that recovery to finish.
     static IS_RECOVERY_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 

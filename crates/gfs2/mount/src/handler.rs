@@ -45,7 +45,8 @@ pub struct Handler {
     flags: AtomicU32,
     root: u64,
     block_bytes: u32,
-    /// IDs of requests that a previous worker completed, but may not have answered.
+    /// The IDs of the FUSE requests that the previous daemon process executed before it died, but may not
+    /// have answered. If the kernel resends one, it must not be executed again.
     completed: FxHashSet<u64>,
     /// The connection to the lock manager, on a shared mount.
     pub dlm: Option<Arc<DlmClient>>,
@@ -53,7 +54,7 @@ pub struct Handler {
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
     caches_dentries: bool,
-    /// The next file handle number, on a shared mount.
+    /// The number for the next FUSE file handle, used when several nodes share the file system.
     next_file_handle: AtomicU64,
 }
 
@@ -67,8 +68,9 @@ fn now() -> Timestamp {
 }
 
 impl Handler {
-    /// Creates the handler, and installs cache invalidation on a shared mount. `completed` lists requests
-    /// that must not be executed again if resent.
+    /// Creates the FUSE request handler of a GFS2 mount. If several nodes share the file system, it also
+    /// arranges for the kernel's caches to be invalidated. `completed` lists the requests that a previous
+    /// daemon process executed, which must not be executed again if the kernel resends them.
     pub fn new(
         fs: FileSystem,
         unlinked: UnlinkedInodes,
@@ -139,7 +141,8 @@ impl Handler {
         self.entry(inode)
     }
 
-    /// The cache timeout for the current reply: zero if another node is waiting for one of its glocks.
+    /// How long the kernel may cache the FUSE reply that this thread is building: zero if another node is
+    /// waiting for a glock that the request used.
     fn cache_timeout(&self) -> Duration {
         if self.fs.is_reply_cacheable() { CACHE_TIMEOUT } else { Duration::ZERO }
     }

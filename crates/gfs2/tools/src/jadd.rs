@@ -60,7 +60,8 @@ pub fn gfs2_jadd(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Executes the command. Returns the text for standard output, or an error message and exit status.
+/// Executes `gfs2_jadd` with these arguments. Returns the text for standard output, or an error message and
+/// exit status.
 fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
     let usage_error = |text: &str| (text.to_owned(), USAGE);
     let matches = getopt::parse(command_line(), args)

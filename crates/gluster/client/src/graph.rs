@@ -62,11 +62,11 @@ pub enum Unsupported {
         /// The translator's name in the volfile.
         name: String,
     },
-    /// Ignoring this option's value would make the client disagree with other clients about data placement or
-    /// changelogs.
+    /// This client cannot evaluate the named volfile option's value. Ignoring it would make the client
+    /// disagree with other clients about data placement or changelogs.
     #[error("option {0} is unsupported: this client cannot evaluate its value")]
     Option(&'static str),
-    /// The named translator has no subvolumes, or one that is not defined before it.
+    /// The named translator lists no subvolumes, or lists one that the volfile does not define before it.
     #[error("the volfile does not define the subvolumes of `{0}` before it")]
     Below(String),
 }
@@ -97,7 +97,8 @@ impl<'a> Node<'a> {
         PASS_THROUGH.iter().any(|prefix| self.volume.kind.starts_with(prefix))
     }
 
-    /// Descends through pass-through translators to the first one that matters.
+    /// Returns this translator or, if it only passes requests on without affecting data placement, the first
+    /// one below it that does more.
     fn effective(mut self) -> Result<Self, Unsupported> {
         while self.is_pass_through()
             && (self.volume.subvolumes.len() < 2 || self.volume.kind == "features/snapview-client")

@@ -32,19 +32,22 @@ use crate::transport::RawReply;
 /// The mask `O_ACCMODE`. Its bits are zero for a read-only open.
 const O_ACCMODE: u32 = 3;
 
-/// The most deferred requests that one call carries, not counting locks that must be announced.
+/// The limit on requests that the client has answered locally under a lease and holds back for its next call
+/// to the brick. Locally granted locks that the brick must be told about do not count.
 const DEFERRED_MAX: usize = 256;
 
-/// The most evicted leases that one renewal returns.
+/// The limit on leases that the client gives back to a brick in one lease renewal call, after their inodes
+/// were evicted from its cache.
 const RETURNED_MAX: usize = 64 << 10;
 
-/// The main content of a compound call, as opposed to the deferred requests and returned leases that it also
-/// carries.
+/// The main reason for a compound call, the RPC that a client with leases sends to a brick. Any such call
+/// also carries the requests that the client has held back, and the leases that it gives back.
 #[derive(Clone, Copy, Debug)]
 pub enum CompoundPurpose<'a> {
-    /// A file operation. The caller appends its payload after the arguments.
+    /// The call to the brick executes this file operation. The caller appends any file data after the encoded
+    /// arguments.
     Request(&'a Request<'a>),
-    /// A prefetch of one page of a directory.
+    /// The call to the brick fetches one page of a directory listing into the client's cache, ahead of need.
     Survey(&'a Survey),
     /// No request: the call only renews the lease term, and carries any deferred requests and returned
     /// leases.
@@ -58,7 +61,7 @@ pub struct InFlightCall {
     moment: LogicalTime,
     is_change: bool,
     inodes: Vec<Gfid>,
-    /// The directory entries that the call changes.
+    /// The directory entries that this call to a brick changes, each as parent gfid and name.
     names: Vec<(Gfid, Vec<u8>)>,
     lock: Option<locks::LockRequest>,
 }
@@ -68,9 +71,11 @@ pub struct InFlightCall {
 pub enum LeaseCoverage {
     /// This brick connection has no lease on the inode, and has given no result that would need one.
     NotInvolved,
-    /// The session's results for the inode stay valid until this time, unless the lease is recalled.
+    /// Leases keep what this brick connection has reported about the inode valid until this time, unless the
+    /// brick recalls them.
     Until(Duration),
-    /// A lease was missing or has ended, so the results must not be cached.
+    /// A lease on the inode was missing or has ended, so what this brick connection has reported about it
+    /// must not be cached.
     Uncovered,
 }
 
@@ -95,7 +100,8 @@ impl Session {
     /// it is false.
     pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
-    /// How long deferred requests may wait for another call to carry them.
+    /// How long a request that the client has answered locally under a lease may wait to be sent to the brick
+    /// together with another call.
     pub const LINGER: Duration = Duration::from_millis(20);
 
     /// Limits the memory used for cached names and attributes.
@@ -103,8 +109,9 @@ impl Session {
         self.cache.bytes_max = bytes;
     }
 
-    /// Answers a request from the cache, or defers it and predicts the reply. Returns `None` if the brick
-    /// must be called now.
+    /// Tries to answer a request without waiting for the brick: either from data cached under a lease, or by
+    /// predicting the reply and sending the request with a later call. Returns `None` if the brick must be
+    /// called now.
     pub fn try_reply_locally(
         &mut self,
         now: Duration,
@@ -157,8 +164,8 @@ impl Session {
         has_room.then(|| self.deferred.push(Deferred { fd, ..Deferred::new(caller, request, &[]) }))
     }
 
-    /// Appends the arguments of a compound call to `to`. Calls must go on the wire in the order in which they
-    /// were encoded.
+    /// Encodes a call to the brick into `to`, bundled with the requests that were held back and the leases
+    /// that are being returned. Calls must go on the wire in the order in which they were encoded.
     pub fn send(
         &mut self,
         now: Duration,
@@ -203,7 +210,8 @@ impl Session {
         sent
     }
 
-    /// Caches the statement in a compound reply, and returns the reply to the request itself.
+    /// Handles a brick's reply to a call from [`Session::send`]: caches the leases and metadata that precede
+    /// the result, and returns the result of the request itself.
     ///
     /// # Errors
     /// If the reply is malformed. The connection must then be closed.
@@ -230,19 +238,21 @@ impl Session {
         self.cache.recall(gfid)
     }
 
-    /// Queues a lease for return with the next call, after the locks that were granted locally under it.
+    /// Arranges for the next call to give the lease on `gfid` back to the brick. That call first tells the
+    /// brick about the locks that this client granted locally while it held the lease.
     pub fn return_lease(&mut self, gfid: Gfid) {
         self.cache.note_returned(gfid);
         self.locks.announce(&gfid, &mut self.deferred);
         self.returned.push(gfid);
     }
 
-    /// Whether deferred requests or returned leases are waiting for the next call.
+    /// Whether anything waits to be sent to the brick with the next call: requests that were answered locally
+    /// and held back, or leases that are being returned.
     pub fn has_prelude(&self) -> bool {
         !self.deferred.is_empty() || !self.returned.is_empty()
     }
 
-    /// Whether the session has no leases to renew and nothing to send.
+    /// Whether this brick connection holds no leases to renew and has nothing waiting to be sent.
     pub fn is_idle(&self) -> bool {
         self.cache.is_empty() && !self.has_prelude()
     }
@@ -253,7 +263,8 @@ impl Session {
         self.cache.next_page(directory, is_first)
     }
 
-    /// All entries of a directory, if the cache has them all and the lease term has not expired.
+    /// Returns a directory's entries from the client's cache. `None` if some are missing, or if the leases
+    /// from this brick have expired for lack of renewal.
     pub fn listing(
         &mut self,
         now: Duration,

@@ -29,8 +29,8 @@ pub trait Transport: Send + Sync {
         payload: &[u8],
     ) -> oneshot::Receiver<RawReply>;
 
-    /// Calls the closure with a brick's lease session and the session's clock. Does nothing if leases were
-    /// not negotiated with the brick.
+    /// Calls the closure with the leases and cached data of the connection to a brick, and the current time
+    /// on the clock by which they expire. Does nothing if leases were not negotiated with the brick.
     fn with_session(&self, _brick: usize, _look: &mut dyn FnMut(&mut Session, Duration)) {}
 
     /// Fetches a page of a directory, with leases, into a brick's session cache.

@@ -95,9 +95,9 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// Gives each translator its volume options: those that are set, and those whose default is always
-    /// written. `special` maps an option name that starts with `!` to its volfile name, or to `None` to omit
-    /// it.
+    /// Copies volume options into the translators that they belong to: those in `set_options`, and those
+    /// whose default upstream always writes to the volfile. A name that starts with `!` in the option table
+    /// needs translating: `special` returns its name in the volfile, or `None` to omit it.
     fn apply_options(
         &mut self,
         set_options: &[(String, String)],

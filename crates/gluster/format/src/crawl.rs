@@ -27,7 +27,8 @@ impl HealOp {
 /// Statistics of one self-heal crawl of a brick (`crawl_event_t`).
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CrawlEvent {
-    /// `INDEX` or `FULL`.
+    /// The type of the self-heal crawl: `INDEX` (only the inodes in the heal index) or `FULL` (the whole
+    /// brick).
     pub kind: String,
     /// Start time in ctime(3) format, including the newline.
     pub start: String,

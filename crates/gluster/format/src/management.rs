@@ -34,18 +34,19 @@ pub const STATUS_CLIENTS: i64 = 2;
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum InfoOp {
-    /// Both the cumulative and the incremental statistics.
+    /// Report both the profile statistics since the brick started and those since the previous request.
     All = 1,
     /// Statistics since the previous request.
     Incremental = 2,
     /// Statistics since the brick started.
     Cumulative = 3,
-    /// Reset the counters and report nothing.
+    /// Reset the brick's profile counters and report nothing (`volume profile … info clear`).
     Clear = 4,
 }
 
 impl InfoOp {
-    /// Converts a wire value. A missing or unknown value means [`Self::All`].
+    /// Converts the `gf1_cli_info_op` number in a profile request. A missing or unknown number means
+    /// [`Self::All`].
     pub const fn of(number: Option<i64>) -> Self {
         match number {
             Some(2) => Self::Incremental,

@@ -168,7 +168,8 @@ impl Volfile {
         self.is_read_only
     }
 
-    /// Connects to the bricks and creates the volume. Returns it with the bricks' transport numbers.
+    /// Connects to the bricks and creates the client's view of the volume. Also returns the numbers by which
+    /// `connections` identifies these bricks.
     ///
     /// # Errors
     /// If a connection thread cannot be started.

@@ -50,10 +50,10 @@ pub struct BrickService {
     server: OnceLock<Weak<Server<Self>>>,
 }
 
-/// One served brick with its export settings.
+/// One of the bricks that this `glusterfsd` process serves, with the settings under which clients may use it.
 struct BrickSlot {
     export: Export,
-    /// The open brick, or `None` once it has been detached.
+    /// The brick's open state, or `None` once this process has stopped serving the brick.
     brick: Mutex<Option<Arc<Brick>>>,
 }
 
@@ -72,15 +72,17 @@ pub struct Session {
     op_version: OnceLock<i64>,
 }
 
-/// The brick that a client selected, and the terms on which it was admitted.
+/// The brick that a client connection selected with SETVOLUME, and what that handshake established about the
+/// client.
 struct Binding {
     number: usize,
     brick: Arc<Brick>,
     /// The client logged in with the volume's password, so it runs on a server of the pool.
     is_trusted: bool,
-    /// The client negotiated leases and compound calls.
+    /// Whether the client negotiated Lockstep's protocol extension for leases, which let it cache metadata
+    /// and bundle requests into one call.
     has_leases: bool,
-    /// The mounted directory, usually `/`.
+    /// The directory of the volume that the client has mounted: `/`, except for a subdirectory mount.
     directory: Vec<u8>,
 }
 
@@ -97,7 +99,8 @@ impl BrickService {
         Self { bricks: bricks.into_iter().map(entry).collect(), process, server: OnceLock::new() }
     }
 
-    /// The connections that have selected brick `number`.
+    /// Returns the client connections that chose this process's brick with index `number` in their SETVOLUME
+    /// handshake.
     fn connections_to(&self, number: usize) -> Vec<Arc<Connection<Session>>> {
         let server = self.server.get().and_then(Weak::upgrade);
         let mut all = server.map(|server| server.connections()).unwrap_or_default();
@@ -145,7 +148,8 @@ impl BrickService {
         Ok(())
     }
 
-    /// Stops serving a brick and disconnects its clients. The server ends with the last brick.
+    /// Stops serving the brick with index `number` and disconnects its clients. If it was this process's last
+    /// brick, the RPC server shuts down.
     fn detach(&self, number: usize) {
         self.bricks[number].brick.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.connections_to(number).iter().for_each(|connection| connection.close());

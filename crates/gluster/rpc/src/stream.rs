@@ -11,14 +11,15 @@ use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
 /// How far to read beyond the current fragment, so that most calls arrive with one system call.
 const AHEAD_BYTES: usize = 8 << 10;
 
-/// Reassembles records from a socket. Holds the current record without its marks, followed by any bytes read
-/// ahead.
+/// Reassembles ONC RPC records from a socket. Holds the incomplete record without its fragment headers
+/// (record marks), followed by any bytes read ahead.
 #[derive(Debug, Default)]
 pub struct Inbox {
     bytes: Vec<u8>,
-    /// Offset in `bytes` at which the current fragment ends.
+    /// The offset in `bytes` at which the RPC record fragment that is being received ends.
     end: usize,
-    /// Whether the current fragment is the record's last; `None` until its mark has arrived.
+    /// Whether the fragment that is being received is the last of its RPC record. `None` until the fragment's
+    /// header has arrived.
     is_last: Option<bool>,
 }
 
@@ -57,11 +58,11 @@ impl Inbox {
         self.end
     }
 
-    /// Removes the next record if it is complete. `spare` becomes the new buffer and receives the bytes read
-    /// ahead.
+    /// Removes the next RPC record from the receive buffer if it is complete. `spare` becomes the new buffer
+    /// and receives any bytes that follow the record.
     ///
     /// # Errors
-    /// If a mark announces a record above the size limit.
+    /// If a fragment header announces a record above the size limit.
     pub fn take_record(&mut self, spare: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Malformed> {
         loop {
             let Some(is_last) = self.is_last else {

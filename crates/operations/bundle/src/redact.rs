@@ -17,16 +17,16 @@ use crate::Item;
 
 const REDACTED: &str = "[REDACTED]";
 
-/// The range of lengths of the secrets that are searched for in all collected files. Shorter ones would match
-/// too much unrelated text.
+/// A secret found in one file of a support bundle is also removed from all other files if its length in bytes
+/// is in this range. Shorter ones would match too much unrelated text.
 const LEARNED_BYTES: Range<usize> = 4..32 << 10;
 
 /// The limit on the total size of the secrets that redaction searches for in all collected files. It bounds
 /// the size of the search automaton.
 const LEARNED_TOTAL_BYTES_MAX: usize = 8 << 20;
 
-/// Placeholders in the rules, and the patterns that they expand to. `NAME` covers the parameters of Debian's
-/// fence agents.
+/// Placeholders in the regular expressions that find secrets, each with the pattern that replaces it. `NAME`
+/// covers the parameters of Debian's fence agents.
 const MACROS: &[(&str, &str)] = &[
     (
         "NAME",
@@ -107,7 +107,7 @@ fn find(rules: &[Regex], text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The files that a configuration names as holding a key or credentials.
+/// Returns the paths that the configuration file `text` names as holding a key or credentials.
 pub fn key_files(text: &str) -> Vec<String> {
     find(&KEY_FILES, text).into_iter().map(|path| text[path].to_owned()).collect()
 }

@@ -47,12 +47,13 @@ const HTTP: Config = Config {
 /// The arguments of `lockstep lab api`.
 #[derive(Args, Debug)]
 pub struct ApiArgs {
-    /// Port on 127.0.0.1 of every server
+    /// TCP port on which the API listens, on 127.0.0.1 in each server
     #[arg(long, default_value_t = 5000)]
     port: u16,
 }
 
-/// Serves the API in every running server until the lab's last server is deleted.
+/// Runs `lockstep lab api`, which offers fence agents an OpenStack API inside every running server
+/// (container) of the test lab, until the lab's last server is deleted.
 pub fn run(lab: &Lab, args: &ApiArgs) -> Result<()> {
     println!("every server reaches the cloud at http://127.0.0.1:{}/v3; press Ctrl-C to stop", args.port);
     let mut served: BTreeMap<Uuid, Process> = BTreeMap::new();

@@ -6,20 +6,23 @@ use crate::era::{self, Distribution};
 use crate::error::{Error, Result};
 use crate::state::Server;
 
-/// A boot image: selects the extra files in a server's root and the era of Lockstep's output.
+/// An image for `nova boot --image` in the test lab. It selects the files that a server gets in addition to
+/// the host's, and whether Lockstep's tools print the output formats of 2013.
 #[derive(Debug)]
 pub struct Image {
-    /// The id that `--image` takes.
+    /// The image's id, which `nova boot --image` accepts as well as its name.
     pub id: Uuid,
     /// The image's name, which `nova boot --image` accepts as well as its id.
     pub name: &'static str,
     /// The value of `LOCKSTEP_ERA` in servers of this image, if it is set.
     pub era: Option<&'static str>,
-    /// The distribution whose commands and files are added to the host's.
+    /// The Linux distribution that servers of this image imitate, if any. Its commands and files are added to
+    /// those that they share with the host.
     pub distribution: Option<&'static Distribution>,
 }
 
-/// All images. Each is an overlay of the host's root; the first two also select the output formats of 2013.
+/// The images from which the test lab's servers can boot. Each is an overlay of the host's root file system.
+/// The first two also make Lockstep's tools print the output formats of 2013.
 pub const IMAGES: &[Image] = &[
     Image {
         id: uuid!("5cebb13a-f783-4f8c-8058-c4182c724ccd"),
@@ -46,10 +49,11 @@ pub const IMAGES: &[Image] = &[
 /// for comparisons.
 pub const ORIGINALS: Uuid = uuid!("6c6f636b-7374-4570-8000-000000000002");
 
-/// A server size, with its resource limits.
+/// An OpenStack-style flavor for `nova boot --flavor`: the memory, CPU and bandwidth limits of a server in
+/// the test lab.
 #[derive(Debug)]
 pub struct Flavor {
-    /// The number that `--flavor` takes.
+    /// The flavor's number, which `nova boot --flavor` accepts as well as its name.
     pub id: u32,
     /// The flavor's name, which `nova boot --flavor` accepts as well as its number.
     pub name: &'static str,
@@ -156,7 +160,8 @@ pub fn flavor_of(server: &Server) -> &'static Flavor {
     FLAVORS.iter().find(|flavor| flavor.id == server.flavor).unwrap_or(&FLAVORS[0])
 }
 
-/// Returns the last address octet that the tutorial's server of this name had.
+/// Returns the last octet of the IPv4 address that the server of this name had in the 2013 tutorial whose
+/// cloud the test lab imitates, or `None` if it had no such server.
 pub fn tutorial_host_octet(server: &str) -> Option<u8> {
     match server {
         "drbd0" => Some(4),

@@ -58,19 +58,19 @@ enum Subcommands {
     Entry(entry::EntryArgs),
     /// Serve an OpenStack API in every server, so that fence agents can power servers off and on
     Api(api::ApiArgs),
-    /// Serve the lab's volumes
+    /// Run the FUSE daemon that serves the lab's virtual disks
     #[command(hide = true)]
     Store,
-    /// Relay frames over impaired links
+    /// Run the daemon that relays Ethernet frames over links with injected faults
     #[command(hide = true)]
     Wires,
-    /// Boot a server, and again after each reboot
+    /// Supervise a lab server: boot it, and boot it again when it reboots
     #[command(hide = true)]
     Server {
         #[arg(long)]
         id: Uuid,
     },
-    /// Run as process 1 of a server
+    /// Run as the init process (PID 1) inside a lab server
     #[command(hide = true)]
     ServerInit {
         #[arg(long)]
@@ -82,7 +82,7 @@ enum Subcommands {
     /// In a server: unmount all file systems on block devices
     #[command(hide = true)]
     ServerUnmount,
-    /// In a server: remove leftover mounts and loop devices
+    /// In a lab server that is shutting down: remove leftover mounts and loop devices
     #[command(hide = true)]
     ServerLast,
     /// In a server: ask process 1 to shut down or reboot
@@ -128,7 +128,8 @@ fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
-/// Runs as a server's process 1, and reports a failed boot to the supervisor.
+/// Runs as PID 1 in a server (container) of the test lab. If the boot fails, sends the error to the process
+/// on the host that started the server.
 fn run_init(lab: &Lab, id: Uuid) -> Result<ExitCode> {
     rustix::io::fcntl_getfd(
         // SAFETY: only asks whether the descriptor is open; it is not used beyond this call.

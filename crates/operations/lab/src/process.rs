@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 pub struct Process {
     /// The id in the host's PID namespace.
     pub pid: i32,
-    /// The start time, in clock ticks since the host booted.
+    /// When the process started, in clock ticks since the host booted. This tells it apart from a later
+    /// process with the same PID.
     pub start_ticks: u64,
 }
 

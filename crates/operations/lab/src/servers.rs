@@ -39,9 +39,10 @@ pub struct BootRequest<'a> {
     pub nics: NicOptions<'a>,
     /// Disables the flavor's bandwidth limit on the public interface.
     pub no_limits: bool,
-    /// The files to inject, each as `DST=SRC`.
+    /// The `nova boot --file DST=SRC` arguments. Each copies the host's file SRC to the path DST in the new
+    /// server.
     pub files: &'a [String],
-    /// The display name, which is also the host name.
+    /// The name of the new server, which is also its host name.
     pub name: &'a str,
 }
 
@@ -156,7 +157,8 @@ pub fn delete(lab: &Lab, wanted: &str) -> Result<()> {
     remove_stopped(lab, &lock, &server)
 }
 
-/// Boots a server that is off. `verb` names the command in error messages.
+/// Boots the test lab's server with the name or id `wanted`, which must be off. `verb` is the command's name,
+/// for error messages.
 pub fn start(lab: &Lab, verb: &str, wanted: &str) -> Result<()> {
     let server = Records::load(lab)?.server(verb, wanted)?.clone();
     match Incarnation::status(Incarnation::load(lab, server.id)?.as_ref()) {

@@ -21,7 +21,7 @@ pub const PUBLIC: Uuid = Uuid::nil();
 /// The id of the network `private`, the "service net" of the tutorial's cloud.
 pub const SERVICE: Uuid = uuid!("11111111-1111-1111-1111-111111111111");
 
-/// The role of a network.
+/// Whether a network of the test lab is one of the two built-in ones or was created by the user.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkKind {
@@ -34,7 +34,7 @@ pub enum NetworkKind {
 }
 
 impl NetworkKind {
-    /// Classifies a network by its id.
+    /// Returns which of the test lab's two built-in networks has this id, or `Tenant` if neither does.
     pub fn of(id: Uuid) -> Self {
         match id {
             PUBLIC => Self::Public,
@@ -60,13 +60,13 @@ pub struct Network {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeKind {
-    /// Served by the lab's volume daemon; writes that reached the daemon survive a power cut.
+    /// A disk served through FUSE on which completed writes survive a simulated power cut.
     #[value(name = "SATA", alias = "sata")]
     Sata,
     /// An alias of SATA that the tutorial uses.
     #[value(name = "SSD", alias = "ssd")]
     Ssd,
-    /// A plain loop device on the backing file, for speed.
+    /// A plain loop device on the volume's backing file, which is faster than FUSE.
     Raw,
     /// Served by the lab's volume daemon with a simulated write cache: a power cut loses a seeded random
     /// subset of the unflushed writes.
@@ -131,7 +131,7 @@ pub struct Snapshot {
     pub id: Uuid,
     /// The display name, which may be empty.
     pub name: String,
-    /// The id of the source volume.
+    /// The id of the volume that this snapshot was taken of.
     pub volume: Uuid,
     /// The source volume's size when the snapshot was taken.
     pub size_gib: u64,
@@ -160,23 +160,23 @@ pub struct Nic {
 /// boot.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct InjectedFile {
-    /// Absolute path in the server.
+    /// The absolute path inside the server to which `nova boot --file` copies the file.
     pub path: String,
     /// Permission bits.
     pub mode: u32,
 }
 
-/// The program that runs as a server's process 1.
+/// The init program (PID 1) of a server in the test lab.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Init {
-    /// The host's systemd.
+    /// Boot the server with the systemd that is installed on the host.
     Systemd,
     /// A minimal init that reaps children and shuts down cleanly, but starts no services.
     Tiny,
 }
 
-/// A server's persistent configuration.
+/// The stored configuration of a server in the test lab, a container that stands in for a cloud VM.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Server {
     pub id: Uuid,
@@ -217,7 +217,7 @@ pub struct Records {
     pub volumes: Vec<Volume>,
     /// Snapshots of volumes, oldest first.
     pub snapshots: Vec<Snapshot>,
-    /// Servers, oldest first.
+    /// The servers (containers) of the test lab, running or not, oldest first.
     pub servers: Vec<Server>,
     /// The injected faults that persist across reboots.
     pub faults: Faults,

@@ -42,13 +42,14 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Reread the records, and update device nodes and partitions to match the running servers.
+    /// Reread the test lab's configuration (lab.json), and update the device nodes and partitions of its
+    /// virtual disks to match the running servers.
     Refresh,
     /// Fail all further I/O to the volume, as in a power cut. A `volatile` volume also loses some unflushed
     /// writes.
     Cut(Uuid),
-    /// Accept I/O to the volume again after a power cut. The generation, which counts forced detaches,
-    /// selects the volume's file.
+    /// Accept I/O to a virtual disk again after a simulated power cut. `generation` counts the disk's forced
+    /// detaches, and selects the FUSE file that serves it.
     Restore {
         volume: Uuid,
         #[serde(rename = "plug")]
@@ -56,9 +57,11 @@ pub enum Request {
     },
     /// Close the volume's file, because the volume is being deleted.
     Close(Uuid),
-    /// Reload the volume's faults from the records.
+    /// Reload the faults that are injected into this virtual disk from the test lab's configuration
+    /// (lab.json).
     ReadFaults(Uuid),
-    /// Suspend writes to the volume until `Thaw` or until the requesting process exits.
+    /// Suspend writes to a virtual disk of the test lab until a `Thaw` request arrives or the requesting
+    /// process exits.
     Freeze {
         volume: Uuid,
         /// The process that requested the freeze. Writes resume when it exits.
@@ -69,7 +72,7 @@ pub enum Request {
     Thaw(Uuid),
     /// Pick up the new size of the volume's backing file.
     Resize(Uuid),
-    /// Compare and swap one byte of the volume.
+    /// Replace one byte of a virtual disk of the test lab with `new`, if it equals `expected`.
     ExchangeByte {
         volume: Uuid,
         /// The offset in the volume of the byte to compare and swap.
@@ -164,7 +167,8 @@ pub fn read_faults(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::ReadFaults(volume)).map(drop)
 }
 
-/// Replaces the byte at offset `at` if it equals `expected`, and returns whether it did.
+/// Replaces the byte at offset `at` of a virtual disk of the test lab with `new` if it equals `expected`, and
+/// returns whether it did.
 pub fn exchange_byte(lab: &Lab, volume: Uuid, at: u64, expected: u8, new: u8) -> Result<bool> {
     if let Some(done) = call_if_running(lab, &Request::ExchangeByte { volume, at, expected, new })? {
         return Ok(done);
@@ -184,7 +188,7 @@ pub fn freeze(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Freeze { volume, requester }).map(drop)
 }
 
-/// Resumes writes to a volume after [`freeze`].
+/// Resumes the writes to a virtual disk of the test lab that [`freeze`] suspended.
 pub fn thaw(lab: &Lab, volume: Uuid) -> Result<()> {
     call_if_running(lab, &Request::Thaw(volume)).map(drop)
 }

@@ -11,11 +11,13 @@ use crate::input::Location;
 use crate::model::System;
 use crate::{Code, Finding, Host, Product, Report, Severity};
 
-/// Whether one product can be taken over.
+/// Whether Lockstep can replace one upstream product (DRBD, GFS2, GlusterFS or the cluster manager) as it is
+/// configured on this host.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Verdict {
     pub product: Product,
-    /// Whether the checked files configure this product at all.
+    /// Whether the files that `lockstep lint` checked configure this product (such as DRBD or GlusterFS) at
+    /// all.
     pub configured: bool,
     /// Whether no finding prevents the takeover.
     pub can_be_taken_over: bool,
@@ -35,7 +37,8 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// A product that cannot be taken over, with every reason. Commands that take over return it as their error.
+/// The error that Lockstep cannot replace an upstream product, such as DRBD or GlusterFS, as it is configured
+/// on this host. It lists every reason.
 #[derive(Debug)]
 pub struct Refusal {
     product: Product,
@@ -43,8 +46,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Removes the reasons for this refusal that only say that a file is unreadable. Returns `None` if no
-    /// other reason remains.
+    /// Drops those reasons against replacing the upstream software that only say that a file is unreadable.
+    /// Returns `None` if no other reason remains.
     pub fn without_unreadable(mut self) -> Option<Self> {
         self.obstacles.retain(|finding| finding.code != Code::Unreadable);
         (!self.obstacles.is_empty()).then_some(self)
@@ -73,8 +76,8 @@ pub fn require(product: Product) -> Result<(), Refusal> {
     if obstacles.is_empty() { Ok(()) } else { Err(Refusal { product, obstacles }) }
 }
 
-/// The findings that prevent a takeover. Mistakes that affect the original in the same way, such as a blocked
-/// port, do not.
+/// Returns the lint findings that keep Lockstep from replacing the upstream `product`. Mistakes that affect
+/// upstream in the same way, such as a blocked port, are not among them.
 fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding> {
     report.findings.iter().filter(move |finding| {
         let is_obstacle = matches!(
@@ -90,7 +93,8 @@ fn obstacles(report: &Report, product: Product) -> impl Iterator<Item = &Finding
     })
 }
 
-/// Where a product's configuration begins, if it has one.
+/// Returns the file and line at which the configuration of `product` (such as DRBD or GlusterFS) begins, or
+/// `None` if it is not configured.
 fn configured_at(system: &System, product: Product) -> Option<&Location> {
     match product {
         Product::Drbd => system.drbd.first().map(|resource| &resource.at),
@@ -113,12 +117,14 @@ fn mounted_at(system: &System, product: Product) -> Option<&Location> {
         .map(|mount| &mount.at)
 }
 
-/// The products that the checked files configure.
+/// Returns which of DRBD, GFS2, GlusterFS and the cluster manager are configured in the files that `lockstep
+/// lint` has read.
 pub(crate) fn configured(system: &System) -> Vec<Product> {
     Product::ALL.into_iter().filter(|product| configured_at(system, *product).is_some()).collect()
 }
 
-/// The oldest kernel on which a product runs; docs/install.md has the reasons.
+/// The oldest Linux version on which Lockstep's implementation of `product` runs; docs/install.md has the
+/// reasons.
 fn oldest_kernel(product: Product) -> Kernel {
     match product {
         Product::Drbd => (5, 8),
@@ -127,7 +133,8 @@ fn oldest_kernel(product: Product) -> Kernel {
     }
 }
 
-/// Reports what the configured products need and the host lacks.
+/// Reports what the host lacks, such as a recent kernel or /dev/fuse, for Lockstep to run the software that
+/// `system` configures.
 pub(crate) fn check_host(system: &System, host: &Host, report: &mut Report) {
     for product in Product::ALL {
         let Some(at) = configured_at(system, product) else { continue };
@@ -172,7 +179,8 @@ pub(crate) fn check_cluster_files(
     }
 }
 
-/// Raises unsupported settings and missing programs to errors, and adds a verdict for each product.
+/// Adds to a lint report whether Lockstep can replace each of DRBD, GFS2, GlusterFS and the cluster manager.
+/// Findings about unsupported settings and missing programs become errors first.
 pub(crate) fn judge(configured: &[Product], report: &mut Report) {
     for finding in &mut report.findings {
         if matches!(finding.code, Code::Unsupported | Code::ProgramMissing) {

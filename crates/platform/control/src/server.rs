@@ -24,7 +24,8 @@ use crate::listener::bind_exclusive;
 use crate::peer::{Credentials, Peer};
 use crate::role::{Access, Role};
 
-/// Time allowed for a greeting, for a frame once it has begun, and for a client to read its answer.
+/// How long a client of the control socket may take to send its initial greeting, to finish a message that it
+/// has begun, or to read a reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stops a running [`Server`] from any thread. If called from a handler, that handler's answer is still sent.
@@ -83,8 +84,9 @@ impl Server {
         Stopper(Arc::clone(&self.stop))
     }
 
-    /// Serves administrators, each on its own thread, until stopped and all have been answered. A client's
-    /// error closes only its own connection.
+    /// Answers requests on the control socket with `handler`, using one thread per client. Only
+    /// administrators may connect. Returns once the server is stopped and all clients have been answered. A
+    /// client's error closes only its own connection.
     ///
     /// # Errors
     /// Only if the listening socket fails.
@@ -266,8 +268,8 @@ impl Drop for ClientSlot<'_> {
     }
 }
 
-/// Applies [`TRANSFER_TIMEOUT`] to a whole greeting or frame, so that a client that trickles bytes cannot
-/// keep the daemon from stopping.
+/// A control socket stream on which [`TRANSFER_TIMEOUT`] applies to a whole message instead of each read or
+/// write, so that a client that trickles bytes cannot keep the daemon from stopping.
 struct Transfer<'a> {
     stream: &'a UnixStream,
     deadline: Instant,
@@ -318,7 +320,8 @@ fn greet(stream: &UnixStream) -> Result<bool, ControlError> {
     Ok(verdict == Verdict::Welcome)
 }
 
-/// Sends a refusing verdict. This cannot block, because 16 bytes fit into any socket buffer.
+/// Tells a newly connected client of the control socket why it is refused, and closes the connection. This
+/// cannot block, because the 16-byte message fits into any socket buffer.
 fn refuse(mut stream: UnixStream, verdict: Verdict) {
     let _ = stream.write_all(&hello::server_hello(Versions::OURS, verdict));
 }

@@ -51,8 +51,8 @@ impl<T: Transport> Transport for Arc<T> {
 #[derive(Debug)]
 pub struct Device(OwnedFd);
 
-/// Descriptors that must be released first when the process dies are moved to this number or above. Half of
-/// `RLIMIT_NOFILE` is used instead if that is lower.
+/// /dev/fuse descriptors are moved to this number or above, because a dying process releases its highest
+/// descriptors first. Half of `RLIMIT_NOFILE` is used instead if that is lower.
 const HIGH: u64 = 4096;
 
 /// Moves a descriptor to a high number, so that it is released early at exit (see [`Device`]). Returns it

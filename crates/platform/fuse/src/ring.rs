@@ -83,7 +83,7 @@ fn processors(list: &str) -> Option<u16> {
     })
 }
 
-/// Passes the reply to a request back to the queue thread that fetched it.
+/// Passes the reply to a FUSE request back to the thread that fetched the request through io_uring.
 #[derive(Debug, Default)]
 pub struct Slot {
     answer: Mutex<Option<Reply>>,
@@ -219,7 +219,8 @@ fn sqe(device: &Device, code: u32, command: &Command, parts: Option<&[libc::iove
     entry
 }
 
-/// Submits a command and waits for the next request. Returns false once the file system is unmounted.
+/// Submits a FUSE command to io_uring, and waits until the kernel completes it by delivering the next FUSE
+/// request. Returns false once the file system is unmounted.
 ///
 /// # Safety
 /// The memory that the command points to must stay valid until the ring is dropped.

@@ -47,9 +47,10 @@ pub struct Config {
 /// reply does not count.
 #[derive(Clone, Copy, Debug)]
 pub enum Timeout {
-    /// This long after it was accepted, so that a client cannot hold it by trickling bytes.
+    /// An HTTP connection is closed this long after it was accepted, so that a client cannot keep it open by
+    /// trickling bytes.
     Total(Duration),
-    /// This long after the client last sent data.
+    /// An HTTP connection is closed this long after the client last sent data.
     Idle(Duration),
 }
 

@@ -3,8 +3,8 @@
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// The settings file. Environment variables alone would not do, because mount(8) starts daemons with its
-/// caller's environment.
+/// The file with the logging settings of all daemons. Environment variables alone would not do, because
+/// mount(8) starts daemons with its caller's environment.
 const FILE: &str = "/etc/lockstep/log.conf";
 
 const FILTER: &str = "LOCKSTEP_LOG";
@@ -41,7 +41,7 @@ pub struct Settings {
 #[error("expected TRACE, DEBUG, INFO, WARNING, ERROR, CRITICAL or NONE")]
 pub struct InvalidLevel;
 
-/// Why a `NAME=value` setting is ignored.
+/// Why a `NAME=value` logging setting is invalid and therefore ignored.
 #[derive(Debug, thiserror::Error)]
 enum InvalidSetting {
     #[error("expected {FILTER}, {TARGET} or {FORMAT}")]

@@ -8,13 +8,15 @@ use std::time::Duration;
 use crate::record::Record;
 use crate::sink::Sink;
 
-/// The queue's capacity. Further records are dropped and counted.
+/// The limit on log records that wait to be written. Further records are dropped and counted.
 const QUEUED_RECORDS_MAX: usize = 4096;
 
-/// How long a flush waits. It is short, because a new worker starts only after the old one has exited.
+/// How long a process waits for its queued log records to be written. It is short, because a daemon can only
+/// be restarted after its old process has exited.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long an idle daemon that gets no signal keeps a rotated file open.
+/// An idle daemon reopens its log file after this long even without a signal, so that it does not keep a
+/// rotated file open.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -33,7 +35,8 @@ struct Shared {
 
 pub struct Queue {
     shared: Arc<Shared>,
-    /// Wakes the writer thread. It is a socket, because a signal handler cannot notify a condition variable.
+    /// Wakes the thread that writes the log. It is a socket, because a signal handler cannot notify a
+    /// condition variable.
     waker: UnixStream,
 }
 

@@ -31,26 +31,32 @@ struct Header {
     name_bytes: U32,
 }
 
-/// The message type. Not an enum, so that types from a later version can still be decoded and refused.
+/// The type of a message between a daemon's worker process and its supervisor. Not an enum, so that types
+/// from a later version can still be decoded and refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Kind(u16);
 
 impl Kind {
-    /// Request: store this record.
+    /// Asks the supervisor to keep the message's data and descriptors under the message's name, for the next
+    /// worker process after a restart.
     pub(crate) const STORE: Self = Self(1);
     /// Request: remove the named record.
     pub(crate) const REMOVE: Self = Self(2);
-    /// Request: return the record at position `index`.
+    /// Asks the supervisor for the entry at position `index` among the data and descriptors that it keeps
+    /// across restarts of the worker process.
     pub(crate) const FETCH: Self = Self(3);
-    /// Request: the worker keeps running despite a stop signal.
+    /// Tells the supervisor that the worker process keeps running despite a SIGTERM or SIGINT, so that a
+    /// later crash still leads to a restart.
     pub(crate) const CANCEL_STOP: Self = Self(4);
-    /// Reply: the request succeeded.
+    /// The supervisor's reply that the worker process's request has succeeded.
     pub(crate) const DONE: Self = Self(128);
-    /// Reply: the record at position `index`.
+    /// The supervisor's reply to `FETCH`, with the name, data and descriptors that it keeps at position
+    /// `index`.
     pub(crate) const RECORD: Self = Self(129);
-    /// Reply: there is no record at position `index`.
+    /// The supervisor's reply to `FETCH` if it keeps nothing at position `index`.
     pub(crate) const END: Self = Self(130);
-    /// Reply: the request failed, for the reason given in `data`.
+    /// The supervisor's reply that the worker process's request has failed. The message's `data` has the
+    /// reason.
     pub(crate) const REFUSED: Self = Self(131);
 }
 
@@ -97,7 +103,7 @@ impl<'a> Message<'a> {
         Ok(Self { kind: Kind(head.kind.get()), index: head.index.get(), name, data })
     }
 
-    /// Converts a refusal or an unexpected reply to an error.
+    /// Converts a reply from the supervisor that is a refusal, or of an unexpected type, to an error.
     pub(crate) fn refusal(&self) -> io::Error {
         if self.kind == Kind::REFUSED {
             let why = String::from_utf8_lossy(self.data);

@@ -21,10 +21,12 @@ use crate::{EXIT_RESTART, SOCKET_VARIABLE};
 
 const RECORDS_MAX: usize = 1024;
 
-/// If a worker ran for this long, its crash resets the count of consecutive crashes.
+/// If the supervised process ran for this long before crashing, the supervisor resets its count of
+/// consecutive crashes.
 const STABLE_UPTIME: Duration = Duration::from_secs(10);
 
-/// Number of consecutive early crashes after which the supervisor gives up.
+/// The supervisor stops restarting its worker process after this many consecutive crashes that each came
+/// within [`STABLE_UPTIME`] of the start.
 const EARLY_CRASHES_MAX: u32 = 10;
 
 /// `PIDFD_THREAD` (Linux 6.9): the pidfd reports the exit of the main thread, even if other threads remain.
@@ -40,25 +42,27 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 /// The exit status of a Rust program that panicked.
 const EXIT_PANIC: i32 = 101;
 
-/// How the worker terminated without crashing.
+/// How a supervised daemon process ended, if it did not crash.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum WorkerExit {
-    /// The worker exited with this status.
+    /// The supervised process exited with this status.
     Exited(i32),
-    /// The worker was killed by a signal after a stop was requested.
+    /// The supervised process was killed by a signal after SIGTERM or SIGINT had asked it to stop, so this is
+    /// no crash.
     Stopped,
 }
 
 /// What to do when a crashed worker has a thread stuck in the kernel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StuckPolicy {
-    /// Wait for the old worker's stuck thread to exit before starting a new worker, because its last write
-    /// may still be in flight.
+    /// If a crashed worker process has a thread stuck in the kernel, wait for that thread to exit before
+    /// starting a new worker, because its last write may still be in flight.
     Wait,
     /// Start the new worker at once. The old worker's stuck thread is waiting for a request to be answered,
     /// and the new worker frees it by answering.
     Restart,
-    /// Wait at most this long for the old worker's stuck thread to exit, then start the new worker.
+    /// If a crashed worker process has a thread stuck in the kernel, wait at most this long for that thread
+    /// to exit, then start the new worker.
     RestartAfter(Duration),
 }
 
@@ -72,12 +76,12 @@ pub enum SupervisorError {
         #[source]
         source: io::Error,
     },
-    /// The worker crashed repeatedly.
+    /// The supervised process crashed too many times in a row, each time soon after its start.
     #[error("`{program}` died {deaths} times, each within {} s of its start, last by {last}", STABLE_UPTIME.as_secs())]
     CrashLoop {
         program: PathBuf,
         deaths: u32,
-        /// The exit status of the last crash.
+        /// The exit status of the supervised process at its last crash.
         last: ExitStatus,
     },
     /// One of the supervisor's own system calls failed.
@@ -136,7 +140,8 @@ pub fn supervise(
     }
 }
 
-/// The delay before a restart: none after the first crash, then 100 ms, doubling up to [`DELAY_MAX`].
+/// How long the supervisor waits before restarting a process that has crashed `deaths` times in a row: not at
+/// all after the first crash, then 100 ms, doubling up to [`DELAY_MAX`].
 fn delay_after(deaths: u32) -> Duration {
     if deaths <= 1 {
         Duration::ZERO
@@ -156,8 +161,8 @@ fn spawn(program: &Path, arguments: &[OsString]) -> io::Result<(Child, OwnedFd)>
     Ok((child, ours))
 }
 
-/// Serves the worker's requests and forwards signals until it dies. Requests sent before its death are still
-/// processed.
+/// Answers the requests of the supervised process `child` and forwards signals to it, until it dies. Requests
+/// sent before its death are still processed.
 fn serve_worker(
     child: &mut Child,
     socket: &OwnedFd,

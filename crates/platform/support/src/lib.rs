@@ -25,8 +25,8 @@ pub enum Support {
 pub enum Risk {
     /// A feature is missing but data is safe, so the daemon keeps serving.
     Degraded,
-    /// Data could be corrupted or access control weakened, so the daemon leaves the affected objects
-    /// untouched.
+    /// Ignoring the unsupported setting could corrupt data or weaken access control, so the daemon does not
+    /// act on the objects that it applies to.
     Unsafe,
 }
 

@@ -43,14 +43,15 @@ const fn quick(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>) ->
     Scenario { name, quick: true, needs: NEEDS, run }
 }
 
-/// Replaces a scenario's prerequisites with `needs`.
+/// Returns a copy of the test `scenario` that requires `needs` from the host instead of its default
+/// prerequisites.
 const fn needing(needs: &'static [Need], scenario: Scenario<Stage>) -> Scenario<Stage> {
     Scenario { needs, ..scenario }
 }
 
 const PLAIN: Setup = Setup { mkfs_options: "-J 8", mount_options: "" };
 
-/// A file system made for two `lock_dlm` nodes, but mounted by one with `lock_nolock`.
+/// A test file system that is made for two `lock_dlm` nodes, but mounted by a single node with `lock_nolock`.
 const CLUSTERED: Setup =
     Setup { mkfs_options: "-J 8 -j 2 -p lock_dlm -t pcmk:g", mount_options: "lockproto=lock_nolock" };
 

@@ -32,7 +32,7 @@ struct Replies {
     /// The exit status of each finished script, by script id. The empty id stands for the node's message that
     /// it has booted.
     statuses: HashMap<String, i32>,
-    /// The serial line has closed.
+    /// Whether the serial line to the User Mode Linux guest has closed, which means that the guest is off.
     off: bool,
 }
 
@@ -197,7 +197,8 @@ fn parameters(seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Vec<Stri
     ])
 }
 
-/// Reads the node's replies from its serial line until the line closes.
+/// Reads a User Mode Linux guest's serial line until it closes, and records in `answers` that the guest has
+/// booted and the exit status of each script that it has run.
 fn listen(line: ChildStdout, answers: &ReplyQueue) {
     for answer in BufReader::new(line).lines().map_while(Result::ok) {
         let answer = answer.trim();

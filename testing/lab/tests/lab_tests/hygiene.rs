@@ -74,8 +74,9 @@ fn alone() -> bool {
     String::from_utf8_lossy(&listing.stdout).trim() == "[]"
 }
 
-/// Waits until the host has nothing that is not in `before`. If other labs exist, considers only entries that
-/// name `labs`.
+/// Asserts that test labs have left nothing behind: waits until the host has no files, mounts, processes or
+/// the like beyond those in `before`. If unrelated labs exist, considers only entries that contain the name
+/// of one of `labs`.
 #[track_caller]
 fn assert_nothing_new(before: &BTreeSet<String>, labs: &[&TestLab], was_alone: bool) {
     let end = Instant::now() + TIMEOUT;
@@ -98,7 +99,7 @@ fn kill(pid: i32) {
         .map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::KILL));
 }
 
-/// Returns the ids of the lab's daemons that run the subcommand `word`.
+/// Returns the PIDs of the processes that run `lockstep lab WORD` for this test lab, where WORD is `word`.
 fn processes(lab: &TestLab, word: &str) -> Vec<i32> {
     let begin = ["lockstep", "lab", word, "--lab", lab.name(), ""].join("\0");
     let listing = fs::read_dir("/proc").expect("proc").flatten();

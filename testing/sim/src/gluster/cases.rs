@@ -71,14 +71,14 @@ fn check(shape: &Shape, script: &'static str) {
     assert!(is_complete, "a fault of the script waits for a call that is never made");
 }
 
-/// Parses the index in a name such as `b1` or `c0`.
+/// Returns the number in the name of a simulated brick or client, such as `b1` or `c0`.
 fn number(word: &str) -> usize {
     word[1..].parse().expect("a letter and a number")
 }
 
 impl Runner {
-    /// Runs the simulation until a call whose trace line contains `text` is served. Returns false if that
-    /// does not happen within five simulated seconds.
+    /// Runs the simulation until a brick executes a call whose line in the trace contains `text`. Returns
+    /// false if that does not happen within five simulated seconds.
     fn wait_for(&mut self, text: String) -> bool {
         self.world.lock().fault_trigger = Some(Box::new(move |_, line, _, _| line.contains(&text)));
         let until = self.world.lock().now + 5000 * MS;

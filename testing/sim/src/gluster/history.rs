@@ -33,7 +33,8 @@ pub enum Key {
     /// inode that has the name.
     Name(Id, char),
     Block(Id, u32),
-    /// Whether a simulated file is long enough to contain the block with this index. The value is 1 if it is.
+    /// Whether the simulated file with this ID is long enough to contain the block with this index. The
+    /// consistency checker tracks this as a value that is 1 if it is.
     Covers(Id, u32),
     Mode(Id),
     Xattr(Id, Attribute),
@@ -57,13 +58,14 @@ impl Key {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Value {
     Is(Id),
-    /// The simulated operation writes its own number as the value.
+    /// The simulated file operation writes its own unique number, so that the consistency checker can tell
+    /// which write a later read has seen.
     Own,
     /// The write that a simulated rename makes to its new name: that name gets the inode that the given old
     /// name had.
     MovedFrom(Key),
-    /// The write that a simulated rename makes to its old name, given the new name. The old name is removed,
-    /// unless both names refer to the same file.
+    /// The effect of a simulated rename on the file's old name: that name is removed, unless it refers to the
+    /// same file as the new name, which this variant holds.
     MovedTo(Key),
 }
 
@@ -71,11 +73,13 @@ pub enum Value {
 struct Operation {
     id: Id,
     client: usize,
-    /// The interval of simulated time within which the operation takes effect, if it does at all.
+    /// The interval of simulated time within which this file system operation takes effect, if it does at
+    /// all.
     span: Range<u64>,
     writes: Vec<(Key, Value)>,
     is_acknowledged: bool,
-    /// An fsync has made the operation durable.
+    /// Whether this simulated file system operation is known to be on disk, as after an fsync, so that a
+    /// power cut cannot undo it.
     is_durable: bool,
     /// A simulated power cut occurred before the operation was durable, so its effect may be lost.
     is_exposed: bool,
@@ -92,8 +96,8 @@ impl Operation {
 pub struct View {
     /// The simulated read must reflect all writes that were acknowledged before this time.
     pub since: u64,
-    /// A simulated client and a time. The read must also reflect that client's own writes that were
-    /// acknowledged before this time.
+    /// The index of the simulated client that reads, and a time. The read must see all writes by that same
+    /// client that were acknowledged before this time.
     pub own: Option<(usize, u64)>,
 }
 
@@ -114,7 +118,8 @@ impl View {
 #[derive(Default)]
 struct Memo {
     found: BTreeMap<(Id, Key), Vec<Id>>,
-    /// The pairs of operation and key whose possible values have been computed in the current iteration.
+    /// The pairs of simulated operation and name, block or attribute for which the consistency checker has
+    /// already computed the possible values in its current iteration.
     visited: BTreeSet<(Id, Key)>,
 }
 
@@ -207,7 +212,8 @@ impl History {
         }
     }
 
-    /// Records that all disks have flushed everything, which makes all acknowledged operations durable.
+    /// Records that all simulated disks have flushed their caches, so that a power cut can no longer undo any
+    /// acknowledged file system operation.
     pub fn written_back(&mut self) {
         self.operations.iter_mut().for_each(|operation| operation.is_durable = operation.is_certain());
     }
@@ -299,8 +305,8 @@ impl History {
         values
     }
 
-    /// The inodes that must still have some name: their creation was acknowledged, and no operation can have
-    /// removed or replaced them.
+    /// Returns the inodes that the simulated volume must still have under some name: their creation was
+    /// acknowledged, and no operation can have removed or replaced them.
     pub fn survivors(&self) -> Vec<Id> {
         let creates = |operation: &&Operation| matches!(operation.writes[..], [(Key::Name(..), Value::Own)]);
         let made = self.operations.iter().filter(creates).filter(|operation| operation.is_certain());

@@ -9,12 +9,13 @@ use super::{ANYTHING, Fields, Manifest};
 /// Maximum number of differences listed in an error message.
 const SHOWN_MAX: usize = 20;
 
-/// The settings for comparing two manifests that should be equal.
+/// The settings for comparing two manifests (listings of a directory tree with each path's attributes) that
+/// should be equal.
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison<'a> {
-    /// The labels of the two manifests in messages.
+    /// What messages about differences call the first and the second of the compared directory listings.
     pub names: [&'a str; 2],
-    /// The names of the fields that may differ.
+    /// The names of the file attributes that may differ between the two compared directory listings.
     pub ignored: &'a [&'a str],
 }
 
@@ -36,7 +37,8 @@ impl Comparison<'_> {
         bail!(text)
     }
 
-    /// Returns one message for each differing field, and for each path that only one manifest has.
+    /// Compares two listings of a directory tree. Returns one message for each file attribute that differs,
+    /// and for each path that only one listing has.
     pub fn differences(&self, one: &Manifest, other: &Manifest) -> Vec<String> {
         let [first, second] = self.names;
         let paths: BTreeSet<&String> = one.lines.keys().chain(other.lines.keys()).collect();

@@ -15,7 +15,8 @@ pub enum Request {
     Stop,
     /// Keeps this node in the named lockspace even without a client (`dlm_tool join`).
     Join(String),
-    /// Reverts a `Join` (`dlm_tool leave`).
+    /// Withdraws an earlier `Join` of the named lockspace, so that only clients keep this node in it
+    /// (`dlm_tool leave`).
     Leave(String),
     /// Asks for the status of all lockspaces.
     Status,
@@ -58,7 +59,7 @@ pub struct LockspaceStatus {
     pub is_running: bool,
     /// The number of membership changes since this node joined.
     pub changes: u64,
-    /// How many members joined, left and failed in the latest change.
+    /// How many nodes joined, left and failed in the latest change of the lockspace's membership.
     pub last_change: MembersChange,
     /// The number of local clients that have joined the lockspace.
     #[serde(rename = "programs")]
@@ -68,7 +69,8 @@ pub struct LockspaceStatus {
 /// One node's report to the coordinator about one of its lockspaces.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LockspaceReport {
-    /// The lockspace has clients or orphan locks on that node.
+    /// The reporting node wants to be a member of the lockspace, because it has clients or orphan locks in
+    /// it.
     pub is_wanted: bool,
     /// The lockspace was started with [`members`](Self::members) and has not been stopped since.
     pub is_started: bool,
@@ -79,7 +81,8 @@ pub struct LockspaceReport {
     pub last_running_members: Vec<NodeId>,
     /// The slot generation of the lockspace's last completed recovery. Later recoveries have higher values.
     pub generation: u32,
-    /// How many times the lockspace has been stopped.
+    /// How many times locking in this lockspace has been stopped for a membership change on the reporting
+    /// node.
     #[serde(rename = "changes")]
     pub stop_count: u64,
 }
@@ -87,11 +90,12 @@ pub struct LockspaceReport {
 /// How many nodes joined, left and failed in one change of a lockspace's membership.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MembersChange {
-    /// The number of new members.
+    /// The number of nodes that joined the lockspace in this membership change.
     pub joined: usize,
-    /// The number of members that left cleanly.
+    /// The number of nodes that left the lockspace cleanly in this membership change.
     pub left: usize,
-    /// The number of members that were lost.
+    /// The number of nodes that dropped out of the lockspace in this membership change without leaving it
+    /// cleanly.
     pub failed: usize,
 }
 
@@ -129,13 +133,13 @@ pub struct LockStatus {
 pub struct PlockStatus {
     /// The number that identifies the file within the lockspace.
     pub file: u64,
-    /// The offset of the first byte.
+    /// The file offset of the first byte that the POSIX lock covers.
     pub start: u64,
     /// The offset of the last byte (inclusive).
     pub end: u64,
     /// `true` for a write lock, `false` for a read lock.
     pub is_exclusive: bool,
-    /// The node on which the owner runs.
+    /// The node that runs the process that holds or waits for the POSIX lock.
     pub node: NodeId,
     /// The owner's process id on that node.
     pub pid: u32,

@@ -33,15 +33,15 @@ pub enum Malformed {
     Size {
         /// The part of the packet that was being decoded.
         what: &'static str,
-        /// The actual length in bytes.
+        /// The length of the rejected packet, in bytes.
         bytes: usize,
     },
-    /// A field has an unknown value.
+    /// A field of a received DLM packet has a value that this decoder does not know.
     #[error("invalid value of {what}: {found}")]
     Kind {
         /// The name of the packet field with the unknown value, as the kernel calls it.
         what: &'static str,
-        /// The unknown value that the field contained.
+        /// The value in the DLM packet's field that this decoder does not know.
         found: u32,
     },
 }

@@ -43,7 +43,7 @@ pub struct Rcom {
 /// The payload of a recovery message, selected by `rc_type`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum RcomBody {
-    /// Asks for the receiver's recovery progress.
+    /// Asks another lockspace member how far its recovery has progressed (`DLM_RCOM_STATUS`).
     Status {
         /// Request flags. The value 1 asks for the slot table in the reply (`DLM_RSF_NEED_SLOTS`).
         flags: u32,
@@ -60,7 +60,8 @@ pub enum RcomBody {
     NamesReply {
         /// The names of resources that the sender masters, in the order in which it keeps them.
         names: Vec<Vec<u8>>,
-        /// This reply completes the list.
+        /// Whether this reply has the last of the requested resource names, so that no further request is
+        /// needed.
         is_last: bool,
     },
     /// Asks the directory node for the new master of a resource whose master has left.
@@ -110,7 +111,7 @@ pub struct RcomConfig {
     pub slot: u16,
     /// A counter that increases each time the lockspace members' slot numbers are assigned.
     pub generation: u32,
-    /// The slot of each member, if the request asked for the table.
+    /// The slot number of each lockspace member, if the status request asked for them (`DLM_RSF_NEED_SLOTS`).
     pub slots: Vec<(NodeId, u16)>,
 }
 

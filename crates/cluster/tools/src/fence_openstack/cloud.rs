@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::http::{Http, HttpError, Response};
 
-/// Why an operation on the cloud failed.
+/// Why a request to OpenStack's identity or compute API failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CloudError {
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub struct Cloud {
 pub struct Server {
     /// The server's UUID.
     pub id: String,
-    /// The name given at creation, which need not be unique.
+    /// The name that the OpenStack server was created with. Several servers may have the same name.
     pub name: String,
     /// The Nova status, such as `ACTIVE` or `SHUTOFF`.
     pub status: String,

@@ -28,9 +28,10 @@ pub(crate) struct Demotion {
 /// The reason why `fence-peer` was started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum FenceReason {
-    /// A Primary has lost its connection.
+    /// The `fence-peer` handler runs because this node is Primary and has lost its connection to the peer.
     ConnectionLoss,
-    /// `fence-peer` runs for this promotion, which needs the peer to be outdated.
+    /// The `fence-peer` handler runs because this node can only become Primary once the peer's disk is
+    /// Outdated. Holds the pending `primary` command.
     Promotion(Promotion),
 }
 

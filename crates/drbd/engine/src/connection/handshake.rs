@@ -93,7 +93,8 @@ impl Handshake {
         self.complete_since.is_some()
     }
 
-    /// Keeps the peer's features until the handshake starts.
+    /// Stores a `P_CONNECTION_FEATURES` packet that arrived before both sockets were ready, so that it can be
+    /// processed when the handshake starts.
     pub fn postpone_features(&mut self, features: Features) {
         self.early_features = Some(features);
     }

@@ -22,11 +22,11 @@ use crate::resync::controller::STEP;
 /// The kinds of positive reply to a peer read.
 #[derive(Clone, Copy, Debug)]
 enum ReadReply {
-    /// The reply carries the data that was read.
+    /// The peer's read request is answered with the data from the local disk.
     Data,
     /// The payload with the data's digest, and its length in bytes.
     Digest(Payload, u32),
-    /// The range holds only zeroes.
+    /// The range that the peer asked for holds only zeroes, so the reply carries no data.
     Zeroes,
     /// The peer's checksum matches, so no data is sent.
     InSync,

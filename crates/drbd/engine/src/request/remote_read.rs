@@ -25,7 +25,8 @@ impl RemoteRead {
         Self { pieces: pieces.iter().map(|&piece| (piece, PieceState::Pending)).collect() }
     }
 
-    /// Records the reply for one piece. Returns false if no such piece is pending.
+    /// Records the peer's reply to one of the requests into which an application read was split. Returns
+    /// false if no request for this range is pending.
     pub fn record_reply(&mut self, sector: u64, bytes: u64, answer: PieceState) -> bool {
         let pending = self.pieces.iter_mut().find(|(range, answer)| {
             range.start == sector && range.bytes() == bytes && *answer == PieceState::Pending

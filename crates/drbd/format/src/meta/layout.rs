@@ -13,11 +13,12 @@ use crate::Malformed;
 /// The location of a volume's metadata (`meta-disk` in drbd.conf(5)).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Placement {
-    /// At the end of the backing device.
+    /// The metadata is at the end of the backing device (`meta-disk internal`).
     Internal,
     /// On a dedicated device, using all of it.
     FlexExternal,
-    /// In the given 128 MiB slot of a device that several volumes share.
+    /// The metadata is in the given 128 MiB slot of a device that several volumes share (`meta-disk
+    /// DEVICE[INDEX]`).
     Indexed(u32),
 }
 
@@ -86,7 +87,7 @@ pub struct AlSize {
 }
 
 impl AlSize {
-    /// The smallest total number of blocks that the kernel accepts.
+    /// The smallest activity log that the kernel's DRBD accepts, in 4 KiB blocks over all stripes.
     pub const BLOCKS_MIN: u64 = 8;
     /// The largest total number of blocks that the kernel accepts (16 GiB).
     pub const BLOCKS_MAX: u64 = 16 * 1024 * 1024 / 4;
@@ -94,7 +95,7 @@ impl AlSize {
     /// The default geometry: one stripe of 32 KiB.
     pub const DEFAULT: Self = Self { stripes: DEFAULT_AL_STRIPES, stripe_size_4k: DEFAULT_AL_STRIPE_SIZE_4K };
 
-    /// Returns the total number of 4 KiB blocks.
+    /// Returns the size of the activity log in 4 KiB blocks, over all stripes.
     pub const fn blocks(self) -> u64 {
         self.stripes as u64 * self.stripe_size_4k as u64
     }
@@ -104,7 +105,7 @@ impl AlSize {
         self.blocks() > Self::BLOCKS_MAX
     }
 
-    /// Whether the log has fewer blocks than [`Self::BLOCKS_MIN`].
+    /// Whether the activity log is smaller than the kernel's DRBD accepts ([`Self::BLOCKS_MIN`]).
     pub const fn is_too_small(self) -> bool {
         self.blocks() < Self::BLOCKS_MIN
     }

@@ -118,7 +118,8 @@ fn commits(slots: u16) -> impl Strategy<Value = Commits> {
     proptest::collection::vec(proptest::collection::vec(update, 0..UPDATES_MAX), 0..40)
 }
 
-/// Generates a slot count, a stripe geometry and a list of transactions.
+/// Generates a random activity log for property tests: the number of extents that it can hold, its stripe
+/// count and stripe size, and the transactions to write.
 fn any_case() -> impl Strategy<Value = (u16, (u32, u32), Commits)> {
     let stripes = prop_oneof![Just((1, 8)), Just((2, 8)), Just((3, 5)), Just((1, 20))];
     (67u16..3000, stripes).prop_flat_map(|(slots, stripes)| (Just(slots), Just(stripes), commits(slots)))
@@ -128,7 +129,8 @@ proptest! {
     // Each case writes and replays dozens of rings.
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// After every transaction, replay returns the current slots, even if the next block is torn.
+    /// After every transaction, replaying the activity log returns the extents that are active, even if the
+    /// write of the next transaction was torn.
     #[test]
     fn replay_returns_the_newest_state((slots, stripes, commits) in any_case()) {
         let mut writer = Writer::new(slots, stripes);
@@ -147,7 +149,8 @@ proptest! {
         }
     }
 
-    /// Damage is either detected or harmless: replay returns only a state that the slots really had.
+    /// A corrupted byte in the activity log is either detected or harmless: replay never returns a set of
+    /// active extents that the log did not have at some time.
     #[test]
     fn damage_never_invents_a_state((slots, stripes, commits) in any_case(), at: prop::sample::Index, with in 1u8..) {
         let mut writer = Writer::new(slots, stripes);

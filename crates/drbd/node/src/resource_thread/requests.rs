@@ -36,14 +36,16 @@ impl ResourceThread {
         }
     }
 
-    /// Sends the replies completed in this loop iteration, batched per frontend.
+    /// Sends the replies to the application requests that completed in this iteration of the event loop, in
+    /// one batch for each frontend (the server that exposes a DRBD device to applications).
     pub(super) fn send_replies(&mut self) {
         for served in self.driver.ports.frontends.values_mut() {
             served.front.send_replies();
         }
     }
 
-    /// Replies to `Drain` and `RemoveFrontend` commands whose requests have all completed.
+    /// Replies to the `Drain` and `RemoveFrontend` commands that were waiting for application I/O in flight
+    /// to complete, if it now has.
     pub(super) fn release_idle_frontends(&mut self) {
         let ports = &mut self.driver.ports;
         if ports.requests.is_empty() {

@@ -143,8 +143,8 @@ fn write_bitmap(
 /// `N times`.
 #[derive(Default)]
 struct BitmapPrinter {
-    /// The repeated bitmap lines that have not been printed yet: their 32-bit value, the number of lines, and
-    /// the first line's number.
+    /// The consecutive lines of the bitmap dump that repeat one 32-bit value and have not been printed yet:
+    /// that value, the number of lines, and the first line's number.
     run: Option<(u32, u64, u64)>,
     lines: u64,
     bits_set: u64,

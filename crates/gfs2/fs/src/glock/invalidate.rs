@@ -59,8 +59,8 @@ impl FileSystem {
         REPLY_GLOCKS.with_borrow(|reply| reply.as_ref().is_none_or(|reply_glocks| reply_glocks.is_cacheable))
     }
 
-    /// If this thread has a `ReplyGuard`, holds the glocks of the finished attempt in place of the previous
-    /// operation's.
+    /// Keeps the glocks that this thread's operation has just used until its FUSE reply is sent, and releases
+    /// those kept for the previous operation. Does nothing unless the thread has a `ReplyGuard`.
     pub(crate) fn hold_reply_glocks(&self, core: &mut Core) {
         let Some(glocks) = core.glocks.as_mut() else { return };
         let has_waiters: bool = REPLY_GLOCKS.with_borrow_mut(|reply| {

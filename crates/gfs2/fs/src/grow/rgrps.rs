@@ -18,7 +18,7 @@ use crate::transaction::Transaction;
 pub struct GrowthPlan {
     /// Block address of the first new resource group.
     pub begin: u64,
-    /// Size of the device in blocks.
+    /// The size of the device that holds the file system, in file system blocks.
     pub device: u64,
     /// The new resource groups, or `None` if there is too little space for one.
     runs: Option<[RgrpRun; 2]>,

@@ -29,8 +29,8 @@ struct MasterStatfs {
 #[repr(C)]
 struct MergeMarker {
     jid: U64,
-    /// The sequence number of the newest log header in the merged journal, at the time when its statfs
-    /// changes were merged.
+    /// The sequence number that a failed node's journal had in its newest log header when recovery added that
+    /// node's statfs changes to the shared `statfs` file.
     sequence: U64,
 }
 

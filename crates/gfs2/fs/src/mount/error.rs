@@ -15,9 +15,9 @@ pub enum OpenError {
     /// The device is smaller than the file system.
     #[error("the device is too small: it has {has} blocks, but the file system needs {needs}")]
     TooShort {
-        /// Size of the device in blocks.
+        /// The size of the device, in file system blocks. It is less than the file system needs.
         has: u64,
-        /// Size of the file system in blocks.
+        /// The number of blocks that the file system spans, which is more than its device has.
         needs: u64,
     },
     /// The file system uses a cluster lock protocol, but no lock manager was supplied. Holds the lock table
@@ -26,7 +26,7 @@ pub enum OpenError {
         "the file system was made for a cluster ({0}); if no other node has it mounted, use `-o lockproto=lock_nolock`"
     )]
     NeedsCluster(String),
-    /// The named mount option is not supported on a shared mount.
+    /// The named mount option is not supported when several nodes share the file system (`lock_dlm`).
     #[error("the option `{0}` is not supported with lock_dlm; omit it")]
     SingleNodeOnly(&'static str),
     /// Writing one block would rewrite its neighbors in the sector, which other nodes may have locked.
@@ -37,7 +37,8 @@ pub enum OpenError {
     BlockSize {
         /// The file system's block size.
         block_bytes: u64,
-        /// The device's logical sector size.
+        /// The logical sector size of the device that was to be mounted, which exceeds the file system's
+        /// block size.
         sector_bytes: u64,
     },
     /// Another node holds the live lock exclusively, because it mounted with `lock_nolock`.
@@ -49,7 +50,7 @@ pub enum OpenError {
     /// The journal assigned to this node does not exist.
     #[error("there is no journal {jid}, only 0 to {last}; add journals with gfs2_jadd(8)")]
     NoJournal {
-        /// The requested journal ID.
+        /// The ID of the journal that this node was to use, but that the file system does not have.
         jid: u32,
         /// The highest existing journal ID.
         last: u32,

@@ -83,8 +83,9 @@ impl Transaction<'_> {
         Ok(QuotaChange::ref_from_prefix(&block[offset..]).map_or(0, |(record, _)| record.change.get()))
     }
 
-    /// Returns the cached shared record, or aborts so that it is loaded. An allocation must not wait for the
-    /// `quota` file while it holds other glocks.
+    /// Returns the cached copy of the record for `id` in the shared `quota` file. If there is none, aborts
+    /// the operation, to be retried once the record is loaded. An allocation must not wait for the `quota`
+    /// file while it holds other glocks.
     fn cached_quota(&mut self, id: QuotaId) -> Attempt<Quota> {
         self.require_glocks(&[(LockName::quota(id), LockMode::Shared)])?;
         self.core.quotas.cached(id).ok_or(Abort::NeedsQuota(id))

@@ -8,9 +8,9 @@ use zerocopy::big_endian::I64;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Statistics {
     pub block_bytes: u32,
-    /// Total number of allocatable blocks.
+    /// The number of blocks that all resource groups together can allocate, whether free or in use.
     pub blocks: u64,
-    /// Number of free blocks.
+    /// The number of unallocated blocks in the whole file system.
     pub free: u64,
     /// Number of allocated inodes.
     pub inodes: u64,

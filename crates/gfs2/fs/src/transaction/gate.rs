@@ -9,7 +9,7 @@ use crate::error::{Abort, Attempt};
 pub(crate) enum Closure {
     /// The file system is frozen, so operations that would change it wait until the thaw.
     Freeze,
-    /// Changes fail with EROFS.
+    /// The file system is read-only, so operations that would change it fail with EROFS.
     ReadOnly,
 }
 

@@ -171,7 +171,8 @@ fn recoveries_may_run_concurrently() {
     close_and_fsck(&disk, [node]);
 }
 
-/// The second node fails after varying numbers of writes, while the first keeps working.
+/// One of two GFS2 nodes fails after varying numbers of disk writes. The other must keep working and recover
+/// the failed node's journal.
 #[test]
 fn a_failed_node_is_recovered() {
     const TURNS: usize = 12;

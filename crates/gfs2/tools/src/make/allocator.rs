@@ -10,9 +10,10 @@ use super::layout::Layout;
 /// The blocks allocated in one resource group.
 #[derive(Clone, Debug, Default)]
 pub struct RgrpUsage {
-    /// Number of allocated blocks, counted from the group's first allocatable block.
+    /// The number of blocks in use in this resource group. They are consecutive, starting at its first
+    /// allocatable block.
     pub blocks: u32,
-    /// The offsets of the allocated blocks that are dinodes, in ascending order.
+    /// The offsets of the resource group's allocated blocks that hold dinodes, in ascending order.
     pub dinodes: Vec<u32>,
 }
 
@@ -40,7 +41,7 @@ pub struct Allocator<'a> {
     layout: &'a Layout,
     /// The allocations in the first resource groups. All later ones are empty.
     usage: Vec<RgrpUsage>,
-    /// The first resource group that may have a free block.
+    /// The index of the first resource group that may still have a free block. All earlier ones are full.
     at: usize,
 }
 
@@ -80,7 +81,7 @@ impl<'a> Allocator<'a> {
         })
     }
 
-    /// Returns the allocations of each resource group up to the last one in use.
+    /// Returns which blocks were allocated in each resource group, up to the last group that has any.
     pub fn into_usage(self) -> Vec<RgrpUsage> {
         self.usage
     }

@@ -142,7 +142,8 @@ impl<'a> DiskMap<'a> {
 }
 
 impl BlockRole {
-    /// The kind of metadata that must be at this address, or `None` if any content is possible.
+    /// The type of GFS2 metadata that a block with this role must contain, or `None` if any content is
+    /// possible.
     pub fn kind(&self) -> Option<BlockKind> {
         match self {
             Self::Superblock => Some(BlockKind::Superblock),

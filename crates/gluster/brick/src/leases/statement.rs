@@ -54,9 +54,9 @@ impl Brick {
         }
     }
 
-    /// Reads the attributes and xattrs that a lease holder may cache. Returns `None` for an inode without a
-    /// name or gfid handle, or with a pending heal, because administrators repair those directly on the
-    /// brick.
+    /// Reads the attributes and xattrs of an inode that a client may cache while it holds a lease on it.
+    /// Returns `None` for an inode without a name or gfid handle, or with a pending heal, because
+    /// administrators repair those directly on the brick.
     fn facts(&self, object: &Object, gfid: Gfid) -> Result<Option<Facts<'static>>> {
         let attributes = self.attributes(object, gfid)?;
         if attributes.nlink == 0 {

@@ -74,8 +74,9 @@ impl Replicate {
         verdict
     }
 
-    /// Blames `missed` for every aspect of a new inode that they lack. Returns the bricks that recorded the
-    /// blame.
+    /// Marks a newly created inode as needing heal on the bricks `missed`, by raising all AFR changelog
+    /// counters that apply to its file type `kind` on the bricks `on`. Returns the bricks on which that
+    /// succeeded.
     pub(super) async fn blame_for_new_inode(
         &self,
         caller: &Caller<'_>,

@@ -8,16 +8,17 @@ use gluster_format::lease::Page;
 /// Estimated memory overhead of a cached name, in addition to its bytes.
 const NAME_BYTES: usize = 96;
 
-/// Prefetching stops at this many entries, because it would delay the start of a listing too long.
+/// The client stops prefetching a directory's entries from a brick at this many, because more would delay the
+/// start of a listing too long.
 const SURVEYED_MAX: usize = 32 << 10;
 
 /// The positive and negative entries cached for one directory.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     known: BTreeMap<Box<[u8]>, Option<Gfid>>,
-    /// Every entry before this READDIR offset is cached.
+    /// The READDIR offset up to which the directory's entries have been prefetched into the cache.
     surveyed: u64,
-    /// All entries are cached, so a name that is not cached does not exist.
+    /// Whether the cache has every entry of the directory, so that a name that is not cached does not exist.
     is_complete: bool,
     /// The number of lookups in this directory that missed the lease cache and went to the brick.
     pub misses: u32,
@@ -63,7 +64,8 @@ impl Names {
         }
     }
 
-    /// The offset at which prefetching continues; `None` if it is complete or has reached the limit.
+    /// The READDIR offset at which prefetching of this directory continues. `None` if all entries are cached,
+    /// or as many as may be prefetched.
     pub fn next_offset(&self) -> Option<u64> {
         (!self.is_complete && self.known.len() < SURVEYED_MAX).then_some(self.surveyed)
     }

@@ -15,11 +15,12 @@ use crate::sync::locked;
 /// How long an exiting daemon waits for the bricks to accept its deferred requests.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state that a mount's lease sessions share.
+/// The lease-related state that all brick connections of one GlusterFS mount share.
 pub struct Leasing {
     /// The memory limit for cached names and attributes, summed over all bricks.
     cache_bytes: usize,
-    /// The kernel cache to invalidate on a recall. Set before the first request is served.
+    /// The means to invalidate the kernel's FUSE caches when a brick recalls a lease. Set before the mount
+    /// answers its first request.
     kernel: OnceLock<Arc<KernelCache>>,
     /// When a brick last connected or disconnected.
     changed: Mutex<LogicalTime>,
@@ -56,7 +57,8 @@ impl BrickConnections {
         self.leased_until(&gluster_format::ROOT, LogicalTime::default()).is_some()
     }
 
-    /// Divides the cache limit among the connections, after a brick has connected or disconnected.
+    /// Divides the mount's memory limit for cached names and attributes equally among the connected bricks.
+    /// Called after a brick has connected or disconnected.
     pub(super) fn divide_cache(&self) {
         let Some(leasing) = self.leasing.get() else { return };
         *locked(&leasing.changed) = LogicalTime::now();

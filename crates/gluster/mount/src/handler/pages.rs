@@ -13,12 +13,14 @@ use crate::kernel_cache::PendingReply;
 use crate::sync::locked;
 
 impl Handler {
-    /// Whether a request's results for `node` are covered by leases; `None` if not all bricks grant leases.
+    /// Whether leases from the bricks guarantee that the reply `pending` stays valid for the FUSE inode
+    /// `node`. `None` if not all bricks grant leases.
     fn is_leased(&self, pending: &PendingReply, node: u64) -> Option<bool> {
         self.kernel.lease_left(&self.connections, pending, node).map(|left| !left.is_zero())
     }
 
-    /// Remembers a node whose pages are being filled without a lease. Call it before replying to a READ.
+    /// Records that a READ fills the kernel's page cache for the FUSE inode `node`, if this mount has no
+    /// lease on it, so that those pages can be dropped later. Call it before replying to the READ.
     pub(super) fn note_read(&self, pending: &PendingReply, node: u64, read: &ReadIn) {
         let fills_pages = read.read_flags & READ_LOCKOWNER == 0;
         if fills_pages && self.is_leased(pending, node) == Some(false) {
@@ -26,8 +28,8 @@ impl Handler {
         }
     }
 
-    /// How long the kernel may cache a node's attributes. Zero while the node has unleased pages, so that the
-    /// kernel asks before each read.
+    /// How long the kernel may cache the attributes of the FUSE inode `node`. Zero while its page cache holds
+    /// data that was read without a lease, so that the kernel sends GETATTR before each read.
     pub(super) fn attribute_timeout(&self, pending: &PendingReply, node: u64) -> Duration {
         if locked(&self.unleased_pages).contains_key(&node) {
             return Duration::ZERO;

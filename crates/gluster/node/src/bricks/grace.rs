@@ -13,13 +13,14 @@ use super::BrickService;
 /// restarted mount daemon that first waits 10 s for a dead server.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// The maximum number of concurrent grace periods, each of which needs a thread. Further clients get none.
+/// The limit on disconnected clients whose locks and unlinked open files are kept at the same time for them
+/// to reclaim. Each needs a thread. Further clients get no such grace period.
 const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
 
 impl BrickService {
-    /// Preserves a disconnected client's reclaimable state for the grace period. Call this before
-    /// `Brick::release_client`.
+    /// Keeps a disconnected client's locks and unlinked open files for a grace period, so that it can reclaim
+    /// them after reconnecting. Call this before `Brick::release_client`.
     pub(super) fn begin_grace(&self, brick: &Arc<Brick>, client: &Client) {
         if PERIODS.load(Relaxed) >= PERIODS_MAX {
             return;

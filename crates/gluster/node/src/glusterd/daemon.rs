@@ -21,10 +21,11 @@ use super::{
 };
 use gluster_rpc::{Listener, Server};
 
-/// The threads that serve clients and peers. Requests are rare, but some wait for disks.
+/// The number of threads on which `glusterd` answers clients and peers. Requests are rare, but some wait for
+/// disks.
 const THREADS: usize = 8;
 
-/// Serves until SIGTERM or SIGINT.
+/// Runs `glusterd` in the foreground until SIGTERM or SIGINT.
 pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result<()> {
     let log_file = arguments.log_file.clone().unwrap_or_else(|| settings.logs.join("glusterd.log"));
     logging::Log::new("glusterd").file(Some(&log_file)).level(arguments.log_level).start()?;
@@ -79,8 +80,9 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     Ok(())
 }
 
-/// Loads the Raft log and the secret. A server that is not a member of a pool gets a new secret, and a new log
-/// with the volumes of GlusterFS's store, if there are any.
+/// Loads the Raft log that holds the pool's configuration, and the pool's shared secret. A server that is not
+/// a member of a pool gets a new secret and a new log, which imports any volumes from upstream `glusterd`'s
+/// files.
 fn load_pool(settings: &Settings, id: Uuid, force_new_pool: bool) -> anyhow::Result<(RaftStorage, Secret)> {
     let path = raft_log_path(settings);
     let storage = RaftStorage::read(&path, id).with_context(|| path.display().to_string())?;

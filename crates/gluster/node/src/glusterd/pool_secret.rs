@@ -20,7 +20,8 @@ impl PoolSecret {
         Self { path, current: RwLock::new(secret), invitation_lock: Mutex::default() }
     }
 
-    /// The secret in use. Blocks while [`PoolSecret::replace_between`] runs.
+    /// Returns the secret that the pool's servers share. Blocks while [`PoolSecret::replace_between`] is
+    /// changing it.
     pub fn current(&self) -> Secret {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -31,7 +32,8 @@ impl PoolSecret {
         self.invitation_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Switches to a new secret. If it cannot be saved, logs the error and switches nevertheless.
+    /// Replaces the secret that the pool's servers share, in its file and in memory. If the file cannot be
+    /// written, logs the error and uses the new secret nevertheless.
     pub fn replace(&self, secret: Secret) {
         if let Err(error) = secret.write(&self.path) {
             tracing::error!("cannot save the pool's secret: {error}");
@@ -39,8 +41,8 @@ impl PoolSecret {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = secret;
     }
 
-    /// Runs `before_save`, saves the new secret, runs `after_save` and switches. No peer session can be opened
-    /// meanwhile.
+    /// Replaces the secret that the pool's servers share: runs `before_save`, writes the new secret to its
+    /// file, runs `after_save`, and starts using it. No session with a peer can be opened meanwhile.
     ///
     /// # Errors
     /// If the secret cannot be saved. The old one then stays in use, and `after_save` does not run.

@@ -16,7 +16,8 @@ use super::replicas::DataLoss;
 use super::server::Glusterd;
 
 impl Glusterd {
-    /// The task progress of each reachable server, this one last. Empty if the volume has no task.
+    /// Collects the progress of the volume's rebalance or remove-brick from each reachable server that takes
+    /// part, with this server last. Empty if the volume has neither task.
     pub(super) fn task_report(&self, name: &str) -> Result<Vec<NodeReport>, Refusal> {
         let pool = self.pool();
         let volume = pool.volume(name)?;
@@ -58,8 +59,8 @@ impl Glusterd {
         })
     }
 
-    /// Requires all bricks to be online. A rebalance needs every brick, and an unreachable server may still
-    /// run an earlier task.
+    /// Refuses unless all bricks of the volume are online. A rebalance needs every brick, and an unreachable
+    /// server may still be running an earlier rebalance or remove-brick.
     fn check_online(&self, volume: &Volume, advice: &str) -> Result<(), Refusal> {
         let processes = self.processes_of(volume, false);
         for brick in &volume.bricks {

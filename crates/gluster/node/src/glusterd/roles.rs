@@ -4,7 +4,7 @@ use control::Role;
 use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Request, StatisticsQuery};
 
-/// The lowest role that may make `request`.
+/// Returns the least privileged access role that a user needs for this request from the `gluster` CLI.
 pub fn required(request: &Request) -> Role {
     use Request::*;
     match request {

@@ -29,7 +29,8 @@ pub struct Hierarchies {
     unified: Option<PathBuf>,
 }
 
-/// The root of the hierarchy that has a given controller.
+/// The mount point of the cgroup hierarchy that offers a given controller, and whether that is cgroup v1 or
+/// v2.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ControllerRoot<'a> {
     V1(&'a Path),

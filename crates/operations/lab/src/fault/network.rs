@@ -34,7 +34,8 @@ pub fn partition(lab: &Lab, a: &str, b: &str, one_way: bool) -> Result<()> {
     events::append(lab, EventKind::Fault, &words.collect::<Vec<_>>())
 }
 
-/// Cuts or restores a whole network. The state persists across reboots.
+/// Makes the test lab's network `wanted` drop all frames if `cut` is true, or carry them again if it is
+/// false. The setting persists when servers reboot.
 pub fn set_cut(lab: &Lab, wanted: &str, cut: bool) -> Result<()> {
     let (kind, word) = if cut { (EventKind::Fault, "cut") } else { (EventKind::Heal, "mend") };
     let lock = lab.lock()?;

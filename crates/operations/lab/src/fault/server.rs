@@ -10,13 +10,14 @@ use crate::layout::Lab;
 use crate::power;
 use crate::state::Records;
 
-/// How a fault stops a server.
+/// The way in which an injected fault stops a server of the test lab without a shutdown.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Crash {
     /// The volumes stop accepting writes before the processes die, so unflushed data is lost.
     PowerCut,
-    /// The processes die, and the host's kernel still writes back their dirty pages.
+    /// The server's processes are killed, but no written data is lost: the host's kernel still writes back
+    /// their dirty pages.
     Kill,
 }
 
@@ -30,7 +31,8 @@ impl Crash {
     }
 }
 
-/// Stops a running server without a shutdown. It stays off until it is booted or `heal --all` runs.
+/// Stops the test lab's server `wanted` without a shutdown. It stays off until it is booted or `lockstep lab
+/// fault heal --all` runs. `verb` names the command in error messages.
 pub fn crash(lab: &Lab, kind: Crash, verb: &str, wanted: &str) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;

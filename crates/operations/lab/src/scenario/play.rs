@@ -21,10 +21,11 @@ use crate::fault::{command::Fault, heal};
 use crate::layout::Lab;
 use crate::state::Records;
 
-/// The longest sleep between checks for a signal.
+/// While waiting to inject the next fault, `lockstep lab play` checks this often whether a signal has
+/// interrupted it.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The signals that interrupt a scenario.
+/// The signals that make `lockstep lab play` stop before it has injected all faults.
 const STOP_SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
 
 /// The arguments of `lockstep lab play`.
@@ -53,7 +54,7 @@ struct Outcome<'a> {
     step: &'a Step,
     /// When the fault was actually injected, relative to the start of the scenario.
     began_ms: u64,
-    /// The error message, if the scenario's fault could not be injected.
+    /// The error message if `lockstep lab play` failed to inject this fault, or `None` if it succeeded.
     refused: Option<String>,
 }
 
@@ -66,7 +67,8 @@ struct Report<'a> {
     in_force: Vec<ActiveFault>,
 }
 
-/// Plays a scenario, or with `--dry-run` prints its plan. The exit status is 1 if a step failed.
+/// Runs `lockstep lab play`, which injects the faults of a scenario file into the test lab at their scheduled
+/// times, or with `--dry-run` prints the schedule. The exit status is 1 if an injection failed.
 pub fn run(lab: &Lab, command: &PlayCommand) -> Result<ExitCode> {
     let file = &command.file;
     let script = load(file)?;
@@ -118,8 +120,9 @@ fn random_seed() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().0 >> 44
 }
 
-/// Checks the names that a scenario's faults refer to, for every `one-of` value, so that a file's validity
-/// does not depend on the seed.
+/// Checks that the test lab has the servers, networks and volumes that the faults in a scenario file name.
+/// Every alternative of a random `one-of` choice is checked, so that the file's validity does not depend on
+/// the seed.
 fn check_names(lab: &Lab, file: &Path, script: &Script) -> Result<()> {
     let records = Records::load(lab)?;
     for entry in script.entries() {
@@ -155,8 +158,8 @@ fn run_step(lab: &Lab, fault: &Fault) -> Result<()> {
     fault.run(lab).map(drop)
 }
 
-/// Sleeps until a scenario's fault is due, with a countdown if stderr is a terminal. Returns false if a
-/// signal arrived.
+/// Sleeps until the fault `step` of a scenario file is due, counting from `begun`, with a countdown if stderr
+/// is a terminal. Returns false if a signal interrupted the wait.
 fn wait_until(begun: Instant, step: &Step, ended: &AtomicUsize) -> bool {
     let due = Duration::from_millis(step.at_ms);
     let terminal = io::stderr().is_terminal();

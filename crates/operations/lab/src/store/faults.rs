@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 use crate::volume_fault::{FaultKind, VolumeFault};
 
-/// The kind of access that a request makes to the medium.
+/// What an I/O request does to a virtual disk of the test lab. This decides which injected faults apply to
+/// it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Access {
     /// Reads this byte range.
@@ -32,9 +33,10 @@ pub enum Verdict {
     Pass,
     /// Fail the request with this error.
     Fail(Errno),
-    /// Evaluate the request again after this delay.
+    /// A fault slows the disk down: delay the I/O request this long, then check it against the injected
+    /// faults again.
     Wait(Duration),
-    /// Hold the I/O request, and evaluate it again when the volume's faults change.
+    /// A fault makes the disk hang: hold the I/O request, and check it again when the injected faults change.
     Hang,
 }
 
@@ -65,7 +67,8 @@ impl Faults {
         self.change(|state| state.list = list);
     }
 
-    /// Suspends or resumes writes and flushes, for a snapshot.
+    /// Suspends or resumes writes and flushes on a virtual disk of the test lab, so that a snapshot of it is
+    /// consistent.
     pub fn freeze(&self, frozen: bool) {
         self.change(|state| state.frozen = frozen);
     }
@@ -76,8 +79,9 @@ impl Faults {
         self.any.store(state.frozen || !state.list.is_empty(), Ordering::Release);
     }
 
-    /// Decides what happens to a request. `waited` is true if it has already been delayed. `has_hole` reports
-    /// whether a range is partly unallocated.
+    /// Decides whether the faults injected into a virtual disk let an I/O request pass, or delay, hold or
+    /// fail it. `waited` is true if the request has already been delayed. `has_hole` reports whether a byte
+    /// range of the disk is partly unallocated.
     pub fn verdict(&self, access: &Access, waited: bool, has_hole: impl Fn(&Range<u64>) -> bool) -> Verdict {
         if !self.any.load(Ordering::Acquire) {
             return Verdict::Pass;

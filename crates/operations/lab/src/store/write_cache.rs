@@ -10,7 +10,8 @@ use std::os::unix::fs::FileExt;
 
 use crate::random::SplitMix64;
 
-/// The cache's capacity. Exceeding it flushes the cache, as a real disk's cache is finite too.
+/// The capacity of a virtual disk's simulated write cache. Exceeding it flushes the cache, as a real disk's
+/// cache is finite too.
 const CAPACITY_BYTES: usize = 64 << 20;
 
 /// An unflushed write, with the old and the new data.
@@ -30,12 +31,14 @@ pub struct WriteCache {
 }
 
 impl WriteCache {
-    /// Creates an empty cache. `seed` selects which writes a power cut loses.
+    /// Creates an empty simulated disk write cache. `seed` selects which unflushed writes a simulated power
+    /// cut loses.
     pub fn new(seed: u64) -> Self {
         Self { writes: Vec::new(), bytes: 0, random: SplitMix64(seed) }
     }
 
-    /// Writes to the file and saves the overwritten data.
+    /// Writes `bytes` to a virtual disk's backing file, and remembers the overwritten data so that a
+    /// simulated power cut can undo the write.
     pub fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut before = vec![0; bytes.len()];
         file.read_exact_at(&mut before, offset)?;
@@ -48,7 +51,7 @@ impl WriteCache {
         Ok(())
     }
 
-    /// Makes all previous writes survive a power cut.
+    /// Empties the simulated write cache, so that all previous writes survive a simulated power cut.
     pub fn flush(&mut self) {
         self.writes.clear();
         self.bytes = 0;

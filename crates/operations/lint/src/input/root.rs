@@ -23,11 +23,12 @@ const TOTAL_BYTES_MAX: usize = 128 << 20;
 /// ([`TOTAL_BYTES_MAX`]).
 const ENTRY_BYTES: usize = 4096;
 
-/// A server's file tree: files on disk, overlaid with documents that take precedence.
+/// The files of one server as `lockstep lint` sees them: a directory tree on disk, plus in-memory files that
+/// take precedence over it.
 #[derive(Default)]
 pub struct Root {
-    /// Where the checked tree is on disk, if it is: a path as the checked server sees it, and the real path
-    /// that corresponds to it.
+    /// Maps the files that `lockstep lint` checks to the local disk: a path as the checked server sees it,
+    /// and the local path that corresponds to it. `None` if all files are in memory.
     disk: Option<(PathBuf, PathBuf)>,
     overlay: BTreeMap<PathBuf, Rc<Document>>,
     loaded: RefCell<BTreeMap<PathBuf, Rc<Document>>>,
@@ -44,7 +45,8 @@ impl Root {
         self.overlay.insert(path.into(), document.into());
     }
 
-    /// Reads a file, if it exists. A file that cannot be read is reported by [`Self::finish`].
+    /// Reads a file of the server that `lockstep lint` checks, if it exists. If it cannot be read, returns
+    /// `None`, and [`Self::finish`] reports the error later.
     pub fn document(&self, path: impl AsRef<Path>) -> Option<Rc<Document>> {
         let path = path.as_ref();
         self.load(path).map_err(|error| self.fail(path, error)).ok()
@@ -65,7 +67,7 @@ impl Root {
         self.glob(pattern).into_iter().filter_map(|path| self.document(path))
     }
 
-    /// Whether reading failed for any path that starts with `prefix`.
+    /// Whether `lockstep lint` has failed to read any file or directory whose path starts with `prefix`.
     pub fn has_failed(&self, prefix: &str) -> bool {
         self.failed.borrow().keys().any(|path| path.to_string_lossy().starts_with(prefix))
     }
@@ -135,7 +137,8 @@ impl Root {
         self.outside(&self.resolve(path)?).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Resolves symbolic links and `..` without leaving the root.
+    /// Resolves symbolic links and `..` in `path` as if chrooted into the directory tree that `lockstep lint`
+    /// checks.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let mut pending: Vec<OsString> = path.iter().rev().map(Into::into).collect();
         let (mut resolved, mut links) = (PathBuf::from("/"), 0);

@@ -47,7 +47,8 @@ pub fn check(commands: &[Command], report: &mut Report) {
     }
 }
 
-/// The names and subnets of the cloud networks that the commands create.
+/// Returns the names and subnets of the OpenStack networks that these shell commands create with `nova`,
+/// `openstack` or `neutron`.
 pub fn networks(commands: &[Command]) -> impl Iterator<Item = (&str, Option<Ipv4Net>)> {
     commands.iter().filter_map(|command| match command.operands()[..] {
         ["nova", "network-create", name, subnet, ..] => Some((name, subnet.parse().ok())),
@@ -58,7 +59,8 @@ pub fn networks(commands: &[Command]) -> impl Iterator<Item = (&str, Option<Ipv4
     })
 }
 
-/// Checks each `mkfs.gfs2` command against the cluster that the runbook configures.
+/// Checks each `mkfs.gfs2` command in a runbook (a document of setup commands) against the name and node
+/// count of the cluster that the same runbook configures.
 pub fn mkfs(commands: &[Command], system: &System, report: &mut Report) {
     let Some(cluster) = system.cluster() else { return };
     for command in commands.iter().filter(|command| command.words()[0] == "mkfs.gfs2") {

@@ -20,7 +20,8 @@ const HEIGHT_MIN: usize = 6;
 /// The terminal height, in lines, below which `status --watch` shows events only after the user presses Tab.
 const EVENTS_HEIGHT_MIN: usize = 16;
 
-/// The left margin, as wide as the severity column.
+/// The left margin of continuation lines in `status --watch`, as wide as the column that shows a message's
+/// severity.
 const INDENT: &str = "          ";
 
 /// How `status --watch` shows a metric: as bytes per second, as a count per second, or as its current value.
@@ -108,13 +109,15 @@ fn rule(title: &str, width: usize) -> Line<'static> {
     Line::from(format!("{:─<width$}", format!("── {title} "))).dim()
 }
 
-/// Splits `text` into lines that fit the screen, also breaking the long commands that `Layout` keeps whole.
+/// Wraps `text` to the terminal's width for `status --watch`. Unlike `Layout`'s own wrapping, this also
+/// breaks long shell commands.
 fn fitted(text: &str, layout: Layout) -> Vec<String> {
     let options = textwrap::Options::new(layout.width).subsequent_indent(INDENT);
     text.lines().flat_map(|line| textwrap::wrap(line, &options)).map(String::from).collect()
 }
 
-/// Wrapped text with a severity in the margin.
+/// Wraps a message to the terminal's width, and puts the label of its severity in the left margin of the
+/// first line.
 fn labelled(severity: Severity, text: &str, layout: Layout) -> Lines {
     let margins = [label(severity)].into_iter().chain(std::iter::repeat(INDENT.into()));
     let text = printable(text);

@@ -28,7 +28,7 @@ pub(super) struct Handshake {
 pub(super) enum Step {
     /// The NBD negotiation is not finished and needs more bytes from the client.
     More,
-    /// Enter the transmission phase, with or without structured replies.
+    /// The NBD negotiation has succeeded: enter the transmission phase, with or without structured replies.
     Transmission { structured: bool },
     /// Close the connection: the client has aborted or violated the protocol.
     Close,
@@ -79,8 +79,8 @@ impl Handshake {
         (handshake, greeting.as_bytes().to_vec())
     }
 
-    /// Number of bytes to read next, so that no read goes past the negotiation. `None` if the client's option
-    /// is too long.
+    /// Returns how many bytes to read from the NBD client next, so that no read goes past the end of the
+    /// negotiation. `None` if the client has announced an option that is too long.
     pub(super) fn wanted(&self) -> Option<usize> {
         let whole = match OptionHead::ref_from_prefix(&self.input) {
             _ if !self.greeted => size_of::<u32>(),

@@ -50,7 +50,7 @@ pub struct Outgoing {
     /// The volume number in the packet's header.
     pub volume: u16,
     pub packet: Packet,
-    /// The length of the all-zero payload.
+    /// The number of zero bytes that follow this DRBD packet as its data.
     pub payload_bytes: usize,
 }
 

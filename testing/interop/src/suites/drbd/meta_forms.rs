@@ -10,12 +10,12 @@ use super::testbed::{Implementation, PairNode, Testbed};
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
 
-/// The placement of external metadata.
+/// Where a test puts DRBD's external metadata: on a dedicated device, or in a slot of a shared one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Form {
-    /// A dedicated device (`flexible-meta-disk`).
+    /// The DRBD metadata has a device of its own (`flexible-meta-disk`).
     Flexible,
-    /// The metadata is in the second 128 MiB slot of a shared metadata device.
+    /// The DRBD metadata is in the second 128 MiB slot of a shared metadata device.
     Slot,
 }
 

@@ -20,7 +20,8 @@ fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
     all
 }
 
-/// Makes one random system call, and returns its name and result.
+/// Makes one random file system call, on a path below `root` or on the descriptor `open`, and returns the
+/// call's name and result. Tests use it to compare the simulated disk with a real file system.
 fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String>) {
     fn describe<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
         (name, result.map(|value| format!("{value:?}")))

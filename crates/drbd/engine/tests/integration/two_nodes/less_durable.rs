@@ -16,7 +16,7 @@ fn change(pair: &mut Pair, options: DiskOptions) {
     pair.written.clear();
 }
 
-/// Counts the activity log transactions that node 0 has written.
+/// Counts the activity log transactions that the first of the test's two DRBD nodes has written.
 fn transactions(pair: &Pair) -> usize {
     let steps = pair.written.iter().filter(|(n, _)| *n == 0).flat_map(|(_, steps)| steps);
     let is_log = |block: &MetaBlock| matches!(block, MetaBlock::ActivityLog(_));

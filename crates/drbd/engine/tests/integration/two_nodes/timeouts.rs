@@ -9,7 +9,8 @@ use units::SectorRange;
 
 use crate::two_nodes::pair::Pair;
 
-/// Returns a pair in sync whose node 0 has switched to `options`.
+/// Returns two simulated DRBD nodes that are connected and in sync. The first (node 0) has switched to the
+/// net options `options`.
 pub fn with_options(seed: u64, options: NetOptions) -> Pair {
     let mut pair = Pair::in_sync(seed);
     settle(&mut pair);
@@ -38,7 +39,8 @@ pub fn logged(pair: &Pair, text: &str) -> bool {
     pair.log.iter().any(|line| line.contains(text))
 }
 
-/// Runs both nodes, and returns the milliseconds until node 0 drops the connection, or `None` after `ms_max`.
+/// Runs both simulated DRBD nodes, and returns the milliseconds until the first one drops the connection, or
+/// `None` if it is still connected after `ms_max`.
 fn ms_until_lost(pair: &mut Pair, ms_max: u64) -> Option<u64> {
     let begun = pair.now();
     while pair.now().since(begun).as_millis() < u128::from(ms_max) {

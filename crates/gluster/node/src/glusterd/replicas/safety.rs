@@ -10,9 +10,10 @@ use super::Inspection;
 pub enum Presence {
     /// The brick's server has replied with the brick's heal state.
     Inspected(Inspection),
-    /// The server is up but `glusterd` is not, so the brick may still be serving clients.
+    /// The brick's server is up but its `glusterd` is not. The brick's heal state is unknown, and it may
+    /// still be serving clients.
     Unmanaged,
-    /// The server is unreachable, or its disk cannot be read.
+    /// The brick's heal state is unknown, because its server is unreachable or its disk cannot be read.
     Lost,
 }
 
@@ -25,12 +26,13 @@ pub struct Replica<'a> {
     pub presence: Presence,
 }
 
-/// Why a replica set must not be changed now.
+/// Why adding or removing bricks of a replica set now could lose an acknowledged write.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Hazard {
     /// The explanation for the administrator.
     pub reason: String,
-    /// Self-heal can resolve the problem without another brick being started.
+    /// Whether self-heal alone can make the change to the replica set safe, without another brick being
+    /// started.
     pub may_heal: bool,
 }
 
@@ -114,10 +116,11 @@ fn combine(hazards: &[Hazard]) -> Hazard {
     Hazard { reason: reasons.join("; "), may_heal: hazards.iter().any(|hazard| hazard.may_heal) }
 }
 
-/// Allows a removal if a data brick remains that is in service and that no brick blames.
+/// Checks that the bricks `leaving` can be removed from a replica set: a brick must remain that is no
+/// arbiter, is in service, and is not blamed by any brick's AFR changelog.
 ///
 /// # Errors
-/// The defect of each remaining brick.
+/// Why each remaining brick does not qualify.
 pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) -> Result<(), Hazard> {
     if set.iter().all(Replica::is_empty) {
         return Ok(());

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use xml_escape::{Style, escape};
 
-/// The average character width of the proportional font, in hundredths of a pixel.
+/// The average character width of the proportional font in the SVG topology diagram, in hundredths of a
+/// pixel.
 const LETTER_CENTIPIXELS: i32 = 760;
 
 /// The average character width of the bold font, in hundredths of a pixel.

@@ -82,7 +82,8 @@ fn load(firewall: &mut Firewall, document: &Document) {
     }
 }
 
-/// Parses a rule's options. Returns `None` for a rule without a verdict, such as one that only logs.
+/// Parses the options of an iptables rule into its match conditions and its verdict on matching packets.
+/// Returns `None` for a rule without a verdict, such as one that only logs.
 fn rule(words: &[&str]) -> Option<(Vec<Condition>, Verdict)> {
     let (mut conditions, mut target) = (Vec::new(), None);
     for option in words.chunk_by(|word, next| *word == "!" || !(next.starts_with('-') || *next == "!")) {
