@@ -1,7 +1,7 @@
 //! POSIX ACLs: their xattr encoding, their relation to the mode bits, and inheritance.
 
 use rustix::io::Errno;
-use zerocopy::big_endian::{U16, U32};
+use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::error::{Abort, Attempt};
