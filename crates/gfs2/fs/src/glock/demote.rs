@@ -5,6 +5,7 @@ use std::thread::Scope;
 
 use super::cluster::LockModule;
 use super::name::{LockKind, LockMode, LockName};
+use super::table::GlockTable;
 use super::table::demote::{DemotePlan, Demotion};
 use crate::error::Error;
 use crate::file_system::{FileSystem, WITHDRAW_POLL_INTERVAL};
@@ -66,6 +67,7 @@ impl FileSystem {
                     scope.spawn(move || drop(self.sync_quotas_of(&[id])));
                 }
             }
+            self.core()?.glocks.iter_mut().for_each(GlockTable::end_demotions);
             self.cluster.notify();
         }
         Ok(())
@@ -117,7 +119,14 @@ impl FileSystem {
     /// Releases all glocks and the journal lock on unmount. No operation may follow.
     pub(crate) fn release_all_glocks(&self) -> Result<(), Error> {
         let Some(locks) = self.cluster.lock_module() else { return Ok(()) };
-        let glocks = self.core()?.glocks.take().unwrap_or_default();
+        let mut core: MutexGuard<'_, Core> = self.core()?;
+        // The lock manager refuses a second request for a lock while the demote worker's request is pending.
+        while core.glocks.as_ref().is_some_and(GlockTable::is_demoting) {
+            self.check_not_withdrawn()?;
+            core = self.cluster.wait(core, WITHDRAW_POLL_INTERVAL);
+        }
+        let glocks: GlockTable = core.glocks.take().unwrap_or_default();
+        drop(core);
         self.cluster.notify();
         let journal = self.journal_writer.jid().map(LockName::journal);
         for name in glocks.into_names().chain(journal) {

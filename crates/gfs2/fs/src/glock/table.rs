@@ -102,6 +102,8 @@ pub(crate) struct GlockTable {
     /// Number of threads waiting for a glock to change, excluding the demote worker, which waits on
     /// `demote_requests`.
     waiters: u32,
+    /// The demote worker is carrying out demotions, so it may have a request pending at the lock manager.
+    is_demoting: bool,
     /// Inodes that the kernel has forgotten, oldest first. It may have looked some of them up again since.
     idle_inodes: VecDeque<u64>,
     /// For each inode, the number of open files through which its pages may be modified by a mapping.

@@ -89,6 +89,19 @@ fn close_and_fsck(disk: &Disk, nodes: impl IntoIterator<Item = Node>) {
 }
 
 #[test]
+fn an_unmount_waits_for_a_demotion_in_progress() {
+    let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
+    let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
+    let file = first.make(first.root, "file", FileType::Regular).unwrap();
+    assert_eq!(second.fs.lookup(second.root, b"file").unwrap(), file);
+    first.fs.write(file.ino, 0, b"text").unwrap();
+    manager.state.lock().unwrap().slow = Some(1);
+    assert_eq!(second.content(file.ino), b"text");
+    manager.state.lock().unwrap().slow = None;
+    close_and_fsck(&disk, [first, second]);
+}
+
+#[test]
 fn changes_are_visible_on_the_other_node() {
     let (manager, disk) = (Arc::new(LockManager::default()), Disk::image("dlm-fresh"));
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));

@@ -90,7 +90,18 @@ impl GlockTable {
             }
             waits
         });
+        self.is_demoting = !plan.demotions.is_empty();
         plan
+    }
+
+    /// Records that the demotions of the latest [`DemotePlan`] are complete.
+    pub(in crate::glock) fn end_demotions(&mut self) {
+        self.is_demoting = false;
+    }
+
+    /// Whether demotions of the latest [`DemotePlan`] are still in progress.
+    pub(in crate::glock) fn is_demoting(&self) -> bool {
+        self.is_demoting
     }
 
     /// Queues the glocks of the oldest idle inodes for release, as if another node had requested them.

@@ -24,6 +24,8 @@ pub struct State {
     pub failed: BTreeSet<usize>,
     /// A node that fails as soon as the recovering thread requests an inode glock.
     pub fails_during_recovery: Option<usize>,
+    /// A node whose requests take effect at once, but return only after a delay.
+    pub slow: Option<usize>,
     /// Requests in progress. A lock manager accepts only one at a time for each node and lock.
     pending: BTreeSet<(usize, LockName)>,
 }
@@ -84,7 +86,11 @@ impl LockModule for LockClient {
             self.0.state.lock().unwrap().pending.insert(request),
             "{request:?} while another request for the lock is pending"
         );
+        let is_slow = self.0.state.lock().unwrap().slow == Some(self.1);
         let done = self.execute(name, mode, waits);
+        if is_slow {
+            std::thread::sleep(Duration::from_millis(300));
+        }
         self.0.state.lock().unwrap().pending.remove(&request);
         done
     }
