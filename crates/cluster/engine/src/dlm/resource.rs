@@ -285,6 +285,7 @@ impl LockQueues {
         }
         self.is_lvb_invalid |= is_lost;
         if std::mem::take(&mut self.is_remastered) {
+            self.order_recovered_conversions();
             // A lock that was granted with `VALNOTVALID` holds an outdated copy.
             let excludes_writers = |lock: &Lock| lock.granted > Some(Mode::Cr) && !lock.is_lvb_invalid;
             let with_lvb =
@@ -297,6 +298,24 @@ impl LockQueues {
             }
         }
         self.grant_pending(out);
+    }
+
+    /// Puts each queued conversion behind the converting locks whose granted modes block it. Recovery rebuilds the
+    /// queue in the order in which the nodes report their locks. Conversions are granted in queue order, so one that
+    /// waits for a lock behind it would wait for ever.
+    fn order_recovered_conversions(&mut self) {
+        let blocks = |holder: &Lock, waiter: &Lock| {
+            let modes: Option<(Mode, Mode)> = holder.granted.zip(waiter.requested);
+            holder.id != waiter.id
+                && modes.is_some_and(|(granted, wanted)| !granted.is_compatible_with(wanted))
+        };
+        for next in 0..self.converting.len() {
+            let rest: &mut [Lock] = &mut self.converting[next..];
+            if let Some(at) = rest.iter().position(|waiter| !rest.iter().any(|holder| blocks(holder, waiter)))
+            {
+                rest[..=at].rotate_right(1);
+            }
+        }
     }
 
     fn take(&mut self, id: LockId) -> Option<Lock> {

@@ -403,6 +403,44 @@ impl Cluster {
     }
 }
 
+/// The new master may learn of a conversion before it learns of the conversion that must be granted first.
+#[test]
+fn conversions_do_not_deadlock_after_their_master_has_failed() {
+    for (first, second) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
+        let mut cluster = Cluster::new(4);
+        let reader = 6 - first - second;
+        let mut run = |node: usize, operation: &dyn Fn(&mut Lockspace, u32, &mut Vec<Effect>)| {
+            let mut out = Vec::new();
+            let lock = cluster.nodes[node].local_lock_ids().next().unwrap_or(0);
+            operation(&mut cluster.nodes[node], lock, &mut out);
+            cluster.take(node, out);
+            while cluster.deliver(0) {}
+        };
+        for (node, mode) in [(0, Mode::Nl), (reader, Mode::Pr), (first, Mode::Pr), (second, Mode::Nl)] {
+            run(node, &|ours, _, out| {
+                assert!(ours.request(b"a", mode, Flags::default(), true, 0, out).is_ok())
+            });
+        }
+        for node in [first, second] {
+            run(node, &|ours, lock, out| {
+                assert!(ours.convert(lock, Mode::Ex, Flags::default(), [0; LVB_BYTES], 0, out).is_ok())
+            });
+        }
+        cluster.lose(0);
+        cluster.recover();
+        let (lock, mut out) = (cluster.nodes[reader].local_lock_ids().next().unwrap(), Vec::new());
+        assert!(cluster.nodes[reader].unlock(lock, Flags::default(), [0; LVB_BYTES], 0, &mut out).is_ok());
+        cluster.take(reader, out);
+        while cluster.deliver(0) {}
+        let lock = cluster.nodes[first].local_lock_ids().next().unwrap();
+        assert_eq!(
+            cluster.nodes[first].lock(lock).unwrap().granted,
+            Some(Mode::Ex),
+            "{first} before {second}"
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 

@@ -64,7 +64,7 @@ fn scripted_cases_give_the_expected_callbacks() {
             "Granted, Granted, Granted, Queued 2!Ex, Queued, Unlocked +1 1!Pr",
         ),
         ("1 PR, 2 EX, 3 PRh, 1>NL, 2x", "Granted, Queued 1!Ex, Queued, Granted +3 3!Ex, Cancelled"),
-        ("1 EX, 1>PR, 1x, 1-, 1-", "Granted, Granted, Nothing, Unlocked, Nothing"),
+        ("1 EX, 1>PR, 1x, 1-, 1-", "Granted, Granted, NoOp, Unlocked, NoOp"),
     ] {
         assert_eq!(play(script), expected, "{script}");
     }
