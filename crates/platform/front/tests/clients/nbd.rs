@@ -189,7 +189,7 @@ fn fio_verifies_what_it_wrote() {
         "--iodepth=32",
         "--size=32m",
     ];
-    let verify = ["--verify=crc32c", "--do_verify=1", "--verify_fatal=1"];
+    let verify = ["--verify=crc32c", "--do_verify=1", "--verify_fatal=1", "--verify_state_save=0"];
     run("fio", &[&job[..], &verify[..]].concat()).unwrap();
 }
 
