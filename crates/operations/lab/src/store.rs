@@ -84,7 +84,20 @@ pub enum Request {
 
 /// The reply of the daemon that serves the lab's volumes. `Ok(false)` means that a compare-and-swap of a byte
 /// found another value.
-pub type Reply = std::result::Result<bool, String>;
+pub type Reply = std::result::Result<bool, RequestError>;
+
+/// Why the daemon that serves the lab's volumes could not carry out a request. It is sent as a plain string,
+/// the message for the user.
+#[derive(Debug, Deserialize, Serialize, thiserror::Error)]
+#[error("{0}")]
+#[serde(transparent)]
+pub struct RequestError(String);
+
+impl From<Error> for RequestError {
+    fn from(error: Error) -> Self {
+        Self(error.to_string())
+    }
+}
 
 fn process_file(lab: &Lab) -> PathBuf {
     lab.run_dir().join("store.json")

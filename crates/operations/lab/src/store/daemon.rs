@@ -11,7 +11,7 @@ use super::files::Volumes;
 use super::parked::Parked;
 use super::supervisor::{Descriptors, ExitPipe};
 use super::watch::DiskWatcher;
-use super::{Request, fuse_server};
+use super::{Reply, Request, RequestError, fuse_server};
 use crate::error::{Context, Error, Result};
 use crate::layout::Lab;
 use crate::process::Process;
@@ -82,7 +82,8 @@ impl Worker {
     }
 
     fn listen(self: &Arc<Self>, server: &Server) -> Result<Infallible> {
-        let handler = |_: Peer, request: Request| self.handle(request).map_err(|error| error.to_string());
+        let handler =
+            |_: Peer, request: Request| -> Reply { self.handle(request).map_err(RequestError::from) };
         server.serve(handler).context(|| "serve the store's socket".into())?;
         Err(Error::refused("the store's socket is closed"))
     }
