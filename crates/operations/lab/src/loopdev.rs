@@ -20,6 +20,51 @@ const BIND_ATTEMPTS_MAX: u32 = 64;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct LoopDevice(pub u32);
 
+/// One binding of a loop device to a backing file.
+///
+/// A device with `LO_FLAGS_AUTOCLEAR` is unbound on its last close, and any process of the host may then bind the
+/// same number. The kernel's disk sequence number tells the two bindings apart.
+#[derive(Clone, Copy, Debug)]
+pub struct Binding {
+    device: LoopDevice,
+    /// `None` before Linux 5.15, which has no sequence numbers.
+    sequence: Option<u64>,
+}
+
+impl Binding {
+    /// Identifies the device's current binding.
+    pub fn of(device: LoopDevice) -> Self {
+        Self { device, sequence: device.sequence() }
+    }
+
+    pub fn device(self) -> LoopDevice {
+        self.device
+    }
+
+    /// Unbinds the device as [`LoopDevice::unbind`] does, unless this binding has ended already.
+    pub fn release(self, timeout: Duration) -> io::Result<()> {
+        let is_current = || self.device.sequence() == self.sequence;
+        let Some(bound_to) = self.device.backing_file().filter(|_| is_current()) else { return Ok(()) };
+        // An open device cannot be rebound, so the second check stays valid until the ioctl.
+        let cleared: io::Result<()> = self
+            .device
+            .open(false)
+            .and_then(|node| if is_current() { loop_ioctl::clear(&node) } else { Ok(()) });
+        match cleared {
+            Err(error) if error.raw_os_error() != Some(libc::ENXIO) => return Err(error),
+            _ => {}
+        }
+        let deadline: Instant = Instant::now() + timeout;
+        while is_current() && self.device.backing_file().as_ref() == Some(&bound_to) {
+            if Instant::now() > deadline {
+                return Err(io::Error::from(io::ErrorKind::ResourceBusy));
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        Ok(())
+    }
+}
+
 /// A partition that the kernel currently has on a device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct KernelPartition {
@@ -88,6 +133,11 @@ impl LoopDevice {
         Some(PathBuf::from(path.trim_end_matches('\n')))
     }
 
+    /// Returns the kernel's disk sequence number, which changes whenever the device is bound or unbound.
+    fn sequence(self) -> Option<u64> {
+        fs::read_to_string(self.sysfs().join("diskseq")).ok()?.trim().parse().ok()
+    }
+
     /// Returns the `st_dev` of the file system that holds the backing file.
     pub fn backing_device(self) -> io::Result<u64> {
         Ok(loop_ioctl::status(&self.open(false)?)?.lo_device)
@@ -124,20 +174,7 @@ impl LoopDevice {
     /// # Errors
     /// `ResourceBusy` if it is still open after the timeout. It is then unbound on its last close.
     pub fn unbind(self, timeout: Duration) -> io::Result<()> {
-        let bound_to = self.backing_file();
-        if bound_to.is_none() {
-            return Ok(());
-        }
-        self.unbind_lazily()?;
-        let deadline = Instant::now() + timeout;
-        // A different backing file means that our binding is gone and the number was reused.
-        while self.backing_file() == bound_to {
-            if Instant::now() > deadline {
-                return Err(io::Error::from(io::ErrorKind::ResourceBusy));
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        Ok(())
+        Binding::of(self).release(timeout)
     }
 
     /// Marks the device to be unbound on its last close, without waiting.
@@ -197,4 +234,26 @@ fn device_number(path: &Path) -> io::Result<(u32, u32)> {
     let text = fs::read_to_string(path)?;
     let numbers = text.trim().split_once(':').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     numbers.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {text:?}", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ended_binding_leaves_the_next_user_of_its_number_alone() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 20).unwrap();
+        let Ok(device) = LoopDevice::bind(&file, false) else {
+            return eprintln!(
+                "skip an_ended_binding_leaves_the_next_user_of_its_number_alone: no loop devices"
+            );
+        };
+        let current = Binding::of(device);
+        let ended = Binding { sequence: Some(0), ..current };
+        ended.release(Duration::from_secs(10)).unwrap();
+        let survived = device.backing_file().is_some();
+        current.release(Duration::from_secs(10)).unwrap();
+        assert!(survived);
+    }
 }

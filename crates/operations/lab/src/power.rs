@@ -19,7 +19,7 @@ use crate::fault::server::Crash;
 use crate::incarnation::{Incarnation, Status};
 use crate::layout::{Lab, LabLock};
 use crate::link_emulation;
-use crate::loopdev::LoopDevice;
+use crate::loopdev::{Binding, LoopDevice};
 use crate::state::{Records, Server};
 use crate::store;
 use block::mountinfo::{self, Mount};
@@ -114,7 +114,7 @@ pub fn clean_up(lab: &Lab, server: &Server, records: &Records) -> Result<()> {
 /// files, and FUSE connections.
 #[derive(Debug)]
 pub struct Leftovers {
-    loops: Vec<LoopDevice>,
+    loops: Vec<Binding>,
     fuse_minors: BTreeSet<u32>,
 }
 
@@ -131,8 +131,10 @@ impl Leftovers {
             .collect();
         let loops = LoopDevice::bound()
             .into_iter()
-            .map(|(device, _)| device)
-            .filter(|device| device.backing_device().is_ok_and(|backing| devices.contains(&backing)))
+            .map(|(device, _)| Binding::of(device))
+            .filter(|binding| {
+                binding.device().backing_device().is_ok_and(|backing| devices.contains(&backing))
+            })
             .collect();
         let fuse_minors = mounts.iter().filter(|m| m.kind.starts_with("fuse")).map(|m| m.device.1).collect();
         Self { loops, fuse_minors }
@@ -154,11 +156,11 @@ impl Leftovers {
 
     /// Unbinds the loop devices that a stopped lab server left behind. Fails if one stays open.
     pub fn clear(&self) -> Result<()> {
-        for device in &self.loops {
-            device.unbind(KILL_TIMEOUT).map_err(|error| {
+        for binding in &self.loops {
+            binding.release(KILL_TIMEOUT).map_err(|error| {
                 Error::refused(format!(
                     "{} of the stopped server is still in use: {error}",
-                    device.node().display()
+                    binding.device().node().display()
                 ))
             })?;
         }
