@@ -29,18 +29,14 @@ const SECTOR_BYTES: u32 = 512;
 
 /// One volume of a resource (`struct drbd_device`).
 ///
-/// It only groups the parts. Each part has private fields and states its own invariants.
+/// It owns the volume's identity, state and size, and groups the parts. Each part has private fields and
+/// states its own invariants.
 #[derive(Debug)]
 pub struct Device {
-    /// The volume number within the resource.
-    pub volume: u16,
-    /// The N in /dev/drbdN.
-    pub minor: u32,
-    /// The device's roles, connection state and disk states. Roles and disk states change only through
-    /// `Resource::transition`, which performs the side effects.
-    pub state: State,
-    /// The device size, or 0 while it is unknown.
-    pub size_sectors: u64,
+    volume: u16,
+    minor: u32,
+    state: State,
+    size_sectors: u64,
     /// The counters for /proc/drbd.
     pub counters: Counters,
 
@@ -72,12 +68,12 @@ pub struct Device {
 }
 
 impl Device {
-    /// Creates a device that is Diskless, Secondary and StandAlone.
-    pub fn new(volume: u16, minor: u32) -> Self {
+    /// Creates a device that is Diskless and Secondary. `conn` is the state of its resource's connection.
+    pub fn new(volume: u16, minor: u32, conn: C) -> Self {
         Self {
             volume,
             minor,
-            state: State::NEW,
+            state: State { conn, ..State::NEW },
             size_sectors: 0,
             counters: Counters::default(),
             disk: None,
@@ -99,6 +95,44 @@ impl Device {
             verify_range: VerifyRange::WHOLE_DEVICE,
             load: ApplicationLoad::default(),
         }
+    }
+
+    /// Returns the volume number within the resource.
+    pub fn volume(&self) -> u16 {
+        self.volume
+    }
+
+    /// Returns the N in /dev/drbdN.
+    pub fn minor(&self) -> u32 {
+        self.minor
+    }
+
+    /// Returns the device's roles, connection state and disk states.
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    /// Records the outcome of a state change. Only `Resource::transition` may call this, because it performs
+    /// the side effects that every change requires.
+    pub fn enter_state(&mut self, state: State) {
+        self.state = state;
+    }
+
+    /// Records whether a fencing policy applies. It must be true exactly while a disk is attached whose
+    /// `fencing` option is not `dont-care`.
+    pub fn set_fences(&mut self, fences: bool) {
+        self.state.fences = fences;
+    }
+
+    /// Returns the device size, or 0 while it is unknown.
+    pub fn size_sectors(&self) -> u64 {
+        self.size_sectors
+    }
+
+    /// Sets the size against which all new requests are checked. The caller must see to it that an attached
+    /// disk's bitmap covers that size, and that the driver is told.
+    pub fn set_size(&mut self, sectors: u64) {
+        self.size_sectors = sectors;
     }
 
     /// Whether a disk is attached and its state is Inconsistent or better.

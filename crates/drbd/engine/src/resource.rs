@@ -129,8 +129,7 @@ impl Resource {
         if self.devices.contains_key(&volume) {
             return false;
         }
-        let mut device = Device::new(volume, minor);
-        device.state.conn = self.connection.state;
+        let device: Device = Device::new(volume, minor, self.connection.state());
         self.devices.insert(volume, device);
         true
     }
@@ -139,7 +138,7 @@ impl Resource {
     /// requests in flight.
     pub fn remove_volume(&mut self, volume: u16) -> bool {
         let is_removable = self.devices.get(&volume).is_some_and(|device| {
-            device.state.role == Role::Secondary && device.disk.is_none() && device.leftovers().is_none()
+            device.state().role == Role::Secondary && device.disk.is_none() && device.leftovers().is_none()
         });
         if is_removable {
             self.devices.remove(&volume);
@@ -224,7 +223,7 @@ impl Resource {
     /// Whether the connection or any volume is still in the initial state exchange (`WFReportParams`).
     pub(crate) fn is_exchanging_state(&self) -> bool {
         self.connection.is_exchanging_state()
-            || self.devices.values().any(|d| d.state.conn == C::WFReportParams)
+            || self.devices.values().any(|d| d.state().conn == C::WFReportParams)
     }
 
     pub(crate) fn volumes(&self) -> Vec<u16> {
@@ -237,7 +236,7 @@ impl Resource {
 
     /// Returns a volume's state, or `None` if the volume does not exist.
     pub fn state(&self, volume: u16) -> Option<State> {
-        self.devices.get(&volume).map(|device| device.state)
+        self.devices.get(&volume).map(|device| device.state())
     }
 
     /// Describes a lock, socket or request that is still outstanding. Tests use it to check that an idle
@@ -249,7 +248,7 @@ impl Resource {
             (!self.frozen.is_empty(), "frozen writes"),
             (!self.durable_waiters.is_empty(), "work that waits for a superblock write"),
         ];
-        let of_device = |d: &Device| d.leftovers().map(|what| format!("volume {}: {what}", d.volume));
+        let of_device = |d: &Device| d.leftovers().map(|what| format!("volume {}: {what}", d.volume()));
         kinds
             .into_iter()
             .find_map(|(is_left, what)| is_left.then(|| what.to_owned()))
@@ -259,7 +258,7 @@ impl Resource {
     /// Whether the resource may be removed: it is Secondary, StandAlone and has no disk.
     pub fn is_unconfigured(&self) -> bool {
         self.role() == Role::Secondary
-            && self.connection.state == C::StandAlone
+            && self.connection.state() == C::StandAlone
             && self.devices.values().all(|d| d.disk.is_none())
     }
 

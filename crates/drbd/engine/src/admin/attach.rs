@@ -36,7 +36,7 @@ fn al_slots(requested: u32, al: AlSize) -> u16 {
 /// Returns the device size for a disk that is being attached, or the reason to refuse it (`drbd_adm_attach`).
 fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Result<u64, Refusal> {
     let (own, known) = (found.layout.usable_sectors, found.superblock.la_size_sectors);
-    if own < options.size_sectors || own < device.size_sectors {
+    if own < options.size_sectors || own < device.size_sectors() {
         return Err(refused(code::DISK_TOO_SMALL));
     }
     let size = new_size(own, device.peer_disk.sectors(), known, options.size_sectors);
@@ -57,7 +57,7 @@ fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Res
 impl Resource {
     /// Attaches a disk whose metadata the driver has read.
     pub(crate) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
-        let connected = self.connection.state >= C::Connected;
+        let connected = self.connection.state() >= C::Connected;
         let Some(device) = self.devices.get_mut(&volume) else { return };
         if device.disk.is_some() || device.resize.is_active() {
             return self.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
@@ -73,8 +73,8 @@ impl Resource {
             device.resize.resync_after_negotiation();
         }
         let own_generation = found.superblock.uuids[0];
-        if device.state.role == Role::Primary
-            && device.state.pdsk != D::UpToDate
+        if device.state().role == Role::Primary
+            && device.state().pdsk != D::UpToDate
             && !device.exposed.is_covered_by(own_generation)
         {
             return self.reply(ticket, Err(refused(code::DATA_NOT_CURRENT)));
@@ -83,7 +83,7 @@ impl Resource {
         // from the peer's.
         let was_primary = flags.has(MetaFlags::PRIMARY_IND) || flags.has(MetaFlags::CRASHED_PRIMARY);
         // This Primary did not crash: its I/O was suspended until the disk came back.
-        let was_suspended = device.state.role == Role::Primary && self.suspended.no_data;
+        let was_suspended = device.state().role == Role::Primary && self.suspended.no_data;
         let mut bitmap = found.bitmap.resized(size);
         if flags.has(MetaFlags::FULL_SYNC) || (was_primary && flags.has(MetaFlags::AL_DISABLED)) {
             bitmap.set_all();
@@ -105,7 +105,7 @@ impl Resource {
             (true, false) => D::Outdated,
             (false, _) => D::Inconsistent,
         };
-        let pdsk = if flags.has(MetaFlags::PEER_OUT_DATED) { D::Outdated } else { device.state.pdsk };
+        let pdsk = if flags.has(MetaFlags::PEER_OUT_DATED) { D::Outdated } else { device.state().pdsk };
         // Consistent data counts as UpToDate if the peer is outdated, or if there is no fencing policy.
         if decided == D::Consistent && (pdsk == D::Outdated || options.fencing == DONT_CARE) {
             decided = D::UpToDate;
@@ -137,14 +137,14 @@ impl Resource {
             sync: SuperblockSync::dirty(),
             superblock,
         });
-        device.state.fences = device.fencing() != DONT_CARE;
-        let role = device.state.role;
+        device.set_fences(device.fencing() != DONT_CARE);
+        let role = device.state().role;
         if let Some(disk) = &mut device.disk {
             let current = disk.uuids.current();
             disk.uuids.set_current(current, role);
         }
-        let minor = device.minor;
-        let state = device.state;
+        let minor = device.minor();
+        let state = device.state();
         self.transition(volume, State { disk: D::Attaching, ..state });
         if marked_kib != 0 {
             self.ctx.info(format_args!(
@@ -162,7 +162,7 @@ impl Resource {
             vec![MetaStep::Flush, MetaStep::Write(blocks), MetaStep::Flush],
         );
         self.set_size(volume, size);
-        let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
         if let Some(device) = self.devices.get_mut(&volume) {
             device.uuid_exchange.disk_attached();
         }
@@ -180,7 +180,7 @@ impl Resource {
     /// diskless, its peer performed its I/O and may have generated a UUID that this node never learned of.
     fn new_uuid_if_disconnected(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
-        let state = device.state;
+        let state = device.state();
         let needs_another = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
         let alone = state.conn < C::Connected && state.disk == D::UpToDate;
         if state.role == Role::Primary && alone && needs_another {

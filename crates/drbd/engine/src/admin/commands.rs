@@ -26,8 +26,9 @@ impl Resource {
                 if let Some(device) = self.devices.get_mut(&volume)
                     && let Some(disk) = &mut device.disk
                 {
-                    device.state.fences = options.fencing != DONT_CARE;
+                    let fences: bool = options.fencing != DONT_CARE;
                     disk.options = options;
+                    device.set_fences(fences);
                     return self.reply(ticket, Ok(Vec::new()));
                 }
                 self.reply(ticket, Err(refused(code::IS_DISKLESS)));

@@ -28,7 +28,7 @@ impl Resource {
         if device.disk.is_none() {
             return self.reply(ticket, Ok(Vec::new()));
         }
-        let is_connected = self.connection.is_open() && device.state.conn >= C::Connected;
+        let is_connected = self.connection.is_open() && device.state().conn >= C::Connected;
         if let Err(error_code) = self.check_detach(volume) {
             return self.reply(ticket, Err(refused(error_code)));
         }
@@ -55,7 +55,7 @@ impl Resource {
     }
 
     fn check_detach(&self, volume: u16) -> Result<(), i32> {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return Ok(()) };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return Ok(()) };
         let next = State::sanitized(State { disk: D::Diskless, ..os });
         os.check(next, self.primaries(), self.connection.is_exchanging_state())
     }

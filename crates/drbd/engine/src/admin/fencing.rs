@@ -53,18 +53,19 @@ impl Resource {
     /// Returns the strictest `fencing` policy among the volumes whose disk is Consistent or better, or `None`
     /// if there is no such volume.
     fn highest_fencing(&self) -> Option<u32> {
-        let consistent = self.devices.values().filter(|d| d.disk.is_some() && d.state.disk >= D::Consistent);
+        let consistent =
+            self.devices.values().filter(|d| d.disk.is_some() && d.state().disk >= D::Consistent);
         consistent.map(Device::fencing).max()
     }
 
     fn is_peer_outdated(&self) -> bool {
-        self.devices.values().all(|d| d.state.pdsk <= D::Outdated)
+        self.devices.values().all(|d| d.state().pdsk <= D::Outdated)
     }
 
     /// Runs `fence-peer` if this node is Primary and the lost peer's disk state is unknown
     /// (`conn_disconnect`).
     pub(crate) fn fence_lost_peer(&mut self) {
-        let unknown = self.devices.values().any(|d| d.state.pdsk >= D::DUnknown);
+        let unknown = self.devices.values().any(|d| d.state().pdsk >= D::DUnknown);
         if self.role() != Role::Primary || !unknown {
             return;
         }
@@ -125,7 +126,7 @@ impl Resource {
     /// peer is now outdated.
     fn apply_fence_status(&mut self, status: u8, connect_count: u64) -> bool {
         let is_stonith = self.highest_fencing() == Some(STONITH);
-        let is_current = self.devices.values().any(|d| d.state.disk == D::UpToDate);
+        let is_current = self.devices.values().any(|d| d.state().disk == D::UpToDate);
         let outdate = |state: State| State { pdsk: D::Outdated, ..state };
         type Change = fn(State) -> State;
         let (text, change): (_, Change) = match status {
@@ -161,7 +162,7 @@ impl Resource {
         self.ctx.info(format_args!("fence-peer helper returned {status} ({text})"));
         if self.connection.connect_count() != connect_count {
             self.ctx.info("Ignoring fence-peer exit code");
-        } else if self.connection.state < C::WFReportParams {
+        } else if self.connection.state() < C::WFReportParams {
             self.change_all_volumes(change);
         }
         self.is_peer_outdated()
@@ -171,7 +172,7 @@ impl Resource {
     fn change_all_volumes(&mut self, change: fn(State) -> State) {
         let primaries = self.primaries();
         let wanted: Vec<_> =
-            self.devices.iter().map(|(&v, d)| (v, d.state, State::sanitized(change(d.state)))).collect();
+            self.devices.iter().map(|(&v, d)| (v, d.state(), State::sanitized(change(d.state())))).collect();
         let refusal = wanted.iter().find_map(|&(_, os, ns)| os.check(ns, primaries, false).err());
         if let Some(error_code) = refusal {
             let text = format!("State change failed: ({error_code})");
@@ -185,7 +186,8 @@ impl Resource {
     /// Runs `unfence-peer` on the sync source after a resync, once all volumes are UpToDate on both nodes.
     pub(crate) fn unfence_if_in_sync(&mut self, volume: u16) {
         let fenced = self.devices.get(&volume).is_some_and(|d| d.fencing() != DONT_CARE);
-        let equal = self.devices.values().all(|d| d.state.disk == D::UpToDate && d.state.pdsk == D::UpToDate);
+        let equal =
+            self.devices.values().all(|d| d.state().disk == D::UpToDate && d.state().pdsk == D::UpToDate);
         if fenced && equal {
             self.call_handler_then(Handler::UnfencePeer, None, Continuation::Nothing);
         }
@@ -194,7 +196,7 @@ impl Resource {
     /// Handles the `outdate` command. It has no effect while Connected, because the data is as current as the
     /// peer's.
     pub(crate) fn outdate(&mut self, ticket: CommandId, volume: u16) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         if os.disk == D::Inconsistent {
             // Upstream refuses this only while disconnected. While connected, the Inconsistent disk would
             // become UpToDate.

@@ -25,7 +25,7 @@ impl Resource {
         after: Continuation,
     ) -> Option<HandlerRun> {
         let subject = match volume {
-            Some(volume) => Subject::Minor(self.devices.get(&volume)?.minor),
+            Some(volume) => Subject::Minor(self.devices.get(&volume)?.minor()),
             None => Subject::Resource(self.name.clone()),
         };
         let Some(run) = self.handlers.start(Running { handler, subject: subject.clone(), after }) else {

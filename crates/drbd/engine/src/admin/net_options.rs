@@ -68,7 +68,7 @@ impl Resource {
         if agreed_upon && self.connection.is_open() && self.connection.agreed().protocol < PROTOCOL_UPDATE {
             return Some(code::NEED_APV_100);
         }
-        let runs = |states: &[C]| self.devices.values().any(|d| states.contains(&d.state.conn));
+        let runs = |states: &[C]| self.devices.values().any(|d| states.contains(&d.state().conn));
         let syncs = [C::SyncSource, C::SyncTarget, C::PausedSyncS, C::PausedSyncT];
         if old.csums_alg != new.csums_alg && runs(&syncs) {
             return Some(code::CSUMS_RESYNC_RUNNING);
@@ -100,7 +100,7 @@ impl Resource {
     /// Handles `P_SYNC_PARAM`. During the handshake the peer's `verify-alg` and `csums-alg` must match. Later
     /// changes are adopted.
     pub(crate) fn sync_param_received(&mut self, volume: u16, theirs: &SyncParam) {
-        let Some(conn) = self.devices.get(&volume).map(|d| d.state.conn) else { return };
+        let Some(conn) = self.devices.get(&volume).map(|d| d.state().conn) else { return };
         let protocol = self.connection.agreed().protocol;
         let ours = self.connection.options().clone();
         let settings = [

@@ -21,12 +21,12 @@ fn highest(least: Role, roles: impl Iterator<Item = Role>) -> Role {
 impl Resource {
     /// Returns Primary if any local volume is Primary, and otherwise Secondary (`conn_highest_role`).
     pub fn role(&self) -> Role {
-        highest(Role::Secondary, self.devices.values().map(|device| device.state.role))
+        highest(Role::Secondary, self.devices.values().map(|device| device.state().role))
     }
 
     /// Returns the highest role among the peer's volumes (`conn_highest_peer`).
     pub(crate) fn peer_role(&self) -> Role {
-        highest(Role::Unknown, self.devices.values().map(|device| device.state.peer))
+        highest(Role::Unknown, self.devices.values().map(|device| device.state().peer))
     }
 
     /// Returns the resource-wide facts that a state check needs to detect two Primaries.
@@ -40,7 +40,7 @@ impl Resource {
     }
 
     pub(crate) fn promote(&mut self, promotion: Promotion) {
-        let Some(role) = self.devices.get(&promotion.volume).map(|d| d.state.role) else { return };
+        let Some(role) = self.devices.get(&promotion.volume).map(|d| d.state().role) else { return };
         if role == Role::Primary {
             return self.reply(promotion.ticket, Ok(Vec::new()));
         }
@@ -65,7 +65,7 @@ impl Resource {
     /// obstacle is that the peer is not outdated, and asks a connected peer for consent.
     pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: FenceResult) {
         let Promotion { ticket, volume, .. } = promotion;
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         let is_forced = match self.as_primary(os, promotion.force, fenced) {
             Ok((_, is_forced)) => is_forced,
             Err(code::TWO_PRIMARIES) if !promotion.is_retry => {
@@ -104,7 +104,7 @@ impl Resource {
         }
         self.promote_now(promotion, FenceResult::NotRun);
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get(&promotion.volume).filter(|d| d.state.role != Role::Primary) {
+        if let Some(device) = devices.get(&promotion.volume).filter(|d| d.state().role != Role::Primary) {
             // The promotion failed locally after all, and the peer already considers this node Primary.
             device.send_state(ctx, connection);
         }
@@ -112,7 +112,7 @@ impl Resource {
 
     /// Promotes the volume, once the peer has agreed or is not connected.
     fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: FenceResult) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         let (ns, is_forced) = match self.as_primary(os, force, fenced) {
             Ok(found) => found,
             Err(error_code) => return self.reply(ticket, Err(refused(error_code))),
@@ -125,7 +125,7 @@ impl Resource {
             self.ctx.log(Level::Warning, "Forced to consider local data as UpToDate!");
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let alone = device.state.conn < C::Connected || device.state.pdsk <= D::Failed;
+        let alone = device.state().conn < C::Connected || device.state().pdsk <= D::Failed;
         let needs_new_generation = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
         if is_forced || (alone && needs_new_generation) {
             self.new_current_generation(volume);
@@ -169,7 +169,7 @@ impl Resource {
     }
 
     pub(crate) fn demote(&mut self, ticket: CommandId, volume: u16) {
-        let Some(role) = self.devices.get(&volume).map(|d| d.state.role) else { return };
+        let Some(role) = self.devices.get(&volume).map(|d| d.state().role) else { return };
         if role != Role::Primary {
             return self.reply(ticket, Ok(Vec::new()));
         }
@@ -201,7 +201,7 @@ impl Resource {
             disk.uuids.set_current(current, Role::Secondary);
             disk.mark_dirty();
         }
-        let state = device.state;
+        let state = device.state();
         self.transition(volume, State { role: Role::Secondary, ..state });
         let Self { devices, ctx, connection, .. } = self;
         if let Some(device) = devices.get(&volume).filter(|_| connection.is_open()) {

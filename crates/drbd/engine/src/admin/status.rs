@@ -34,14 +34,14 @@ impl Device {
         counters.out_of_sync_kib = left * 4;
         let disk = self.disk.as_ref();
         DeviceStatus {
-            volume: self.volume,
-            minor: self.minor,
-            role: self.state.role,
-            peer_role: self.state.peer,
-            connection: self.state.conn,
-            disk: self.state.disk,
-            peer_disk: self.state.pdsk,
-            size_sectors: self.size_sectors,
+            volume: self.volume(),
+            minor: self.minor(),
+            role: self.state().role,
+            peer_role: self.state().peer,
+            connection: self.state().conn,
+            disk: self.state().disk,
+            peer_disk: self.state().pdsk,
+            size_sectors: self.size_sectors(),
             block_bytes: self.block_bytes(),
             backing: String::new(),
             uuids: disk.map_or([0; 4], |d| d.uuids.0),
@@ -51,12 +51,12 @@ impl Device {
                 suspended_user: suspended.user,
                 suspended_no_data: suspended.no_data,
                 suspended_fencing: suspended.fencing,
-                resync_after: self.state.aftr_isp,
-                resync_paused_by_peer: self.state.peer_isp,
-                resync_paused_by_user: self.state.user_isp,
+                resync_after: self.state().aftr_isp,
+                resync_paused_by_peer: self.state().peer_isp,
+                resync_paused_by_user: self.state().user_isp,
                 // Matches what the kernel prints for a disconnected disk that is fully out of sync.
                 al_suspended: disk.is_some()
-                    && self.state.conn < ConnectionState::Connected
+                    && self.state().conn < ConnectionState::Connected
                     && self.fully_dirty(),
             },
             counters,
@@ -64,7 +64,7 @@ impl Device {
             is_recovering: false,
             sync: self.verify_progress(now).or_else(|| {
                 self.resync.as_ref().map(|resync| {
-                    let is_target = self.state.conn == ConnectionState::SyncTarget;
+                    let is_target = self.state().conn == ConnectionState::SyncTarget;
                     resync.progress().status(
                         now,
                         left,
@@ -78,7 +78,7 @@ impl Device {
     fn verify_progress(&self, now: Instant) -> Option<SyncProgress> {
         let verify = self.verify.as_ref()?;
         let wanted =
-            (self.state.conn == ConnectionState::VerifyS).then(|| verify.controller().wanted_kib_per_s());
+            (self.state().conn == ConnectionState::VerifyS).then(|| verify.controller().wanted_kib_per_s());
         Some(verify.progress().status(now, verify.blocks_left(), wanted))
     }
 
@@ -96,7 +96,7 @@ impl Resource {
             name: self.name.clone(),
             role: self.role(),
             peer_role: self.peer_role(),
-            connection: self.connection.state,
+            connection: self.connection.state(),
             protocol: self.connection.configuration().map(|c| c.options.protocol),
             addresses: self.connection.configuration().map(|c| (c.local, c.peer)),
             devices: self
@@ -129,11 +129,11 @@ impl Resource {
     pub fn state_digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         let suspended = self.suspended;
-        (self.connection.state, self.connection.configuration().is_some()).hash(&mut hasher);
+        (self.connection.state(), self.connection.configuration().is_some()).hash(&mut hasher);
         (suspended.user, suspended.no_data, suspended.fencing).hash(&mut hasher);
         for device in self.devices.values() {
-            let state = device.state;
-            (device.volume, device.minor, state.role, state.peer, state.conn).hash(&mut hasher);
+            let state = device.state();
+            (device.volume(), device.minor(), state.role, state.peer, state.conn).hash(&mut hasher);
             (state.disk, state.pdsk, state.user_isp, state.peer_isp).hash(&mut hasher);
         }
         hasher.finish()

@@ -33,7 +33,7 @@ impl Device {
     /// Returns the name of the congestion threshold that is reached, if any.
     fn congestion(&self, connection: &Connection, options: &NetOptions) -> Option<&'static str> {
         let fill = u64::from(options.congestion_fill_sectors);
-        if fill != 0 && connection.transfer_log.sectors_of(self.volume) >= fill {
+        if fill != 0 && connection.transfer_log.sectors_of(self.volume()) >= fill {
             return Some("fill");
         }
         let extents = self.disk.as_ref().map_or(0, |disk| disk.activity_log.referenced());
@@ -47,7 +47,7 @@ impl Resource {
         let options = self.connection.configuration().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
         let Some(device) = self.devices.get(&volume) else { return };
-        let state = device.state;
+        let state = device.state();
         let is_established = matches!(state.conn, C::Connected | C::SyncSource | C::PausedSyncS);
         let is_mirrored = (is_established || is_verifying(state.conn))
             && state.replicates()
@@ -75,7 +75,7 @@ impl Resource {
             self.connection.transfer_log.sectors_of(volume) == 0 && !device.resync_setup.awaits_handler();
         match device.catch_up.poll(
             self.ctx.now,
-            device.state.conn,
+            device.state().conn,
             is_drained,
             device.peer_reads.count() != 0,
         ) {
@@ -91,7 +91,7 @@ impl Resource {
     /// stay set, and the peer is told again that the range is out of sync.
     pub(crate) fn resend_out_of_sync_if_ahead(&mut self, volume: u16, ack: BlockAck) -> bool {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get(&volume).filter(|d| d.state.conn == C::Ahead) else { return false };
+        let Some(device) = devices.get(&volume).filter(|d| d.state().conn == C::Ahead) else { return false };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if device.disk.as_ref().is_some_and(|disk| disk.bitmap.any_set(range)) {
             connection.send(

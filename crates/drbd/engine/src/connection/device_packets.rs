@@ -11,12 +11,12 @@ use crate::metadata::disk::Disk;
 impl Device {
     /// Builds the `P_SIZES` packet from the device's current sizes.
     pub(crate) fn sizes(&self, agreed: &Agreed, flags: u16) -> Sizes {
-        let disk = self.disk.as_ref().filter(|_| self.state.disk >= D::Negotiating);
+        let disk = self.disk.as_ref().filter(|_| self.state().disk >= D::Negotiating);
         let block = disk.map_or(512, |d| d.logical_block_bytes);
         Sizes {
             d_size: disk.map_or(0, Disk::capacity_sectors),
             u_size: disk.map_or(0, |d| d.options.size_sectors),
-            c_size: self.size_sectors,
+            c_size: self.size_sectors(),
             max_bio_size: agreed.bio_bytes_max(),
             queue_order_type: 0,
             dds_flags: flags,
@@ -35,7 +35,7 @@ impl Device {
 
     /// Builds the `P_UUIDS` packet. Returns `None` if no disk is attached.
     pub(crate) fn uuids(&self, discard_my_data: bool) -> Option<Uuids> {
-        let disk = self.disk.as_ref().filter(|_| self.state.disk >= D::Negotiating)?;
+        let disk = self.disk.as_ref().filter(|_| self.state().disk >= D::Negotiating)?;
         let [current, bitmap, h0, h1] = disk.uuids.0;
         let mut flags = 0;
         if discard_my_data {
@@ -44,7 +44,7 @@ impl Device {
         if disk.crashed_primary {
             flags |= UuidFlags::CRASHED_PRIMARY;
         }
-        if self.state.disk == D::Negotiating && disk.negotiated == D::Inconsistent {
+        if self.state().disk == D::Negotiating && disk.negotiated == D::Inconsistent {
             flags |= UuidFlags::INCONSISTENT;
         }
         let flags = UuidFlags(flags);
@@ -57,19 +57,19 @@ impl Device {
 
     /// Sends `P_SIZES` with the given `dds_flags`, which echo those of the peer's `P_SIZES`.
     pub(crate) fn send_sizes_with(&self, ctx: &mut Context, connection: &Connection, flags: u16) {
-        connection.send(ctx, self.volume, Packet::Sizes(self.sizes(&connection.agreed(), flags)), None);
+        connection.send(ctx, self.volume(), Packet::Sizes(self.sizes(&connection.agreed(), flags)), None);
     }
 
     pub(crate) fn send_uuids(&mut self, ctx: &mut Context, connection: &Connection) {
         let discard = connection.connect_params().discard_my_data;
         if let Some(uuids) = self.uuids(discard) {
             self.uuid_exchange.sent(&uuids);
-            connection.send(ctx, self.volume, Packet::Uuids(uuids), None);
+            connection.send(ctx, self.volume(), Packet::Uuids(uuids), None);
         }
     }
 
     pub(crate) fn send_state(&self, ctx: &mut Context, connection: &Connection) {
-        connection.send(ctx, self.volume, Packet::State(self.state.word()), None);
+        connection.send(ctx, self.volume(), Packet::State(self.state().word()), None);
     }
 
     pub(crate) fn send_sync_param(&self, ctx: &mut Context, connection: &Connection) {
@@ -84,6 +84,6 @@ impl Device {
             c_fill_target_sectors: disk.c_fill_target_sectors,
             c_max_rate_kib_per_s: disk.c_max_rate_kib_per_s,
         };
-        connection.send(ctx, self.volume, Packet::SyncParam(param), None);
+        connection.send(ctx, self.volume(), Packet::SyncParam(param), None);
     }
 }

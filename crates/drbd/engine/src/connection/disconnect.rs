@@ -31,7 +31,7 @@ impl Resource {
         if !force && self.connection.pending_change.is_some() {
             return self.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
-        if force || !self.connection.is_open() || self.connection.state < C::Connected {
+        if force || !self.connection.is_open() || self.connection.state() < C::Connected {
             self.go_standalone();
             return self.reply(ticket, Ok(Vec::new()));
         }
@@ -52,7 +52,7 @@ impl Resource {
     /// would lose its last UpToDate disk (`conn_is_valid_transition`).
     fn disconnect_error(&self, after: impl Fn(State) -> State) -> Option<i32> {
         let primaries = self.primaries();
-        let states = self.devices.values().map(|d| d.state);
+        let states = self.devices.values().map(|d| d.state());
         states.map(|os| os.check(State::sanitized(after(os)), primaries, false)).find_map(Result::err)
     }
 
@@ -88,9 +88,9 @@ impl Resource {
         let reply = fault.unwrap_or(code::SUCCESS);
         self.send_disconnect_reply(reply);
         if reply == code::SUCCESS {
-            self.connection.state = C::TearDown;
+            self.connection.enter_state(C::TearDown);
             for volume in self.volumes() {
-                if let Some(state) = self.devices.get(&volume).map(|d| d.state) {
+                if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
                     self.transition(volume, after(state));
                 }
             }
@@ -107,9 +107,9 @@ impl Resource {
             return self.disconnect_refused(ticket, outdates);
         }
         if outdates != Outdates::Neither {
-            self.connection.state = C::Disconnecting;
+            self.connection.enter_state(C::Disconnecting);
             for volume in self.volumes() {
-                let Some(state) = self.devices.get(&volume).map(|d| d.state) else { continue };
+                let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { continue };
                 let next = match outdates {
                     Outdates::Local => State { disk: state.disk.min(D::Outdated), ..state },
                     // This includes a diskless peer: after the disconnect its disk would be DUnknown and need
@@ -131,7 +131,7 @@ impl Resource {
         if outdates != Outdates::Neither {
             return self.reply(ticket, Err(refused(code::CW_FAILED_BY_PEER)));
         }
-        if self.devices.values().all(|d| d.state.disk >= D::Outdated) {
+        if self.devices.values().all(|d| d.state().disk >= D::Outdated) {
             return self.request_disconnect(ticket, Outdates::Local);
         }
         self.go_standalone();

@@ -80,7 +80,7 @@ impl Resource {
     }
 
     pub(crate) fn on_data_socket(&mut self, volume: u16, packet: Packet, payload: Option<(Payload, u32)>) {
-        if self.connection.state == C::TearDown
+        if self.connection.state() == C::TearDown
             && matches!(
                 packet,
                 Packet::Data(_) | Packet::Trim { .. } | Packet::Zeroes { .. } | Packet::Barrier { .. }
@@ -197,7 +197,7 @@ impl Resource {
     fn out_of_sync_received(&mut self, volume: u16, sector: u64, blksize: u32) {
         let range = units::SectorRange::new(sector, u64::from(blksize) / 512);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors) {
+        if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors()) {
             return self.protocol_error("OutOfSync beyond the device");
         }
         device.set_out_of_sync(range);

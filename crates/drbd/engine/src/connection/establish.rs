@@ -26,9 +26,9 @@ fn socket_options(options: &NetOptions) -> SocketOptions {
 impl Resource {
     /// Sets the connection state of the resource and of each of its devices.
     pub(crate) fn set_connection_state(&mut self, conn: C) {
-        self.connection.state = conn;
+        self.connection.enter_state(conn);
         for volume in self.volumes() {
-            if let Some(state) = self.devices.get(&volume).map(|d| d.state) {
+            if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
                 self.transition(volume, State { conn, ..state });
             }
         }
@@ -54,7 +54,7 @@ impl Resource {
         let (local, peer): (SocketAddr, SocketAddr) = (configuration.local, configuration.peer);
         let sockets: SocketOptions = socket_options(&configuration.options);
         let needs_socket: bool =
-            self.connection.state == C::WFConnection && !self.connection.handshake.is_checking_sockets();
+            self.connection.state() == C::WFConnection && !self.connection.handshake.is_checking_sockets();
         if needs_socket && self.connection.dialer.try_start() {
             self.ctx.out.push(Action::Dial { local, peer, sockets });
         }
@@ -69,7 +69,7 @@ impl Resource {
 
     pub(crate) fn dial_failed(&mut self) {
         self.connection.dialer.attempt_ended();
-        if self.connection.state == C::WFConnection {
+        if self.connection.state() == C::WFConnection {
             self.dial_later();
         }
     }
@@ -83,7 +83,7 @@ impl Resource {
         if outgoing {
             self.connection.dialer.attempt_ended();
         }
-        if self.connection.state != C::WFConnection
+        if self.connection.state() != C::WFConnection
             || self.connection.dialer.is_peer_fenced()
             || self.connection.handshake.stage() != HandshakeStage::Sockets
         {

@@ -50,7 +50,7 @@ impl Resource {
         if !self.connection.sockets.is_data(socket) {
             return;
         }
-        let minor = self.devices.get(&volume).map_or(0, |d| d.minor);
+        let minor = self.devices.get(&volume).map_or(0, |d| d.minor());
         match packet {
             Packet::Data(data) | Packet::RsDataReply(data) => self.ctx.log(
                 Level::Error,

@@ -50,8 +50,7 @@ const PAGE_BYTES: u64 = 4096;
 /// Each part keeps its own invariants. [`Self::reset`] ends all of them together when the sockets are closed.
 #[derive(Debug)]
 pub struct Connection {
-    /// The state of the connection as a whole. Never above `Connected`: resync states are per device.
-    pub state: C,
+    state: C,
     pub sockets: Sockets,
     pub dialer: Dialer,
     pub handshake: Handshake,
@@ -99,6 +98,17 @@ impl Connection {
             sequences: BTreeMap::new(),
             deferred: VecDeque::new(),
         }
+    }
+
+    /// Returns the state of the connection as a whole. Never above `Connected`: resync states are per device.
+    pub fn state(&self) -> C {
+        self.state
+    }
+
+    /// Enters a state on the way to or from `Connected`. The caller must then take every device to the same
+    /// connection state.
+    pub(super) fn enter_state(&mut self, state: C) {
+        self.state = state;
     }
 
     /// Returns the network configuration, or `None` while the resource is StandAlone.

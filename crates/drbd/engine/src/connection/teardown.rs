@@ -30,7 +30,7 @@ impl Resource {
             }
             _ if self.connection.handshake.has_failed() => self.go_standalone(),
             // The peer announced the disconnect.
-            _ if self.connection.state == C::TearDown => self.lose_connection(C::TearDown),
+            _ if self.connection.state() == C::TearDown => self.lose_connection(C::TearDown),
             _ => self.lose_connection(C::BrokenPipe),
         }
     }
@@ -90,7 +90,7 @@ impl Resource {
     /// attempt, to restart.
     fn drop_connection(&mut self, why: C, drain: bool) -> bool {
         let had_sockets: bool = self.connection.reset(&mut self.ctx, drain);
-        let was_open = self.connection.state >= C::WFReportParams || self.connection.state == C::TearDown;
+        let was_open = self.connection.state() >= C::WFReportParams || self.connection.state() == C::TearDown;
         // Every write that the peer has not confirmed as durable is now out of sync.
         if was_open {
             self.suspend_before_loss(why);

@@ -30,7 +30,7 @@ impl Device {
     /// Copies the current flags, UUIDs and size into the superblock, and marks it dirty if that changed it.
     fn refresh_superblock(&mut self) {
         let flags = self.meta_flags();
-        let size = self.size_sectors;
+        let size = self.size_sectors();
         let Some(disk) = &mut self.disk else { return };
         let before = disk.superblock.clone();
         disk.superblock.flags = flags;
@@ -50,7 +50,7 @@ impl Device {
             steps.retain(|step| *step != MetaStep::Flush);
         }
         self.disk_ops.start_meta_job(tag, kind, ctx.now);
-        ctx.out.push(Action::Meta { tag, volume: self.volume, steps });
+        ctx.out.push(Action::Meta { tag, volume: self.volume(), steps });
         tag
     }
 
@@ -139,7 +139,7 @@ impl Resource {
     /// suspended for lack of data, because the disk may return.
     fn fail_write_if_lost(&mut self, volume: u16, request: IoRequestId) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if device.disk.is_none() && !device.state.has_current_data() && !self.suspended.no_data {
+        if device.disk.is_none() && !device.state().has_current_data() && !self.suspended.no_data {
             device.requests.fail_write(request);
         }
     }

@@ -27,10 +27,10 @@ impl Device {
     /// Checks the preconditions of `resize`, in upstream's order.
     fn check_resize(&self, params: &ResizeParams, protocol: u32) -> Result<(), i32> {
         let Some(disk) = &self.disk else { return Err(code::NO_DISK) };
-        if self.state.conn > C::Connected {
+        if self.state().conn > C::Connected {
             return Err(code::RESIZE_RESYNC);
         }
-        if self.state.role == Role::Secondary && self.state.peer == Role::Secondary {
+        if self.state().role == Role::Secondary && self.state().peer == Role::Secondary {
             return Err(code::NO_PRIMARY);
         }
         if params.assume_clean && protocol < PROTOCOL_ASSUME_CLEAN {
@@ -43,7 +43,7 @@ impl Device {
             if al.is_too_small() {
                 return Err(code::MD_LAYOUT_TOO_SMALL);
             }
-            if self.state.conn != C::Connected && !params.assume_peer_has_space {
+            if self.state().conn != C::Connected && !params.assume_peer_has_space {
                 return Err(code::MD_LAYOUT_CONNECTED);
             }
         }
@@ -54,7 +54,7 @@ impl Device {
     /// Returns `None` without a disk.
     fn apply_resize(&mut self, plan: ResizePlan) -> Option<Vec<MetaStep>> {
         self.disk.as_ref()?;
-        self.size_sectors = plan.size;
+        self.set_size(plan.size);
         let flags = self.meta_flags();
         let disk = self.disk.as_mut()?;
         disk.bitmap = if plan.marks_new {
@@ -137,7 +137,7 @@ impl Resource {
     ) -> Result<Option<ResizePlan>, i32> {
         let Self { devices, ctx, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return Ok(None) };
-        let (state, known) = (device.state, device.size_sectors);
+        let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &device.disk else { return Ok(None) };
         let layout = match al {
             Some(al) => Layout::of(disk.placement, disk.sizes, al).map_err(|_| code::MD_LAYOUT_NO_FIT)?,
@@ -169,7 +169,7 @@ impl Resource {
 
     pub(crate) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let before = device.size_sectors;
+        let before = device.size_sectors();
         device.resize.begin(Resizing { plan, cause, before });
         self.resize_if_drained(volume);
     }
@@ -226,7 +226,7 @@ impl Resource {
     /// Finishes a `resize` command and sends the new size to the peer, which replies with its own.
     fn finish_resize_command(&mut self, volume: u16, ticket: CommandId, flags: u16, grew: bool) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(&volume).filter(|d| d.state.conn == C::Connected) {
+        if let Some(device) = devices.get_mut(&volume).filter(|d| d.state().conn == C::Connected) {
             if grew {
                 device.resize.resync_after_peer_size();
             }

@@ -42,7 +42,7 @@ fn warn_if_far_apart(ctx: &mut Context, what: &str, theirs: u64, ours: u64) {
 impl Device {
     /// Whether `size` or `layout` differs from the current one, so that the metadata must be rewritten.
     pub(crate) fn needs_resize(&self, size: u64, layout: &Layout) -> bool {
-        self.size_sectors != size || self.disk.as_ref().is_some_and(|disk| disk.layout != *layout)
+        self.size_sectors() != size || self.disk.as_ref().is_some_and(|disk| disk.layout != *layout)
     }
 }
 
@@ -73,7 +73,7 @@ impl Resource {
     fn sizes_received_with_disk(&mut self, volume: u16, sizes: Sizes) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let (state, known) = (device.state, device.size_sectors);
+        let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &mut device.disk else { return };
         let (own, configured) = (disk.capacity_sectors(), disk.options.size_sectors);
         warn_if_far_apart(ctx, "lower level device sizes", sizes.d_size, own);
@@ -117,7 +117,7 @@ impl Resource {
     /// the smaller one.
     fn sizes_received_diskless(&mut self, volume: u16, sizes: Sizes) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let (role, known) = (device.state.role, device.size_sectors);
+        let (role, known) = (device.state().role, device.size_sectors());
         let new = [sizes.c_size, sizes.u_size, sizes.d_size].into_iter().find(|&s| s != 0).unwrap_or(0);
         if new != 0 && new != known {
             if known != 0 && sizes.d_size == 0 {
@@ -153,19 +153,19 @@ impl Resource {
         let disk_changed = device.disk.as_mut().is_some_and(|disk| {
             std::mem::replace(&mut disk.known_bytes, disk.sizes.data_bytes) != disk.sizes.data_bytes
         });
-        if device.state.conn <= C::WFReportParams || peer_sizes.incarnation != connection.incarnation() {
+        if device.state().conn <= C::WFReportParams || peer_sizes.incarnation != connection.incarnation() {
             return;
         }
-        if peer_sizes.c_size != device.size_sectors || disk_changed {
+        if peer_sizes.c_size != device.size_sectors() || disk_changed {
             connection.account_reply(0);
             device.send_sizes_with(ctx, connection, peer_sizes.flags);
         }
         let was_pending = device.resize.take_resync_after_peer_size();
-        let is_due = was_pending || grew && device.state.conn == C::Connected;
+        let is_due = was_pending || grew && device.state().conn == C::Connected;
         if !is_due {
             return;
         }
-        if device.state.pdsk < D::Inconsistent || device.state.disk < D::Inconsistent {
+        if device.state().pdsk < D::Inconsistent || device.state().disk < D::Inconsistent {
             device.resize.resync_after_negotiation();
         } else if peer_sizes.flags & flags::NO_RESYNC != 0 {
             ctx.info("Resync of new storage suppressed with --assume-clean");
@@ -176,7 +176,7 @@ impl Resource {
 
     /// Starts the resync of the added space after both nodes have grown. The Primary is the source.
     pub(crate) fn resync_after_growth(&mut self, volume: u16) {
-        let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
         self.ctx.info("Resync of new storage after online grow");
         let is_source = if state.role == state.peer {
             self.connection.sockets.resolves_conflicts()
@@ -193,7 +193,8 @@ impl Resource {
     /// Starts the resync of space that was added while a disk was detached, once both disks are attached.
     pub(crate) fn resync_after_negotiation(&mut self, volume: u16) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if device.resize.take_resync_after_negotiation(device.state) && device.state.conn == C::Connected {
+        if device.resize.take_resync_after_negotiation(device.state()) && device.state().conn == C::Connected
+        {
             self.resync_after_growth(volume);
         }
     }
@@ -201,13 +202,13 @@ impl Resource {
     /// Sets the device size and reports it to the driver.
     pub(crate) fn set_size(&mut self, volume: u16, sectors: u64) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        device.size_sectors = sectors;
+        device.set_size(sectors);
         self.report_size(volume);
     }
 
     pub(crate) fn report_size(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
-        let (minor, sectors) = (device.minor, device.size_sectors);
+        let (minor, sectors) = (device.minor(), device.size_sectors());
         self.ctx.info(format_args!("drbd{minor}: size = {} KB", sectors / 2));
         self.ctx.out.push(Action::Resized { volume, sectors });
     }

@@ -46,12 +46,12 @@ impl Resource {
             return;
         }
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let is_settled =
-            |epoch: u32| device.state.conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
+        let conn: C = device.state().conn;
+        let is_settled = |epoch: u32| conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
         let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
         let Some(request) = flush.request else { return };
         // A failed local flush is harmless only if the peer is UpToDate.
-        let is_durable = flush.local != IoState::Failed || device.state.pdsk == D::UpToDate;
+        let is_durable = flush.local != IoState::Failed || device.state().pdsk == D::UpToDate;
         let outcome = if is_durable { Ok(None) } else { Err(RequestError::Io) };
         self.ctx.out.push(Action::Complete { volume, request, outcome });
     }

@@ -37,10 +37,10 @@ impl Resource {
     /// Detaches a volume's disk after an I/O error, and notifies the peer.
     pub(crate) fn disk_failed(&mut self, volume: u16) {
         let Some(device) = self.devices.get(&volume) else { return };
-        if device.disk.is_none() || device.state.disk <= D::Failed {
+        if device.disk.is_none() || device.state().disk <= D::Failed {
             return;
         }
-        let minor = device.minor;
+        let minor = device.minor();
         let calls = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == CALL_HANDLER);
         self.ctx.log(Level::Error, format_args!("drbd{minor}: local IO failed. Detaching..."));
         if calls {
@@ -82,11 +82,11 @@ impl Resource {
     pub(crate) fn data_io_failed(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);
-        if !passes_on || device.state.disk <= D::Negotiating {
+        if !passes_on || device.state().disk <= D::Negotiating {
             return self.disk_failed(volume);
         }
         device.set_out_of_sync(range);
-        let (minor, state) = (device.minor, device.state);
+        let (minor, state) = (device.minor(), device.state());
         self.ctx.log(Level::Error, format_args!("drbd{minor}: Local IO failed."));
         if state.disk > D::Inconsistent {
             self.transition(volume, State { disk: D::Inconsistent, ..state });

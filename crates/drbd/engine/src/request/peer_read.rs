@@ -41,10 +41,10 @@ impl Device {
         read: &PeerRead,
         answer: Option<ReadReply>,
     ) {
-        let (volume, sector, blksize) = (self.volume, read.range.start, read.range.bytes() as u32);
+        let (volume, sector, blksize) = (self.volume(), read.range.start, read.range.bytes() as u32);
         let is_application = read.kind == ReadKind::Application;
         let is_synced = !matches!(read.kind, ReadKind::Application | ReadKind::Verify);
-        if is_synced && self.state.conn == C::Ahead {
+        if is_synced && self.state().conn == C::Ahead {
             // In state Ahead the data could be overwritten before it arrives, and the peer would not be told.
             let ack = connection.ack(sector, blksize, read.block_id);
             return connection.send_meta(ctx, volume, Packet::RsCancel(ack));
@@ -95,7 +95,7 @@ impl Resource {
     pub(crate) fn peer_read_received(&mut self, volume: u16, request: BlockRequest, kind: ReadKind) {
         let longest = reply_bytes_max(&self.connection.agreed());
         let range = self.devices.get(&volume).and_then(|device| {
-            checked_range(request.sector, u64::from(request.blksize), device.size_sectors, longest)
+            checked_range(request.sector, u64::from(request.blksize), device.size_sectors(), longest)
         });
         let Some(range) = range else {
             if let ReadKind::Checksum(payload) = kind {
@@ -123,7 +123,7 @@ impl Resource {
         let now = self.ctx.now;
         while let Some(device) = self.devices.get_mut(&volume) {
             let Some(tag) = device.peer_reads.next_throttled(now) else { return };
-            if device.state.peer != Role::Primary && device.should_throttle_resync(now) {
+            if device.state().peer != Role::Primary && device.should_throttle_resync(now) {
                 device.peer_reads.throttle_until(now + STEP);
             }
             let Some(read) = device.peer_reads.get(tag) else { continue };
@@ -160,7 +160,7 @@ impl Resource {
         let Self { devices, ctx, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
         let Some(range) = device.peer_reads.get(tag).map(|r| r.range) else { return };
-        if device.state.disk != D::UpToDate || device.disk.is_none() {
+        if device.state().disk != D::UpToDate || device.disk.is_none() {
             return self.finish_peer_read(volume, tag, None);
         }
         device.disk_ops.start(tag, DiskOpKind::PeerRead);

@@ -76,7 +76,7 @@ impl Resource {
         let range = self
             .devices
             .get(&volume)
-            .and_then(|device| checked_range(data.sector, bytes, device.size_sectors, limit));
+            .and_then(|device| checked_range(data.sector, bytes, device.size_sectors(), limit));
         let Some(range) = range else {
             if let Some(payload) = release {
                 self.ctx.out.push(Action::Release { payload });
@@ -94,7 +94,7 @@ impl Resource {
         let (receive_ack, write_ack) = self.acks_wanted(data.flags);
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let is_peer_diskless = device.state.pdsk < D::Inconsistent;
+        let is_peer_diskless = device.state().pdsk < D::Inconsistent;
         let slots = device.disk.as_ref().map_or(usize::MAX, |disk| disk.superblock.al_extents as usize);
         if is_peer_diskless && extents_of(range).len() > slots {
             if let Some(payload) = release {
@@ -187,7 +187,7 @@ impl Resource {
             device.peer_writes.fail(tag);
             return self.finish_peer_write(volume, tag);
         }
-        if !connection.peer_epochs.contains(write.epoch) && device.state.role == Role::Primary {
+        if !connection.peer_epochs.contains(write.epoch) && device.state().role == Role::Primary {
             // The write's connection is lost, and a local application may have written the range since. The
             // range is already out of sync.
             return self.finish_peer_write(volume, tag);
@@ -287,7 +287,7 @@ impl Resource {
                 let tag = ctx.tag();
                 device.disk_ops.start(tag, DiskOpKind::EpochFlush { incarnation: connection.incarnation() });
                 connection.peer_epochs.volume_flush_issued();
-                ctx.out.push(Action::Flush { tag, volume: device.volume });
+                ctx.out.push(Action::Flush { tag, volume: device.volume() });
             }
         }
         self.confirm_flushed_epochs();

@@ -28,7 +28,7 @@ impl Resource {
     pub(crate) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let state = device.state;
+        let state = device.state();
         let can_read_locally = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
             // An Inconsistent disk still holds current data where its bitmap is clear.
@@ -134,7 +134,7 @@ impl Resource {
         let Some(answers) = &read.remote else { return };
         let slices: Vec<Slice> = answers.slices().collect();
         match slices.as_slice() {
-            _ if answers.is_refused() && device.state.disk == D::UpToDate => {
+            _ if answers.is_refused() && device.state().disk == D::UpToDate => {
                 // The read went to the peer only because of `read-balancing`, so the local disk can serve it.
                 self.release(&slices);
                 let tag = self.ctx.tag();

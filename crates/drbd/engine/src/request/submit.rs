@@ -20,7 +20,7 @@ impl Resource {
         if self.io_policy == SuspendedIoPolicy::Failed {
             return self.fail_request(volume, request, payload, RequestError::Io);
         }
-        match self.devices.get_mut(&volume).filter(|device| device.state.role == Role::Primary) {
+        match self.devices.get_mut(&volume).filter(|device| device.state().role == Role::Primary) {
             Some(device) => device.requests.enqueue(QueuedRequest { request, op, payload }),
             None => self.fail_request(volume, request, payload, RequestError::NotPrimary),
         }
@@ -49,7 +49,7 @@ impl Resource {
             | IoRequest::WriteZeroes { range, .. } => Some(range),
         };
         // The request may have been submitted before the device shrank.
-        let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors);
+        let size = self.devices.get(&volume).map_or(0, |d| d.size_sectors());
         if range.is_some_and(|range| range.end() > size) {
             return self.fail_request(volume, request, payload, RequestError::Io);
         }

@@ -44,13 +44,13 @@ impl Resource {
     ) {
         self.check_congestion(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        if !device.state.has_current_data() {
+        if !device.state().has_current_data() {
             self.fail_request(volume, request, payload, RequestError::Io);
             return;
         }
         let mut begun: Vec<(Tag, SectorRange)> = Vec::new();
         for range in ranges {
-            assert!(range.end() <= device.size_sectors, "the range was checked against the device size");
+            assert!(range.end() <= device.size_sectors(), "the range was checked against the device size");
             begun.push((self.ctx.tag(), range));
         }
         let fragments =
@@ -105,10 +105,11 @@ impl Resource {
         let is_fencing: bool = self.waits_for_peer();
         let Self { devices, ctx, connection, frozen, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let replicates: bool = device.state.replicates() && connection.is_open();
+        let replicates: bool = device.state().replicates() && connection.is_open();
         let freezes: bool = is_fencing && !replicates;
         let usable: bool = device.has_usable_disk();
         let may_unmap: bool = device.discards_zero();
+        let conn: C = device.state().conn;
         let payload: Option<Payload> = device.requests.payload_of(tag);
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         let range: SectorRange = fragment.range();
@@ -123,7 +124,7 @@ impl Resource {
                 && !freezes
                 && let Some(disk) = &mut device.disk
                 && disk.bitmap.set_range(range) > 0
-                && device.state.conn == C::Ahead
+                && conn == C::Ahead
             {
                 let missed: Packet = Packet::OutOfSync { sector: range.start, blksize: range.bytes() as u32 };
                 connection.send(ctx, volume, missed, None);
@@ -136,7 +137,7 @@ impl Resource {
             let protocol: ReplicationProtocol = connection.options().protocol;
             let agreed: Agreed = connection.codec.agreed_for_writes();
             let packets: WritePackets =
-                WritePackets::for_fragment(fragment, tag, protocol, &agreed, device.state.conn.is_syncing());
+                WritePackets::for_fragment(fragment, tag, protocol, &agreed, conn.is_syncing());
             fragment.start_remote(protocol, connection.is_full());
             packets.send(ctx, connection, volume, fragment, data);
             device.counters.sent_kib += range.bytes() / 1024;
@@ -174,7 +175,7 @@ impl Resource {
         let Some(fragment) = device.requests.fragment_mut(tag) else {
             // With protocols A and B the write may have completed before it failed on the peer's disk.
             let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-            let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
+            let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors());
             if outcome == IoState::Failed && inside {
                 device.set_out_of_sync(range);
                 if ack.block_id == ID_SYNCER {
@@ -205,7 +206,7 @@ impl Resource {
     /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
     pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let state: State = device.state;
+        let state: State = device.state();
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
         if self.suspended.no_data {
             fragment.freeze_if_lost(state);
@@ -252,7 +253,7 @@ impl Resource {
         // The write may have waited for a new UUID that never became durable, because the disk failed.
         let is_lost = write.is_local_only && device.disk.is_none();
         let outcome = if write.failed || is_lost { Err(RequestError::Io) } else { Ok(None) };
-        let is_elsewhere = device.disk.is_none() && device.state.pdsk == D::UpToDate;
+        let is_elsewhere = device.disk.is_none() && device.state().pdsk == D::UpToDate;
         if is_elsewhere && outcome.is_ok() {
             device.exposed.diskless_write_completed();
         }

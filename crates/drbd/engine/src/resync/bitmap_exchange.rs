@@ -16,8 +16,8 @@ impl Resource {
     pub(crate) fn bitmap_received(&mut self, volume: u16, packet: &Packet) {
         let agreed = self.connection.agreed();
         let Some(device) = self.devices.get_mut(&volume) else { return };
+        let conn = device.state().conn;
         let Some(disk) = &mut device.disk else { return };
-        let conn = device.state.conn;
         if !matches!(conn, C::WFBitMapS | C::WFBitMapT) {
             // The peer sent this before it learned of the disconnect or of the failed disk. Like upstream,
             // ignore it.
@@ -32,7 +32,7 @@ impl Resource {
             Ok(false) => {}
             Ok(true) if conn == C::WFBitMapT => {
                 self.send_bitmap(volume);
-                let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
+                let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
                 self.transition(volume, State { conn: C::WFSyncUUID, ..state });
             }
             Ok(true) => self.begin_resync(volume, C::SyncSource),
@@ -54,26 +54,26 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         // If the disk is still Negotiating, it was attached after the peer started this resync to a previous
         // disk.
-        if device.state.conn < C::WFReportParams || device.state.disk <= D::Negotiating {
+        if device.state().conn < C::WFReportParams || device.state().disk <= D::Negotiating {
             return;
         }
         let is_requested = matches!(&self.connection.pending_change, Some(PendingStateChange::Resync { volume: v, side: C::StartingSyncT, .. }) if *v == volume);
-        if is_requested || device.state.conn == C::StartingSyncT {
+        if is_requested || device.state().conn == C::StartingSyncT {
             // The peer's consent travels on the meta socket and can arrive later, and the local bitmap is not
             // durable yet.
             device.resync_setup.postpone_sync_uuid(uuid);
             return;
         }
-        if device.state.conn == C::Connected && device.state.pdsk <= D::Failed {
+        if device.state().conn == C::Connected && device.state().pdsk <= D::Failed {
             // The packet was in flight when the source asked to detach. (Upstream would wait forever for this
             // resync.)
             return;
         }
         // A node in state Behind was told which blocks it missed, so it needs no bitmap exchange.
-        if !matches!(device.state.conn, C::WFSyncUUID | C::Behind) {
+        if !matches!(device.state().conn, C::WFSyncUUID | C::Behind) {
             return self.protocol_error("unexpected SyncUUID packet in this connection state");
         }
-        let role = device.state.role;
+        let role = device.state().role;
         if let Some(disk) = &mut device.disk {
             disk.uuids.set_current(uuid, role);
             disk.uuids.0[1] = 0;
@@ -91,7 +91,7 @@ impl Resource {
         if outcome.is_err() {
             return self.disk_failed(volume);
         }
-        let awaited = |d: &Device| d.state.conn == C::WFBitMapS && d.resync_setup.awaits_bitmap_write(tag);
+        let awaited = |d: &Device| d.state().conn == C::WFBitMapS && d.resync_setup.awaits_bitmap_write(tag);
         if self.devices.get(&volume).is_some_and(awaited) {
             self.send_bitmap(volume);
         }
@@ -103,7 +103,7 @@ impl Resource {
     pub(crate) fn exchange_bitmap_if_due(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let conn: C = device.state.conn;
+        let conn: C = device.state().conn;
         if device.resync_setup.awaits_writes(conn) && !device.requests.has_fragments() {
             connection.flush_epoch(ctx);
             device.resync_setup.writes_drained(connection.transfer_log.newest_closed());

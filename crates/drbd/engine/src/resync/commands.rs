@@ -21,7 +21,7 @@ use crate::state::pending_change::PendingStateChange;
 impl Resource {
     /// Handles the `pause-sync` and `resume-sync` commands.
     pub(crate) fn pause_sync(&mut self, ticket: CommandId, volume: u16, paused: bool) {
-        let Some(state) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(state) = self.devices.get(&volume).map(|d| d.state()) else { return };
         if state.user_isp == paused {
             let error_code = match (paused, state.conn) {
                 (true, _) => code::PAUSE_IS_SET,
@@ -44,7 +44,7 @@ impl Resource {
 
     /// Pauses or resumes the resync because of a `resync-after` dependency (`aftr_isp`).
     pub(crate) fn set_resync_dependency_pause(&mut self, volume: u16, waits: bool) {
-        if let Some(state) = self.devices.get(&volume).map(|d| d.state) {
+        if let Some(state) = self.devices.get(&volume).map(|d| d.state()) {
             self.transition(volume, State { aftr_isp: waits, ..state });
         }
     }
@@ -56,7 +56,7 @@ impl Resource {
         if device.disk.is_none() {
             return self.reply(ticket, Err(refused(code::NO_DISK)));
         }
-        let os = device.state;
+        let os = device.state();
         let alone = os.conn == C::StandAlone;
         let ns = match (side, os.role) {
             (C::StartingSyncT, Role::Secondary) if alone => State { disk: D::Inconsistent, ..os },
@@ -97,7 +97,7 @@ impl Resource {
 
     /// Handles the peer's reply to a request for a full resync.
     pub(crate) fn resync_reply_received(&mut self, ticket: CommandId, volume: u16, side: C, reply: i32) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         let primaries = self.primaries();
         let ns = State::sanitized(State { conn: side, ..os });
         // If a handshake started a resync in the same direction meanwhile, the full resync replaces it: the
@@ -142,11 +142,11 @@ impl Resource {
         else {
             return;
         };
-        match device.state.conn {
+        match device.state().conn {
             C::StartingSyncS => self.begin_resync(volume, C::SyncSource),
             C::StartingSyncT => {
                 let early = device.resync_setup.take_postponed_sync_uuid();
-                let next = State { conn: C::WFSyncUUID, ..device.state };
+                let next = State { conn: C::WFSyncUUID, ..device.state() };
                 self.transition(volume, next);
                 if let Some(uuid) = early {
                     self.sync_uuid_received(volume, uuid);
@@ -164,9 +164,9 @@ impl Resource {
         let is_new = disk.uuids.current() & !1 == JUST_CREATED;
         let skips = clear_bitmap
             && is_new
-            && device.state.conn == C::Connected
+            && device.state().conn == C::Connected
             && self.connection.agreed().protocol >= PROTOCOL_SKIP_INITIAL_SYNC;
-        if !skips && device.state.conn != C::StandAlone {
+        if !skips && device.state().conn != C::StandAlone {
             return self.reply(ticket, Err(refused(code::CONNECTED)));
         }
         if skips {
@@ -178,9 +178,9 @@ impl Resource {
         self.new_current_generation(volume);
         let Self { devices, ctx, connection, .. } = self;
         let Some(device) = devices.get_mut(&volume) else { return };
-        let state = device.state;
+        let state = device.state();
         if clear_bitmap {
-            let all = SectorRange::new(0, device.size_sectors);
+            let all = SectorRange::new(0, device.size_sectors());
             if let Some(disk) = &mut device.disk {
                 disk.bitmap.clear_range(all);
             }

@@ -24,7 +24,7 @@ use crate::time::Instant;
 impl Device {
     /// Returns when a sync target should next try to send requests.
     pub(crate) fn resync_deadline(&self, now: Instant) -> Option<Instant> {
-        let resync = self.resync.as_ref().filter(|_| self.state.conn == C::SyncTarget)?;
+        let resync = self.resync.as_ref().filter(|_| self.state().conn == C::SyncTarget)?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
         Some(resync.controller().deadline(now, is_fixed))
     }
@@ -50,9 +50,11 @@ impl Resource {
         let Self { devices, ctx, connection, .. } = self;
         let now: Instant = ctx.now;
         let Some(device) = devices.get_mut(&volume) else { return };
+        let conn: C = device.state().conn;
+        let size_sectors: u64 = device.size_sectors();
         let (Some(disk), Some(resync)) = (&device.disk, &mut device.resync) else { return };
         resync.record_progress(now, disk.bitmap.count());
-        if device.state.conn != C::SyncTarget || !resync.may_request(&disk.sync) {
+        if conn != C::SyncTarget || !resync.may_request(&disk.sync) {
             return;
         }
         let is_due: bool = resync.controller().is_due(now);
@@ -63,7 +65,7 @@ impl Resource {
         }
         let bytes_max: u32 = connection.agreed().bio_bytes_max();
         let ranges: Vec<SectorRange> =
-            resync.next_requests(now, disk, device.size_sectors, bytes_max, &mut device.gate);
+            resync.next_requests(now, disk, size_sectors, bytes_max, &mut device.gate);
         if resync.take_bitmap_write_due(now) {
             device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         }
@@ -176,7 +178,7 @@ impl Resource {
     pub(crate) fn block_in_sync(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-        let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
+        let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors());
         if !inside || range.count == 0 {
             return self.protocol_error("an acknowledgement beyond the device");
         }
@@ -194,11 +196,12 @@ impl Resource {
         let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let left = device.dirty_blocks();
+        let conn: C = device.state().conn;
         let Some(resync) = &mut device.resync else { return };
         if !resync.has_copied_all(left) {
             return;
         }
-        match device.state.conn {
+        match conn {
             // A source that has agreed to a detach no longer replicates to this disk, so it must not become
             // UpToDate.
             C::SyncTarget | C::PausedSyncT if is_detaching => {}
@@ -225,7 +228,7 @@ impl Resource {
         }
         let is_detaching = self.is_detaching(volume);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let syncing = matches!(device.state.conn, C::SyncTarget | C::PausedSyncT);
+        let syncing = matches!(device.state().conn, C::SyncTarget | C::PausedSyncT);
         let is_awaited: bool =
             syncing && device.resync.as_mut().is_some_and(|resync| resync.end_written(tag));
         // If the peer refuses a pending detach, the resync finishes afterwards.
@@ -241,12 +244,12 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let Some(resync) = device.resync.take() else { return };
         let (seconds, paused, speed) = resync.progress().summary(now, resync.progress().total);
-        let target = matches!(device.state.conn, C::SyncTarget | C::PausedSyncT);
-        let mut next = State { conn: C::Connected, ..device.state };
+        let target = matches!(device.state().conn, C::SyncTarget | C::PausedSyncT);
+        let mut next = State { conn: C::Connected, ..device.state() };
         if resync.failed_blocks() == 0 {
             next.disk = D::UpToDate;
             next.pdsk = D::UpToDate;
-            let role = device.state.role;
+            let role = device.state().role;
             if let Some(disk) = &mut device.disk {
                 if target && let Some(peer) = &device.uuid_exchange.peer() {
                     disk.uuids.adopt(peer, role);
@@ -264,7 +267,7 @@ impl Resource {
             next.disk = D::UpToDate;
             next.pdsk = D::Inconsistent;
         }
-        let minor = device.minor;
+        let minor = device.minor();
         self.ctx.info(format_args!("Resync done (total {seconds} sec; paused {paused} sec; {speed} K/sec)"));
         Self::report_savings(&mut self.ctx, minor, resync.savings(), resync.progress().total);
         if resync.failed_blocks() != 0 {

@@ -92,14 +92,14 @@ impl Resource {
         let savings: Option<Savings> =
             target_disk.map(|disk| Savings::of(disk, self.connection.options(), self.connection.agreed()));
         device.resync = Some(Resync::new(now, left, savings.unwrap_or_default()));
-        let mut next = State { conn: side, ..device.state };
+        let mut next = State { conn: side, ..device.state() };
         match side {
             C::SyncTarget => next.disk = D::Inconsistent,
             _ => next.pdsk = D::Inconsistent,
         }
         self.transition(volume, next);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let conn = device.state.conn;
+        let conn = device.state().conn;
         let kib = left * 4;
         self.ctx.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
         if matches!(conn, C::SyncTarget | C::PausedSyncT) {

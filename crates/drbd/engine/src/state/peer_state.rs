@@ -29,30 +29,29 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else {
             return self.protocol_error("packet for a volume that is not configured on this node");
         };
-        let diskless_primary = device.state.disk < D::Inconsistent && device.state.role == Role::Primary;
+        let diskless_primary = device.state().disk < D::Inconsistent && device.state().role == Role::Primary;
         // A peer that is disconnecting may still generate a new UUID for the writes that it received from
         // this node.
-        let is_handshaking = (device.state.conn < C::Connected && device.state.conn != C::TearDown)
-            || device.state.pdsk == D::Diskless;
+        let is_handshaking = (device.state().conn < C::Connected && device.state().conn != C::TearDown)
+            || device.state().pdsk == D::Diskless;
         if diskless_primary && is_handshaking && device.exposed.differs_from(uuids.current) {
             let exposed = device.exposed.uuid();
             return self.refuse_wrong_generation(exposed);
         }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
-            && device.state.conn == C::Connected
+            && device.state().conn == C::Connected
             && self.connection.agreed().protocol >= PROTOCOL_SKIP_INITIAL_SYNC
             && device.disk.as_ref().is_some_and(|d| d.uuids.current() == JUST_CREATED);
         // After a skipped initial sync, neither disk has a bitmap UUID.
         device.uuid_exchange.received(if skip { Uuids { bitmap: 0, ..uuids } } else { uuids });
-        let holds_our_data = !matches!(device.state.pdsk, D::Inconsistent | D::Outdated);
+        let holds_our_data = !matches!(device.state().pdsk, D::Inconsistent | D::Outdated);
         if diskless_primary && holds_our_data {
             device.exposed.follow_peer(uuids.current);
         }
         if skip {
-            let state = device.state;
-
+            let state = device.state();
+            let size = device.size_sectors();
             if let Some(disk) = &mut device.disk {
-                let size = device.size_sectors;
                 disk.bitmap.clear_range(units::SectorRange::new(0, size));
                 disk.uuids.set_current(uuids.current, state.role);
                 disk.uuids.0[1] = 0;
@@ -74,7 +73,7 @@ impl Resource {
         let Some(device) = self.devices.get_mut(&volume) else {
             return self.protocol_error("packet for a volume that is not configured on this node");
         };
-        let os = device.state;
+        let os = device.state();
         if os.conn <= C::TearDown {
             return;
         }

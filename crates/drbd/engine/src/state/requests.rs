@@ -22,7 +22,7 @@ impl Resource {
         let primaries = self.primaries();
         let is_exchanging_state = self.connection.is_exchanging_state();
         let Some(device) = self.devices.get(&volume) else { return };
-        let os = device.state;
+        let os = device.state();
         let (mask, val) = (mirrored(mask), mirrored(val));
         let mut ns = os;
         if mask.peer != Role::Unknown {

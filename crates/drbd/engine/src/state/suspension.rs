@@ -52,7 +52,7 @@ impl Resource {
     /// cleaned up.
     pub(crate) fn suspend_before_loss(&mut self, why: C) {
         for volume in self.volumes() {
-            let Some(os) = self.devices.get(&volume).map(|d| d.state) else { continue };
+            let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { continue };
             self.suspend_if_due(volume, os, State::sanitized(State { conn: why, ..os }));
         }
     }
@@ -102,7 +102,7 @@ impl Resource {
             return;
         }
         let before = self.suspended;
-        let all = |holds: &dyn Fn(State) -> bool| self.devices.values().all(|d| holds(d.state));
+        let all = |holds: &dyn Fn(State) -> bool| self.devices.values().all(|d| holds(d.state()));
         let is_connected = self.connection.is_open() && all(&|s| s.conn >= C::Connected);
         let is_peer_outdated = all(&|s| s.pdsk <= D::Outdated);
         let has_data = all(&|s| s.has_current_data());
@@ -110,7 +110,7 @@ impl Resource {
             self.suspended.fencing = false;
             self.suspended.no_data &= !has_data;
             // The peer is back with its disk, so both continue in the same generation.
-            for device in self.devices.values_mut().filter(|d| d.state.pdsk >= D::Inconsistent) {
+            for device in self.devices.values_mut().filter(|d| d.state().pdsk >= D::Inconsistent) {
                 device.exposed.take_postponed_uuid();
             }
             self.generate_due_uuids();
@@ -143,7 +143,7 @@ impl Resource {
     /// Resends the unacknowledged writes to a peer that has reconnected without losing power (`RESEND`). It
     /// still has the acknowledged writes, unless it has lost its disk.
     fn resend_frozen(&mut self) {
-        let has_disk = |device: &Device| device.state.pdsk >= D::Inconsistent;
+        let has_disk = |device: &Device| device.state().pdsk >= D::Inconsistent;
         let (kept, lost) = std::mem::take(&mut self.frozen)
             .into_iter()
             .partition(|sent| self.devices.get(&sent.volume).is_some_and(has_disk));
@@ -220,7 +220,7 @@ impl Resource {
         for volume in self.volumes() {
             let is_shared = |device: &Device| {
                 let disk = device.disk.as_ref();
-                device.state.role == Role::Primary
+                device.state().role == Role::Primary
                     && disk.is_some_and(|disk| disk.uuids.needs_new_generation())
             };
             if self.devices.get(&volume).is_some_and(is_shared) {
@@ -254,7 +254,7 @@ impl Resource {
             // No write succeeds from now on, so no new generation is needed.
             device.exposed.take_postponed_uuid();
             // While connected, every write in flight reaches both disks.
-            let is_cut_off = device.state.conn < C::Connected;
+            let is_cut_off = device.state().conn < C::Connected;
             if let Some(disk) = device.disk.as_mut().filter(|_| is_cut_off) {
                 disk.crashed_primary = true;
                 disk.mark_dirty();
@@ -281,7 +281,7 @@ impl Resource {
         let before = self.suspended;
         self.generate_due_uuids();
         self.suspended = Suspended::default();
-        if self.connection.is_open() && self.devices.values().all(|d| d.state.conn >= C::Connected) {
+        if self.connection.is_open() && self.devices.values().all(|d| d.state().conn >= C::Connected) {
             self.resend_frozen();
         } else {
             self.new_uuids_if_shared();

@@ -9,6 +9,7 @@ use crate::event::Level;
 use crate::handlers::Handler;
 use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
 use crate::resource::Resource;
+use crate::state::State;
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Returns `options` with all `after-sb` policies set to `disconnect`.
@@ -72,14 +73,15 @@ impl Resource {
     ) -> Option<C> {
         let Self { devices, ctx, connection, .. } = self;
         let device = devices.get_mut(&volume)?;
+        let state: State = device.state();
         let disk = device.disk.as_mut()?;
 
-        let own_disk = if device.state.disk == D::Negotiating { disk.negotiated } else { device.state.disk };
+        let own_disk = if state.disk == D::Negotiating { disk.negotiated } else { state.disk };
         let discard = connection.connect_params().discard_my_data;
         let input = UuidCompareInput {
             protocol: connection.agreed().protocol,
             features: connection.agreed().features,
-            role: device.state.role,
+            role: state.role,
             peer_role,
             crashed_primary: disk.crashed_primary,
             resolves_conflicts: connection.sockets.resolves_conflicts(),
@@ -127,7 +129,7 @@ impl Resource {
         }
         if matches!(verdict, Verdict::SplitBrain | Verdict::SplitBrainDistant) {
             let sides = SplitBrainInput {
-                role: device.state.role,
+                role: state.role,
                 peer_role,
                 bitmap: disk.uuids.bitmap(),
                 peer_bitmap: peer.bitmap,
@@ -138,7 +140,7 @@ impl Resource {
             // The policies apply only to a new connection. A disk that is attached while the other one serves
             // I/O must not win, because it lacks the latest writes.
             let options = connection.options();
-            let is_new_connection = device.state.conn < C::Connected;
+            let is_new_connection = state.conn < C::Connected;
             let options = if is_new_connection { options } else { &without_policies(options) };
             let peer_discards = peer.flags.0 & UuidFlags::DISCARD_MY_DATA != 0;
             calls.push(Handler::InitialSplitBrain);
@@ -159,7 +161,7 @@ impl Resource {
             ctx.log(Level::Error, "I shall become SyncSource, but I am inconsistent!");
             return None;
         }
-        if target && device.state.role == Role::Primary && device.state.disk >= D::Consistent {
+        if target && state.role == Role::Primary && state.disk >= D::Consistent {
             if connection.options().rr_conflict == policy::CALL_HELPER {
                 calls.push(Handler::PriLost);
             }

@@ -78,20 +78,21 @@ impl Resource {
     /// Sanitizes `next`, makes it the volume's state, and performs the side effects of the change.
     pub(crate) fn transition(&mut self, volume: u16, next: State) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let os = device.state;
+        let os = device.state();
         let (next, unusable) = device.resolve_aborted_negotiation(next);
         let ns = State::sanitized(device.resync_setup.resolve_aborted_full_sync(next));
         if os == ns {
             return;
         }
-        device.state = ns;
+        device.enter_state(ns);
         self.suspend_if_due(volume, os, ns);
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        log_state_change(&mut self.ctx, device.minor, os, ns);
+        log_state_change(&mut self.ctx, device.minor(), os, ns);
         if os.resync_activity() != ns.resync_activity() {
-            self.ctx
-                .out
-                .push(Action::ResyncActivityChanged { minor: device.minor, activity: ns.resync_activity() });
+            self.ctx.out.push(Action::ResyncActivityChanged {
+                minor: device.minor(),
+                activity: ns.resync_activity(),
+            });
         }
         if os.disk == D::Inconsistent
             && os.pdsk == D::Inconsistent
@@ -224,7 +225,7 @@ impl Resource {
     pub(crate) fn new_current_generation(&mut self, volume: u16) {
         let random = self.ctx.random_u64();
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let role = device.state.role;
+        let role = device.state().role;
         let Some(disk) = &mut device.disk else { return };
         if disk.uuids.counts_from_resync() {
             disk.uuids.rotate_during_resync(random, role, device.uuid_exchange.last_target());
@@ -235,7 +236,7 @@ impl Resource {
         // If applications have seen writes that the peer may lack, only the new generation can serve them.
         disk.sync.new_uuid(if disk.bitmap.count() == 0 { device.exposed.uuid() } else { current });
         device.exposed.new_generation(current);
-        let minor = device.minor;
+        let minor = device.minor();
         self.ctx.info(format_args!(
             "drbd{minor}: new current UUID {current:016X}:{bitmap:016X}:{h0:016X}:{h1:016X}"
         ));
@@ -285,7 +286,7 @@ impl Resource {
     /// for its activity log.
     pub(crate) fn drop_disk(&mut self, volume: u16) {
         let attached = self.devices.get(&volume).filter(|d| d.disk.is_some());
-        let Some(state) = attached.map(|d| d.state) else { return };
+        let Some(state) = attached.map(|d| d.state()) else { return };
         self.transition(volume, State { disk: D::Failed, ..state });
         self.abort_resync(volume);
         self.connection.transfer_log.clear_extents(volume);
@@ -300,9 +301,9 @@ impl Resource {
         {
             device.exposed.roll_back(disk.uuids.current(), fallback);
         }
-        if device.state.role == Role::Primary
-            && device.state.conn >= C::Connected
-            && device.state.pdsk == D::UpToDate
+        if device.state().role == Role::Primary
+            && device.state().conn >= C::Connected
+            && device.state().pdsk == D::UpToDate
             && let Some(peer) = &device.uuid_exchange.peer()
         {
             device.exposed.switch_to_peer(peer.current);
@@ -310,8 +311,8 @@ impl Resource {
         let waiting = device.disk.as_mut().map(|disk| disk.activity_log.withdraw()).unwrap_or_default();
         let admitted = device.disk.as_mut().map(|disk| disk.activity_log.committed()).unwrap_or_default();
         device.disk = None;
-        device.state.fences = false;
-        let state = device.state;
+        device.set_fences(false);
+        let state = device.state();
         self.transition(volume, State { disk: D::Diskless, ..state });
         self.ctx.out.push(Action::DropDisk { volume });
         for tag in waiting.into_iter().chain(admitted) {

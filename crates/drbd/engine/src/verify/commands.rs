@@ -38,7 +38,7 @@ impl Resource {
 
     /// Handles the `verify` command. If a verify is already running, it gets the new stop sector.
     pub(crate) fn verify(&mut self, ticket: CommandId, volume: u16, start: Option<u64>, stop: Option<u64>) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         if let Some(error_code) = self.verify_error(os, C::VerifyS) {
             return self.reply(ticket, Err(refused(error_code)));
         }
@@ -61,7 +61,7 @@ impl Resource {
 
     /// Handles the peer's reply to a verify request.
     pub(crate) fn verify_reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
-        let Some(os) = self.devices.get(&volume).map(|d| d.state) else { return };
+        let Some(os) = self.devices.get(&volume).map(|d| d.state()) else { return };
         let refusal = if reply < code::SUCCESS { Some(reply) } else { self.verify_error(os, C::VerifyS) };
         if let Some(error_code) = refusal {
             let Self { devices, ctx, connection, .. } = self;

@@ -53,7 +53,7 @@ impl Device {
 
     /// Returns when a verify source should next try to send requests.
     pub(crate) fn verify_deadline(&self, now: Instant) -> Option<Instant> {
-        let verify = self.verify.as_ref().filter(|v| self.state.conn == C::VerifyS && v.awaits_timer())?;
+        let verify = self.verify.as_ref().filter(|v| self.state().conn == C::VerifyS && v.awaits_timer())?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
         Some(verify.controller().deadline(now, is_fixed))
     }
@@ -76,7 +76,7 @@ impl Device {
 
     fn log_differing_run(&self, ctx: &mut Context, run: Option<SectorRange>) {
         if let Some(SectorRange { start, count }) = run {
-            let minor: u32 = self.minor;
+            let minor: u32 = self.minor();
             ctx.log(
                 Level::Error,
                 format_args!("drbd{minor}: Out of sync: start={start}, size={count} (sectors)"),
@@ -110,7 +110,7 @@ impl Resource {
         let requested_start = if anywhere && is_source { device.verify_range.start() } else { 0 };
         let from = requested_start.min((blocks - 1) * BLOCK_SECTORS);
         device.verify = Some(Verify::new(now, from, blocks));
-        let minor = device.minor;
+        let minor = device.minor();
         if is_source {
             self.ctx.info(format_args!("drbd{minor}: Starting Online Verify from sector {from}"));
         }
@@ -135,7 +135,7 @@ impl Resource {
         let Some(verify) = &device.verify else { return };
         let compared: u64 = verify.progress().total.saturating_sub(verify.blocks_left());
         let (seconds, paused, speed): (u64, u64, u64) = verify.progress().summary(ctx.now, compared);
-        let minor = device.minor;
+        let minor = device.minor();
         ctx.info(format_args!(
             "drbd{minor}: Online verify done (total {seconds} sec; paused {paused} sec; {speed} K/sec)"
         ));
@@ -146,7 +146,7 @@ impl Resource {
                 format_args!("drbd{minor}: Online verify found {differing} 4k block out of sync!"),
             );
         }
-        let next = State { conn: C::Connected, disk: D::UpToDate, pdsk: D::UpToDate, ..device.state };
+        let next = State { conn: C::Connected, disk: D::UpToDate, pdsk: D::UpToDate, ..device.state() };
         self.transition(volume, next);
         if differing != 0 {
             self.call_handler(Handler::OutOfSync, volume);
@@ -162,7 +162,7 @@ impl Resource {
         let blocks = device.blocks();
         let Some(verify) = device.verify.take() else { return };
         if let Some(reached) = device.verify_range.continue_after(&verify, blocks) {
-            let minor: u32 = device.minor;
+            let minor: u32 = device.minor();
             ctx.info(format_args!("drbd{minor}: Online Verify reached sector {reached}"));
         }
         let VerifyRemains { gates, waiter, requested, digests } = verify.into_remains();

@@ -18,16 +18,17 @@ impl Resource {
     /// Requests the next digests, as many as the rate and the in-flight limit allow.
     pub(crate) fn request_digests(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(&volume).filter(|d| d.state.conn == C::VerifyS) else { return };
+        let Some(device) = devices.get_mut(&volume).filter(|d| d.state().conn == C::VerifyS) else { return };
         let Some(verify) = device.verify.as_ref().filter(|verify| !verify.is_ending()) else { return };
         let is_due: bool = verify.controller().is_due(ctx.now);
         let throttled: bool = is_due && device.should_throttle_resync(ctx.now);
-        let end: u64 = device.verify_range.end(device.size_sectors, supports_stop_sector(connection));
+        let size_sectors: u64 = device.size_sectors();
+        let end: u64 = device.verify_range.end(size_sectors, supports_stop_sector(connection));
         let (Some(verify), Some(disk)) = (&mut device.verify, &device.disk) else { return };
         if is_due {
             verify.step_controller(ctx.now, &disk.options, connection.options().max_buffers, throttled);
         }
-        for range in verify.next_blocks(ctx, &disk.options, end, device.size_sectors, &mut device.gate) {
+        for range in verify.next_blocks(ctx, &disk.options, end, size_sectors, &mut device.gate) {
             self.send_verify_request(volume, range);
         }
     }
@@ -163,10 +164,10 @@ impl Resource {
 
     /// Finishes the verify once all blocks are compared and the target has received all results.
     pub(crate) fn finish_verify_if_done(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.state.conn == C::VerifyS) else {
+        let Some(device) = self.devices.get_mut(&volume).filter(|d| d.state().conn == C::VerifyS) else {
             return;
         };
-        let end: u64 = device.verify_range.end(device.size_sectors, supports_stop_sector(&self.connection));
+        let end: u64 = device.verify_range.end(device.size_sectors(), supports_stop_sector(&self.connection));
         let Some(verify) = &mut device.verify else { return };
         match verify.poll_end(end, self.connection.keepalive.is_ping_pending()) {
             EndStep::Wait => {}

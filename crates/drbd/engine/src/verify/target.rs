@@ -19,9 +19,9 @@ impl Resource {
         let anywhere = self.connection.agreed().protocol >= PROTOCOL_VERIFY_START;
         let now = self.ctx.now;
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        let (minor, blocks, start) = (device.minor, device.blocks(), request.sector);
+        let (minor, blocks, start) = (device.minor(), device.blocks(), request.sector);
         if anywhere
-            && device.state.conn == C::VerifyT
+            && device.state().conn == C::VerifyT
             && device.verify.as_mut().is_some_and(|verify| verify.adopt_start(now, start, blocks))
         {
             self.ctx.info(format_args!("drbd{minor}: Online Verify start sector: {start}"));
@@ -33,7 +33,8 @@ impl Resource {
     /// until the result arrives.
     pub(crate) fn digest_sent(&mut self, volume: u16, range: SectorRange) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
-        match device.verify.as_mut().filter(|_| device.state.conn == C::VerifyT) {
+        let conn: C = device.state().conn;
+        match device.verify.as_mut().filter(|_| conn == C::VerifyT) {
             Some(verify) => verify.digest_sent(range),
             None => self.release_gate(volume, range),
         }
@@ -43,7 +44,7 @@ impl Resource {
     pub(crate) fn verify_result_received(&mut self, volume: u16, ack: BlockAck) {
         let Some(device) = self.devices.get_mut(&volume) else { return };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
-        let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors);
+        let inside = ack.sector.checked_add(range.count).is_some_and(|end| end <= device.size_sectors());
         if !inside || range.count == 0 {
             return self.protocol_error("OVResult beyond the device");
         }
@@ -52,7 +53,7 @@ impl Resource {
         let Some(answered) = awaited else { return };
         device.count_compared(self.ctx.now);
         let is_over =
-            device.state.conn == C::VerifyT && device.verify.as_ref().is_some_and(|v| v.blocks_left() == 0);
+            device.state().conn == C::VerifyT && device.verify.as_ref().is_some_and(|v| v.blocks_left() == 0);
         self.release_gate(volume, answered);
         if is_over {
             self.verify_finished(volume);
