@@ -71,11 +71,11 @@ pub fn run(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool
         return Ok(false);
     }
     let mut moments = Timeline::begin();
-    let told = Story::new(&lab, &screen, &mut moments, keep).run(plot);
+    let outcome = Story::new(&lab, &screen, &mut moments, keep).run(plot);
     if lab.is_interrupted() {
         screen.narrate("Interrupted.");
     }
-    match told {
+    match outcome {
         Ok(()) => {
             moments.print(&screen);
             note_speeds();

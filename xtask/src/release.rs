@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shallow_clone_is_told_what_to_do() {
+    fn the_error_for_a_shallow_clone_names_the_remedy() {
         let directory = tempfile::tempdir().unwrap();
         let release = project(&directory.path().join("full"));
         git(directory.path(), "clone --quiet --no-local --depth 1 full shallow");

@@ -101,7 +101,7 @@ impl DrbdLab {
         }
         ensure!(line.trim() == "ready", "`bench plain {there}` did not get ready");
         let output = self.0.sh("drbd0", &format!("bench plain {here}"))?;
-        output.trim().parse().with_context(|| format!("`bench plain {here}` said {output:?}"))
+        output.trim().parse().with_context(|| format!("`bench plain {here}` printed {output:?}"))
     }
 
     /// Measures the CPU use of the benchmark's two DRBD daemons while they are idle, and returns the higher

@@ -66,7 +66,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
                 let lab = &stage.lab;
                 scope.spawn(move || lab.inside(server, &words))
             };
-            ["a", "b"].map(work).map(|work| work.join().expect("it does not panic"))
+            ["a", "b"].map(work).map(|work| work.join().expect("the thread does not panic"))
         });
         slower(&mut races, &outputs)?;
         [0, 1].iter().for_each(|node| stage.unmount(*node));
@@ -100,12 +100,13 @@ fn engine() -> Figure {
     while begun.elapsed() < ENGINE_TIME {
         for number in 0..1000_u32 {
             let name = format!("{:8x}{number:16x}", 2).into_bytes();
-            let lock =
-                space.request(&name, Mode::Ex, Flags::default(), true, 1, &mut out).expect("it is free");
+            let lock = space
+                .request(&name, Mode::Ex, Flags::default(), true, 1, &mut out)
+                .expect("the resource is unlocked");
             space
                 .convert(lock, Mode::Pr, Flags::default(), [0; LVB_BYTES], 1, &mut out)
-                .expect("it is granted");
-            space.unlock(lock, Flags::default(), [0; LVB_BYTES], 1, &mut out).expect("it is granted");
+                .expect("the lock is granted");
+            space.unlock(lock, Flags::default(), [0; LVB_BYTES], 1, &mut out).expect("the lock is granted");
             done += 2;
             out.clear();
         }
@@ -156,7 +157,7 @@ fn turns(stage: &Stage, bench: &str) -> anyhow::Result<Vec<Figure>> {
     let one = writes("a")?;
     let both = std::thread::scope(|scope| {
         let other = scope.spawn(|| writes("b"));
-        Ok::<_, anyhow::Error>(writes("a")? + other.join().expect("it does not panic")?)
+        Ok::<_, anyhow::Error>(writes("a")? + other.join().expect("the thread does not panic")?)
     })?;
     [0, 1].iter().for_each(|node| stage.unmount(*node));
     let times: Vec<f64> = outputs.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;

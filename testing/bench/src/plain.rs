@@ -79,7 +79,7 @@ fn locks(keep: bool) -> anyhow::Result<()> {
     let mut from = BufReader::new(to.try_clone()?);
     frame::send(&mut to, "order", None, &ClientRequest::Join("bench".to_owned()))?;
     let mut receive =
-        || frame::receive(&mut from, "news", None).and_then(|news| frame::decode("news", &news));
+        || frame::receive(&mut from, "news", None).and_then(|payload| frame::decode("news", &payload));
     ensure!(matches!(receive()?, ClientEvent::Joined { .. }), "no lockspace");
     let mut lock = |number: u64, name: String, mode: Mode| {
         let (name, flags) = (name.into_bytes(), Flags::default());

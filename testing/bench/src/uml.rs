@@ -47,7 +47,7 @@ struct Pair {
     nodes: [Node; 2],
     /// The network that the nodes share. Declared after `nodes`, so that it is dropped after them.
     _segment: Segment,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 /// Measures random writes on the raw disk and on both implementations, with protocols C and A.
@@ -96,7 +96,7 @@ impl Pair {
             Node::boot(&segment, seat, &directory.path().join(seat.name()), &disk)
         };
         let nodes = [node(Host::First)?, node(Host::Second)?];
-        let mut pair = Self { nodes, _segment: segment, _folder: directory };
+        let mut pair = Self { nodes, _segment: segment, _directory: directory };
         for node in &mut pair.nodes {
             // The node cannot see all of the host's paths.
             fs::copy(interop::program_under_test(), node.shared_dir().join("lockstep"))?;

@@ -111,7 +111,7 @@ impl Nodes {
         put(&format!("{}/id", space.display()), self.id.to_string())?;
         put(&format!("{}/control", space.display()), "1")?;
         put(&format!("{}/event_done", space.display()), "0")?;
-        let minor = minor.join().expect("it does not panic").context("a lockspace")? as u32;
+        let minor = minor.join().expect("the thread does not panic").context("a lockspace")? as u32;
         println!("joined");
         let mut locks = device(&format!("dlm_{LOCKSPACE}"))?;
         let known = LockTable::default();
@@ -130,14 +130,14 @@ impl Nodes {
                 ["lose", node] => fs::remove_dir(format!("{CLUSTER}/comms/{node}"))?,
                 ["leave"] => {
                     ends.store(true, Relaxed);
-                    printer.join().expect("it does not panic")?;
+                    printer.join().expect("the thread does not panic")?;
                     drop(locks);
                     let params = [&FORCE.to_le_bytes()[..], &minor.to_le_bytes()].concat();
                     let removed = std::thread::spawn(move || control.write(&request(REMOVE, &params)));
                     // Acknowledge the kernel's uevent, as dlm_controld would.
                     std::thread::sleep(Duration::from_millis(200));
                     let _ = put(&format!("{}/event_done", space.display()), "0");
-                    removed.join().expect("it does not panic").context("leaving")?;
+                    removed.join().expect("the thread does not panic").context("leaving")?;
                     set_members([].into_iter())?;
                     fs::remove_dir(format!("{CLUSTER}/spaces/{LOCKSPACE}"))?;
                     println!("left");

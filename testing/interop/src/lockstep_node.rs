@@ -45,15 +45,15 @@ pub struct LockstepNode {
 }
 
 impl LockstepNode {
-    /// Starts an unconfigured DRBD test node with `disk` as its backing disk. `folder` is shared between the
+    /// Starts an unconfigured DRBD test node with `disk` as its backing disk. `shared_dir` is shared between the
     /// node and the host.
-    pub fn start(segment: &Segment, seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(folder)?;
+    pub fn start(segment: &Segment, seat: Host, shared_dir: &Path, disk: &Path) -> anyhow::Result<Self> {
+        std::fs::create_dir_all(shared_dir)?;
         let device = LoopDevice::bind(disk)?;
         let container =
             Container::start(SETUP_SCRIPT, &[seat.name(), &lockstep::path().display().to_string()])?;
         segment.plug_namespace(&bridge_port(seat), container.init())?;
-        let directory = folder.to_owned();
+        let directory = shared_dir.to_owned();
         let mut node = Self { seat, container, device, directory, protocol_max: None };
         node.run(&format!(
             "ip addr add {}/24 dev eth0; ip -6 addr add {}/64 dev eth0 nodad; ip link set eth0 up\n\

@@ -144,7 +144,9 @@ impl Site {
     /// Converts the crm shell syntax to XML and loads it with Pacemaker's cibadmin, which validates it.
     fn configure_pacemaker(&self, resources: &str) {
         let mut sources = Sources::new();
-        let file = sources.add("resources".as_ref(), resources.to_owned()).expect("it is short");
+        let file = sources
+            .add("resources".as_ref(), resources.to_owned())
+            .expect("the source text is within the size limit");
         let statements =
             crm::read(&sources, file).unwrap_or_else(|why| panic!("{}", why.render(&sources, false)));
         let mut cib = cluster_cib::empty();

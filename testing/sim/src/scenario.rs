@@ -83,9 +83,9 @@ impl World {
         if let Some((node, per_10000)) = self.plan.failing {
             self.nodes[node].disk.failures.per_10000 = per_10000;
         }
-        let patience = self.sync_timeout();
+        let timeout = self.sync_timeout();
         let connected = |w: &Self| w.nodes.iter().all(|n| n.connection() == C::Connected);
-        if self.plan.failing.is_none() && !self.run_until(patience, connected) {
+        if self.plan.failing.is_none() && !self.run_until(timeout, connected) {
             return self.stuck("the first connection");
         }
         let primary = self.rng.below(2) as usize;
@@ -96,8 +96,7 @@ impl World {
             return self.stuck("primary --force");
         }
         self.start_work(primary);
-        if self.rng.chance(70) && !self.run_until(patience, |w| w.was_in_sync) && self.plan.failing.is_none()
-        {
+        if self.rng.chance(70) && !self.run_until(timeout, |w| w.was_in_sync) && self.plan.failing.is_none() {
             self.stuck("the first sync");
         }
     }

@@ -31,11 +31,11 @@ impl World {
             self.plan.altered_per_10000 = 0;
         }
         self.heal_network();
-        let patience = self.sync_timeout();
+        let timeout = self.sync_timeout();
         for _ in 0..4 {
             self.repair();
             self.retry_first_promotion();
-            if self.fault.is_some() || self.run_until(patience, |w| w.was_in_sync) {
+            if self.fault.is_some() || self.run_until(timeout, |w| w.was_in_sync) {
                 break;
             }
         }
@@ -50,7 +50,7 @@ impl World {
             return self.expect(Err(("requests_complete", format!("{left} requests are never answered"))));
         }
         // With one Primary, a connection that a corrupted packet dropped recovers by itself.
-        self.run_until(patience, |w| w.was_in_sync);
+        self.run_until(timeout, |w| w.was_in_sync);
         // Leave time for the last epoch to be closed as idle, and for its flush.
         self.run_for(2 * S);
         // Idle extents may be dropped from the activity log at any time.

@@ -13,7 +13,7 @@ const NOT_OURS: &[&str] = &["LICENSE-APACHE", "LICENSE-MIT", "Cargo.lock"];
 pub fn check(root: &Path, path: &str, content: &str, violations: &mut Vec<String>) {
     let data = ["golden", "corpus", "snapshots"]
         .iter()
-        .any(|folder| path.split('/').any(|part| part.starts_with(folder)));
+        .any(|directory| path.split('/').any(|part| part.starts_with(directory)));
     if NOT_OURS.contains(&path) || data {
         return;
     }

@@ -129,7 +129,7 @@ impl Contender {
     }
 
     fn is_mounted(&self) -> anyhow::Result<bool> {
-        let above = self.directory.parent().context("a directory in a folder")?;
+        let above = self.directory.parent().context("the directory has no parent")?;
         Ok(self.directory.metadata()?.dev() != above.metadata()?.dev())
     }
 

@@ -9,8 +9,8 @@ use units::Instant;
 /// Fuzz target: checks that a cluster heartbeat decoded from the input is unchanged by encoding and decoding,
 /// and that a node and a witness handle it without panicking.
 pub fn run(input: &[u8]) {
-    let Ok(beat) = Heartbeat::decode(input) else { return };
-    assert_eq!(Heartbeat::decode(&beat.encode()), Ok(beat.clone()));
+    let Ok(heartbeat) = Heartbeat::decode(input) else { return };
+    assert_eq!(Heartbeat::decode(&heartbeat.encode()), Ok(heartbeat.clone()));
     let token = Duration::from_secs(1);
     let config = Config {
         votes: (1..=3).map(|node| (node, 1)).collect(),
@@ -26,7 +26,7 @@ pub fn run(input: &[u8]) {
     let mut actions = Vec::new();
     for seconds in 1..5 {
         let now = Instant(0) + token * seconds;
-        let _ = witness.handle_heartbeat(now, beat.clone());
-        node.handle(now, Event::Heartbeat(beat.clone()), &mut actions);
+        let _ = witness.handle_heartbeat(now, heartbeat.clone());
+        node.handle(now, Event::Heartbeat(heartbeat.clone()), &mut actions);
     }
 }

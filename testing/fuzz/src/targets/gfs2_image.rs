@@ -131,7 +131,7 @@ fn templates() -> &'static [Template; 2] {
             inherits_jdata: false,
         };
         let disk = Disk::new(vec![0; BLOCKS * BLOCK_BYTES]);
-        Image::new(&wanted).expect("it fits").write(&disk, |_| {}).expect("memory");
+        Image::new(&wanted).expect("the file system fits the image").write(&disk, |_| {}).expect("memory");
         let fs = FileSystem::open(Box::new(disk.clone()), &options()).expect("a new one");
         fill(&fs).expect("there is room");
         fs.sync().expect("memory");

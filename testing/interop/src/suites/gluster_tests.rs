@@ -128,11 +128,11 @@ impl Stage {
     /// Runs one of GlusterFS's test scripts in a new container. `program` is the Lockstep executable that
     /// provides the servers, or empty for GlusterFS's own servers.
     fn run_script(&self, script: &str, label: &str, program: &str) -> anyhow::Result<Outcome> {
-        let folder = self.directory.join(script).join(label);
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
+        let run_dir = self.directory.join(script).join(label);
+        if run_dir.exists() {
+            fs::remove_dir_all(&run_dir)?;
         }
-        let logs = folder.join("logs");
+        let logs = run_dir.join("logs");
         fs::create_dir_all(&logs)?;
         let text = |path: &Path| path.display().to_string();
         let server = Container::start(
@@ -144,11 +144,11 @@ impl Stage {
         let bricks = ("B0", "/mnt/disk/backends".to_owned());
         let finished = server.finish(&command, TIMEOUT + MARGIN, &[bricks])?;
         let outcome = Outcome::read(&finished.stdout, finished.status);
-        let transcript = folder.join("transcript");
+        let transcript = run_dir.join("transcript");
         fs::write(&transcript, finished.stdout).with_context(|| text(&transcript))?;
         drop(server);
         if outcome.fault.is_none() {
-            fs::remove_dir_all(&folder)?;
+            fs::remove_dir_all(&run_dir)?;
         }
         Ok(outcome)
     }

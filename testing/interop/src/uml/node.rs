@@ -66,18 +66,18 @@ pub struct Node {
 }
 
 impl Node {
-    /// Boots a User Mode Linux node on the test network. `folder` holds its console log and the files through
+    /// Boots a User Mode Linux node on the test network. `shared_dir` holds its console log and the files through
     /// which it receives scripts, and `disk` becomes /dev/ubda.
-    pub fn boot(segment: &Segment, seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Self> {
+    pub fn boot(segment: &Segment, seat: Host, shared_dir: &Path, disk: &Path) -> anyhow::Result<Self> {
         for part in ["in", "out", "umid"] {
-            fs::create_dir_all(folder.join(part))?;
+            fs::create_dir_all(shared_dir.join(part))?;
         }
         segment.plug(&tap(seat))?;
-        let console = File::create(folder.join("console"))?;
+        let console = File::create(shared_dir.join("console"))?;
         // A node's processes trace each other. In their own pid namespace they all die with the first.
         let mut uml = Command::new("unshare")
             .args(["--pid", "--fork", "--kill-child", KERNEL])
-            .args(parameters(seat, folder, disk)?)
+            .args(parameters(seat, shared_dir, disk)?)
             .env("TMPDIR", "/dev/shm")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -91,7 +91,7 @@ impl Node {
             // The thread exits when the node does.
             std::thread::spawn(move || listen(stdout, &answers));
         }
-        let node = Self { seat, directory: folder.to_owned(), uml, line, answers, scripts: 0 };
+        let node = Self { seat, directory: shared_dir.to_owned(), uml, line, answers, scripts: 0 };
         node.await_answer("", BOOT_TIME_MAX).with_context(|| node.console_tail())?;
         Ok(node)
     }
@@ -165,17 +165,17 @@ fn tap(seat: Host) -> String {
     format!("t-{}", seat.name())
 }
 
-fn parameters(seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Vec<String>> {
+fn parameters(seat: Host, directory: &Path, disk: &Path) -> anyhow::Result<Vec<String>> {
     let (name, address) = (seat.name(), seat.address());
     let octets: Vec<u8> =
         address.split('.').map(str::parse).collect::<Result<_, _>>().context("an IPv4 address")?;
     let hex: Vec<String> = octets.iter().skip(1).map(|octet| format!("{octet:02x}")).collect();
     let exe = std::env::current_exe()?;
-    let folder = folder.display();
+    let directory = directory.display();
     Ok(vec![
         format!("mem={MEMORY}"),
         format!("umid={name}"),
-        format!("uml_dir={folder}/umid"),
+        format!("uml_dir={directory}/umid"),
         "rootfstype=hostfs".to_owned(),
         "rootflags=/".to_owned(),
         "ro".to_owned(),
@@ -192,7 +192,7 @@ fn parameters(seat: Host, folder: &Path, disk: &Path) -> anyhow::Result<Vec<Stri
         "panic=-1".to_owned(),
         format!("{GUEST_VARIABLE}={name}"),
         format!("lockstep_address={address}"),
-        format!("lockstep_mailbox={folder}"),
+        format!("lockstep_mailbox={directory}"),
         format!("lockstep_modules={MODULES}"),
     ])
 }

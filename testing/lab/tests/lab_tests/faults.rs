@@ -160,7 +160,8 @@ fn mistakes_change_nothing() {
         assert_eq!(active_faults(&lab), Vec::<String>::new(), "{words:?}");
     }
     for words in [&["loss", "a", "101"][..], &["delay", "a", "soon"], &["rate", "a"], &["burn", "a"]] {
-        let status = lab.command("lab", &[&["fault"], words].concat()).output().expect("it starts").status;
+        let status =
+            lab.command("lab", &[&["fault"], words].concat()).output().expect("the command starts").status;
         assert_eq!(status.code(), Some(2), "{words:?}");
         assert_eq!(active_faults(&lab), Vec::<String>::new(), "{words:?}");
     }
@@ -217,7 +218,7 @@ fn an_impaired_link_has_the_configured_loss_delay_and_rate() {
     lab.fault(&["loss", "a", "100", "--in"]);
     assert_eq!(active_faults(&lab), ["loss a:net 100 --in"]);
     assert!(!lab.reaches("a", "10.1.0.3"), "a hears nothing");
-    assert!(a_reaches_b(&lab), "a is heard");
+    assert!(a_reaches_b(&lab), "a reaches b");
     lab.fault(&["loss", "a", "0"]);
     lab.fault(&["loss", "b", "100", "--in"]);
     assert!(!a_reaches_b(&lab));
@@ -252,7 +253,7 @@ fn a_dead_relay_is_restarted_and_an_unused_one_exits() {
     rustix::process::kill_process(first, rustix::process::Signal::KILL).expect("kill it");
     assert!(!lab.reaches("a", "10.1.0.3"));
     assert_eq!(active_faults(&lab), ["delay a:net 10"]);
-    assert_ne!(relay().expect("it runs again"), first);
+    assert_ne!(relay().expect("the relay has restarted"), first);
     assert!(round_trip_ms(&lab) >= 20.0);
     lab.fault(&["heal", "--all"]);
     assert_eq!(relay(), None);
@@ -280,7 +281,7 @@ fn a_clock_jumps_in_one_server_only() {
         return;
     }
     let lab = TestLab::pair("clock");
-    let result = lab.command("lab", &["fault", "clock", "a", "+1h"]).output().expect("it starts");
+    let result = lab.command("lab", &["fault", "clock", "a", "+1h"]).output().expect("the command starts");
     let output = String::from_utf8_lossy(&result.stderr).into_owned();
     if output.contains("install the package libfaketime") {
         assert_eq!(active_faults(&lab), Vec::<String>::new());
@@ -331,8 +332,8 @@ fn systemd_lives_with_a_wrong_clock() {
     let lab = TestLab::new("units");
     let image = ["--image", "This system", "--flavor", "2", "--no-public", "--no-service-net"];
     let booted = lab.command("nova", &[&["boot"][..], &image, &["--init", "systemd", "a"]].concat()).output();
-    let booted = booted.expect("it starts");
-    let jumped = lab.command("lab", &["fault", "clock", "a", "+5h"]).output().expect("it starts");
+    let booted = booted.expect("the command starts");
+    let jumped = lab.command("lab", &["fault", "clock", "a", "+5h"]).output().expect("the command starts");
     if !booted.status.success() || !jumped.status.success() {
         let output = [booted.stderr, jumped.stderr].concat();
         eprintln!("skip {NAME}: {}", String::from_utf8_lossy(&output));

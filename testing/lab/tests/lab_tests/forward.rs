@@ -30,11 +30,11 @@ fn start_echo_server(lab: &TestLab) {
 /// Returns a TCP port that is currently unused.
 fn free_port() -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
-    listener.local_addr().expect("it is bound").port()
+    listener.local_addr().expect("the socket is bound").port()
 }
 
 fn connected(port: u16) -> TcpStream {
-    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
+    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("the port accepts connections");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream
 }
@@ -47,9 +47,9 @@ fn echoed(mut stream: TcpStream, text: &[u8]) -> Vec<u8> {
             let mut bytes = Vec::new();
             reader.read_to_end(&mut bytes).map(|_| bytes)
         });
-        stream.write_all(text).expect("it takes all");
-        stream.shutdown(Shutdown::Write).expect("it is open");
-        read.join().expect("no panic").expect("it answers")
+        stream.write_all(text).expect("the write succeeds");
+        stream.shutdown(Shutdown::Write).expect("the connection is open");
+        read.join().expect("no panic").expect("the server replies")
     })
 }
 
@@ -106,7 +106,7 @@ fn a_port_of_the_loopback_leads_into_a_server() {
     );
     lab.lab_refuses(&["forward", &text, "web:80", "--background"], "in use");
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
-    let taken = taken.local_addr().expect("it is bound").port().to_string();
+    let taken = taken.local_addr().expect("the socket is bound").port().to_string();
     lab.lab_refuses(&["forward", "1", "absent:80"], "no server has the id or name \"absent\"");
     lab.lab_refuses(&["forward", "1", "web"], "is not of the form NAME:PORT; write it as web0:80");
     lab.lab_refuses(&["forward", "--stop", &taken], &format!("ports of this lab: {port}"));
@@ -132,7 +132,7 @@ fn a_port_that_others_have_is_refused() {
     }
     let lab = booted("taken");
     let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
-    let port = other.local_addr().expect("it is bound").port().to_string();
+    let port = other.local_addr().expect("the socket is bound").port().to_string();
     for more in [&[][..], &["--background"]] {
         let words = [&["forward", port.as_str(), "web:80"], more].concat();
         lab.lab_refuses(&words, "is in use; another program is using it, choose another port");
@@ -146,7 +146,7 @@ fn foreground(lab: &TestLab, port: u16) -> Child {
     let mut child = command.stdout(Stdio::piped()).spawn().expect("lab starts");
     let mut line = String::new();
     let stdout = child.stdout.take().expect("a pipe");
-    BufReader::new(stdout).read_line(&mut line).expect("it says that it listens");
+    BufReader::new(stdout).read_line(&mut line).expect("the forwarder prints its first line");
     assert!(line.ends_with("; press Ctrl-C to stop\n"), "{line}");
     child
 }
@@ -162,14 +162,14 @@ fn ctrl_c_ends_one_in_the_foreground() {
     let mut child = foreground(&lab, port);
     assert_eq!(echoed(connected(port), b"x"), b"x");
     let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("it runs");
-    assert!(child.wait().expect("it is ours").success());
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("the process is running");
+    assert!(child.wait().expect("waiting for the child succeeds").success());
     assert!(listed(&lab).is_empty());
 
     // `down` also stops a forward in the foreground.
     let mut child = foreground(&lab, port);
     lab.lab(&["down"]);
-    assert!(child.wait().expect("it is ours").success());
+    assert!(child.wait().expect("waiting for the child succeeds").success());
 }
 
 #[test]
@@ -187,11 +187,11 @@ fn connections_are_limited() {
     };
     let mut streams: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(|_| connected(port)).collect();
     for stream in &mut streams {
-        stream.write_all(b"x").expect("it is open");
-        assert!(answers(stream).expect("it is carried"));
+        stream.write_all(b"x").expect("the connection is open");
+        assert!(answers(stream).expect("the connection is forwarded"));
     }
     let mut one_more = connected(port);
-    one_more.write_all(b"x").expect("it is open");
+    one_more.write_all(b"x").expect("the connection is open");
     one_more.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
     assert!(answers(&mut one_more).is_err(), "it has to wait");
     let begin = Instant::now();

@@ -23,7 +23,7 @@ fn tree(directory: &str, levels: usize, found: &mut BTreeSet<String>) {
 }
 
 fn lines(program: &str, arguments: &[&str], found: &mut BTreeSet<String>) {
-    let output = Command::new(program).args(arguments).output().expect("it runs");
+    let output = Command::new(program).args(arguments).output().expect("the command starts");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     found.extend(text.lines().map(|line| format!("{program} {}: {line}", arguments.join(" "))));
 }
@@ -157,7 +157,7 @@ fn down_leaves_nothing_of_what_was_killed() {
         let mut boot = boot.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("nova starts");
         std::thread::sleep(Duration::from_millis(20 + 40 * index as u64));
         kill(boot.id() as i32);
-        boot.wait().expect("it is ours");
+        boot.wait().expect("waiting for the child succeeds");
         let victims = processes(&lab, word);
         assert!(!victims.is_empty(), "no process {word}");
         victims.into_iter().for_each(kill);
@@ -215,7 +215,7 @@ fn udevadm_test(device: &Path, rules: &Path, with: &str) -> String {
 /// Runs a program, asserts success, and returns its trimmed stdout.
 #[track_caller]
 fn output(program: &str, words: &[&str]) -> String {
-    let output = Command::new(program).args(words).output().expect("it is there");
+    let output = Command::new(program).args(words).output().expect("the command starts");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {}: {text}", words.join(" "));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -254,7 +254,7 @@ impl Drop for Backing {
         }
         if !std::thread::panicking() {
             assert!(detached, "losetup -d {}", self.node);
-            removed.expect("it is ours");
+            removed.expect("the removal succeeds");
         }
     }
 }

@@ -40,7 +40,7 @@ fn boot(lab: &TestLab, words: &[&str]) {
 
 /// Runs `ip` or `tc` on the host and parses its JSON output.
 fn json(program: &str, words: &[&str]) -> Vec<Value> {
-    let output = Command::new(program).arg("-j").args(words).output().expect("it starts");
+    let output = Command::new(program).arg("-j").args(words).output().expect("the command starts");
     assert!(output.status.success(), "{program} {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
@@ -123,7 +123,7 @@ fn nothing_is_reached_from_the_lab_or_reaches_it() {
     assert_eq!(names(), before, "no interface of this machine leads into the lab");
 
     let listener = TcpListener::bind("0.0.0.0:0").expect("a socket");
-    let port = listener.local_addr().expect("it is bound").port();
+    let port = listener.local_addr().expect("the socket is bound").port();
     assert!(
         connect(&lab, "inside", "127.0.0.1", port).contains("Connection refused"),
         "the server's own loopback"
@@ -154,7 +154,7 @@ fn send(lab: &TestLab, from: &str, to: &str, address: &str) -> Duration {
     lab.wait_until(Duration::from_secs(30), to, "ss -Hltn 'sport = 9000' | grep -q .");
     let begin = Instant::now();
     lab.inside(from, &format!("head -c {SENT_BYTES} /dev/zero | socat -u - TCP:{address}:9000"));
-    assert!(receiver.wait().expect("it is ours").success());
+    assert!(receiver.wait().expect("waiting for the child succeeds").success());
     let took = begin.elapsed();
     assert_eq!(lab.inside(to, "cat /tmp/count").trim(), SENT_BYTES.to_string());
     took

@@ -76,7 +76,7 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
         .command("lab", &["record", evidence.to_str().expect("a path"), "--", "/bin/sh", "-c", &script])
         .stdout(Stdio::null())
         .status();
-    assert_eq!(status.expect("it starts").code(), Some(7), "the command's exit status");
+    assert_eq!(status.expect("the command starts").code(), Some(7), "the command's exit status");
 
     let events = std::fs::read_to_string(evidence.join("events.jsonl")).expect("a log");
     let events: Vec<Value> = events.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -133,17 +133,18 @@ fn an_interrupt_closes_the_files() {
         .command("lab", &["record", evidence, "--server", "drbd1", "--limit-mib", "1"])
         .stderr(Stdio::piped())
         .spawn()
-        .expect("it starts");
+        .expect("the command starts");
     let mut output = BufReader::new(recorder.stderr.take().expect("piped"));
     let mut line = String::new();
-    output.read_line(&mut line).expect("it says that it records");
+    output.read_line(&mut line).expect("the recorder prints its first line");
     assert!(line.starts_with("recording lab "), "{line}");
     // The capture continues across a reboot.
     lab.nova(&["reboot", "drbd1"]);
     lab.wait_until(std::time::Duration::from_secs(20), "drbd0", "ping -c 1 -W 1 172.16.16.3");
     lab.inside("drbd0", "ping -c 30 -i 0.002 -s 60000 172.16.16.3 >/dev/null");
     let recorder_pid = rustix::process::Pid::from_raw(recorder.id() as i32).expect("a process");
-    rustix::process::kill_process(recorder_pid, rustix::process::Signal::INT).expect("it runs");
+    rustix::process::kill_process(recorder_pid, rustix::process::Signal::INT)
+        .expect("the process is running");
     assert!(recorder.wait().expect("ours").success());
 
     let captures: Vec<_> = std::fs::read_dir(directory.path().join("captures"))
@@ -174,7 +175,7 @@ fn a_mistake_writes_nothing() {
     lab.lab_refuses(&["record", fresh_path, "--server", "drbd0"], "server");
     assert!(!fresh.exists());
     let result = lab.command("lab", &["record", fresh_path, "--", "no-such-program"]).output();
-    let result = result.expect("it starts");
+    let result = result.expect("the command starts");
     assert_eq!(result.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&result.stderr).contains("run no-such-program"), "{result:?}");
     assert!(!fresh.exists(), "the next try starts from nothing");
@@ -202,7 +203,7 @@ fn a_server_that_was_made_and_deleted_meanwhile_leaves_its_journal() {
          {lockstep} nova delete short"
     );
     let result = lab.command("lab", &["record", evidence, "--", "/bin/sh", "-c", &script]).output();
-    let result = result.expect("it starts");
+    let result = result.expect("the command starts");
     assert!(result.status.success(), "{result:?}");
     let journal = std::fs::read_to_string(directory.path().join("journals/short.log")).expect("a journal");
     assert!(journal.contains("systemd[1]"), "{journal}");

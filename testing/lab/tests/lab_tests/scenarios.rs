@@ -52,7 +52,9 @@ fn one_seed_gives_the_same_faults_at_the_same_times() {
     }
     let lab = TestLab::pair("seeds");
     let file = scenario(SCENARIO);
-    let dry = json(&play(&lab, &file, &["--seed", "7", "--dry-run", "--json"]).output().expect("it starts"));
+    let dry = json(
+        &play(&lab, &file, &["--seed", "7", "--dry-run", "--json"]).output().expect("the command starts"),
+    );
     let planned: Vec<(u64, &Value)> = dry["steps"]
         .as_array()
         .expect("steps")
@@ -60,13 +62,15 @@ fn one_seed_gives_the_same_faults_at_the_same_times() {
         .map(|step| (step["at_ms"].as_u64().expect("a time"), &step["words"]))
         .collect();
     assert_eq!(planned.len(), 9);
-    let other =
-        json(&play(&lab, &file, &["--seed", "8", "--dry-run", "--json"]).output().expect("it starts"));
+    let other = json(
+        &play(&lab, &file, &["--seed", "8", "--dry-run", "--json"]).output().expect("the command starts"),
+    );
     assert_ne!(dry["steps"], other["steps"]);
 
     for round in 0..2 {
         let before = events(&lab).len();
-        let report = json(&play(&lab, &file, &["--seed", "7", "--json"]).output().expect("it starts"));
+        let report =
+            json(&play(&lab, &file, &["--seed", "7", "--json"]).output().expect("the command starts"));
         assert_eq!(report["in_force"], Value::Array(vec![]), "the last line heals");
         let log = events(&lab);
         let (begin, faults) = log[before..].split_first().expect("the play's beginning");
@@ -116,7 +120,7 @@ fn an_interrupted_play_says_what_is_in_force() {
         let before = events(&lab).len();
         let mut command = play(&lab, &file, options);
         command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-        let child = command.spawn().expect("it starts");
+        let child = command.spawn().expect("the command starts");
         let deadline = Instant::now() + Duration::from_secs(20);
         while events(&lab).len() < before + 2 {
             assert!(Instant::now() < deadline, "the partition never came");
@@ -124,7 +128,7 @@ fn an_interrupted_play_says_what_is_in_force() {
         }
         let pid = rustix::process::Pid::from_raw(child.id() as i32).expect("a pid");
         rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("interrupt it");
-        let Output { status, stderr, .. } = child.wait_with_output().expect("it ends");
+        let Output { status, stderr, .. } = child.wait_with_output().expect("the command exits");
         let output = String::from_utf8_lossy(&stderr);
         assert_eq!(status.code(), Some(130), "{output}");
         assert!(

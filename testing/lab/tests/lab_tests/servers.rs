@@ -163,7 +163,10 @@ fn what_is_only_mounted_in_a_servers_place_stays() {
     rustix::mount::mount_bind(precious.path(), &shown).expect("bind");
     lab.nova_refuses(&["delete", "a"], "something is mounted on");
     rustix::mount::unmount(&shown, rustix::mount::UnmountFlags::empty()).expect("unmount");
-    assert_eq!(std::fs::read_to_string(precious.path().join("file")).expect("it stays"), "precious");
+    assert_eq!(
+        std::fs::read_to_string(precious.path().join("file")).expect("the file still exists"),
+        "precious"
+    );
     lab.nova(&["delete", "a"]);
     assert!(!place.exists());
 }
@@ -179,12 +182,13 @@ fn a_killed_server_is_off_and_boots_again() {
     lab.nova(&["volume-create", "--display-name", "v", "1"]);
     lab.nova(&["volume-attach", "a", "v", "auto"]);
     let shown: serde_json::Value = serde_json::from_str(&lab.nova(&["show", "--json", "a"])).expect("JSON");
-    let pid = rustix::process::Pid::from_raw(shown["pid"].as_i64().expect("it runs") as i32).expect("a pid");
+    let pid = rustix::process::Pid::from_raw(shown["pid"].as_i64().expect("the process is running") as i32)
+        .expect("a pid");
     // A command that `nova ssh` started dies with the server.
     let mut inside = lab.command("nova", &["ssh", "a", "sleep", "600"]).spawn().expect("nova starts");
     lab.wait_until(std::time::Duration::from_secs(5), "a", "pgrep -x sleep");
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("kill init");
-    assert_eq!(inside.wait().expect("it is ours").code(), Some(255));
+    assert_eq!(inside.wait().expect("waiting for the child succeeds").code(), Some(255));
     lab.nova(&["reboot", "a"]);
     lab.inside("a", "test -b /dev/xvdb && ip addr show eth0 | grep -q 10.1.0.2");
 }

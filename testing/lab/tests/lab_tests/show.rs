@@ -60,7 +60,7 @@ fn the_topology_is_shown_with_what_is_broken() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let path = file.path().to_str().expect("a plain path");
     assert_eq!(lab.lab(&["show", "--svg", path]), "");
-    let drawing = std::fs::read_to_string(path).expect("it is there");
+    let drawing = std::fs::read_to_string(path).expect("the file exists");
     assert!(drawing.starts_with("<svg ") && drawing.contains(">203.0.113.4</text>"), "{drawing}");
     assert_eq!(lab.lab(&["show", "--svg"]), drawing, "the same lab gives the same drawing");
     lab.lab_refuses(

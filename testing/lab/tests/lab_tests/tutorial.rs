@@ -65,7 +65,7 @@ impl Reader {
         // A program that does not prompt may have exited already.
         let _ = stdin.write_all(answers.as_bytes());
         drop(stdin);
-        let mut output = Outcome::from(nova.wait_with_output().expect("it ends"));
+        let mut output = Outcome::from(nova.wait_with_output().expect("the command exits"));
         if line.ends_with("reboot") {
             let deadline = Instant::now() + TIMEOUT;
             while self.process_1(server).is_none_or(|now| Some(now) == before) {

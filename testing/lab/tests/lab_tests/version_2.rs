@@ -51,16 +51,16 @@ fn limits_hold_with_version_2() {
         .spawn()
         .expect("the kernel starts");
     let deadline = Instant::now() + TIMEOUT;
-    while kernel.try_wait().expect("it is ours").is_none() && Instant::now() < deadline {
+    while kernel.try_wait().expect("waiting for the child succeeds").is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
     }
-    if kernel.try_wait().expect("it is ours").is_none() {
+    if kernel.try_wait().expect("waiting for the child succeeds").is_none() {
         // On SIGTERM the guest kernel also terminates its processes, which are host processes.
         let _ = rustix::process::kill_process(
             rustix::process::Pid::from_child(&kernel),
             rustix::process::Signal::TERM,
         );
-        kernel.wait().expect("it is ours");
+        kernel.wait().expect("waiting for the child succeeds");
     }
     let log = std::fs::read_to_string(guest.path().join("log")).unwrap_or_default();
     for line in [

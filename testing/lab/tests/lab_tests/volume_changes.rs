@@ -67,7 +67,10 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     let mut waiting = waiting.stderr(Stdio::null()).spawn().expect("nova starts");
     lab.nova(&["volume-detach", "--force", "server", "v"]);
     lab.fault(&["heal", "--all"]);
-    assert!(!waiting.wait().expect("it is ours").success(), "a flush of a disk that is gone");
+    assert!(
+        !waiting.wait().expect("waiting for the child succeeds").success(),
+        "a flush of a disk that is gone"
+    );
     assert_ne!(lab.ssh("server", "test -e /dev/xvdb").status, 0, "the node is gone with the disk");
 
     lab.nova(&["volume-attach", "other", "v", "/dev/xvdc"]);
@@ -86,7 +89,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     lab.nova(&["volume-detach", "other", "v"]);
     lab.nova(&["volume-attach", "server", "v", "auto"]);
     assert_eq!(lab.inside("server", "mount /dev/xvdc /mnt && cat /mnt/file && umount /mnt"), "new\n");
-    holder.wait().expect("it is ours");
+    holder.wait().expect("waiting for the child succeeds");
 }
 
 #[test]
@@ -108,7 +111,7 @@ fn snapshots_are_of_one_instant() {
     let seen: u64 = lab.inside("server", "cat /mnt/b").trim().parse().unwrap_or(u64::MAX);
     lab.wait_until(TIMEOUT, "server", &format!("test $(cat /mnt/b) -gt {seen}"));
     lab.lab(&["fault", "power-cut", "server"]);
-    writer.wait().expect("it is ours");
+    writer.wait().expect("waiting for the child succeeds");
     lab.nova(&["start", "server"]);
 
     lab.nova_refuses(&["volume-create", "--snapshot-id", "none", "2"], "no snapshot has the id or name");
@@ -147,8 +150,8 @@ fn an_interrupted_copy_leaves_nothing() {
         std::thread::sleep(Duration::from_millis(1));
     }
     let pid = rustix::process::Pid::from_raw(copy.id() as i32).expect("a process");
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("it is there");
-    let status = copy.wait().expect("it is ours");
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("the process is running");
+    let status = copy.wait().expect("waiting for the child succeeds");
     let listed = lab.nova(&["volume-snapshot-list"]).contains("available");
     assert_eq!(status.success(), listed, "where blocks are shared it is done before it can be interrupted");
     assert_eq!(snapshots(), usize::from(listed));

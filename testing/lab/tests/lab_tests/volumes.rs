@@ -27,10 +27,11 @@ fn a_volume_moves_between_running_servers() {
         let mut holder = lab.command("nova", &["ssh", "two", "exec 3</dev/xvdb; echo open; read x"]);
         let mut holder = holder.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("nova starts");
         let mut output = [0; 5];
-        std::io::Read::read_exact(holder.stdout.as_mut().expect("piped"), &mut output).expect("it says open");
+        std::io::Read::read_exact(holder.stdout.as_mut().expect("piped"), &mut output)
+            .expect("the child reports the open");
         lab.nova_refuses(&["volume-detach", "two", kind], "has it open");
         drop(holder.stdin.take());
-        holder.wait().expect("it is ours");
+        holder.wait().expect("waiting for the child succeeds");
         lab.nova(&["volume-detach", "two", kind]);
         lab.nova(&["volume-delete", kind]);
     }
@@ -45,8 +46,8 @@ fn type_into(lab: &TestLab, server: &str, words: &str, lines: &str) -> String {
         .stderr(Stdio::piped())
         .spawn()
         .expect("nova starts");
-    child.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("it reads");
-    let output = child.wait_with_output().expect("it is ours");
+    child.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("the child reads its input");
+    let output = child.wait_with_output().expect("waiting for the child succeeds");
     let bytes = [output.stdout, output.stderr].concat();
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -212,7 +213,7 @@ fn acknowledged_records_survive_cuts_in_mid_write() {
             for line in lines {
                 acknowledged = line.expect("text");
             }
-            writer.wait().expect("it is ours");
+            writer.wait().expect("waiting for the child succeeds");
             lab.nova(&["start", "server"]);
             lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1");
             let last = lab.inside("server", "mount /dev/xvdb /mnt && tail -n 1 /mnt/log && umount /mnt");

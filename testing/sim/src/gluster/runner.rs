@@ -116,7 +116,7 @@ impl Runner {
     }
 
     fn start_jobs(&mut self, client: usize) {
-        let process = self.processes[client].as_ref().expect("it has just started");
+        let process = self.processes[client].as_ref().expect("the process has just started");
         if client < self.shape.mounts {
             (0..self.shape.programs).for_each(|_| process.start(Mount::work));
         } else if client == self.shape.rebalancer() {

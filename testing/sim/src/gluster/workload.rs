@@ -110,9 +110,9 @@ impl Mount {
     pub async fn pause_for_rebalance(&self, longest: u64) {
         let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
         self.pause(longest).await;
-        let (now, mover_wakes) = (self.now(), self.world().rebalance_wakes_at);
-        if mover_wakes > now {
-            self.sleep(mover_wakes - now + self.random(longest)).await;
+        let (now, rebalancer_wakes) = (self.now(), self.world().rebalance_wakes_at);
+        if rebalancer_wakes > now {
+            self.sleep(rebalancer_wakes - now + self.random(longest)).await;
         }
     }
 

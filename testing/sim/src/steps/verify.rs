@@ -85,9 +85,9 @@ impl World {
             if self.rng.chance(20) {
                 self.interrupt_and_resume(source);
             }
-            let patience = self.plan.sync_timeout().as_nanos() as u64;
+            let timeout = self.plan.sync_timeout().as_nanos() as u64;
             let over = |w: &Self| !w.nodes.iter().any(is_verifying);
-            if !self.run_until(patience, over) && self.fault.is_none() {
+            if !self.run_until(timeout, over) && self.fault.is_none() {
                 return self.expect(Err(("a_verify_ends", "it does not".to_owned())));
             }
             self.stop_work();
@@ -108,13 +108,13 @@ impl World {
     /// Invalidates the deliberately corrupted disk of the simulated node `victim`, so that a full resync
     /// overwrites it. Retries if a `before-resync-*` handler refuses the resync.
     fn make_equal(&mut self, victim: usize) {
-        let patience = self.plan.sync_timeout().as_nanos() as u64;
+        let timeout = self.plan.sync_timeout().as_nanos() as u64;
         let mut is_ordered = false;
         for _ in 0..6 {
             self.stop_work();
             self.reconnect();
             self.resume_sync();
-            let in_sync = self.run_until(patience, |w| w.was_in_sync);
+            let in_sync = self.run_until(timeout, |w| w.was_in_sync);
             if is_ordered && in_sync || self.fault.is_some() {
                 return;
             }

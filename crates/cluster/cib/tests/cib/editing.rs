@@ -61,9 +61,9 @@ fn deleting_a_resource_removes_the_references_to_it() {
     let mut cib = cib("primitive x Dummy\nprimitive y Dummy\nprimitive z Dummy\ngroup g x\nclone c g
         order o Mandatory: c y z\nlocation l g 1: a");
     crm::delete(&mut cib, &["x"]).unwrap();
-    let told = unpack(&cib);
-    assert!(told.findings.is_empty(), "{:?}", told.findings);
-    assert_eq!((told.configuration.units.len(), told.configuration.orders.len()), (2, 1));
+    let unpacked = unpack(&cib);
+    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
+    assert_eq!((unpacked.configuration.units.len(), unpacked.configuration.orders.len()), (2, 1));
 }
 
 #[test]

@@ -176,10 +176,10 @@ fn own_names_and_features_that_are_off_are_accepted() {
         clone dbs db meta globally-unique=false clone-node-max=1 interleave=false
         property mysql_replication: db_REPL_INFO=a|b
         property shutdown-lock=no stonith-watchdog-timeout=0s";
-    let told = unpack(&cib(text));
-    assert!(told.findings.is_empty(), "{:?}", told.findings);
+    let unpacked = unpack(&cib(text));
+    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
     assert_eq!(
-        told.warnings,
+        unpacked.warnings,
         ["owner in primitive db: it is not an option of the cluster manager, and is only stored"]
     );
 }

@@ -138,12 +138,12 @@ fn the_options_of_the_daemons_are_classified() {
                 Scope::Property => format!("property {name}='{default}'"),
                 _ => format!("primitive x stonith:fence_x params {name}='{default}'"),
             };
-            let told = cluster_cib::unpack(&crate::cib(&text));
+            let unpacked = cluster_cib::unpack(&crate::cib(&text));
             assert!(
-                told.findings.is_empty() && told.warnings.is_empty(),
+                unpacked.findings.is_empty() && unpacked.warnings.is_empty(),
                 "{text}: {:?} {:?}",
-                told.findings,
-                told.warnings
+                unpacked.findings,
+                unpacked.warnings
             );
         }
     }

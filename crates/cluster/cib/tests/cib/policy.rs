@@ -18,20 +18,20 @@ fn cib(text: &str) -> Element {
 }
 
 fn configuration(text: &str) -> Configuration {
-    let told = unpack(&cib(text));
-    assert!(told.findings.is_empty(), "{:?}", told.findings);
-    told.configuration
+    let unpacked = unpack(&cib(text));
+    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
+    unpacked.configuration
 }
 
 /// `a: ip=Started db=Promoted/10000 web=Failed`; what is not named is stopped, with a score of 100 if it can be promoted.
 fn nodes(configuration: &Configuration, text: &str) -> BTreeMap<String, Report> {
     let node = |line: &str| {
-        let (node, said) = line.split_once(':').unwrap();
+        let (node, entries) = line.split_once(':').unwrap();
         let instance = |primitive: &cluster_resources::Primitive| {
-            let said =
-                said.split_whitespace().find_map(|word| word.strip_prefix(&format!("{}=", primitive.id)));
+            let entry =
+                entries.split_whitespace().find_map(|word| word.strip_prefix(&format!("{}=", primitive.id)));
             let (state, score) =
-                said.map_or(("Stopped", "100"), |said| said.split_once('/').unwrap_or((said, "100")));
+                entry.map_or(("Stopped", "100"), |entry| entry.split_once('/').unwrap_or((entry, "100")));
             let role = match state {
                 "Stopped" | "Unknown" | "Absent" => Role::Stopped,
                 "Promoted" => Role::Promoted,
@@ -79,9 +79,9 @@ fn plays(configuration: &Configuration, nodes: &mut BTreeMap<String, Report>) ->
             return rounds.join(" | ");
         }
         assert!(rounds.len() < 30, "no end: {}", rounds.join(" | "));
-        let said =
+        let describe =
             |c: &cluster_resources::Command| format!("{} {} on {}", c.operation.name(), c.resource, c.node);
-        rounds.push(commands.iter().map(said).collect::<Vec<_>>().join(", "));
+        rounds.push(commands.iter().map(describe).collect::<Vec<_>>().join(", "));
         for command in commands {
             done(
                 nodes.get_mut(&command.node).unwrap().get_mut(&command.resource).unwrap(),

@@ -9,9 +9,9 @@ use cluster_resources::{Operation, Primitive, Role};
 use crate::{cib, statements};
 
 fn primitive(text: &str, id: &str) -> Primitive {
-    let told = unpack(&cib(text));
-    assert!(told.findings.is_empty(), "{:?}", told.findings);
-    told.configuration.on_node("b").primitive(id).unwrap().clone()
+    let unpacked = unpack(&cib(text));
+    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
+    unpacked.configuration.on_node("b").primitive(id).unwrap().clone()
 }
 
 fn listed(pairs: &BTreeMap<String, String>) -> String {

@@ -121,8 +121,8 @@ fn a_cib_of_the_last_release_is_served_and_repaired() {
           <primitive id="y" class="ocf" provider="heartbeat" type="Dummy"/></resources>
         <constraints><rsc_order id="order" score="INFINITY" first="x" then="y"/></constraints></configuration></cib>"#;
     let mut stored = Element::parse(text).unwrap();
-    let told = unpack(&stored);
-    assert!(told.findings.is_empty() && told.configuration.standby.contains("a"), "{told:?}");
+    let unpacked = unpack(&stored);
+    assert!(unpacked.findings.is_empty() && unpacked.configuration.standby.contains("a"), "{unpacked:?}");
     assert!(!repair(&mut stored).is_empty());
     assert!(stored.to_string().contains(r#"<nvpair id="nodes-1-standby""#), "{stored}");
     if is_installed("a_cib_of_the_last_release_is_served_and_repaired", CRM_VERIFY) {

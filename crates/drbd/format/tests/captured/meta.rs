@@ -31,7 +31,8 @@ fn a_crashed_primary_is_read_field_by_field() {
     assert_eq!(block.uuids, [0x9C9F_9E76_1566_ECEE, 0, 0, 0]);
     assert_eq!(block.device_uuid, 0xC954_4857_346A_AAAC);
     assert_eq!((block.al_extents, block.peer_max_bio_bytes), (1237, 1_048_576));
-    let layout = Layout::recorded(&block, Placement::Internal, 64 << 20, 64 << 20).expect("it fits its disk");
+    let layout =
+        Layout::recorded(&block, Placement::Internal, 64 << 20, 64 << 20).expect("the layout fits the disk");
     assert_eq!(layout, Layout::internal(64 << 20).expect("64 MiB are enough"));
 }
 

@@ -107,18 +107,18 @@ pub fn changed_on_the_wire(table: &mut Testbed, receiver: Implementation) -> any
         table.start_node(Host::First, MIXED[0], &config)?,
         table.start_node(Host::Second, MIXED[1], &config)?,
     ];
-    for party in &mut nodes {
-        let other = party.seat().other();
+    for node in &mut nodes {
+        let other = node.seat().other();
         let (direct, relayed) = (format!("{}:{PORT}", other.address()), relay::address_for(other));
-        party.run(&format!("sed -i 's/{direct}/{relayed}/' /etc/drbd.d/r0.res"))?;
-        party.run(UP)?;
+        node.run(&format!("sed -i 's/{direct}/{relayed}/' /etc/drbd.d/r0.res"))?;
+        node.run(UP)?;
     }
     let writer = &mut nodes[seat.other() as usize];
     writer.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     writer.run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
-        clear_log(party)?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
+        clear_log(node)?;
     }
     relay.corrupt_next();
     let mark = relay::MARK.trim_end();
@@ -126,8 +126,8 @@ pub fn changed_on_the_wire(table: &mut Testbed, receiver: Implementation) -> any
         "yes {mark} | dd of=/dev/drbd0 bs=64k count=4 seek=3 iflag=fullblock oflag=direct 2>/dev/null"
     ))?;
     ensure!(relay.has_corrupted(), "no mark has passed the relay");
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     let output = log(&mut nodes[seat as usize])?;
     ensure!(output.contains("Digest integrity check FAILED: "), "{} has not noticed:\n{output}", seat.name());

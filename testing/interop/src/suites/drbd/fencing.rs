@@ -23,17 +23,17 @@ fn fencing_pair(
         table.start_node(Host::First, MIXED[0], &config)?,
         table.start_node(Host::Second, MIXED[1], &config)?,
     ];
-    for party in &mut nodes {
-        handlers::add(party, &[("fence-peer", handler), ("unfence-peer", "echo >/run/unfenced")])?;
-        party.run("rm -f /run/unfenced /run/fence-may-end")?;
-        party.run(UP)?;
+    for node in &mut nodes {
+        handlers::add(node, &[("fence-peer", handler), ("unfence-peer", "echo >/run/unfenced")])?;
+        node.run("rm -f /run/unfenced /run/fence-may-end")?;
+        node.run(UP)?;
     }
-    for party in &mut nodes {
-        party.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
+    for node in &mut nodes {
+        node.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     }
     nodes[primary as usize].run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     Ok(nodes)
 }
@@ -54,8 +54,8 @@ pub fn handler_result(
     node.await_state(&format!("WFConnection Primary/Unknown UpToDate/{peer_disk}"))?;
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct 2>/dev/null")?;
     nodes[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     // The sync source must run `unfence-peer`.
     nodes[seat as usize]
@@ -81,8 +81,8 @@ pub fn stonith_freezes(table: &mut Testbed, primary: Implementation) -> anyhow::
     let shown = node.run(PROC)?;
     ensure!(shown.contains(" C r"), "IO does not go on:\n{shown}");
     nodes[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     nodes[seat as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)
@@ -99,8 +99,8 @@ pub fn peer_returns_to_frozen(table: &mut Testbed, primary: Implementation) -> a
     node.await_state("WFConnection Primary/Unknown UpToDate/DUnknown")?;
     node.run(WRITE)?;
     nodes[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     let node = &mut nodes[seat as usize];
     node.run(WRITTEN)?;
@@ -121,18 +121,18 @@ pub fn disconnect_outdates(table: &mut Testbed, primary: Implementation) -> anyh
     nodes[seat.other() as usize].await_state("* Secondary/Unknown Outdated/DUnknown")?;
     nodes[seat.other() as usize].refused("drbdadm primary r0", 17)?;
     nodes[seat as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
+        node.await_in_sync()?;
     }
     // A Secondary that disconnects must outdate itself.
     nodes[seat.other() as usize].run("drbdadm disconnect r0")?;
     nodes[seat.other() as usize].await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
     nodes[seat as usize].await_state("* Primary/Unknown UpToDate/Outdated")?;
     nodes[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
+        node.await_in_sync()?;
     }
     nodes[seat as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)
@@ -151,8 +151,8 @@ pub fn peer_is_primary(table: &mut Testbed, implementation: Implementation) -> a
     ensure!(output.contains("(-2) Need access to UpToDate data"), "it says {output}");
     node.await_state("StandAlone Secondary/Unknown Outdated/DUnknown")?;
     node.run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     nodes[seat as usize].run("drbdadm primary r0")?;
     nodes[seat.other() as usize].run("drbdadm disconnect --force r0")?;
@@ -160,8 +160,8 @@ pub fn peer_is_primary(table: &mut Testbed, implementation: Implementation) -> a
     node.await_state("WFConnection Primary/Unknown UpToDate/DUnknown")?;
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=16 seek=7 oflag=direct 2>/dev/null")?;
     nodes[seat.other() as usize].run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     nodes[seat as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)

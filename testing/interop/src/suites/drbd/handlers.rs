@@ -11,10 +11,10 @@ use crate::tutorial::{Host, ResourceConfig};
 const NOTE: &str = "env | grep ^DRBD_ | sort >/run/called-$0";
 
 /// Adds handlers to a node's configuration, as pairs of name and command.
-pub fn add(party: &mut PairNode, handlers: &[(&str, &str)]) -> anyhow::Result<()> {
+pub fn add(node: &mut PairNode, handlers: &[(&str, &str)]) -> anyhow::Result<()> {
     let lines: Vec<String> = handlers.iter().map(|(name, run)| format!("{name} \"{run}\";")).collect();
     // drbdadm merges several `handlers` sections of a resource.
-    party.run(&format!(
+    node.run(&format!(
         "sed -i '2i\\  handlers {{ {} }}' /etc/drbd.d/r0.res && drbdadm sh-nop",
         lines.join(" ").replace('\'', "'\\''")
     ))?;
@@ -25,16 +25,16 @@ fn noting(names: &[&str]) -> Vec<(String, String)> {
     names.iter().map(|name| ((*name).to_owned(), format!("sh -c '{NOTE}' {name}"))).collect()
 }
 
-fn add_noting(party: &mut PairNode, names: &[&str]) -> anyhow::Result<()> {
-    party.run("rm -f /run/called-*")?;
+fn add_noting(node: &mut PairNode, names: &[&str]) -> anyhow::Result<()> {
+    node.run("rm -f /run/called-*")?;
     let handlers = noting(names);
     let handlers: Vec<(&str, &str)> = handlers.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
-    add(party, &handlers)
+    add(node, &handlers)
 }
 
 /// Waits until the handler `name` has run, and returns its environment.
-fn called(party: &mut PairNode, name: &str) -> anyhow::Result<String> {
-    party.run(&format!(
+fn called(node: &mut PairNode, name: &str) -> anyhow::Result<String> {
+    node.run(&format!(
         "for i in $(seq 300); do [ -s /run/called-{name} ] && break; sleep 0.1; done; cat /run/called-{name}"
     ))
 }
@@ -61,14 +61,14 @@ pub fn environment(table: &mut Testbed) -> anyhow::Result<()> {
     const NAMES: [&str; 3] = ["before-resync-target", "before-resync-source", "after-resync-target"];
     let mut kernel = table.start_node(Host::First, Implementation::Kernel, &ResourceConfig::TUTORIAL)?;
     let mut ours = table.start_node(Host::Second, Implementation::Ours, &ResourceConfig::TUTORIAL)?;
-    for party in [&mut kernel, &mut ours] {
-        add_noting(party, &NAMES)?;
-        party.run(UP)?;
+    for node in [&mut kernel, &mut ours] {
+        add_noting(node, &NAMES)?;
+        node.run(UP)?;
     }
     kernel.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     kernel.run("drbdadm primary --force r0")?;
-    for party in [&mut kernel, &mut ours] {
-        party.await_in_sync()?;
+    for node in [&mut kernel, &mut ours] {
+        node.await_in_sync()?;
     }
     let of_kernels_source = called(&mut kernel, NAMES[1])?;
     let of_our_target = [called(&mut ours, NAMES[0])?, called(&mut ours, NAMES[2])?];
@@ -78,9 +78,9 @@ pub fn environment(table: &mut Testbed) -> anyhow::Result<()> {
     ours.run(
         "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=4 oflag=direct 2>/dev/null && drbdadm connect r0",
     )?;
-    for party in [&mut kernel, &mut ours] {
-        party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
-        party.await_in_sync()?;
+    for node in [&mut kernel, &mut ours] {
+        node.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
+        node.await_in_sync()?;
     }
     let of_our_source = called(&mut ours, NAMES[1])?;
     let of_kernels_target = [called(&mut kernel, NAMES[0])?, called(&mut kernel, NAMES[2])?];
@@ -113,9 +113,9 @@ pub fn target_refuses(table: &mut Testbed, target: Implementation) -> anyhow::Re
     let line = "before-resync-target handler returned 1, dropping connection.";
     output.contains(line).then_some(()).with_context(|| format!("no line `{line}` in\n{output}"))?;
     nodes[seat as usize].run("sed -i '/before-resync-target/d' /etc/drbd.d/r0.res; drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.run("[ $(drbdadm cstate r0) != StandAlone ] || drbdadm connect r0")?;
+        node.await_in_sync()?;
     }
     nodes[seat.other() as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)

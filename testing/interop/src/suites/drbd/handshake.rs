@@ -60,8 +60,8 @@ pub fn invalid_hmac_digests(table: &mut Testbed) -> anyhow::Result<()> {
         let mut nodes =
             [Host::First, Host::Second].map(|seat| table.start_node(seat, MIXED[seat as usize], &config));
         let mut output = Vec::new();
-        for party in &mut nodes {
-            let side = party.as_mut().map_err(|error| anyhow::anyhow!("{error:#}"))?;
+        for node in &mut nodes {
+            let side = node.as_mut().map_err(|error| anyhow::anyhow!("{error:#}"))?;
             side.run("drbdadm create-md --force r0")?;
             let finished = side.finish("drbdadm up r0", NOTICE_TIME_MAX)?;
             let text = finished.stdout + &finished.stderr;

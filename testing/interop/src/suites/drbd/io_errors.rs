@@ -48,19 +48,19 @@ fn on_thin_disk(
     node.run(PUT_THIN_DISK)?;
     let disk = failing.disk();
     node.run(&format!("ln -sfn $(cat /run/thin.loop) {disk}"))?;
-    for party in &mut nodes {
-        party.run(UP)?;
+    for member in &mut nodes {
+        member.run(UP)?;
     }
-    for party in &mut nodes {
-        party.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
+    for member in &mut nodes {
+        member.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     }
     let node = &mut nodes[primary as usize];
     node.run("drbdadm new-current-uuid --clear-bitmap r0/0")?;
     node.run("drbdadm primary r0")?;
     // These blocks are allocated, so they stay writable when the tmpfs is full.
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=2 oflag=direct 2>/dev/null")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     Ok(nodes)
 }
@@ -87,10 +87,10 @@ fn compare_and_tear_down(mut nodes: [PairNode; 2], primary: Host, failing: Host)
     digests.push(other.device_digest()?);
     other.run("drbdadm secondary r0")?;
     ensure!(digests[0] == digests[1], "the devices differ");
-    for (seat, mut party) in Host::ALL.into_iter().zip(nodes) {
-        party.run("drbdadm down r0")?;
+    for (seat, mut node) in Host::ALL.into_iter().zip(nodes) {
+        node.run("drbdadm down r0")?;
         if seat == failing {
-            party.run(LOSE_DISK)?;
+            node.run(LOSE_DISK)?;
         }
     }
     Ok(())
@@ -119,8 +119,8 @@ pub fn passed_on(
         ensure!(output.contains("(-2) Need access to UpToDate data"), "it says {output}");
     }
     nodes[primary.other() as usize].run("drbdadm disconnect --force r0 && drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     ensure!(nodes[primary as usize].device_digest()? == written, "the device has other bytes than before");
     compare_and_tear_down(nodes, primary, failing)
@@ -143,8 +143,8 @@ pub fn detached(
     let written = node.device_digest()?;
     nodes[failing as usize].run(EMPTY)?;
     nodes[failing as usize].run("drbdadm attach r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     ensure!(nodes[primary as usize].device_digest()? == written, "the device has other bytes than before");
     compare_and_tear_down(nodes, primary, failing)
@@ -162,16 +162,16 @@ pub fn detach_needs_consent(table: &mut Testbed, requester: Implementation) -> a
     ensure!(output.contains("(-10) State change was refused by peer node"), "it says {output}");
     node.await_state("Connected Secondary/Primary UpToDate/Diskless")?;
     nodes[seat.other() as usize].run("drbdadm attach r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     let node = &mut nodes[seat as usize];
     node.run("drbdadm detach r0")?;
     node.await_state("Connected Secondary/Primary Diskless/UpToDate")?;
     nodes[seat.other() as usize].run(WRITE)?;
     nodes[seat as usize].run("drbdadm attach r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     nodes[seat.other() as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)

@@ -54,11 +54,11 @@ pub fn await_sectors(side: &mut PairNode, sectors: u64) -> anyhow::Result<()> {
 pub fn compare_and_tear_down(mut nodes: [PairNode; 2], primary: usize) -> anyhow::Result<()> {
     let mut digests = Vec::new();
     nodes[primary].run("drbdadm secondary r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
-        party.run("drbdadm primary r0")?;
-        digests.push(party.device_digest()?);
-        party.run("drbdadm secondary r0")?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
+        node.run("drbdadm primary r0")?;
+        digests.push(node.device_digest()?);
+        node.run("drbdadm secondary r0")?;
     }
     ensure!(digests[0] == digests[1], "the devices differ");
     tear_down(nodes)
@@ -66,9 +66,9 @@ pub fn compare_and_tear_down(mut nodes: [PairNode; 2], primary: usize) -> anyhow
 
 /// Takes the resource down on both nodes and removes their loop devices.
 pub fn tear_down(nodes: [PairNode; 2]) -> anyhow::Result<()> {
-    for mut party in nodes {
-        party.run("drbdadm down r0")?;
-        remove_loop_devices(&mut party)?;
+    for mut node in nodes {
+        node.run("drbdadm down r0")?;
+        remove_loop_devices(&mut node)?;
     }
     Ok(())
 }

@@ -42,23 +42,23 @@ fn start_node(
     form: Form,
 ) -> anyhow::Result<PairNode> {
     let config = ResourceConfig { net: "timeout 20; ping-timeout 5;", ..ResourceConfig::TUTORIAL };
-    let mut party = table.start_node(seat, maker, &config)?;
-    create_loop_device(&mut party, "meta", form.mib(), 512)?;
-    set_meta_disk(&mut party, form.setting())?;
-    Ok(party)
+    let mut node = table.start_node(seat, maker, &config)?;
+    create_loop_device(&mut node, "meta", form.mib(), 512)?;
+    set_meta_disk(&mut node, form.setting())?;
+    Ok(node)
 }
 
 /// Checks the initial sync and a bitmap-based resync with external metadata on both nodes.
 pub fn external_metadata(table: &mut Testbed, form: Form) -> anyhow::Result<()> {
     let mut nodes =
         [start_node(table, Host::First, MIXED[0], form)?, start_node(table, Host::Second, MIXED[1], form)?];
-    for party in &mut nodes {
-        party.run(UP)?;
+    for node in &mut nodes {
+        node.run(UP)?;
     }
     nodes[1].await_state("Connected *")?;
     nodes[1].run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     // With external metadata, the whole disk holds data.
     let sectors = nodes[1].run("blockdev --getsz /dev/drbd0")?;
@@ -67,8 +67,8 @@ pub fn external_metadata(table: &mut Testbed, form: Form) -> anyhow::Result<()> 
     nodes[1].await_state("WFConnection *")?;
     nodes[1].run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=1 seek=63 oflag=direct 2>/dev/null")?;
     nodes[0].run("dmesg -C; drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     let announced = announced_kib(&mut nodes[0])?;
     ensure!(announced == 1024, "{announced} KiB are synced where 1024 were written");
@@ -96,8 +96,8 @@ pub fn crash_with_external_metadata(table: &mut Testbed) -> anyhow::Result<()> {
     kernel.await_state("WFConnection *")?;
     kernel.run("dmesg -C")?;
     ours.run("drbdadm up r0")?;
-    for party in [&mut kernel, &mut ours] {
-        party.await_in_sync()?;
+    for node in [&mut kernel, &mut ours] {
+        node.await_in_sync()?;
     }
     let announced = announced_kib(&mut kernel)?;
     ensure!(announced < FULL_SYNC_KIB, "{announced} KiB were sent: that is a full sync");
@@ -139,15 +139,15 @@ pub fn large_sectors(
         table.start_node(Host::First, MIXED[0], &ResourceConfig::TUTORIAL)?,
         table.start_node(Host::Second, MIXED[1], &ResourceConfig::TUTORIAL)?,
     ];
-    for party in &mut nodes {
-        let sector_bytes = if party.seat() == large { 4096 } else { 512 };
-        use_loop_disk(party, 48, sector_bytes)?;
-        party.run(UP)?;
+    for node in &mut nodes {
+        let sector_bytes = if node.seat() == large { 4096 } else { 512 };
+        use_loop_disk(node, 48, sector_bytes)?;
+        node.run(UP)?;
     }
     nodes[primary as usize].await_state("Connected *")?;
     nodes[primary as usize].run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     // The kernel considers only its local disk's sector size.
     let expected =
@@ -180,8 +180,8 @@ pub fn orderly_stop_marks_nothing(table: &mut Testbed) -> anyhow::Result<()> {
     ensure!(!output.contains("Marked additional"), "{output}");
     let kernel = &mut nodes[0];
     kernel.run("drbdadm connect r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     table.finish(nodes)
 }

@@ -9,8 +9,8 @@ use crate::drbd_node::{DrbdNode, PROC};
 use crate::tutorial::{Host, ResourceConfig};
 
 /// Configures and starts a second resource, r1, on its own loop device.
-fn add_second(party: &mut PairNode, options: &str) -> anyhow::Result<()> {
-    create_loop_device(party, "second", 16, 512)?;
+fn add_second(node: &mut PairNode, options: &str) -> anyhow::Result<()> {
+    create_loop_device(node, "second", 16, 512)?;
     let mut text = "resource r1 { net { ping-int 3; connect-int 1; }\n".to_owned();
     text += &format!("disk {{ c-plan-ahead 0; resync-rate 1G; {options} }}\n");
     for seat in Host::ALL {
@@ -20,16 +20,16 @@ fn add_second(party: &mut PairNode, options: &str) -> anyhow::Result<()> {
             seat.address()
         );
     }
-    party.run(&format!(
+    node.run(&format!(
         "cat >/etc/drbd.d/r1.res <<'END'\n{text}}}\nEND\ndrbdadm create-md --force r1 && drbdadm up r1"
     ))?;
     Ok(())
 }
 
 /// Waits until the connection and disk states of the second test resource, r1, match `pattern`.
-fn await_second(party: &mut PairNode, pattern: &str) -> anyhow::Result<()> {
+fn await_second(node: &mut PairNode, pattern: &str) -> anyhow::Result<()> {
     let glob = pattern.replace(' ', "\\ ");
-    party.run(&format!(
+    node.run(&format!(
         "for i in $(seq 300); do s=\"$(drbdadm cstate r1) $(drbdadm dstate r1)\"\n\
          case \"$s\" in {glob}) exit 0;; esac; sleep 0.1; done; echo \"$s, and never {pattern}\"; exit 1"
     ))?;
@@ -37,8 +37,8 @@ fn await_second(party: &mut PairNode, pattern: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the flags of the second test resource, r1, from its line in /proc/drbd.
-fn flags(party: &mut PairNode) -> anyhow::Result<String> {
-    let text = party.run(PROC)?;
+fn flags(node: &mut PairNode) -> anyhow::Result<String> {
+    let text = node.run(PROC)?;
     let line = text.lines().find(|line| line.trim_start().starts_with("1:")).unwrap_or_default();
     Ok(line.split_whitespace().last().unwrap_or_default().to_owned())
 }
@@ -48,12 +48,12 @@ fn flags(party: &mut PairNode) -> anyhow::Result<String> {
 pub fn takes_turns(table: &mut Testbed, waits: Implementation) -> anyhow::Result<()> {
     let waits = seat_of(waits);
     let mut nodes = connected(table, MIXED, &ResourceConfig::TUTORIAL)?;
-    for party in &mut nodes {
-        let options = if party.seat() == waits { "resync-after r0;" } else { "" };
-        add_second(party, options)?;
+    for node in &mut nodes {
+        let options = if node.seat() == waits { "resync-after r0;" } else { "" };
+        add_second(node, options)?;
     }
-    for party in &mut nodes {
-        await_second(party, "Connected Inconsistent/Inconsistent")?;
+    for node in &mut nodes {
+        await_second(node, "Connected Inconsistent/Inconsistent")?;
     }
     nodes[1].run("drbdadm disk-options --resync-rate=2M r0")?;
     nodes[0].run("drbdadm primary --force r0")?;
@@ -61,26 +61,26 @@ pub fn takes_turns(table: &mut Testbed, waits: Implementation) -> anyhow::Result
     nodes[0].run("drbdadm primary --force r1")?;
     await_second(&mut nodes[0], "PausedSyncS UpToDate/Inconsistent")?;
     await_second(&mut nodes[1], "PausedSyncT Inconsistent/UpToDate")?;
-    for party in &mut nodes {
-        let (seat, expected) = (party.seat(), if party.seat() == waits { "ra----" } else { "r-p---" });
-        let shown = flags(party)?;
+    for node in &mut nodes {
+        let (seat, expected) = (node.seat(), if node.seat() == waits { "ra----" } else { "r-p---" });
+        let shown = flags(node)?;
         ensure!(shown == expected, "{}: /proc/drbd shows {shown}, not {expected}", seat.name());
     }
-    let party = &mut nodes[waits as usize];
-    let output = party.refused("drbdadm resume-sync r1", 10)?;
+    let node = &mut nodes[waits as usize];
+    let output = node.refused("drbdadm resume-sync r1", 10)?;
     ensure!(output.contains("caused by a local resync-after dependency"), "{output}");
-    let output = party.refused("drbdadm disk-options --resync-after=1 r0", 10)?;
+    let output = node.refused("drbdadm disk-options --resync-after=1 r0", 10)?;
     ensure!(output.contains("This would cause a resync-after dependency cycle"), "{output}");
     nodes[1].run("drbdadm adjust r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
-        await_second(party, "Connected UpToDate/UpToDate")?;
-        ensure!(flags(party)? == "r-----", "something is still paused");
+    for node in &mut nodes {
+        node.await_in_sync()?;
+        await_second(node, "Connected UpToDate/UpToDate")?;
+        ensure!(flags(node)? == "r-----", "something is still paused");
     }
     nodes[0].run("drbdadm secondary r0; drbdadm secondary r1")?;
-    for party in &mut nodes {
-        party.run("drbdadm down r1; rm /etc/drbd.d/r1.res")?;
-        remove_loop_devices(party)?;
+    for node in &mut nodes {
+        node.run("drbdadm down r1; rm /etc/drbd.d/r1.res")?;
+        remove_loop_devices(node)?;
     }
     table.finish(nodes)
 }

@@ -61,20 +61,20 @@ pub fn skips_initial_sync(table: &mut Testbed, by: Host) -> anyhow::Result<()> {
 /// Checks that the kernel's DRBD and Lockstep both refuse `invalidate` and `invalidate-remote` in state
 /// WFConnection, with the same messages.
 pub fn needs_the_peer(table: &mut Testbed) -> anyhow::Result<()> {
-    const SAID: &str = "for order in invalidate invalidate-remote; do drbdadm $order r0 2>&1; echo $?; done | grep -v Command";
+    const INVALIDATE_BOTH: &str = "for order in invalidate invalidate-remote; do drbdadm $order r0 2>&1; echo $?; done | grep -v Command";
     let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, Host::First)?;
     let mut output = Vec::new();
     for waits in Host::ALL {
         let (one, other) = (waits as usize, waits.other() as usize);
         nodes[other].run("drbdadm secondary r0; drbdadm disconnect r0")?;
         nodes[one].await_state("WFConnection *")?;
-        let as_secondary = nodes[one].run(SAID)?;
+        let as_secondary = nodes[one].run(INVALIDATE_BOTH)?;
         nodes[one].run("drbdadm primary r0")?;
-        output.push(as_secondary + &nodes[one].run(SAID)?);
+        output.push(as_secondary + &nodes[one].run(INVALIDATE_BOTH)?);
         nodes[one].run("drbdadm secondary r0")?;
         nodes[other].run("drbdadm connect r0")?;
-        for party in &mut nodes {
-            party.await_in_sync()?;
+        for node in &mut nodes {
+            node.await_in_sync()?;
         }
     }
     ensure!(output[0] == output[1], "the kernel says\n{}we say\n{}", output[0], output[1]);

@@ -27,12 +27,12 @@ fn connected_on(
 ) -> anyhow::Result<[PairNode; 2]> {
     let mut nodes =
         [table.start_node(Host::First, MIXED[0], config)?, table.start_node(Host::Second, MIXED[1], config)?];
-    for (party, mib) in nodes.iter_mut().zip(mib) {
-        use_loop_disk(party, mib, 512)?;
-        party.run(UP)?;
+    for (node, mib) in nodes.iter_mut().zip(mib) {
+        use_loop_disk(node, mib, 512)?;
+        node.run(UP)?;
     }
-    for party in &mut nodes {
-        party.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
+    for node in &mut nodes {
+        node.await_state("Connected Secondary/Secondary Inconsistent/Inconsistent")?;
     }
     Ok(nodes)
 }
@@ -49,8 +49,8 @@ fn in_sync_as(
 ) -> anyhow::Result<[PairNode; 2]> {
     let mut nodes = connected_on(table, mib, config)?;
     nodes[primary as usize].run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     Ok(nodes)
 }
@@ -90,14 +90,14 @@ fn grows_as(
     await_sectors(&mut nodes[primary as usize], SECTORS_32)?;
     nodes[primary as usize].run(WRITE_EVERYWHERE)?;
     nodes[0].run("dmesg -C")?;
-    for party in &mut nodes {
-        grow(party, 48)?;
+    for node in &mut nodes {
+        grow(node, 48)?;
     }
     let option = if assume_clean { " -- --assume-clean" } else { "" };
     nodes[by as usize].run(&format!("drbdadm{option} resize r0"))?;
     await_sectors(&mut nodes[primary as usize], SECTORS_48)?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
     if assume_clean {
         ensure!(announced_kib(&mut nodes[0]).is_err(), "there was a resync");
@@ -149,8 +149,8 @@ pub fn explicit_size(table: &mut Testbed, by: Implementation) -> anyhow::Result<
     for (size, sectors) in [("16M", 32_768), ("24M", 49_152), ("0", SECTORS_32)] {
         nodes[by as usize].run(&format!("drbdadm -- --size={size} resize r0"))?;
         await_sectors(&mut nodes[by as usize], sectors)?;
-        for party in &mut nodes {
-            party.await_in_sync()?;
+        for node in &mut nodes {
+            node.await_in_sync()?;
         }
         nodes[by as usize].run(WRITE_EVERYWHERE)?;
     }
@@ -160,16 +160,16 @@ pub fn explicit_size(table: &mut Testbed, by: Implementation) -> anyhow::Result<
 /// Checks that both implementations refuse invalid resizes with the same codes and messages.
 pub fn refusals(table: &mut Testbed) -> anyhow::Result<()> {
     let mut nodes = connected_on(table, [32, 32], &ResourceConfig::TUTORIAL)?;
-    for party in &mut nodes {
-        let output = party.refused("drbdadm resize r0", 10)?;
+    for node in &mut nodes {
+        let output = node.refused("drbdadm resize r0", 10)?;
         ensure!(output.contains("(131) Need one Primary node to resize."), "{output}");
     }
     nodes[0].run("drbdadm primary --force r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for node in &mut nodes {
+        node.await_in_sync()?;
     }
-    for party in &mut nodes {
-        let output = party.refused("drbdadm -- --al-stripes=1 --al-stripe-size-kB=16 resize r0", 10)?;
+    for node in &mut nodes {
+        let output = node.refused("drbdadm -- --al-stripes=1 --al-stripe-size-kB=16 resize r0", 10)?;
         ensure!(output.contains("(168) Resulting AL are too small"), "{output}");
     }
     compare_and_tear_down(nodes, 0)
@@ -183,20 +183,20 @@ pub fn grown_offline(table: &mut Testbed) -> anyhow::Result<()> {
     nodes[0].run(WRITE_EVERYWHERE)?;
     nodes[0].run("dd if=/dev/drbd0 bs=1M iflag=direct status=none of=/run/before; drbdadm secondary r0")?;
     let mut output = Vec::new();
-    for party in &mut nodes {
-        party.run("drbdadm down r0")?;
-        grow(party, 48)?;
-        output.push(party.run("drbdadm check-resize r0 2>&1")?);
+    for node in &mut nodes {
+        node.run("drbdadm down r0")?;
+        grow(node, 48)?;
+        output.push(node.run("drbdadm check-resize r0 2>&1")?);
     }
     ensure!(output[0].contains("successfully moved"), "the original says {}", output[0]);
     ensure!(output[0] == output[1], "the original says\n{}and we\n{}", output[0], output[1]);
-    for party in &mut nodes {
-        party.run("drbdadm up r0")?;
+    for node in &mut nodes {
+        node.run("drbdadm up r0")?;
     }
     let mut differ = Vec::new();
-    for party in &mut nodes {
-        party.await_in_sync()?;
-        differ.push(counter(party, "oos")?);
+    for node in &mut nodes {
+        node.await_in_sync()?;
+        differ.push(counter(node, "oos")?);
     }
     let new = (SECTORS_48 - SECTORS_32) / 2;
     ensure!(differ == [new, new], "{differ:?} KiB are out of sync where {new} KiB are new");

@@ -58,8 +58,8 @@ pub fn without_data(table: &mut Testbed, primary: Implementation) -> anyhow::Res
     node.await_state("Connected Primary/Secondary Diskless/UpToDate")?;
     node.run(WRITTEN)?;
     node.run("drbdadm attach r0")?;
-    for party in &mut nodes {
-        party.await_in_sync()?;
+    for member in &mut nodes {
+        member.await_in_sync()?;
     }
     nodes[seat as usize].run("drbdadm secondary r0")?;
     table.finish(nodes)

@@ -47,8 +47,8 @@ impl Takeover<'_> {
     fn begin(&mut self, primary: Host) -> anyhow::Result<[PairNode; 2]> {
         let mut nodes = [primary, primary.other()]
             .map(|seat| self.table.start_node(seat, Implementation::Kernel, self.wish));
-        for party in nodes.iter_mut().flatten() {
-            party.run(UP)?;
+        for node in nodes.iter_mut().flatten() {
+            node.run(UP)?;
         }
         let [one, other] = nodes;
         let (mut one, mut other) = (one?, other?);

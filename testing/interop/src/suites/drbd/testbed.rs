@@ -121,29 +121,29 @@ impl Testbed {
         let idle = self.idle.iter().position(|node| node.seat() == seat).map(|at| self.idle.swap_remove(at));
         // Stop an idle node that cannot be reused before its disk goes to another node.
         let empty = idle.filter(|_| implementation == Implementation::Kernel).and_then(emptied);
-        let mut party = match empty {
+        let mut member = match empty {
             Some(node) => PairNode::Kernel(node),
             None => {
                 File::create(self.disk(seat))?.set_len(DISK_BYTES)?;
                 self.take_over(seat, implementation)?
             }
         };
-        party.configure(config)?;
-        Ok(party)
+        member.configure(config)?;
+        Ok(member)
     }
 
     /// Starts an unconfigured test node on the host `seat`, with the disk as the previous node left it.
     pub fn take_over(&mut self, seat: Host, implementation: Implementation) -> anyhow::Result<PairNode> {
         self.idle.retain(|node| node.seat() != seat);
-        let (disk, folder) = (self.disk(seat), self.shelf(seat));
+        let (disk, directory) = (self.disk(seat), self.shelf(seat));
         match implementation {
             Implementation::Kernel => {
-                let mut node = Node::boot(&self.segment, seat, &folder, &disk)?;
+                let mut node = Node::boot(&self.segment, seat, &directory, &disk)?;
                 node.run(&format!("ip -6 addr add {}/64 dev vec0 nodad", seat.address_v6()))?;
                 Ok(PairNode::Kernel(node))
             }
             Implementation::Ours => {
-                LockstepNode::start(&self.segment, seat, &folder, &disk).map(PairNode::Ours)
+                LockstepNode::start(&self.segment, seat, &directory, &disk).map(PairNode::Ours)
             }
         }
     }
@@ -157,9 +157,9 @@ impl Testbed {
 
     /// Takes the resource down on both nodes, and keeps kernel nodes for the next scenario.
     pub fn shut_down(&mut self, nodes: [PairNode; 2]) -> anyhow::Result<()> {
-        for mut party in nodes {
-            party.run("drbdadm down r0; sync")?;
-            if let PairNode::Kernel(node) = party {
+        for mut member in nodes {
+            member.run("drbdadm down r0; sync")?;
+            if let PairNode::Kernel(node) = member {
                 self.idle.push(node);
             }
         }

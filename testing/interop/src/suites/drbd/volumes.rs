@@ -43,8 +43,8 @@ fn split(side: &mut PairNode) -> anyhow::Result<()> {
 
 /// Shuts down a DRBD test node: takes the resource down, detaches its volumes' loop devices and flushes its
 /// disk image.
-fn end(mut party: PairNode) -> anyhow::Result<()> {
-    party.run(
+fn end(mut node: PairNode) -> anyhow::Result<()> {
+    node.run(
         "set -e; drbdadm down r0; sync; for f in /run/volume*.loop; do losetup -d $(cat $f); done; sync",
     )?;
     Ok(())
@@ -60,9 +60,9 @@ fn connected(
         table.start_node(Host::First, implementations[0], config)?,
         table.start_node(Host::Second, implementations[1], config)?,
     ];
-    for party in &mut nodes {
-        split(party)?;
-        party.run(UP)?;
+    for node in &mut nodes {
+        split(node)?;
+        node.run(UP)?;
     }
     for volume in 0..2 {
         await_both(&mut nodes, volume, "Connected Secondary/Secondary Inconsistent/Inconsistent")?;
@@ -71,7 +71,7 @@ fn connected(
 }
 
 fn await_both(nodes: &mut [PairNode; 2], volume: usize, pattern: &str) -> anyhow::Result<()> {
-    nodes.iter_mut().try_for_each(|party| party.await_state_of(&format!("r0/{volume}"), pattern))
+    nodes.iter_mut().try_for_each(|node| node.await_state_of(&format!("r0/{volume}"), pattern))
 }
 
 /// Waits until `volume` is in sync, with the node at index `primary` as its Primary.
@@ -100,8 +100,8 @@ pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyho
     let mut nodes = connected(table, implementations, &BOTH)?;
     let cable =
         lockstep_node::bridge_port(Host::ALL[usize::from(implementations[1] == Implementation::Ours)]);
-    for (volume, party) in nodes.iter_mut().enumerate() {
-        party.run(&format!("drbdadm primary --force r0/{volume}"))?;
+    for (volume, node) in nodes.iter_mut().enumerate() {
+        node.run(&format!("drbdadm primary --force r0/{volume}"))?;
     }
     let mut writes = [Writes::to(0), Writes::to(1)];
     for round in 0..2 {
@@ -178,7 +178,7 @@ fn replace(
     for volume in 0..2 {
         await_in_sync(&mut nodes, volume, leaving.other() as usize)?;
     }
-    if let Some(kernel) = nodes.iter_mut().find(|party| matches!(party, PairNode::Kernel(_))) {
+    if let Some(kernel) = nodes.iter_mut().find(|node| matches!(node, PairNode::Kernel(_))) {
         let kib = announced_kib(kernel)?;
         ensure!(kib < FULL_SYNC_KIB / 2, "{}: {kib} KiB were sent: that is a full sync", leaving.name());
     }

@@ -187,11 +187,11 @@ impl Stage {
     /// Extends the disk image by `bytes`, and updates the size of every loop device.
     pub fn enlarge(&self, bytes: u64) {
         let file = self.disk.as_file();
-        let size = file.metadata().expect("it is open").len();
+        let size = file.metadata().expect("the file is open").len();
         file.set_len(size + bytes).expect("there is room for a disk");
         for device in &self.devices {
             output(Command::new("losetup").arg("--set-capacity").arg(device.path()))
-                .expect("it is a loop device");
+                .expect("the disk is a loop device");
         }
     }
 

@@ -162,7 +162,7 @@ impl Fs {
     /// Drops one hold on a lock. The lock stays cached until another node asks for it.
     pub fn release(&self, name: LockName) {
         self.with(|state| {
-            state.held.get_mut(&name).expect("it was acquired").holders -= 1;
+            state.held.get_mut(&name).expect("the lock was acquired").holders -= 1;
             state.is_busy = true;
         });
     }

@@ -167,7 +167,7 @@ impl Image {
             Change::Unlink(name) => drop(self.unlink(name)),
             Change::Rename(old, new) => {
                 self.unlink(new);
-                let inode = self.unlink(old).expect("it was looked up");
+                let inode = self.unlink(old).expect("the entry was looked up");
                 self.link(inode, new);
             }
             &Change::Own { inode, mode, uid, gid } => {

@@ -17,11 +17,11 @@ const BLOCK_SECTORS: u64 = 8;
 impl Pair {
     /// Returns the names of the packets that node `n` has sent, except pings.
     fn sent_packets(&self, n: usize) -> Vec<String> {
-        let said = self
+        let output = self
             .sent
             .iter()
             .filter(|(sender, p)| *sender == n && !matches!(p, Packet::Ping | Packet::PingAck));
-        said.map(|(_, packet)| packet.command().to_string()).collect()
+        output.map(|(_, packet)| packet.command().to_string()).collect()
     }
 }
 
@@ -32,7 +32,7 @@ fn the_handshake_follows_the_captured_order() {
         let mut pair = Pair::without_disk_faults(seed);
         pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
         for n in 0..2 {
-            let said: Vec<String> =
+            let output: Vec<String> =
                 pair.sent_packets(n).into_iter().filter(|name| !name.starts_with("P_INITIAL")).collect();
             let captured = [
                 "P_CONNECTION_FEATURES",
@@ -43,7 +43,7 @@ fn the_handshake_follows_the_captured_order() {
                 "P_STATE",
                 "P_STATE",
             ];
-            assert_eq!(said, captured, "node {n}, seed {seed}");
+            assert_eq!(output, captured, "node {n}, seed {seed}");
         }
     }
 }
@@ -58,9 +58,9 @@ fn a_forced_promotion_and_its_sync_go_in_the_captured_order() {
         pair.sent.clear();
         pair.command(0, AdminCommand::Primary { volume: 0, force: true });
         pair.until((C::Connected, D::UpToDate, D::UpToDate));
-        let without_repeats = |mut said: Vec<String>| {
-            said.dedup();
-            said
+        let without_repeats = |mut output: Vec<String>| {
+            output.dedup();
+            output
         };
         let source = without_repeats(pair.sent_packets(0));
         let captured = [
@@ -154,12 +154,12 @@ fn dialler() -> Resource {
 fn reactions(engine: &mut Resource, event: Event) -> Vec<String> {
     let mut actions = Vec::new();
     engine.handle(Instant(1), event, &mut actions);
-    let said = actions.into_iter().filter_map(|action| match action {
+    let output = actions.into_iter().filter_map(|action| match action {
         Action::Send { socket, packet, .. } => Some(format!("{}: {}", socket.0, packet.command())),
         Action::Close { socket, .. } => Some(format!("close {}", socket.0)),
         _ => None,
     });
-    said.collect()
+    output.collect()
 }
 
 /// After the peer has restarted, the features sent on its old socket are sent again on the new one.
@@ -172,14 +172,14 @@ fn features_are_resent_on_a_replaced_data_socket() {
     assert_eq!(reactions(&mut engine, opened(1, true)), ["1: P_INITIAL_DATA"]);
     assert_eq!(reactions(&mut engine, opened(2, false)), [""; 0]);
     assert_eq!(reactions(&mut engine, opened(3, false)), [""; 0]);
-    let said = reactions(&mut engine, opened(4, true));
-    assert_eq!(said, ["4: P_INITIAL_META", "1: P_CONNECTION_FEATURES"]);
-    let said = reactions(&mut engine, received(2, Packet::InitialData));
-    assert_eq!(said, ["close 1", "2: P_CONNECTION_FEATURES"]);
+    let output = reactions(&mut engine, opened(4, true));
+    assert_eq!(output, ["4: P_INITIAL_META", "1: P_CONNECTION_FEATURES"]);
+    let output = reactions(&mut engine, received(2, Packet::InitialData));
+    assert_eq!(output, ["close 1", "2: P_CONNECTION_FEATURES"]);
     let theirs =
         Packet::ConnectionFeatures(Features { protocol_min: 86, protocol_max: 101, feature_flags: 15 });
-    let said = reactions(&mut engine, received(2, theirs));
-    assert_eq!(said.first().map(String::as_str), Some("2: P_PROTOCOL"));
+    let output = reactions(&mut engine, received(2, theirs));
+    assert_eq!(output.first().map(String::as_str), Some("2: P_PROTOCOL"));
     // A socket that is identified after the handshake has started is closed.
     assert_eq!(reactions(&mut engine, received(3, Packet::InitialMeta)), ["close 3"]);
 }

@@ -18,7 +18,7 @@ fn a_target_is_not_current_when_its_source_has_just_lost_its_disk() {
         pair.run_command(0, AdminCommand::Detach { volume: 0 });
         pair.until_holds(|pair| pair.state(0).1 == D::Diskless);
         let word = StateWord::new(Role::Secondary, Role::Primary, C::WFBitMapT, disk, D::UpToDate);
-        let socket = pair.nodes[0].data.expect("they are connected");
+        let socket = pair.nodes[0].data.expect("the nodes are connected");
         let packet = Packet::State(word);
         pair.handle(0, Event::Received { socket, volume: 0, packet, payload: None });
         assert_eq!(pair.state(0), (C::Connected, D::Diskless, D::Inconsistent), "the peer's was {disk}");
@@ -46,7 +46,7 @@ fn a_target_that_prepares_does_not_agree_to_its_sources_detaching() {
     pair.until_holds(|pair| pair.state(1).0 == C::StartingSyncT);
     let disk_of = |disk| StateWord::new(Role::Unknown, Role::Unknown, C::StandAlone, disk, D::Diskless);
     let packet = Packet::StateChgReq { mask: disk_of(D(15)), val: disk_of(D::Failed) };
-    let socket = pair.nodes[1].data.expect("they are connected");
+    let socket = pair.nodes[1].data.expect("the nodes are connected");
     pair.handle(1, Event::Received { socket, volume: 0, packet, payload: None });
     assert_eq!(pair.sent.last(), Some(&(1, Packet::StateChgReply(-2))));
 }
@@ -67,7 +67,7 @@ fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     let command = AdminCommand::Secondary { volume: 0 };
     pair.nodes[0].engine.handle(now, Event::Admin { ticket: CommandId(1 << 40), command }, &mut actions);
     assert!(!actions.iter().any(|a| matches!(a, Action::Reply { .. })), "the write is under way");
-    let socket = pair.nodes[0].data.expect("they are connected");
+    let socket = pair.nodes[0].data.expect("the nodes are connected");
     pair.nodes[0].engine.handle(now, Event::Closed { socket }, &mut actions);
     assert!(actions.iter().any(|a| matches!(a, Action::Complete { outcome: Err(_), .. })), "{actions:?}");
     assert!(actions.iter().any(|a| matches!(a, Action::Reply { outcome: Ok(_), .. })), "{actions:?}");
@@ -102,7 +102,7 @@ fn a_write_that_starts_while_suspended_for_fencing_reaches_the_peer() {
         let payload = Some(Payload(Payload::FROM_DRIVER));
         pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op, payload });
         pair.sent.clear();
-        let socket = pair.nodes[0].data.expect("they are connected");
+        let socket = pair.nodes[0].data.expect("the nodes are connected");
         pair.close_socket(1, socket);
         pair.until_holds(|pair| pair.nodes[0].engine.status().devices[0].counters.application_pending == 0);
         assert_eq!(pair.state(0), (C::Connected, D::UpToDate, D::UpToDate));
@@ -181,7 +181,7 @@ fn a_late_ack_of_an_aborted_resync_clears_no_bit() {
     pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op, payload });
     let out_of_sync_kib = |pair: &Pair| pair.nodes[0].engine.status().devices[0].counters.out_of_sync_kib;
     pair.until_holds(|pair| out_of_sync_kib(pair) == 4);
-    let socket = pair.nodes[0].meta.expect("they are connected");
+    let socket = pair.nodes[0].meta.expect("the nodes are connected");
     let ack = BlockAck { sector: 0, block_id: u64::MAX, blksize: 4096, seq_num: 1 };
     let packet = Packet::RsWriteAck(ack);
     pair.handle(0, Event::Received { socket, volume: 0, packet, payload: None });

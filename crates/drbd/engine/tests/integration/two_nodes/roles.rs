@@ -118,7 +118,7 @@ fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
     let mut pair = mirrored(false);
     assert_eq!(promote(&mut pair, 0, 1), 0);
     let before = [0, 1].map(|volume| device(&pair, 0, volume).uuids[0] & !1);
-    let socket = pair.nodes[0].data.expect("they are connected");
+    let socket = pair.nodes[0].data.expect("the nodes are connected");
     pair.handle(0, Event::Closed { socket });
     let after = [0, 1].map(|volume| device(&pair, 0, volume).uuids);
     assert_eq!((after[0][0] & !1, after[0][1]), (before[0], 0), "volume 0 has no Primary");
@@ -131,7 +131,7 @@ fn a_lost_peer_concerns_the_volumes_that_are_written_to() {
 #[test]
 fn a_promotion_waits_for_its_volumes_state_exchange() {
     let mut pair = mirrored(false);
-    let socket = pair.nodes[0].data.expect("they are connected");
+    let socket = pair.nodes[0].data.expect("the nodes are connected");
     pair.close_socket(1, socket);
     let connection = |pair: &Pair, volume| device(pair, 0, volume).connection;
     pair.until_holds(|pair| connection(pair, 0) == C::WFReportParams);
@@ -175,7 +175,7 @@ fn a_peer_that_returns_diskless_causes_only_one_new_uuid() {
         pair.until_holds(|pair| device(pair, 0, 0).peer_role == Role::Primary);
         let shared = device(&pair, 0, 0).uuids[0] & !1;
 
-        let socket = pair.nodes[1].data.expect("they are connected");
+        let socket = pair.nodes[1].data.expect("the nodes are connected");
         pair.handle(1, Event::Closed { socket });
         assert!(device(&pair, 0, 0).flags.suspended_fencing);
         pair.fail_disk(1);

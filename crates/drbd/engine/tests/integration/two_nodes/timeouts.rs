@@ -334,7 +334,7 @@ fn an_acknowledgement_must_match_its_write() {
             })
         };
         pair.until_holds(|pair| sent(pair).is_some());
-        let sent = sent(&pair).expect("it goes to the peer");
+        let sent = sent(&pair).expect("the request is sent to the peer");
         let ack =
             BlockAck { sector: sent.sector, block_id: sent.block_id, blksize: sectors * 512, seq_num: 1 };
         let socket = pair.nodes[0].meta.expect("connected");
