@@ -21,6 +21,7 @@ use crate::resync::load::ApplicationLoad;
 use crate::resync::session::Resync;
 use crate::resync::setup::ResyncSetup;
 use crate::state::State;
+use crate::state::transition::TransitionPermit;
 use crate::time::Instant;
 use crate::verify::session::{Verify, VerifyRange};
 
@@ -112,9 +113,9 @@ impl Device {
         self.state
     }
 
-    /// Records the outcome of a state change. Only `Resource::transition` may call this, because it performs
+    /// Records the outcome of a state change. Only `Resource::transition` can call this, because it performs
     /// the side effects that every change requires.
-    pub fn enter_state(&mut self, state: State) {
+    pub fn enter_state(&mut self, state: State, _permit: TransitionPermit) {
         self.state = state;
     }
 
@@ -181,7 +182,7 @@ impl Device {
     /// Returns the larger of the two disks' logical block sizes. (Upstream considers only the local disk, so
     /// smaller writes fail on the peer.)
     pub fn block_bytes(&self) -> u32 {
-        let own = self.disk.as_ref().map_or(0, |disk| disk.logical_block_bytes);
+        let own = self.disk.as_ref().map_or(0, |disk| disk.logical_block_bytes());
         own.max(self.peer_disk.logical_block_bytes()).max(SECTOR_BYTES)
     }
 
@@ -230,8 +231,8 @@ impl Device {
         };
         let primary = s.role == Role::Primary || s.serves_diskless_primary();
         set(MetaFlags::AL_CLEAN, false);
-        set(MetaFlags::CRASHED_PRIMARY, disk.crashed_primary);
-        set(MetaFlags::AL_DISABLED, !disk.options.al_updates || disk.has_unlogged_extents);
+        set(MetaFlags::CRASHED_PRIMARY, disk.crashed_primary());
+        set(MetaFlags::AL_DISABLED, !disk.options.al_updates || disk.has_unlogged_extents());
         set(MetaFlags::PRIMARY_IND, primary);
         set(MetaFlags::CONNECTED_IND, s.conn > C::WFReportParams);
         set(MetaFlags::CONSISTENT, s.disk > D::Inconsistent);

@@ -10,7 +10,7 @@ pub mod split_brain;
 pub mod suspended;
 mod suspension;
 mod sync_handshake;
-mod transition;
+pub(crate) mod transition;
 
 use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, ConnectionState, DiskState as D, DiskState, Role};

@@ -12,10 +12,8 @@ use crate::admin::refusal::refused;
 use crate::device::Device;
 use crate::event::{CommandId, FoundDisk, MetaBlock, MetaStep};
 use crate::metadata::activity_log::ActivityLog;
-use crate::metadata::disk::Disk;
-use crate::metadata::generations::Generations;
+use crate::metadata::disk::{Backing, Disk};
 use crate::metadata::sizes::new_size;
-use crate::metadata::superblock_sync::SuperblockSync;
 use crate::request::disk_ops::DiskOpKind;
 use crate::resource::{OnDurable, Resource};
 use crate::state::State;
@@ -119,24 +117,16 @@ impl Resource {
         let ring = found.layout.al_size().blocks() as u32;
         let fresh = activity_log.fresh_ring(ring);
         device.counters.al_writes += u64::from(ring);
-        let uuids = Generations(superblock.uuids);
-        device.disk = Some(Disk {
-            uuids,
-            bitmap,
-            activity_log,
+        let backing: Backing = Backing {
             placement: found.placement,
             layout: found.layout,
             sizes: found.sizes,
-            known_bytes: found.sizes.data_bytes,
-            options,
             logical_block_bytes: found.logical_block_bytes,
             discard_granularity_bytes: found.discard_granularity_bytes,
-            has_unlogged_extents: false,
-            crashed_primary: was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY)),
-            negotiated: decided,
-            sync: SuperblockSync::dirty(),
-            superblock,
-        });
+        };
+        let crashed_primary: bool = was_primary && (!was_suspended || flags.has(MetaFlags::CRASHED_PRIMARY));
+        device.disk =
+            Some(Disk::new(backing, superblock, bitmap, activity_log, options, crashed_primary, decided));
         device.set_fences(device.fencing() != DONT_CARE);
         let role = device.state().role;
         if let Some(disk) = &mut device.disk {

@@ -12,7 +12,7 @@ impl Device {
     /// Builds the `P_SIZES` packet from the device's current sizes.
     pub(crate) fn sizes(&self, agreed: &Agreed, flags: u16) -> Sizes {
         let disk = self.disk.as_ref().filter(|_| self.state().disk >= D::Negotiating);
-        let block = disk.map_or(512, |d| d.logical_block_bytes);
+        let block = disk.map_or(512, |d| d.logical_block_bytes());
         Sizes {
             d_size: disk.map_or(0, Disk::capacity_sectors),
             u_size: disk.map_or(0, |d| d.options.size_sectors),
@@ -26,7 +26,7 @@ impl Device {
                 alignment_offset: 0,
                 io_min: block,
                 io_opt: 0,
-                discard_enabled: u8::from(disk.is_some_and(|d| d.discard_granularity_bytes != 0)),
+                discard_enabled: u8::from(disk.is_some_and(|d| d.discard_granularity_bytes() != 0)),
                 discard_zeroes_data: 0,
                 write_same_capable: 0,
             }),
@@ -41,10 +41,10 @@ impl Device {
         if discard_my_data {
             flags |= UuidFlags::DISCARD_MY_DATA;
         }
-        if disk.crashed_primary {
+        if disk.crashed_primary() {
             flags |= UuidFlags::CRASHED_PRIMARY;
         }
-        if self.state().disk == D::Negotiating && disk.negotiated == D::Inconsistent {
+        if self.state().disk == D::Negotiating && disk.negotiated() == D::Inconsistent {
             flags |= UuidFlags::INCONSISTENT;
         }
         let flags = UuidFlags(flags);

@@ -13,6 +13,16 @@ use crate::metadata::superblock_sync::SuperblockSync;
 /// The number of sectors that one bitmap bit covers.
 pub const BLOCK_SECTORS: u64 = 8;
 
+/// The geometry and limits of a backing device, as measured for an attach.
+#[derive(Clone, Copy, Debug)]
+pub struct Backing {
+    pub placement: Placement,
+    pub layout: Layout,
+    pub sizes: DiskSizes,
+    pub logical_block_bytes: u32,
+    pub discard_granularity_bytes: u32,
+}
+
 /// An attached backing device and the in-memory copy of its metadata.
 #[derive(Debug)]
 pub struct Disk {
@@ -25,26 +35,88 @@ pub struct Disk {
     pub bitmap: Bitmap,
     /// The extents that may differ from the peer's after a crash.
     pub activity_log: ActivityLog<Tag>,
-    pub placement: Placement,
-    pub layout: Layout,
+    pub(super) placement: Placement,
+    pub(super) layout: Layout,
     /// The sizes of the data and metadata devices when they were last measured.
-    pub sizes: DiskSizes,
+    pub(super) sizes: DiskSizes,
     /// The size of the data device when it was last reported to the peer (`known_size`).
-    pub known_bytes: u64,
+    pub(super) known_bytes: u64,
     pub options: DiskOptions,
-    pub logical_block_bytes: u32,
-    /// The backing device's discard granularity, or 0 if it does not support discards.
-    pub discard_granularity_bytes: u32,
-    /// Some active extents are missing from the on-disk activity log, because of `al-updates no`.
-    pub has_unlogged_extents: bool,
-    /// This node crashed as Primary and has not been in sync with the peer since.
-    pub crashed_primary: bool,
-    /// The disk state to enter when the Negotiating state ends (`new_state_tmp`).
-    pub negotiated: D,
+    logical_block_bytes: u32,
+    discard_granularity_bytes: u32,
+    pub(super) has_unlogged_extents: bool,
+    crashed_primary: bool,
+    negotiated: D,
     pub sync: SuperblockSync,
 }
 
 impl Disk {
+    /// Creates a disk that is being attached, with the UUIDs of `superblock`, which still has to be written.
+    /// `negotiated` is the disk state to enter when the Negotiating state ends.
+    pub fn new(
+        backing: Backing,
+        superblock: SuperBlock,
+        bitmap: Bitmap,
+        activity_log: ActivityLog<Tag>,
+        options: DiskOptions,
+        crashed_primary: bool,
+        negotiated: D,
+    ) -> Self {
+        Self {
+            uuids: Generations(superblock.uuids),
+            superblock,
+            bitmap,
+            activity_log,
+            placement: backing.placement,
+            layout: backing.layout,
+            sizes: backing.sizes,
+            known_bytes: backing.sizes.data_bytes,
+            options,
+            logical_block_bytes: backing.logical_block_bytes,
+            discard_granularity_bytes: backing.discard_granularity_bytes,
+            has_unlogged_extents: false,
+            crashed_primary,
+            negotiated,
+            sync: SuperblockSync::dirty(),
+        }
+    }
+
+    /// Returns the backing device's logical block size.
+    pub fn logical_block_bytes(&self) -> u32 {
+        self.logical_block_bytes
+    }
+
+    /// Returns the backing device's discard granularity, or 0 if it does not support discards.
+    pub fn discard_granularity_bytes(&self) -> u32 {
+        self.discard_granularity_bytes
+    }
+
+    /// Whether some active extents are missing from the on-disk activity log, because of `al-updates no`.
+    pub fn has_unlogged_extents(&self) -> bool {
+        self.has_unlogged_extents
+    }
+
+    /// Returns the disk state to enter when the Negotiating state ends (`new_state_tmp`).
+    pub fn negotiated(&self) -> D {
+        self.negotiated
+    }
+
+    /// Whether this node crashed as Primary and has not been in sync with the peer since.
+    pub fn crashed_primary(&self) -> bool {
+        self.crashed_primary
+    }
+
+    /// Records that this disk may hold writes that never completed, as after a crash of a Primary. The mark
+    /// must stay until both disks are UpToDate.
+    pub fn mark_crashed_primary(&mut self) {
+        self.crashed_primary = true;
+    }
+
+    /// Forgets a crash as Primary. Allowed only once both disks are UpToDate.
+    pub fn clear_crashed_primary(&mut self) {
+        self.crashed_primary = false;
+    }
+
     /// Marks the superblock as dirty (`drbd_md_mark_dirty`).
     pub(crate) fn mark_dirty(&mut self) {
         self.sync.mark_dirty();

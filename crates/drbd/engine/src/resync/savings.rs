@@ -43,9 +43,9 @@ impl Savings {
     pub fn of(disk: &Disk, options: &NetOptions, agreed: Agreed) -> Self {
         let checksums = agreed.protocol >= PROTOCOL_CHECKSUMS
             && Digest::by_name(&options.csums_alg).is_some()
-            && (!options.csums_after_crash_only || disk.crashed_primary);
+            && (!options.csums_after_crash_only || disk.crashed_primary());
         let is_thin = !checksums && agreed.has(Features::THIN_RESYNC);
-        let (requested, own) = (disk.options.rs_discard_granularity_bytes, disk.discard_granularity_bytes);
+        let (requested, own) = (disk.options.rs_discard_granularity_bytes, disk.discard_granularity_bytes());
         Self { checksums, equal: 0, thin_blocks: if is_thin { thin_blocks(requested, own) } else { 0 } }
     }
 

@@ -208,7 +208,7 @@ impl Resource {
             && !premature
             && let Some(disk) = &device.disk
         {
-            ns.disk = disk.negotiated;
+            ns.disk = disk.negotiated();
             let same = device.exposed.is_covered_by(disk.uuids.current());
             if ns.conn == C::Connected && ns.role == Role::Primary && !same {
                 // No resync can bring this disk up to the data that applications have seen.

@@ -256,7 +256,7 @@ impl Resource {
             // While connected, every write in flight reaches both disks.
             let is_cut_off = device.state().conn < C::Connected;
             if let Some(disk) = device.disk.as_mut().filter(|_| is_cut_off) {
-                disk.crashed_primary = true;
+                disk.mark_crashed_primary();
                 disk.mark_dirty();
             }
             for queued in device.requests.fail_all() {

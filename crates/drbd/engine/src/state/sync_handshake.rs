@@ -76,14 +76,14 @@ impl Resource {
         let state: State = device.state();
         let disk = device.disk.as_mut()?;
 
-        let own_disk = if state.disk == D::Negotiating { disk.negotiated } else { state.disk };
+        let own_disk = if state.disk == D::Negotiating { disk.negotiated() } else { state.disk };
         let discard = connection.connect_params().discard_my_data;
         let input = UuidCompareInput {
             protocol: connection.agreed().protocol,
             features: connection.agreed().features,
             role: state.role,
             peer_role,
-            crashed_primary: disk.crashed_primary,
+            crashed_primary: disk.crashed_primary(),
             resolves_conflicts: connection.sockets.resolves_conflicts(),
         };
         let before = disk.uuids;

@@ -13,6 +13,11 @@ use crate::resource::Resource;
 use crate::state::State;
 use crate::verify::run::{is_verifying, supports_stop_sector};
 
+/// Permission to replace a device's state. Only this module can create one, so no state change can bypass
+/// the side effects of `Resource::transition`.
+#[derive(Debug)]
+pub struct TransitionPermit(());
+
 /// Whether a change of the peer's disk state means that its data is no longer reachable
 /// (`lost_contact_to_peer_data`).
 fn lost_contact(before: D, after: D) -> bool {
@@ -70,7 +75,7 @@ impl Device {
         if next.role == Role::Primary && !self.exposed.is_covered_by(disk.uuids.current()) {
             return (State { disk: D::Failed, ..next }, true);
         }
-        (State { disk: disk.negotiated, ..next }, false)
+        (State { disk: disk.negotiated(), ..next }, false)
     }
 }
 
@@ -84,7 +89,7 @@ impl Resource {
         if os == ns {
             return;
         }
-        device.enter_state(ns);
+        device.enter_state(ns, TransitionPermit(()));
         self.suspend_if_due(volume, os, ns);
         let Some(device) = self.devices.get_mut(&volume) else { return };
         log_state_change(&mut self.ctx, device.minor(), os, ns);
@@ -111,7 +116,7 @@ impl Resource {
             && !both(os)
             && let Some(disk) = &mut device.disk
         {
-            disk.crashed_primary = false;
+            disk.clear_crashed_primary();
         }
         if os.disk < D::Consistent
             && ns.disk >= D::Consistent
