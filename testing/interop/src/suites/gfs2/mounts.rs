@@ -18,7 +18,7 @@ const FAILS: &str = r#"fails() {
 fn run(stage: &mut Stage, maker: Implementation, script: &str) -> anyhow::Result<()> {
     let done = stage.run(maker, &format!("set -e\n{FAILS}{script}"));
     if done.is_err() {
-        let _ = stage.finish(maker, "umount $top; losetup --detach-all");
+        let _ = stage.finish(maker, "umount $top; losetup -n -O NAME -j $disk | xargs -r losetup --detach");
     }
     done.map(drop)
 }
