@@ -2,6 +2,9 @@
 //!
 //! The XML ([`Element`]) is stored as it is, including the parts that Lockstep does not interpret. [`crm`]
 //! converts it to and from crm shell syntax, and [`unpack`] turns it into the scheduler's configuration.
+//!
+//! The resource manager and the tools call these functions on a document in memory; neither conversion runs
+//! an agent or changes a resource.
 
 #![forbid(unsafe_code)]
 

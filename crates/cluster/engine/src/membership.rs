@@ -272,9 +272,10 @@ impl Membership {
         let (view, mut members) = (self.view.id, self.view.members.iter());
         let knows = |history: ViewHistory| history.views().any(|other| other == view);
         let has_reported = |heartbeat: &Heartbeat| heartbeat.view == view && knows(heartbeat.write_history);
-        let is_heard =
+        let peer_agrees =
             |member: &Member| self.peers.get(&member.node).is_some_and(|peer| has_reported(&peer.heartbeat));
-        if members.all(|member| if *member == self.me { knows(self.write_history) } else { is_heard(member) })
+        if members
+            .all(|member| if *member == self.me { knows(self.write_history) } else { peer_agrees(member) })
         {
             self.agreed = Some(view);
         }

@@ -7,7 +7,10 @@
 //! - `witness` is the network witness, and `witness_disk` polls a shared disk in that role.
 //! - `view_store` persists what both daemons must remember across a restart.
 //!
-//! A write lease is passed on only after its view has been persisted.
+//! The executable calls [`cluster()`] or [`witness()`] with the command line. From then on, heartbeats, timers and
+//! the requests of local clients (`cluster-api`) drive the daemon.
+//!
+//! *Invariant:* a write lease is passed on only after its view has been persisted.
 
 mod channel;
 mod client;

@@ -172,11 +172,11 @@ impl Links {
     /// local node, whether the link's socket is open.
     pub fn link_states(&self, node: u32, within: Duration) -> Vec<bool> {
         let state = self.receive_state();
-        let is_heard = |address: &SocketAddr| {
+        let is_up = |address: &SocketAddr| {
             state.last_received.get(&address.ip()).is_some_and(|at| now().since(*at) < within)
         };
         match self.others.get(&node) {
-            Some(addresses) => addresses.iter().map(is_heard).collect(),
+            Some(addresses) => addresses.iter().map(is_up).collect(),
             None => (0..LINKS_MAX).map(|link| self.own.contains_key(&link)).collect(),
         }
     }

@@ -14,6 +14,13 @@
 //! 2. `Transaction`: one attempt at an operation on that state. `inode`, `rgrp` and `quota` add its steps.
 //! 3. [`FileSystem`]: the code that blocks, in `operations`, `mount`, `grow`, and the rest of `glock` and
 //!    `journal`.
+//!
+//! # Invariants
+//!
+//! - *Crash safety.* A metadata change is committed to the journal before it is written in place, so replay
+//!   after a crash restores each transaction entirely or not at all.
+//! - *Lock order.* An attempt never waits for a glock. After a rollback, the operation drops its holders and
+//!   acquires all the glocks that it has needed so far, in the order of their names.
 
 #![forbid(unsafe_code)]
 

@@ -94,8 +94,8 @@ impl DlmClient {
     }
 
     fn receive_events(&self, mut reader: BufReader<UnixStream>, events: &Sender<DlmEvent>) {
-        while let Ok(bytes) = frame::receive(&mut reader, "news", None) {
-            let Ok(event) = frame::decode::<ClientEvent>("news", &bytes) else { break };
+        while let Ok(bytes) = frame::receive(&mut reader, "DLM event", None) {
+            let Ok(event) = frame::decode::<ClientEvent>("DLM event", &bytes) else { break };
             let mut state = self.state();
             // Sending an event fails only if the mount is ending, so errors are ignored.
             match event {

@@ -132,7 +132,8 @@ impl Graph {
             Node::last(translators).ok_or_else(|| Unsupported::Below("volume".to_owned()))?.effective()?;
         let mut graph = Self::default();
         if DISTRIBUTING.contains(&&*top.volume.kind) || top.is_pass_through() {
-            graph.hash = Arc::new(NameHash::new(top.volume).map_err(Unsupported::Option)?);
+            graph.hash =
+                Arc::new(NameHash::new(top.volume).map_err(|invalid| Unsupported::Option(invalid.option))?);
             graph.distribute = top.volume.clone();
             top.children()?.into_iter().try_for_each(|subvolume| graph.add(subvolume))?;
         } else {

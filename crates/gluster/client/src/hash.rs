@@ -17,15 +17,25 @@ pub(crate) struct NameHash {
     replaces_default: bool,
 }
 
+/// A volume option's regular expression is invalid or uses back-references.
+#[derive(Debug)]
+pub(crate) struct InvalidPattern {
+    /// The name of the option.
+    pub option: &'static str,
+}
+
 impl NameHash {
-    /// Compiles the patterns in the options of `cluster/distribute`. Fails with the name of an option whose
-    /// pattern is invalid or uses back-references.
-    pub fn new(options: &Volume) -> Result<Self, &'static str> {
+    /// Compiles the patterns in the options of `cluster/distribute`.
+    pub fn new(options: &Volume) -> Result<Self, InvalidPattern> {
         const RSYNC: &str = "rsync-hash-regex";
         let compile = |key| {
             let pattern = options.get(key).filter(|pattern| *pattern != "none")?;
             Some(
-                RegexBuilder::new(pattern).unicode(false).dot_matches_new_line(true).build().map_err(|_| key),
+                RegexBuilder::new(pattern)
+                    .unicode(false)
+                    .dot_matches_new_line(true)
+                    .build()
+                    .map_err(|_| InvalidPattern { option: key }),
             )
         };
         let patterns =

@@ -162,7 +162,7 @@ fn run_with_retries(
         }
         let situation = Some((errno, progress.scanned.load(Relaxed)));
         if std::mem::replace(&mut logged, situation) != situation {
-            tracing::warn!(?errno, "paused until all bricks answer");
+            tracing::warn!(?errno, "rebalance paused until all bricks answer; check 'gluster volume status'");
         }
         std::thread::sleep(RETRY_PAUSE);
     }

@@ -220,7 +220,11 @@ impl BrickService {
         let request = match Request::read(procedure, &mut from) {
             Ok(request) => request,
             Err(error) => {
-                tracing::warn!("client {} at {:?}: {error}", connection.id, connection.peer);
+                tracing::warn!(
+                    "rejected a malformed request from client {} at {:?}: {error}",
+                    connection.id,
+                    connection.peer
+                );
                 return Outcome::Rejected(AcceptError::Arguments);
             }
         };

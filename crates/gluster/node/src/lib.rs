@@ -3,6 +3,12 @@
 //!
 //! This crate adds sockets, threads, files and child processes to gluster-engine and gluster-brick. A panic
 //! on any thread aborts the daemon. See docs/design/gluster-servers.md.
+//!
+//! The executable calls [`glusterd()`] or [`glusterfsd()`] with the command line. `glusterd` is driven by the
+//! CLI's requests and by its peers, and starts the brick processes, which answer the RPC calls of clients.
+//!
+//! *Invariants:* the pool's configuration changes through its Raft log, and each server's files and processes
+//! follow the committed state. Bricks keep serving when `glusterd` exits.
 
 mod bricks;
 mod glusterd;

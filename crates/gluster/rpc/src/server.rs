@@ -219,7 +219,7 @@ impl<S: Service> Server<S> {
             Received::Nothing => {}
             Received::End(why) => {
                 if let Some(why) = why {
-                    tracing::info!("client {id} at {:?}: {why}", connection.peer);
+                    tracing::info!("the connection of client {id} at {:?} has ended: {why}", connection.peer);
                 }
                 self.disconnect(&connection);
             }
@@ -245,7 +245,11 @@ impl<S: Service> Server<S> {
             // Upstream's clients reply to some callbacks.
             Ok(Message::Reply(_)) => return,
             Err(error) => {
-                tracing::warn!("client {} at {:?}: {error}", connection.id, connection.peer);
+                tracing::warn!(
+                    "disconnecting client {} at {:?} after a malformed RPC message: {error}",
+                    connection.id,
+                    connection.peer
+                );
                 return connection.close();
             }
         };
@@ -256,7 +260,11 @@ impl<S: Service> Server<S> {
             Outcome::Later => {}
             Outcome::Rejected(why) => connection.send(&[&header(call.xid, Err(why))]),
             Outcome::ProtocolViolation(why) => {
-                tracing::warn!("client {} at {:?}: {why}", connection.id, connection.peer);
+                tracing::warn!(
+                    "disconnecting client {} at {:?} after a protocol violation: {why}",
+                    connection.id,
+                    connection.peer
+                );
                 connection.close();
             }
         }

@@ -1,5 +1,11 @@
 //! The life cycle of an installation: claiming the originals' names, upgrading running daemons, and stopping them in
 //! order. docs/install.md describes it for administrators.
+//!
+//! [`links`], [`upgrade`] and [`stop`] each implement the `lockstep` command of that name. The administrator, the
+//! package's scripts and the systemd units run them; there is no daemon.
+//!
+//! *Invariants:* `links` records what it creates, and removes nothing else. `upgrade` restarts a daemon only if
+//! applications see no more than a pause, and reports the others.
 
 #![forbid(unsafe_code)]
 

@@ -120,10 +120,10 @@ fn announce(booted: std::result::Result<(), &Error>) {
 fn boot(lab: &Lab, lock: &LabLock, server_id: Uuid) -> Result<Process> {
     let records = Records::load(lab)?;
     let Some(server) = records.server_by_id(server_id) else {
-        return Err(Error::refused("it was deleted during the boot"));
+        return Err(Error::refused(format!("server {server_id} was deleted during its boot")));
     };
     if Incarnation::load(lab, server_id)?.is_some_and(|incarnation| incarnation.init.is_alive()) {
-        return Err(Error::refused("it is already running"));
+        return Err(Error::refused(format!("server {} is already running", server.name)));
     }
     power::clean_up(lab, server, &records)?;
     fabric::ensure(

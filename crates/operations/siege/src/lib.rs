@@ -2,6 +2,8 @@
 //!
 //! `options` reads the command line, `run` has one thread per user, `http` makes one request on a connection of its own,
 //! and `report` counts as siege does.
+//!
+//! Each invocation is one run. The report's format must stay that of siege, because scripts parse it.
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -49,22 +50,51 @@ pub fn hooks(args: Vec<OsString>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
+/// Why `lockstep hooks` cannot go on, or why one hook failed.
+#[derive(Debug)]
+enum HooksError {
+    /// The log could not be started.
+    Log(Box<dyn std::error::Error>),
+    /// Accessing or running the file at `path` failed.
+    File { path: PathBuf, source: io::Error },
+    /// Another `lockstep hooks` holds the file `lock`.
+    AlreadyRunning { lock: PathBuf },
+    /// No more events can arrive from the daemons.
+    EventsEnded,
 }
 
-fn serve(arguments: &Arguments) -> Result<Infallible, String> {
-    logging::Log::new("lockstep-hooks").start().map_err(|error| error.to_string())?;
+impl fmt::Display for HooksError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log(error) => error.fmt(f),
+            Self::File { path, source } => write!(f, "{}: {source}", path.display()),
+            Self::AlreadyRunning { lock } => {
+                write!(f, "it is already running ({} is locked)", lock.display())
+            }
+            Self::EventsEnded => f.write_str("the stream of events has ended"),
+        }
+    }
+}
+
+impl std::error::Error for HooksError {}
+
+/// Returns a function that attributes an I/O error to the file at `path`.
+fn at(path: &Path) -> impl Fn(io::Error) -> HooksError {
+    move |source| HooksError::File { path: path.to_owned(), source }
+}
+
+fn serve(arguments: &Arguments) -> Result<Infallible, HooksError> {
+    logging::Log::new("lockstep-hooks").start().map_err(|error| HooksError::Log(error.into()))?;
     let run = control::run_directory();
     let (lock, cursor) = (run.join("hooks.lock"), run.join("hooks.json"));
     control::create_socket_directory(&run).map_err(at(&run))?;
     let only_one = File::options().create(true).append(true).mode(0o600).open(&lock).map_err(at(&lock))?;
-    only_one.try_lock().map_err(|_| format!("it is already running ({} is locked)", lock.display()))?;
+    only_one.try_lock().map_err(|_| HooksError::AlreadyRunning { lock })?;
     let saved: Option<Vec<_>> = fs::read(&cursor).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let mut seen = BTreeMap::from_iter(saved.unwrap_or_default());
     let events = observe::resume(seen.clone()).map_err(at(&Endpoint::root()))?;
     loop {
-        let event = events.recv().map_err(|_| "the stream of events has ended")?;
+        let event = events.recv().map_err(|_| HooksError::EventsEnded)?;
         let mut failures = dispatch(arguments, &event);
         seen.extend(event.sequence.map(|sequence| (event.daemon, sequence)));
         failures.extend(save(&cursor, &mut seen).map_err(at(&cursor)).err());
@@ -86,7 +116,7 @@ fn save(cursor: &Path, seen: &mut BTreeMap<Daemon, u64>) -> io::Result<()> {
 }
 
 /// Runs all hooks for one event, and returns their failures.
-fn dispatch(arguments: &Arguments, event: &Event) -> Vec<String> {
+fn dispatch(arguments: &Arguments, event: &Event) -> Vec<HooksError> {
     let mut hooks: Vec<PathBuf> = match fs::read_dir(&arguments.directory) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| is_hook(path)).collect(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -186,8 +216,8 @@ mod tests {
         let event = serde_json::from_str(documented.split("```").next().unwrap()).unwrap();
         let arguments = Arguments { directory: directory.path().into(), timeout: Duration::from_secs(2) };
         chmod(directory.path(), 0o755);
-        let failures =
-            dispatch(&arguments, &event).join("\n").replace(&format!("{}/", directory.path().display()), "");
+        let failures: Vec<String> = dispatch(&arguments, &event).iter().map(ToString::to_string).collect();
+        let failures: String = failures.join("\n").replace(&format!("{}/", directory.path().display()), "");
         assert_eq!(
             Vec::from_iter(failures.lines()),
             [

@@ -1,6 +1,11 @@
 //! Building blocks for block I/O: page-aligned [`Buffer`]s, the blocking [`Device`] interface with an
 //! implementation for files and block devices, the loop device ioctls ([`loop_ioctl`]), and a parser for
 //! [`mountinfo`].
+//!
+//! Callers do the I/O on their own threads, and may share a [`Device`] between them.
+//!
+//! *Invariant:* a write is durable only after a later flush has returned. Overlapping requests that run at the
+//! same time are not ordered.
 
 mod buffer;
 mod device;

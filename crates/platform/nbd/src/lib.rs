@@ -1,6 +1,12 @@
 //! The NBD wire format, and a client that uses an export on a Unix socket as a disk.
 //!
 //! The server is one of the block device frontends, in the `front` crate.
+//!
+//! [`proto`] defines the messages for both sides. [`NbdDisk`] is a `block::Device`: each call blocks its thread
+//! until the server has replied.
+//!
+//! *Invariant:* a connection carries one request at a time. If it breaks, that request is resent on a new one a
+//! limited number of times, so that callers survive a restart of the server's worker.
 
 #![forbid(unsafe_code)]
 

@@ -63,7 +63,7 @@ metrics! {
     CLUSTER_NODE_UP: Gauge "lockstep_cluster_node_up"
         "Whether the node is a member; by `node`.";
     CLUSTER_FENCED_NODES: Counter "lockstep_cluster_fenced_nodes"
-        "Nodes that this node has turned off.";
+        "Nodes that this node has fenced.";
     WITNESS_HEARTBEATS: Counter "lockstep_witness_heartbeats"
         "Valid heartbeats received.";
     WITNESS_NODES: Gauge "lockstep_witness_nodes"

@@ -1,4 +1,10 @@
 //! Operating system services that several daemons need: the clock of leases, and atomic replacement of files.
+//!
+//! Both are blocking calls without threads of their own.
+//!
+//! *Invariants:* [`clock`] never goes back, and keeps running while the host is suspended. A reader of a file
+//! that [`atomic_file`] replaces sees all of the old contents or all of the new ones, provided that the caller
+//! serialises the writers.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,6 @@
 //! Quantities shared by several layers: sectors, sector ranges and points in time.
+//!
+//! They are plain values: the crate does no I/O and reads no clock.
 
 #![forbid(unsafe_code)]
 

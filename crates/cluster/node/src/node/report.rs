@@ -104,8 +104,8 @@ fn check_node(subject: &mut Subject, node: &NodeStatus, state: &State) {
             let reason = format!("{name} (nodeid {id}) may still run resources, and has not been fenced");
             subject.raise_for(&condition::CLUSTER_NODE_UNCLEAN, name, reason);
         }
-    } else if node.links.iter().any(|(_, is_heard)| *is_heard) {
-        for (address, _) in node.links.iter().filter(|(_, is_heard)| !is_heard) {
+    } else if node.links.iter().any(|(_, is_up)| *is_up) {
+        for (address, _) in node.links.iter().filter(|(_, is_up)| !is_up) {
             subject.raise_for(
                 &condition::CLUSTER_LINK_DOWN,
                 address,

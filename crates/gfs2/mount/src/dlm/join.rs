@@ -69,7 +69,7 @@ impl DlmClient {
         frame::send(&mut writer, "order", None, &ClientRequest::RequireRecovery)?;
         let mut state = State::default();
         let slot = loop {
-            match frame::decode("news", &frame::receive(&mut reader, "news", None)?)? {
+            match frame::decode("DLM event", &frame::receive(&mut reader, "DLM event", None)?)? {
                 ClientEvent::Joined { slot } => break slot,
                 ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
                 // Mounting recovers all unused journals anyway.

@@ -68,5 +68,22 @@ enum Outcome {
     /// The file needs no migration, or no longer exists.
     Settled,
     /// The file was left in place, for this reason.
-    Skipped(&'static str),
+    Skipped(SkipReason),
+}
+
+/// Why a rebalance leaves a file on a subvolume that its name does not hash to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum SkipReason {
+    #[error("a program holds a lock on it")]
+    Locked,
+    #[error("it keeps changing")]
+    KeepsChanging,
+    #[error("it has hard links that its gfid2path attributes do not name")]
+    UnknownHardLinks,
+    #[error("it has hard links")]
+    HardLinks,
+    #[error("the destination would fall below min-free-disk or min-free-inodes")]
+    DestinationFull,
+    #[error("the destination has less free space than the source")]
+    DestinationFuller,
 }

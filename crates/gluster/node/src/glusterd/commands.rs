@@ -183,7 +183,7 @@ impl Glusterd {
             Ok(PeerReply::Refused(refusal)) => Err(refusal),
             Ok(_) => Ok(()),
             Err(error) => {
-                tracing::info!("{host}: {error}");
+                tracing::info!("cannot send a request to server {host}: {error}");
                 Refusal::new(format!("Host {host} not connected"))
             }
         }

@@ -43,7 +43,10 @@ impl Glusterd {
                 let clients = if in_depth && running.is_some() {
                     let socket = self.settings.brick_socket(name, brick);
                     brick_ops::clients(&socket, &brick.path).unwrap_or_else(|error| {
-                        tracing::warn!("brick {brick}: {}: {error}", socket.display());
+                        tracing::warn!(
+                            "cannot query brick {brick} for its client list at {}: {error}",
+                            socket.display()
+                        );
                         Vec::new()
                     })
                 } else {

@@ -55,7 +55,12 @@ impl Glusterd {
         let collected = own.filter(|brick| self.processes.brick(name, brick).is_some()).filter_map(|brick| {
             let socket = self.settings.brick_socket(name, brick);
             brick_ops::statistics(&socket, brick.into(), query)
-                .inspect_err(|error| tracing::warn!("brick {brick}: {}: {error}", socket.display()))
+                .inspect_err(|error| {
+                    tracing::warn!(
+                        "cannot query brick {brick} for its statistics at {}: {error}",
+                        socket.display()
+                    )
+                })
                 .ok()
         });
         Ok(collected.collect())

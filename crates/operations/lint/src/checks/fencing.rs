@@ -35,7 +35,7 @@ fn node_fencing(system: &System, report: &mut Report) -> Option<String> {
     let (fake, real): (Vec<_>, Vec<_>) = devices.partition(|device| TEST_AGENTS.contains(&&*device.agent));
     for device in &fake {
         let reason = format!(
-            "{} uses stonith:{}, a test agent that cannot turn off an unreachable node, so that node goes on writing",
+            "{} uses stonith:{}, a test agent that cannot fence an unreachable node, so that node goes on writing",
             device.id, device.agent
         );
         report.add(Code::FencingTestAgent, &device.at, reason);

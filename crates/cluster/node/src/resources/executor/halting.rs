@@ -154,7 +154,12 @@ impl Executor {
             }
             for command in commands {
                 if command.operation != Operation::Monitor {
-                    tracing::warn!(resource = command.resource, why, "{}", command.operation.name());
+                    tracing::warn!(
+                        resource = command.resource,
+                        why,
+                        "halting resources on this node: running {}",
+                        command.operation.name()
+                    );
                 }
                 self.start(&mut state, &command);
             }

@@ -249,10 +249,12 @@ impl Crawl<'_> {
                     progress.files.fetch_add(1, Relaxed);
                     progress.bytes.fetch_add(bytes, Relaxed);
                 }
-                Ok(Outcome::Skipped(reason)) if is_leaving => self.fail((parent, Some(&file.name)), reason),
+                Ok(Outcome::Skipped(reason)) if is_leaving => {
+                    self.fail((parent, Some(&file.name)), &reason.to_string())
+                }
                 Ok(Outcome::Skipped(reason)) => {
                     let path = volume.path(parent, Some(&file.name));
-                    tracing::info!(path = %String::from_utf8_lossy(&path), reason, "skipped");
+                    tracing::info!(path = %String::from_utf8_lossy(&path), reason = reason.to_string(), "skipped");
                     progress.skipped.fetch_add(is_first.into(), Relaxed);
                     progress.work_done.fetch_add(work(&file.attributes) - FILE_WORK_BYTES, Relaxed);
                 }

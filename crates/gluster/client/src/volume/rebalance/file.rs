@@ -8,7 +8,7 @@ use gluster_format::iatt::Iatt;
 use super::migrate::{Migration, create_destination};
 use super::record::Name;
 use super::recover::recover;
-use super::{Outcome, RebalancePlan, RebalanceProgress, special};
+use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason, special};
 use crate::inode::{FILE, kind};
 use crate::layout::Layout;
 use crate::replicate::{Loc, Lock};
@@ -89,11 +89,11 @@ impl Candidate<'_> {
             }
             match outcome {
                 Err(Errno::BUSY | Errno::NOENT | Errno::STALE) => {}
-                Err(Errno::AGAIN) => return Ok(Outcome::Skipped("a program holds a lock on it")),
+                Err(Errno::AGAIN) => return Ok(Outcome::Skipped(SkipReason::Locked)),
                 outcome => return outcome,
             }
         }
-        Ok(Outcome::Skipped("it keeps changing"))
+        Ok(Outcome::Skipped(SkipReason::KeepsChanging))
     }
 
     async fn attempt(
@@ -114,7 +114,7 @@ impl Candidate<'_> {
             return Ok(Outcome::Settled);
         }
         if all.len() != attributes.nlink as usize {
-            return Ok(Outcome::Skipped("it has hard links that its gfid2path attributes do not name"));
+            return Ok(Outcome::Skipped(SkipReason::UnknownHardLinks));
         }
         let to = match self.choose_destination(hashed, attributes).await? {
             Ok(to) => to,
@@ -140,14 +140,14 @@ impl Candidate<'_> {
         &self,
         hashed: usize,
         file: &Iatt,
-    ) -> Result<Result<usize, &'static str>, Errno> {
+    ) -> Result<Result<usize, SkipReason>, Errno> {
         let (volume, bytes) = (self.volume, allocated_bytes(file));
         if volume.options.is_decommissioned[self.at] {
             return Ok(Ok(volume.placement(self.layout, hashed, bytes).await));
         }
         if file.nlink > 1 {
             // Its names hash to different subvolumes, and each would pull it to its own.
-            return Ok(Err("it has hard links"));
+            return Ok(Err(SkipReason::HardLinks));
         }
         let (from, to) = futures_util::future::join(volume.measure(self.at), volume.measure(hashed)).await;
         let (from, to) = from.zip(to).ok_or(Errno::NOTCONN)?;
@@ -155,9 +155,9 @@ impl Candidate<'_> {
         let lead = percent(from.free_bytes, from.total_bytes)
             - percent(to.free_bytes.saturating_sub(bytes), to.total_bytes);
         Ok(if !to.fits(bytes) {
-            Err("the destination would fall below min-free-disk or min-free-inodes")
+            Err(SkipReason::DestinationFull)
         } else if lead >= 1.0 && !self.plan.is_forced {
-            Err("the destination has less free space than the source")
+            Err(SkipReason::DestinationFuller)
         } else {
             Ok(hashed)
         })
