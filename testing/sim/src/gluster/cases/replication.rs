@@ -32,6 +32,16 @@ fn two_interrupted_accusations_beside_an_arbiter_are_no_split_brain() {
 }
 
 #[test]
+fn a_brick_that_only_the_arbiter_blames_is_a_source() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Write a w0 s; cut b0; c0 Write a w0 s; mend
+         on c2>b1 XattrOp #1 v-client-0: kill b1; c2 heal b1
+         cut b1; on v-client-1 [1, 0, 0]: kill b0, cut b0; c0 Write a w1",
+    );
+}
+
+#[test]
 fn a_directory_keeps_its_handle_when_a_brick_dies_renaming_it() {
     check(
         &volume(1, Three),

@@ -101,8 +101,18 @@ impl Replicate {
                 || direction.forgiven.contains(arbiter) && direction.witness.iter().any(|count| *count != 0)
         });
         // A clean arbiter must not prevent the data bricks from being forgiven.
-        if sources.intersection(self.data_bricks()).is_empty() && (forgiven.len() == 1 || is_interrupted) {
-            sources = forgiven;
+        if sources.intersection(self.data_bricks()).is_empty() {
+            // A brick that only the arbiter blames has missed no acknowledged write. Such blame can outlive
+            // the dirty mark, if a brick dies while the changelogs are being updated.
+            let is_undisputed = |replica: &usize| {
+                !self.data_bricks().iter().any(|by| copies[by].blames(*replica, TransactionType::Data))
+            };
+            let undisputed: BrickSet = forgiven.iter().filter(is_undisputed).collect();
+            if forgiven.len() == 1 || is_interrupted {
+                sources = forgiven;
+            } else if undisputed.len() == 1 {
+                sources = undisputed;
+            }
         }
         let complete = sources.intersection(self.data_bricks());
         if complete.is_empty() {
