@@ -7,7 +7,7 @@ use super::moved::Entry;
 use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealJob, Resolution, ResolveError};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, FILE, SYMBOLIC_LINK};
+use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, Lock, Replicate, TransactionType};
 
 /// The copy in a lookup result, unless the brick crashed before it gave the name a gfid.
@@ -245,22 +245,15 @@ impl Replicate {
                 copy.blames(brick, TransactionType::Data) && !copy.blames(brick, TransactionType::Metadata)
             })
         };
-        // A brick that is a source in only one of the directories may have missed the creation in the other,
-        // but then the inode blames it. Without that blame it has removed the inode, and the two names are
-        // left over from a missed unlink and a failed link. A symbolic link never carries such blame.
-        let may_have_missed_it = |brick: usize| -> bool {
-            copies.iter().flatten().any(|copy| {
-                copy.kind() == SYMBOLIC_LINK
-                    || copy.blames(brick, TransactionType::Data)
-                    || copy.blames(brick, TransactionType::Metadata)
-            })
-        };
-        let nameless_sources: BrickSet = others.difference(named).intersection(sources.union(sources_there));
         let is_alive = (self.replica_count() == 2
             || !sources.difference(others).is_empty()
             || sources_there.contains(holder))
-            && nameless_sources.iter().all(may_have_missed_it)
-            && nameless_sources.intersection(sources).intersection(sources_there).iter().all(has_missed_it);
+            && others
+                .difference(named)
+                .intersection(sources)
+                .intersection(sources_there)
+                .iter()
+                .all(has_missed_it);
         let claims = self.claims(&job, &parent, &lookups, false).ok()?;
         let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
         let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
