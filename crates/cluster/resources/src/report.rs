@@ -80,7 +80,6 @@ pub mod status {
 /// Something that an agent has done, or has not.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OpResult {
-    /// What.
     pub operation: Operation,
     /// Of a monitor that is repeated: how often, in milliseconds; else 0.
     pub interval_ms: u64,

@@ -18,7 +18,6 @@ pub struct Command {
     pub node: String,
     /// The primitive.
     pub resource: String,
-    /// What.
     pub operation: Operation,
 }
 

@@ -32,7 +32,6 @@ pub enum CoordinatorMessage {
     Execute {
         /// Counted from 1 on each link.
         number: u64,
-        /// What.
         command: Command,
     },
     /// Another instance of what runs here, too, has been started on that node, or runs there no more.
@@ -40,7 +39,6 @@ pub enum CoordinatorMessage {
     PeerChanged {
         /// The primitive.
         resource: String,
-        /// Where.
         node: String,
         /// Which of both.
         is_up: bool,
