@@ -29,11 +29,21 @@ enum Layer {
 /// Assigns each crate of the workspace to an architectural layer, which limits what it may depend on.
 const LAYERS: &[(Layer, &[&str])] = &[
     (Layer::Base, &["support", "units", "xml-escape"]),
-    (Layer::Format, &["cluster-format", "drbd-format", "gfs2-format", "gluster-conf", "gluster-format"]),
-    (Layer::Api, &["cluster-api", "drbd-api", "gluster-api"]),
+    (
+        Layer::Format,
+        &["cluster-format", "cluster-model", "drbd-format", "gfs2-format", "gluster-conf", "gluster-format"],
+    ),
+    (Layer::Api, &["cluster-api", "cluster-manager-api", "drbd-api", "gluster-api"]),
     (
         Layer::Engine,
-        &["cluster-engine", "cluster-resources", "drbd-engine", "gluster-client", "gluster-engine"],
+        &[
+            "cluster-engine",
+            "cluster-resources",
+            "cluster-scheduler",
+            "drbd-engine",
+            "gluster-client",
+            "gluster-engine",
+        ],
     ),
     (
         Layer::System,
@@ -108,6 +118,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// The exceptions to the rule that a crate depends only on lower architectural layers: pairs of a crate and a
 /// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
+    ("cluster-resources", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
     ("gluster-tools", "lint"),
@@ -122,6 +133,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
 /// engine that it runs.
 const ENGINE_DRIVERS: &[(&str, &str)] = &[
     ("cluster-node", "cluster-engine"),
+    ("cluster-tools", "cluster-scheduler"),
     ("drbd-node", "drbd-engine"),
     ("gluster-mount", "gluster-client"),
     ("gluster-node", "gluster-client"),

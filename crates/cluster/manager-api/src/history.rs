@@ -1,0 +1,135 @@
+//! Turns a node's report into its part of the CIB's status section.
+
+use std::collections::HashMap;
+
+use cluster_model::{
+    Agent, Attributes, Configuration, ExecutionStatus, Join, Node, NodeStatus, OperationRecord, Primitive,
+    ResourceHistory, Score, digest, evaluate, exit_code,
+};
+
+use crate::report::{Condition, Instance, Level, NodeAttributes, OpResult, Report, Verb};
+
+/// The hash by which release 0.1.0 notices a changed definition: FNV-1a over the agent and its own parameters.
+pub fn fingerprint(primitive: &Primitive) -> u64 {
+    let agent: &Agent = &primitive.agent;
+    let words = [&agent.class, &agent.name].into_iter().chain(&agent.provider);
+    let words = words.chain(primitive.own_parameters.iter().flat_map(|(name, value)| [name, value]));
+    words.flat_map(|word| word.bytes().chain([0])).fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
+}
+
+/// The `<node_state>` of a member.
+pub fn member_status(
+    configuration: &Configuration,
+    node: &Node,
+    report: &Report,
+    attributes: &NodeAttributes,
+    is_leaving: bool,
+) -> NodeStatus {
+    let published = attributes.iter().filter_map(|(name, own)| Some((name.clone(), own.published.clone()?)));
+    let mut transient: Attributes = published.collect();
+    // Pacemaker has the time of the request here, and takes any value but 0 as true.
+    transient.extend(is_leaving.then(|| ("shutdown".to_owned(), "1".to_owned())));
+    let seen_by_rules: Attributes = configuration.node_attributes(&node.name, &transient, false);
+    let primitives: HashMap<&str, &Primitive> =
+        configuration.primitives().map(|primitive| (primitive.id.as_str(), primitive)).collect();
+    let mut resources: Vec<ResourceHistory> = Vec::new();
+    for (id, instance) in report {
+        add_attributes(&mut transient, id, instance);
+        let name: &str = id.rsplit_once(':').map_or(id, |(name, _)| name);
+        let primitive: Option<&Primitive> = primitives.get(id.as_str()).or(primitives.get(name)).copied();
+        resources.extend(match &instance.history {
+            Some(history) => Some(ResourceHistory {
+                id: id.clone(),
+                agent: history.agent.clone(),
+                operations: history.operations.clone(),
+            }),
+            None => from_summary(id, instance, primitive, &seen_by_rules),
+        });
+    }
+    NodeStatus {
+        id: node.id.clone(),
+        name: node.name.clone(),
+        is_member: Some(true),
+        has_controller: true,
+        join: Some(Join::Member),
+        expected: Some(Join::Member),
+        attributes: transient,
+        resources,
+    }
+}
+
+fn add_attributes(attributes: &mut Attributes, id: &str, instance: &Instance) {
+    if let Some(score) = instance.promotion_score {
+        attributes.entry(format!("master-{id}")).or_insert_with(|| Score::new(score.into()).to_string());
+    }
+    let Some(failure) = instance.failure.as_ref().filter(|_| instance.failures > 0) else { return };
+    let key: String = format!("{id}#{}_{}", failure.operation.name(), failure.interval_ms);
+    attributes.insert(format!("fail-count-{key}"), Score::new(instance.failures.into()).to_string());
+    attributes.insert(format!("last-failure-{key}"), failure.at_s.to_string());
+}
+
+/// The shortest history that has the same meaning as a summary.
+fn from_summary(
+    id: &str,
+    instance: &Instance,
+    primitive: Option<&Primitive>,
+    node: &Attributes,
+) -> Option<ResourceHistory> {
+    let is_inactive: bool = instance.at_most() == Level::Stopped;
+    if instance.condition == Condition::Unknown || primitive.is_none() && is_inactive {
+        return None;
+    }
+    let is_current = |primitive: &&Primitive| is_inactive || fingerprint(primitive) == instance.fingerprint;
+    let digest: String = match primitive.filter(is_current) {
+        Some(primitive) => digest::of(&evaluate(&primitive.parameters, node)),
+        None => "outdated".to_owned(),
+    };
+    let (verb, exit_code): (Verb, i32) = match (instance.level, instance.condition) {
+        (Level::Stopped, Condition::Absent) => (Verb::Monitor, exit_code::INSTALLED),
+        (Level::Stopped, _) if instance.failure.is_some() => (Verb::Stop, exit_code::SUCCESS),
+        (Level::Stopped, _) => (Verb::Monitor, exit_code::NOT_RUNNING),
+        (Level::Started, _) => (Verb::Start, exit_code::SUCCESS),
+        (Level::Promoted, _) => (Verb::Promote, exit_code::SUCCESS),
+    };
+    let last: OperationRecord = OperationRecord {
+        action: verb.name().to_owned(),
+        call_id: 2,
+        exit_code,
+        expected_code: Some(if verb == Verb::Monitor { exit_code::NOT_RUNNING } else { exit_code }),
+        digest: Some(digest),
+        ..OperationRecord::default()
+    };
+    let failure: Option<OperationRecord> = instance.failure.as_ref().map(|failure| OperationRecord {
+        call_id: if instance.condition == Condition::Good { 1 } else { 3 },
+        digest: last.digest.clone(),
+        ..failure_record(failure, instance.level)
+    });
+    let unknown = || Agent { class: "ocf".to_owned(), provider: None, name: "unknown".to_owned() };
+    Some(ResourceHistory {
+        id: id.to_owned(),
+        agent: primitive.map_or_else(unknown, |primitive| primitive.agent.clone()),
+        operations: [last].into_iter().chain(failure).collect(),
+    })
+}
+
+fn failure_record(failure: &OpResult, level: Level) -> OperationRecord {
+    let expected: i32 = match (failure.operation, failure.interval_ms, level) {
+        (Verb::Monitor, 0, _) => exit_code::NOT_RUNNING,
+        (Verb::Monitor, _, Level::Promoted) => exit_code::RUNNING_PROMOTED,
+        _ => exit_code::SUCCESS,
+    };
+    OperationRecord {
+        is_last_failure: true,
+        action: failure.operation.name().to_owned(),
+        interval_ms: failure.interval_ms,
+        exit_code: failure.status.unwrap_or(exit_code::GENERIC),
+        expected_code: Some(expected),
+        execution: if failure.status.is_some() { ExecutionStatus::Done } else { ExecutionStatus::Timeout },
+        changed_s: failure.at_s.try_into().ok(),
+        took_ms: failure.took_ms,
+        exit_reason: failure.output.clone(),
+        ..OperationRecord::default()
+    }
+}

@@ -1,0 +1,16 @@
+//! The protocol of the resource manager's socket, `resources.sock`, and the reports that nodes exchange.
+//!
+//! During an upgrade, clients and daemons may be of different releases. Serialized names therefore never change,
+//! and a new field needs a default. A release cannot decode a variant that it does not know.
+
+#![forbid(unsafe_code)]
+
+mod history;
+mod report;
+mod request;
+mod status;
+
+pub use history::{fingerprint, member_status};
+pub use report::{Attribute, Condition, History, Instance, Level, NodeAttributes, OpResult, Report, Verb};
+pub use request::{Adjustment, AttributeUpdate, Move, Reply, Request};
+pub use status::Status;

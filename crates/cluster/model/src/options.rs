@@ -1,0 +1,107 @@
+//! Cluster properties.
+
+use std::time::Duration;
+
+use crate::score::Score;
+
+/// The cluster properties that have an effect. [`Default`] gives Pacemaker's defaults.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterOptions {
+    pub cluster_name: Option<String>,
+    /// `symmetric-cluster`.
+    pub is_symmetric: bool,
+    /// `maintenance-mode`.
+    pub is_in_maintenance: bool,
+    pub no_quorum_policy: NoQuorumPolicy,
+    /// `stop-all-resources`.
+    pub stops_all_resources: bool,
+    /// `stop-orphan-resources`.
+    pub stops_orphan_resources: bool,
+    /// `stop-orphan-actions`.
+    pub stops_orphan_actions: bool,
+    /// `start-failure-is-fatal`.
+    pub is_start_failure_fatal: bool,
+    /// `enable-startup-probes`.
+    pub probes_at_startup: bool,
+    /// `stonith-enabled`.
+    pub is_fencing_enabled: bool,
+    /// `stonith-action`: `reboot` or `off`.
+    pub fence_action: &'static str,
+    /// `stonith-timeout`.
+    pub fence_timeout: Duration,
+    /// `startup-fencing`.
+    pub fences_unseen_nodes: bool,
+    /// `concurrent-fencing`.
+    pub fences_concurrently: bool,
+    pub priority_fencing_delay: Duration,
+    pub dc_deadtime: Duration,
+    /// `cluster-recheck-interval`; zero for never.
+    pub recheck_interval: Duration,
+    /// `batch-limit`: the most agent actions that run at once in the cluster.
+    pub batch_limit: Option<usize>,
+    /// `migration-limit`: the most live migrations that a node takes part in at once.
+    pub migration_limit: Option<usize>,
+    pub placement_strategy: PlacementStrategy,
+    pub health_strategy: HealthStrategy,
+    /// `node-health-base`.
+    pub health_base: Score,
+    /// The scores of `green`, `yellow` and `red`, with the strategy applied.
+    pub health_colors: [Score; 3],
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum NoQuorumPolicy {
+    Stop,
+    Freeze,
+    Ignore,
+    Demote,
+    Suicide,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum PlacementStrategy {
+    Default,
+    Utilization,
+    Minimal,
+    Balanced,
+}
+
+/// `node-health-strategy`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum HealthStrategy {
+    None,
+    MigrateOnRed,
+    OnlyGreen,
+    Progressive,
+    Custom,
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        Self {
+            cluster_name: None,
+            is_symmetric: true,
+            is_in_maintenance: false,
+            no_quorum_policy: NoQuorumPolicy::Stop,
+            stops_all_resources: false,
+            stops_orphan_resources: true,
+            stops_orphan_actions: true,
+            is_start_failure_fatal: true,
+            probes_at_startup: true,
+            is_fencing_enabled: true,
+            fence_action: "reboot",
+            fence_timeout: Duration::from_secs(60),
+            fences_unseen_nodes: true,
+            fences_concurrently: false,
+            priority_fencing_delay: Duration::ZERO,
+            dc_deadtime: Duration::from_secs(20),
+            recheck_interval: Duration::from_secs(15 * 60),
+            batch_limit: None,
+            migration_limit: None,
+            placement_strategy: PlacementStrategy::Default,
+            health_strategy: HealthStrategy::None,
+            health_base: Score::ZERO,
+            health_colors: [Score::ZERO; 3],
+        }
+    }
+}
