@@ -99,10 +99,15 @@ impl Replicate {
         }
         // A brick that has just reconnected may hold a different inode under the name, and the only good copy
         // of that inode.
-        if held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()))
-            && matches!(request(0), Request::Rename(_) | Request::Unlink(_))
-        {
+        let has_rejoined: bool =
+            held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()));
+        if has_rejoined && matches!(request(0), Request::Rename(_) | Request::Unlink(_)) {
             Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
+        }
+        if (has_rejoined || held.members != self.all())
+            && let Request::Link(link) = request(0)
+        {
+            Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
         }
         let marked = if held.members == self.all() {
             None
@@ -127,6 +132,15 @@ impl Replicate {
                 .await?;
         }
         concluded.map(|()| Replies { connected: Some(held.connected.clone()), ..replies })
+    }
+
+    /// Fails with EEXIST if so many bricks have the name that a link cannot reach a quorum. On the other
+    /// bricks the failed link would outlive the file's removal, and self-heal could take it for half of a
+    /// rename. Undoing it afterwards is unsafe while a brick is down: see [`Self::undo`].
+    async fn check_name_is_free(&self, held: &HeldLocks<'_>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let taken: BrickSet =
+            self.call_lookup(held.members, &held.owner, Loc::Name(parent, name)).await.succeeded();
+        if self.has_quorum(held.members.difference(taken)) { Ok(()) } else { Err(Errno::EXIST) }
     }
 
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that

@@ -186,3 +186,34 @@ fn a_brick_that_returns_during_a_rename_keeps_the_only_good_copy_of_another_file
          on InodeLk: mend; c1 Rename a b",
     );
 }
+
+#[test]
+fn a_link_that_a_stale_brick_refuses_does_not_bring_an_unlinked_name_back() {
+    for replication in [Three, Arbiter] {
+        check(
+            &volume(1, replication),
+            "c0 Mkdir d; c0 Write d/a; c0 Write b; cut b1; c0 Write c
+             on c0>b2 Unlink: kill b0; c0 Unlink b; mend
+             cut b0; c0 Link d/a b; c0 Unlink d/a; mend; c1 Stat b",
+        );
+    }
+}
+
+#[test]
+fn a_link_that_only_the_arbiter_made_does_not_bring_an_unlinked_name_back() {
+    check(
+        &volume(1, Arbiter),
+        "c0 Mkdir d; c0 Write d/a w0; cut b1; c0 Write c; mend
+         cut b0; on c0>b2 Link: kill b1; c0 Link d/a b; c0 Unlink d/a; mend; c1 Stat d/a",
+    );
+}
+
+#[test]
+fn a_file_keeps_its_new_name_if_a_failed_create_takes_the_old_one() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; cut b0; c0 Write d/c; mend; cut b1; c0 Write b
+         on c0>b0 Rename: kill b2; c0 Rename b d/a; mend
+         cut b2; on c0>b0 Create: kill c0; c0 Write b; mend; c1 Stat b",
+    );
+}

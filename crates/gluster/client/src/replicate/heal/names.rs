@@ -24,6 +24,13 @@ pub(super) fn holders(lookups: &[Result<BrickCopy, Errno>], inode: &BrickCopy) -
         .collect()
 }
 
+/// A name of an inode that a name heal would remove.
+struct DoomedEntry {
+    entry: Entry,
+    /// A heal source has the name, and no other inode claims it.
+    is_vouched_for: bool,
+}
+
 impl Replicate {
     /// Makes the bricks agree on one directory entry.
     ///
@@ -182,8 +189,8 @@ impl Replicate {
 
     /// Keeps name heal from removing all names of an inode. After an interrupted rename, two bricks can have
     /// the inode under different names, each of which a heal would remove. In that case `name` is kept. If
-    /// another inode is entitled to `name`, the first inode is instead renamed to its other name, and the
-    /// function returns true.
+    /// another inode is entitled to `name`, or if only the other name is on a heal source, the inode is
+    /// instead renamed to its other name, and the function returns true.
     async fn save_last_names<'a>(
         &self,
         job: &HealJob,
@@ -198,21 +205,23 @@ impl Replicate {
             if job.is_partial() || copies.first().is_some_and(|(_, claim)| claim.attributes.gfid == gfid) {
                 continue;
             }
-            let Some(other) =
+            let Some(DoomedEntry { entry: other, is_vouched_for }) =
                 Box::pin(self.doomed_entry(job.members.difference(holders(lookups, copy)), gfid, sources))
                     .await
             else {
                 continue;
             };
-            if copies.is_empty() {
-                copies.push((sink, copy));
-            } else if matches!(
-                self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink],
-                Err(Errno::NOENT)
-            ) {
+            // A sink may have missed the unlink of `name`, while a failed link left the other name.
+            let prefers_other: bool = !copies.is_empty() || is_vouched_for && !sources.contains(sink);
+            if prefers_other
+                && matches!(self.lookup_copies(Loc::Name(other.0, &other.1)).await[sink], Err(Errno::NOENT))
+            {
                 Box::pin(self.move_name(job, sink, gfid, (job.gfid, name), (other.0, &other.1), &other))
                     .await?;
                 return Ok(true);
+            }
+            if copies.is_empty() {
+                copies.push((sink, copy));
             }
         }
         Ok(false)
@@ -224,7 +233,7 @@ impl Replicate {
     /// With more than two bricks, both that brick and the one being healed may have missed a real removal.
     /// One of the two must therefore be a heal source, and no source may have removed the inode. `sources`
     /// are the heal sources of the directory being healed.
-    async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<Entry> {
+    async fn doomed_entry(&self, others: BrickSet, gfid: Gfid, sources: BrickSet) -> Option<DoomedEntry> {
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let named: BrickSet = others
             .iter()
@@ -257,7 +266,9 @@ impl Replicate {
         let claims = self.claims(&job, &parent, &lookups, false).ok()?;
         let is_doomed = claims.first().is_none_or(|(_, claim)| claim.attributes.gfid != gfid);
         let is_there = lookups[holder].as_ref().is_ok_and(|seen| seen.attributes.gfid == gfid);
-        (is_alive && is_doomed && is_there).then_some((directory, name))
+        let is_vouched_for: bool = claims.is_empty() && sources_there.contains(holder);
+        (is_alive && is_doomed && is_there)
+            .then_some(DoomedEntry { entry: (directory, name), is_vouched_for })
     }
 
     /// Chooses which of the sources' `copies` keeps the name. Returns `None` if no source has the name.
