@@ -143,11 +143,13 @@ fn fixed_point(search: impl Fn(&mut Memo) -> Vec<Id>) -> Vec<Id> {
 pub struct History {
     operations: Vec<Operation>,
     is_distributed: bool,
+    /// The names for which self-heal has sent a MKDIR with a mode other than the initial one, with that mode.
+    mkdir_modes: BTreeSet<(Key, Id)>,
 }
 
 impl History {
     pub const fn new(is_distributed: bool) -> Self {
-        Self { operations: Vec::new(), is_distributed }
+        Self { operations: Vec::new(), is_distributed, mkdir_modes: BTreeSet::new() }
     }
 
     /// Whether a simulated operation's change to a name may have reached only some subvolumes. That can leave
@@ -184,6 +186,25 @@ impl History {
     pub fn end(&mut self, id: Id, end: u64, is_acknowledged: bool) {
         let operation = &mut self.operations[id as usize - 1];
         (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
+    }
+
+    /// Records the mode in a MKDIR call for `name`. A crash can leave that directory without a gfid.
+    pub fn note_mkdir(&mut self, name: Key, mode: Id) {
+        self.mkdir_modes.extend((mode != NOTHING).then_some((name, mode)));
+    }
+
+    /// Records that a lookup may have given the gfid `inode` to a directory that a MKDIR left under `name`. If
+    /// the gfid is new, the directory starts with the mode of that MKDIR.
+    pub fn adopt(&mut self, client: usize, span: Range<u64>, name: Key, inode: Id) {
+        let adoption: Id = self.begin(client, span.start, vec![(name, Value::Is(inode))]);
+        self.end(adoption, span.end, false);
+        if !self.operations[inode as usize - 1].writes.is_empty() {
+            return;
+        }
+        for (_, mode) in self.mkdir_modes.clone().into_iter().filter(|(other, _)| *other == name) {
+            let initial: Id = self.begin(client, 0, vec![(Key::Mode(inode), Value::Is(mode))]);
+            self.end(initial, 0, false);
+        }
     }
 
     /// Records that a simulated operation is known to have had no effect.

@@ -13,8 +13,8 @@ use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::{Reader, Xdr};
 
-use super::history::{ID_BYTES, Key, Value, id};
-use super::mount::{BLOCK_BYTES, BLOCKS};
+use super::history::{ID_BYTES, Key, id};
+use super::mount::{BLOCK_BYTES, BLOCKS, MODE};
 use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, World};
 use super::{MS, S, trace};
 
@@ -79,13 +79,17 @@ impl World {
     /// Tells the simulation's consistency checker about a lookup that assigns a gfid to a directory left by
     /// an interrupted mkdir. The lookup counts as a new operation that completes that mkdir.
     fn record_adoption(&mut self, client: usize, request: &Request<'_>) {
+        if let Request::MkDir(mkdir) = request
+            && let [name] = *mkdir.name
+        {
+            self.history.note_mkdir(Key::Name(id(&mkdir.parent), name.into()), (mkdir.mode ^ MODE) & 0o777);
+        }
         if let Request::Lookup(lookup) = request
             && let [name] = *lookup.name
             && let Some(gluster_format::dict::Value::Gfid(gfid)) = lookup.xdata.get("gfid-req")
         {
-            let write = (Key::Name(id(&lookup.parent), name.into()), Value::Is(id(gfid)));
-            let (adoption, end) = (self.history.begin(client, self.now, vec![write]), self.horizon(client));
-            self.history.end(adoption, end, false);
+            let (key, end): (Key, u64) = (Key::Name(id(&lookup.parent), name.into()), self.horizon(client));
+            self.history.adopt(client, self.now..end, key, id(gfid));
         }
     }
 

@@ -217,3 +217,12 @@ fn a_file_keeps_its_new_name_if_a_failed_create_takes_the_old_one() {
          cut b2; on c0>b0 Create: kill c0; c0 Write b; mend; c1 Stat b",
     );
 }
+
+#[test]
+fn a_directory_that_a_healer_half_made_is_adopted_with_its_mode() {
+    check(
+        &volume(1, Three),
+        "c0 Mkdir d; power b2; sync; cut b2; c0 Chmod d; mend; c1 Stat d
+         on c0>b2 RmDir: power b2, kill c0; c0 Rmdir d",
+    );
+}
