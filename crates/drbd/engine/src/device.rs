@@ -17,6 +17,7 @@ use crate::request::peer_requests::{PeerReads, PeerWrites};
 use crate::request::range_locks::{LockOwner, RangeLocks};
 use crate::request::read_balancing::ReadBalancer;
 use crate::resync::catch_up::CatchUp;
+use crate::resync::ending::ResyncEnding;
 use crate::resync::load::ApplicationLoad;
 use crate::resync::session::Resync;
 use crate::resync::setup::ResyncSetup;
@@ -62,6 +63,7 @@ pub struct Device {
 
     pub resync_setup: ResyncSetup,
     pub resync: Option<Resync>,
+    pub resync_ending: ResyncEnding,
     pub catch_up: CatchUp,
     pub verify: Option<Verify>,
     pub verify_range: VerifyRange,
@@ -91,6 +93,7 @@ impl Device {
             gate: RangeLocks::new(),
             resync_setup: ResyncSetup::default(),
             resync: None,
+            resync_ending: ResyncEnding::default(),
             catch_up: CatchUp::default(),
             verify: None,
             verify_range: VerifyRange::WHOLE_DEVICE,

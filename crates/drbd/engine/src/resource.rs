@@ -213,6 +213,9 @@ impl Resource {
         }
         self.close_idle_epoch();
         self.acknowledge_epochs();
+        for &volume in &volumes {
+            self.complete_held_writes(volume);
+        }
         self.finish_demotion();
         for &volume in &volumes {
             self.write_superblock(volume);

@@ -5,6 +5,7 @@ pub mod catch_up;
 mod commands;
 pub mod controller;
 mod csums;
+pub mod ending;
 pub mod load;
 pub mod progress;
 mod run;

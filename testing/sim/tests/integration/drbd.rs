@@ -45,6 +45,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     2078174,
     // A sync source agreed to the target's promotion, and crashed before it had recorded the end of the resync.
     4002980,
+    // A Primary finished its resync and completed writes, and the source crashed before it had recorded the end.
+    6121560,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

@@ -156,6 +156,11 @@ impl PeerEpochs {
         self.flushes_left = self.flushes_left.saturating_sub(1);
     }
 
+    /// Whether all volumes have completed the flush for some epochs that are not confirmed yet.
+    pub fn is_flushed(&self) -> bool {
+        self.flushing.is_some() && self.flushes_left == 0
+    }
+
     /// Once all volumes are flushed, removes the flushed epochs and returns their `P_BARRIER_ACK`s.
     pub fn take_confirmations(&mut self) -> Vec<Packet> {
         let Some(below) = self.flushing.take_if(|_| self.flushes_left == 0) else { return Vec::new() };

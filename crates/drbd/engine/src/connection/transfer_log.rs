@@ -59,6 +59,11 @@ impl TransferLog {
         Self { closed: VecDeque::new(), open: Epoch::new(1), sectors: BTreeMap::new() }
     }
 
+    /// Returns the barrier number that will close the open epoch.
+    pub fn open_number(&self) -> u32 {
+        self.open.number
+    }
+
     /// Returns the number of writes in the open epoch.
     pub fn open_len(&self) -> usize {
         self.open.writes.len()

@@ -21,6 +21,8 @@ pub struct SuperblockSync {
     /// The version number of the in-memory superblock that first records the end of the latest resync with
     /// this disk as its source.
     resync_end_version: u64,
+    /// The same for the latest resync with this disk as its target.
+    own_resync_version: u64,
 }
 
 impl SuperblockSync {
@@ -33,6 +35,7 @@ impl SuperblockSync {
             uuid_version: 0,
             fallback_uuid: 0,
             resync_end_version: 0,
+            own_resync_version: 0,
         }
     }
 
@@ -92,6 +95,17 @@ impl SuperblockSync {
     /// Whether a crash now would leave a superblock in which the latest resync from this disk has not ended.
     pub fn is_resync_end_pending(&self) -> bool {
         !self.is_durable(self.resync_end_version)
+    }
+
+    /// Marks the superblock dirty because a resync to this disk has ended.
+    pub fn own_resync_ended(&mut self) {
+        self.mark_dirty();
+        self.own_resync_version = self.version;
+    }
+
+    /// Whether a crash now would leave this disk Inconsistent, although the resync to it has ended.
+    pub fn is_own_resync_pending(&self) -> bool {
+        !self.is_durable(self.own_resync_version)
     }
 
     /// Returns the superblock version that must become durable before an application write may complete, if

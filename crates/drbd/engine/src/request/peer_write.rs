@@ -280,7 +280,7 @@ impl Resource {
         let Self { devices, ctx, connection, .. } = self;
         let epoch_writes_max: usize = connection.epoch_writes_max();
         if !connection.peer_epochs.begin_flush(ctx.now, epoch_writes_max) {
-            return;
+            return self.confirm_flushed_epochs();
         }
         for device in devices.values_mut().filter(|d| d.has_usable_disk()) {
             if device.disk.as_ref().is_some_and(|disk| disk.options.disk_flushes) {
@@ -309,7 +309,14 @@ impl Resource {
         self.confirm_flushed_epochs();
     }
 
+    /// Confirms the epochs that are flushed. A sync source first records the end of its resync, because the
+    /// target concludes that from the confirmation.
     fn confirm_flushed_epochs(&mut self) {
+        if !self.connection.peer_epochs.is_flushed()
+            || self.devices.values().any(Device::is_resync_end_unrecorded)
+        {
+            return;
+        }
         for ack in self.connection.peer_epochs.take_confirmations() {
             self.connection.send_meta(&mut self.ctx, 0, ack);
         }

@@ -226,7 +226,7 @@ impl Resource {
         device.release_extents(fragment.owned_extents(), self.ctx.now);
         self.release_gate(volume, fragment.range());
         if is_last {
-            self.complete_write(volume, fragment.request());
+            self.complete_or_hold_write(volume, fragment.request());
         }
     }
 

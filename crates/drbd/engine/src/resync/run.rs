@@ -206,6 +206,13 @@ impl Resource {
             // UpToDate.
             C::SyncTarget | C::PausedSyncT if is_detaching => {}
             C::SyncTarget | C::PausedSyncT if resync.is_prepared() => {
+                if !resync.is_draining() {
+                    self.connection.flush_epoch(&mut self.ctx);
+                    resync.begin_drain(self.connection.transfer_log.newest_closed());
+                }
+                if !resync.is_drained(|epoch| self.connection.transfer_log.is_settled(epoch)) {
+                    return;
+                }
                 // Flush the data first, then write the cleared bits. The superblock follows when this job
                 // completes.
                 let job = device.write_bitmap(&mut self.ctx, DiskOpKind::ResyncEnd);
@@ -253,11 +260,12 @@ impl Resource {
             if let Some(disk) = &mut device.disk {
                 if target && let Some(peer) = &device.uuid_exchange.peer() {
                     disk.uuids.adopt(peer, role);
+                    disk.sync.own_resync_ended();
+                    device.resync_ending.reported(self.connection.transfer_log.open_number());
                 } else {
                     disk.uuids.retire_bitmap_uuid();
                     disk.sync.resync_ended();
                 }
-                disk.mark_dirty();
                 device.uuid_exchange.assume_peer_has(disk.uuids);
             }
         } else if target {

@@ -62,6 +62,15 @@ pub enum DataReply {
     Unknown,
 }
 
+/// The target's wait for the source to confirm the application writes that completed during the resync.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Drain {
+    /// Blocks are still being copied.
+    NotBegun,
+    /// The newest epoch that was unconfirmed when the last block had been copied, if any.
+    Until(Option<u32>),
+}
+
 /// A running resync, on the source or the target. Only the target has requests.
 ///
 /// Invariants: the requests do not overlap, and `in_flight_sectors` is their total length. The controller is told
@@ -88,6 +97,7 @@ pub struct Resync {
     in_flight_sectors: u64,
     controller: ResyncController,
     bitmap_written: Instant,
+    drain: Drain,
     /// On the sync target: the tag of the final flush and bitmap write, which make the finished resync
     /// durable.
     ending: Option<Tag>,
@@ -108,6 +118,7 @@ impl Resync {
             in_flight_sectors: 0,
             controller: ResyncController::new(now),
             bitmap_written: now,
+            drain: Drain::NotBegun,
             ending: None,
         }
     }
@@ -338,6 +349,27 @@ impl Resync {
     /// Source: records that the target has reported the end of the resync.
     pub fn target_reported_end(&mut self) {
         self.target_is_done = true;
+    }
+
+    /// Source: whether the target has reported the end of the resync.
+    pub fn has_target_finished(&self) -> bool {
+        self.target_is_done
+    }
+
+    /// Target: records that all blocks are copied, and that the resync may end once `epoch` is confirmed.
+    pub fn begin_drain(&mut self, epoch: Option<u32>) {
+        self.drain = Drain::Until(epoch);
+    }
+
+    /// Target: whether [`begin_drain`](Self::begin_drain) was called.
+    pub fn is_draining(&self) -> bool {
+        self.drain != Drain::NotBegun
+    }
+
+    /// Target: whether the source has confirmed the writes that completed during the resync. `is_settled`
+    /// tells whether an epoch no longer awaits that confirmation.
+    pub fn is_drained(&self, is_settled: impl FnOnce(u32) -> bool) -> bool {
+        matches!(self.drain, Drain::Until(epoch) if epoch.is_none_or(is_settled))
     }
 
     /// On the sync source: whether the target has yet to report the end of the resync. A failed resync does

@@ -11,6 +11,7 @@ mod losses;
 mod pair;
 mod read_balancing;
 mod resync_commands;
+mod resync_end;
 mod roles;
 mod sizes;
 mod timeouts;

@@ -75,6 +75,8 @@ pub struct Pair {
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     /// Every metadata job that the test's two engines have issued, with the index of the node.
     pub written: Vec<(usize, Vec<MetaStep>)>,
+    /// The application requests that have completed, in order.
+    pub completed: Vec<IoRequestId>,
     /// The node whose disk operations never complete.
     pub hung: Option<usize>,
 }
@@ -109,6 +111,7 @@ impl Pair {
             resized: Vec::new(),
             replies: BTreeMap::new(),
             written: Vec::new(),
+            completed: Vec::new(),
             hung: None,
         };
         for n in 0..2 {
@@ -252,6 +255,7 @@ impl Pair {
                     self.written.push((n, steps));
                     self.nodes[n].due.push_back(PendingEvent::Io(tag));
                 }
+                Action::Complete { request, .. } => self.completed.push(request),
                 Action::Resized { sectors, .. } => self.resized.push((n, sectors)),
                 Action::Reply { ticket, outcome } => {
                     self.replies.insert(ticket, outcome);
