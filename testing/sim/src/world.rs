@@ -95,6 +95,8 @@ pub struct World {
     pub acked_alone: [bool; 2],
     /// Since both nodes were last in sync, a split brain was detected or one node was invalidated.
     pub divergence_known: bool,
+    /// For each node, whether it has agreed to a full resync of its disk since both were last in sync.
+    pub invalidated: [bool; 2],
     /// The time at which the first of the two nodes last became Connected, on the reference model's logical
     /// clock.
     pub connected_at: u64,
@@ -148,6 +150,7 @@ impl World {
             rival: None,
             acked_alone: [false; 2],
             divergence_known: false,
+            invalidated: [false; 2],
             connected_at: 0,
             orphaned_writes: [const { Vec::new() }; 2],
             was_in_sync: false,
@@ -441,6 +444,7 @@ impl World {
         {
             model.keep_only(node);
         }
+        self.follow_invalidation(node, before);
         if before != C::SyncSource && after == C::SyncSource {
             self.became_source(node);
         }
@@ -490,7 +494,12 @@ impl World {
         // The rival has won the split brain, so its model applies.
         if let Some((_, rival_model)) = self.rival.take_if(|(rival, _)| *rival == node) {
             self.abandon_requests(1 - node);
-            self.model = Some(rival_model);
+            let victim_model: Option<Model> = self.model.replace(rival_model);
+            // The victim keeps its data until it is a sync target. If the connection is lost before that, the
+            // split brain is resolved anew, and a policy may choose the other way.
+            if self.nodes[1 - node].disk_state() != D::Inconsistent {
+                self.rival = victim_model.map(|model| (1 - node, model));
+            }
         }
         let unsucceeded = self.has_no_successor[node];
         // An unplanned split brain that a policy has resolved also has one winner.
@@ -525,6 +534,7 @@ impl World {
         }
         self.acked_alone = [false; 2];
         self.divergence_known = false;
+        self.invalidated = [false; 2];
         self.discarding = false;
         self.lost_primaries = [false; 2];
         self.lost_last_disk = false;

@@ -1,7 +1,7 @@
 //! Steps that issue administrative commands during the workload.
 
 use drbd_engine::event::AdminCommand;
-use drbd_format::names::DiskState as D;
+use drbd_format::names::{ConnectionState as C, DiskState as D};
 
 use crate::scenario::Step;
 use crate::world::{S, VOLUME, World};
@@ -89,6 +89,24 @@ impl World {
             self.disk_left(victim);
         }
         self.pause();
+    }
+
+    /// Tells the model when an invalidated disk reconnects as Inconsistent. The command has given up the
+    /// writes that only this disk held, which with protocols A and B includes completed ones. That is so even
+    /// if it failed because the node's consent was lost with the connection. `before` is the node's previous
+    /// connection state.
+    pub(crate) fn follow_invalidation(&mut self, node: usize, before: C) {
+        let after: C = self.nodes[node].connection();
+        self.invalidated[node] |= after == C::StartingSyncT;
+        if self.invalidated[node]
+            && before < C::Connected
+            && after >= C::Connected
+            && self.nodes[node].disk_state() == D::Inconsistent
+            && self.rival.is_none()
+            && let Some(model) = &mut self.model
+        {
+            model.disk_left(node);
+        }
     }
 
     /// Suspends the Primary's I/O, and usually resumes it after a while.

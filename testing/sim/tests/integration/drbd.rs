@@ -93,6 +93,10 @@ const REGRESSION_SEEDS: &[u64] = &[
     10374550,
     // An acknowledgement was in flight when a disk was lost.
     10395878, 5800,
+    // With protocol A, an invalidated Primary lost the connection before its last writes had arrived.
+    6100661,
+    // A split brain recovery was interrupted before its resync, and the policy then chose the other victim.
+    6107163,
 
     // --- Causes that were not recorded per seed ---
     // Among these: writes that a fenced peer had not confirmed before its power failed, a disk that returned
