@@ -65,6 +65,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
     (
         Layer::Library,
         &[
+            "cluster-agents",
             "cluster-cib",
             "cluster-conf",
             "drbd-conf",
@@ -118,6 +119,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// The exceptions to the rule that a crate depends only on lower architectural layers: pairs of a crate and a
 /// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
+    ("cluster-agents", "cluster-cib"),
     ("cluster-resources", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),

@@ -15,9 +15,9 @@ use cluster_resources::Configuration;
 use super::absences::UNKNOWN_INCARNATION;
 use super::{AbsenceStates, Node, State};
 use crate::clock::now;
-use crate::fence_agent::{self, FenceError};
 use crate::membership::{MembershipBackend, is_lease_valid};
 use crate::resources::Devices;
+use cluster_agents::fence::{self, FenceError};
 
 /// The pause between attempts to fence a node.
 const FENCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -197,7 +197,10 @@ impl Node {
     pub fn run_fence_methods(&self, name: &str) -> Result<(), FenceError> {
         let mut why: FenceError = FenceError::NoDevice;
         for method in self.methods(name) {
-            match method.iter().try_for_each(|device| fence_agent::run(device, name)) {
+            match method.iter().try_for_each(|device| {
+                fence::execute(device.agent.as_ref(), Some(name), &device.options, Duration::from_secs(120))
+                    .map(drop)
+            }) {
                 Ok(()) => {
                     self.report_fenced(name);
                     return Ok(());

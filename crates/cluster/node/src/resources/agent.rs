@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cluster_resources::{OpResult, Operation, Primitive, status};
 
-use crate::subprocess::run_to_completion;
+use cluster_agents::run_to_completion;
 
 /// Some agents log all they know in one line.
 const OUTPUT_CHARS_MAX: usize = 300;

@@ -27,8 +27,8 @@ use super::store::{CIB, CibError, Store, StoreError};
 use crate::channel::{self, ChannelHalf};
 use crate::dlm::DlmService;
 use crate::node::Node;
-use crate::orphans::{self, Orphans};
 use crate::wire::Codec;
+use cluster_agents::orphans::{self, Orphans};
 
 /// Who decides and a member may learn of a view one after the other.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);

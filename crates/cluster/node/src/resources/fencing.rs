@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_resources::{Configuration, FenceDevice, Fencing};
 
-use crate::fence_agent::{self, FenceError};
+use cluster_agents::fence::{self, FenceError};
 
 /// The fence devices and levels of a CIB.
 #[derive(Clone, Default)]
@@ -84,11 +84,7 @@ fn run(device: &FenceDevice, action: &str, node: &str) -> Result<(), FenceError>
     options.insert("action".to_owned(), action.name.clone());
     let port: &str = device.ports.get(&node.to_ascii_lowercase()).map_or(node, String::as_str);
     options.extend(device.port_parameter.clone().map(|name| (name, port.to_owned())));
-    fence_agent::run_with_timeout(
-        &cluster_conf::FenceDevice { agent: device.agent.clone(), options },
-        node,
-        action.timeout,
-    )
+    fence::execute(device.agent.as_ref(), Some(node), &options, action.timeout).map(drop)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use cluster_resources::admin::{Adjustment, Reply, Request, Status};
 use jiff::Zoned;
 
 use super::{PendingChange, Term, version};
-use crate::fence_agent::FenceError;
 use crate::node::{AbsenceState, Node};
 use crate::resources::fencing::Devices;
 use crate::resources::message::CoordinatorMessage;
+use cluster_agents::fence::FenceError;
 
 /// Why a change of the CIB was refused.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use block::mountinfo::{self, Mount};
 
-use crate::subprocess::run_to_completion;
+use cluster_agents::run_to_completion;
 
 const GFS2: &str = "fuseblk.gfs2";
 

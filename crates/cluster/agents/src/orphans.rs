@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use os::clock::boottime_ns;
 use rustix::process::{Pid, Signal, kill_process_group};
-
-use crate::clock::now;
 
 const POLL: Duration = Duration::from_millis(50);
 
@@ -29,13 +28,14 @@ fn start_ticks(pid: Pid) -> Option<u64> {
 
 /// A marker file from which a restarted daemon learns that a resource agent is still running. Dropping this
 /// value removes the file.
-pub struct Record(PathBuf);
+pub(crate) struct Record(PathBuf);
 
 impl Record {
     /// Creates the marker file for a running agent. Returns `None` if the agent has already exited or the
     /// file cannot be created; the agent runs regardless.
     pub fn new(directory: &Path, pid: Pid, timeout: Duration) -> Option<Self> {
-        let deadline_ns: u64 = now().0.saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
+        let deadline_ns: u64 =
+            boottime_ns().saturating_add(timeout.as_nanos().try_into().unwrap_or(u64::MAX));
         let path: PathBuf =
             directory.join(format!("{}-{}-{deadline_ns}", pid.as_raw_nonzero(), start_ticks(pid)?));
         fs::write(&path, "").ok().map(|()| Self(path))
@@ -48,7 +48,7 @@ impl Record {
         let pid: Pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
         let (started, deadline_ns): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
         while start_ticks(pid) == Some(started) {
-            if now().0 >= deadline_ns {
+            if boottime_ns() >= deadline_ns {
                 let _ = kill_process_group(pid, Signal::KILL);
             }
             std::thread::sleep(POLL);

@@ -1,0 +1,101 @@
+//! Runs fence agents through their standard interface (FenceAgentAPI): `key=value` lines on standard input,
+//! and exit status 0 for success.
+
+mod device;
+mod host_map;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use cluster_model::{Agent, Attributes};
+
+use crate::catalogue::Implementation;
+use crate::subprocess::capture;
+use crate::{outcome, tools};
+
+pub use device::{Device, DeviceError, HostCheck, cluster_parameters};
+
+/// Why a node could not be fenced.
+#[derive(Debug, thiserror::Error)]
+pub enum FenceError {
+    #[error(
+        "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf"
+    )]
+    NoDevice,
+    #[error("{agent}: {source}")]
+    Spawn { agent: String, source: io::Error },
+    #[error("{agent}: {status}: {output}")]
+    Failed { agent: String, status: ExitStatus, output: String },
+    #[error("{agent}: timed out after {} s", timeout.as_secs())]
+    TimedOut { agent: String, timeout: Duration },
+}
+
+/// The program of a `stonith:` agent, if it is installed.
+pub fn program(agent: &Agent) -> Option<PathBuf> {
+    match Implementation::of(agent)? {
+        Implementation::Fence(program) => Some(program),
+        _ => None,
+    }
+}
+
+/// Runs a fence agent once, for `node` if the action has a target. Returns its standard output.
+///
+/// # Errors
+/// If the agent cannot be started, fails or times out. The error includes its output, with secrets hidden.
+pub fn execute(
+    program: &Path,
+    node: Option<&str>,
+    options: &Attributes,
+    timeout: Duration,
+) -> Result<String, FenceError> {
+    let agent: String = program.file_name().unwrap_or_default().display().to_string();
+    let mut input: String = node.map(|node| format!("nodename={node}\n")).unwrap_or_default();
+    input.extend(options.iter().map(|(key, value)| format!("{key}={value}\n")));
+    let mut command: Command = Command::new(program);
+    tools::prefer(&mut command);
+    let (mut ended, stdout) = capture(&mut command, &input, timeout)
+        .map_err(|source| FenceError::Spawn { agent: agent.clone(), source })?;
+    match ended.status {
+        Some(status) if status.success() => Ok(stdout),
+        Some(status) => {
+            ended.prepend(&stdout);
+            Err(FenceError::Failed {
+                agent,
+                status,
+                output: outcome::reason(&ended.redacted_output(options)),
+            })
+        }
+        None => Err(FenceError::TimedOut { agent, timeout }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_gets_its_options_on_stdin_and_its_exit_status_counts() {
+        let directory = tempfile::tempdir().unwrap();
+        let agent = directory.path().join("fence_test");
+        let script = "#!/bin/sh\nsort > $0.input\ngrep -q port=1 $0.input && exit 0\ngrep passwd $0.input\necho no such port >&2\nexit 1\n";
+        std::fs::write(&agent, script).unwrap();
+        std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let run = |agent: &Path, port: &str| {
+            let options =
+                [("port", port), ("passwd", "hunter2")].map(|(key, value)| (key.into(), value.into()));
+            execute(agent, Some("b"), &options.into(), Duration::from_secs(60)).map_err(|why| why.to_string())
+        };
+        run(&agent, "1").unwrap();
+        let input = std::fs::read_to_string(agent.with_extension("input")).unwrap();
+        assert_eq!(input, "nodename=b\npasswd=hunter2\nport=1\n");
+        assert_eq!(
+            run(&agent, "2").unwrap_err(),
+            "fence_test: exit status: 1: passwd=_hidden_; no such port"
+        );
+        assert!(run(Path::new("fence_absent"), "1").unwrap_err().starts_with("fence_absent: "));
+    }
+}
