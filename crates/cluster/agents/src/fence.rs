@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster_model::{Agent, Attributes};
 
 use crate::catalogue::Implementation;
-use crate::subprocess::capture;
+use crate::subprocess::run_to_completion;
 use crate::{outcome, tools};
 
 pub use device::{Device, DeviceError, HostCheck, cluster_parameters};
@@ -55,18 +55,15 @@ pub fn execute(
     input.extend(options.iter().map(|(key, value)| format!("{key}={value}\n")));
     let mut command: Command = Command::new(program);
     tools::prefer(&mut command);
-    let (mut ended, stdout) = capture(&mut command, &input, timeout)
+    let ended = run_to_completion(&mut command, &input, timeout)
         .map_err(|source| FenceError::Spawn { agent: agent.clone(), source })?;
     match ended.status {
-        Some(status) if status.success() => Ok(stdout),
-        Some(status) => {
-            ended.prepend(&stdout);
-            Err(FenceError::Failed {
-                agent,
-                status,
-                output: outcome::reason(&ended.redacted_output(options)),
-            })
-        }
+        Some(status) if status.success() => Ok(ended.output.stdout),
+        Some(status) => Err(FenceError::Failed {
+            agent,
+            status,
+            output: outcome::reason(&ended.redacted_output(options)),
+        }),
         None => Err(FenceError::TimedOut { agent, timeout }),
     }
 }

@@ -29,7 +29,7 @@ pub use catalogue::{CLASSES, installed, is_installed, providers};
 pub use check::{Mistake, check};
 pub use metadata::{Action, Metadata, MetadataError, Parameter, metadata};
 pub use orphans::Orphans;
-pub use subprocess::{ProcessResult, run_to_completion};
+pub use subprocess::{Output, ProcessResult, run_to_completion};
 pub use tools::install_tools;
 
 /// Runs one action of an agent, and blocks until it has ended or timed out.
@@ -37,8 +37,8 @@ pub fn run(call: &Call) -> Outcome {
     run_with_output(call).0
 }
 
-/// Like [`run`], with the end of what an OCF agent or an init script printed.
-pub fn run_with_output(call: &Call) -> (Outcome, String) {
+/// Like [`run`], with what an OCF agent or an init script printed.
+pub fn run_with_output(call: &Call) -> (Outcome, Output) {
     match Implementation::of(&call.agent) {
         Some(Implementation::Own) => ocf::run(ocf::own_command(&call.agent), call),
         Some(Implementation::Ocf(path)) => {
@@ -46,10 +46,10 @@ pub fn run_with_output(call: &Call) -> (Outcome, String) {
             (Outcome { restart_parameters: restart_parameters(call, &outcome), ..outcome }, output)
         }
         Some(Implementation::InitScript(path)) => lsb::run(&path, call),
-        Some(Implementation::Unit) => (systemd::run(call), String::new()),
-        Some(Implementation::Fence(program)) => (stonith::run(Some(&program), call), String::new()),
-        Some(Implementation::NoFence) => (stonith::run(None, call), String::new()),
-        None => (outcome::not_installed(&call.agent), String::new()),
+        Some(Implementation::Unit) => (systemd::run(call), Output::default()),
+        Some(Implementation::Fence(program)) => (stonith::run(Some(&program), call), Output::default()),
+        Some(Implementation::NoFence) => (stonith::run(None, call), Output::default()),
+        None => (outcome::not_installed(&call.agent), Output::default()),
     }
 }
 

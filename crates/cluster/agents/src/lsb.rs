@@ -6,15 +6,15 @@ use std::process::Command;
 
 use cluster_model::{Call, Outcome, exit_code};
 
-use crate::{outcome, tools};
+use crate::{Output, outcome, tools};
 
 /// A script's header comment is looked for in so many bytes.
 const HEADER_BYTES_MAX: u64 = 16 * 1024;
 
-pub fn run(script: &Path, call: &Call) -> (Outcome, String) {
+pub fn run(script: &Path, call: &Call) -> (Outcome, Output) {
     let action: &str = if call.action == "monitor" { "status" } else { &call.action };
     if action == "notify" {
-        return (outcome::done(exit_code::SUCCESS, ""), String::new());
+        return (outcome::done(exit_code::SUCCESS, ""), Output::default());
     }
     let mut command: Command = Command::new(script);
     tools::prefer(&mut command);

@@ -11,7 +11,7 @@ use roxmltree::{Document, Node, ParsingOptions};
 use xml_escape::{Style, escape};
 
 use crate::catalogue::Implementation;
-use crate::subprocess::capture;
+use crate::subprocess::run_to_completion;
 use crate::{lsb, ocf, outcome, systemd};
 
 /// As in Pacemaker.
@@ -197,9 +197,9 @@ fn cached(program: &Path, ask: impl FnOnce() -> Result<Metadata, String>) -> Res
 }
 
 fn query(command: &mut Command, input: &str) -> Result<Metadata, String> {
-    let (ended, xml) = capture(command, input, TIMEOUT).map_err(|why| why.to_string())?;
+    let ended = run_to_completion(command, input, TIMEOUT).map_err(|why| why.to_string())?;
     match ended.status {
-        Some(status) if status.success() => Metadata::parse(xml),
+        Some(status) if status.success() => Metadata::parse(ended.output.stdout),
         Some(status) => {
             Err(format!("{status}: {}", outcome::reason(&ended.redacted_output(&Attributes::new()))))
         }

@@ -6,7 +6,7 @@ use cluster_model::{Agent, Call, Outcome};
 
 use crate::catalogue::OCF_ROOT;
 use crate::outcome::{self, EXIT_REASON_PREFIX};
-use crate::tools;
+use crate::{Output, tools};
 
 /// Agents choose the options of Pacemaker's tools by this version.
 const FEATURE_SET: &str = "3.16.2";
@@ -37,7 +37,7 @@ pub fn prepare(command: &mut Command, agent: &Agent) {
     ]);
 }
 
-pub fn run(mut command: Command, call: &Call) -> (Outcome, String) {
+pub fn run(mut command: Command, call: &Call) -> (Outcome, Output) {
     prepare(&mut command, &call.agent);
     command.env("OCF_RESOURCE_INSTANCE", &call.resource);
     command.envs(call.meta.iter().map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)));
@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    fn run_script(script: &str, timeout_ms: u64) -> (Outcome, String) {
+    fn run_script(script: &str, timeout_ms: u64) -> (Outcome, Output) {
         let call = Call {
             resource: "db:1".into(),
             agent: Agent { class: "ocf".into(), provider: Some("test".into()), name: "Db".into() },
@@ -82,9 +82,9 @@ mod tests {
             "OCF_RESOURCE_PROVIDER=test",
             "OCF_RESKEY_CRM_meta_clone_max=2",
             "OCF_RESKEY_CRM_meta_timeout=30000",
-            "OCF_RESKEY_password=_hidden_",
+            "OCF_RESKEY_password=hunter2",
         ] {
-            assert!(output.lines().any(|own| own == line), "{line} in {output}");
+            assert!(output.stdout.lines().any(|own| own == line), "{line} in {output:?}");
         }
     }
 
@@ -94,6 +94,7 @@ mod tests {
         for (script, timeout_ms, code, execution, reason) in [
             (reasons, 30_000, 6, ExecutionStatus::Done, "two"),
             ("echo one; echo two >&2; exit 7", 30_000, 7, ExecutionStatus::Done, "one; two"),
+            ("echo $OCF_RESKEY_password", 30_000, 0, ExecutionStatus::Done, "_hidden_"),
             ("kill -KILL $$", 30_000, 1, ExecutionStatus::Error, "signal: 9 (SIGKILL)"),
             ("trap '' TERM; sleep 60", 100, 1, ExecutionStatus::Timeout, ""),
         ] {

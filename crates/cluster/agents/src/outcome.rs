@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_model::{Agent, Attributes, ExecutionStatus, Outcome, exit_code};
 
-use crate::subprocess::run_to_completion;
+use crate::subprocess::{Output, run_to_completion};
 
 /// Agents start a line with this to say why they failed.
 pub const EXIT_REASON_PREFIX: &str = "ocf-exit-reason:";
@@ -27,7 +27,7 @@ pub fn timed_out(reason: impl Into<String>) -> Outcome {
 }
 
 /// Runs `command`, and also returns its output. The exit code is the program's own.
-pub fn execute(command: &mut Command, timeout: Duration, parameters: &Attributes) -> (Outcome, String) {
+pub fn execute(command: &mut Command, timeout: Duration, parameters: &Attributes) -> (Outcome, Output) {
     let ended = match run_to_completion(command, "", timeout) {
         Ok(ended) => ended,
         Err(why) => {
@@ -37,7 +37,7 @@ pub fn execute(command: &mut Command, timeout: Duration, parameters: &Attributes
                 _ => (exit_code::GENERIC, ExecutionStatus::Error),
             };
             let reason: String = format!("{}: {why}", command.get_program().display());
-            return (Outcome { execution, ..done(code, reason) }, String::new());
+            return (Outcome { execution, ..done(code, reason) }, Output::default());
         }
     };
     let output: String = ended.redacted_output(parameters);
@@ -48,7 +48,7 @@ pub fn execute(command: &mut Command, timeout: Duration, parameters: &Attributes
         }
         None => timed_out(reason(&output)),
     };
-    (outcome, output)
+    (outcome, ended.output)
 }
 
 /// The last exit reason in `output`, or else its end, in one line.

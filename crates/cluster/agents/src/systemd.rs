@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster_model::{Attributes, Call, ExecutionStatus, Outcome, exit_code};
 
 use crate::outcome::{self, done};
-use crate::subprocess::capture;
+use crate::subprocess::run_to_completion;
 
 /// Between two looks at a unit that is starting or stopping.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ impl Job<'_> {
     fn systemctl(&self, args: &[&str]) -> Result<String, Outcome> {
         let left: Duration = self.deadline.saturating_duration_since(Instant::now());
         match outcome::execute(Command::new("systemctl").args(args), left, &Attributes::new()) {
-            (Outcome { exit_code: 0, .. }, output) => Ok(output),
+            (Outcome { exit_code: 0, .. }, output) => Ok(output.stdout),
             (failed @ Outcome { execution: ExecutionStatus::Done, .. }, _) => {
                 Err(done(exit_code::GENERIC, failed.reason))
             }
@@ -152,7 +152,9 @@ pub fn run(call: &Call) -> Outcome {
 pub fn units() -> BTreeSet<String> {
     let mut command: Command = Command::new("systemctl");
     command.args(["list-unit-files", "--no-legend", "--plain"]);
-    let listed: String = capture(&mut command, "", QUERY_TIMEOUT).map(|(_, text)| text).unwrap_or_default();
+    let listed: String = run_to_completion(&mut command, "", QUERY_TIMEOUT)
+        .map(|ended| ended.output.stdout)
+        .unwrap_or_default();
     let names = listed.lines().filter_map(|line| line.split_whitespace().next());
     let managed = names.filter(|name| SUFFIXES.iter().any(|suffix| name.ends_with(suffix)));
     managed.map(|name| name.strip_suffix(".service").unwrap_or(name).to_owned()).collect()
