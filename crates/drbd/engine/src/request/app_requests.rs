@@ -74,9 +74,9 @@ impl AppRequests {
         self.queued.push_back(request);
     }
 
-    /// Puts a read that had already started back at the head of the queue.
-    pub fn requeue_read(&mut self, request: IoRequestId, range: SectorRange) {
-        self.queued.push_front(QueuedRequest { request, op: IoRequest::Read(range), payload: None });
+    /// Puts a read or a flush that had already started back at the head of the queue.
+    pub fn requeue(&mut self, request: IoRequestId, op: IoRequest) {
+        self.queued.push_front(QueuedRequest { request, op, payload: None });
     }
 
     /// Takes the oldest queued request if it may start. Only reads may start without `may_write`.

@@ -2,7 +2,7 @@
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 
-use crate::event::{Action, IoFault, IoRequestId, RequestError, Tag};
+use crate::event::{Action, IoFault, IoRequest, IoRequestId, RequestError, Tag};
 use crate::request::app_requests::AppFlush;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::IoState;
@@ -50,8 +50,14 @@ impl Resource {
         let is_settled = |epoch: u32| conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
         let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
         let Some(request) = flush.request else { return };
+        // Without an UpToDate disk, completed writes may have been lost with the last one.
+        let has_data: bool = device.state().has_current_data();
+        if !has_data && self.suspended.no_data {
+            return device.requests.requeue(request, IoRequest::Flush);
+        }
         // A failed local flush is harmless only if the peer is UpToDate.
-        let is_durable = flush.local != IoState::Failed || device.state().pdsk == D::UpToDate;
+        let is_durable: bool =
+            has_data && (flush.local != IoState::Failed || device.state().pdsk == D::UpToDate);
         let outcome = if is_durable { Ok(None) } else { Err(RequestError::Io) };
         self.ctx.out.push(Action::Complete { volume, request, outcome });
     }

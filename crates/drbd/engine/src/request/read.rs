@@ -6,7 +6,7 @@ use drbd_format::wire::{BlockAck, BlockRequest, Data, Packet};
 use units::SectorRange;
 
 use crate::device::Device;
-use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
+use crate::event::{Action, IoFault, IoRequest, IoRequestId, Payload, RequestError, Slice, Tag};
 use crate::request::app_requests::AppRead;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::remote_read::{PieceState, RemoteRead};
@@ -41,7 +41,7 @@ impl Resource {
             connection.is_open() && state.conn.is_connected() && state.pdsk == D::UpToDate;
         if !can_read_locally && !can_read_remotely && self.suspended.any() {
             // The read was in flight when the last UpToDate disk was lost. Retry it when I/O resumes.
-            device.requests.requeue_read(request, range);
+            device.requests.requeue(request, IoRequest::Read(range));
             return;
         }
         if !can_read_locally && !can_read_remotely {

@@ -3,7 +3,9 @@
 use std::io;
 
 use drbd_api::admin::Refusal;
+use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
+use drbd_format::names::DiskState;
 
 use super::{Registry, ResourceConfig, ResourceEntry, code, device_status, execute, lock, refused};
 use crate::device_names::DeviceNames;
@@ -117,6 +119,14 @@ impl Registry {
             thread: &entry.thread,
             handover: &self.handover,
         };
+        // Without an UpToDate disk every flush fails, which must not prevent the demotion.
+        let has_no_data =
+            |device: DeviceStatus| ![device.disk, device.peer_disk].contains(&DiskState::UpToDate);
+        if let Some(frontends) = config.frontends.get_mut(&minor)
+            && device_status(&entry.thread, minor).is_some_and(has_no_data)
+        {
+            frontends.give_up();
+        }
         let (frontends, detail) =
             match config.frontends.remove(&minor).map(|frontends| frontends.close(&context)) {
                 None | Some(Ok(())) => {

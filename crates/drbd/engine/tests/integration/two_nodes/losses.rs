@@ -74,6 +74,39 @@ fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     assert_eq!(pair.nodes[0].engine.role(), Role::Secondary);
 }
 
+/// Returns a diskless Primary that lost its peer while a flush waited for it. `policy` is the value of
+/// `on-no-data-accessible`.
+fn flush_without_data(policy: u32) -> Pair {
+    let mut pair: Pair = Pair::in_sync(1);
+    let options = ResourceOptions { on_no_data_accessible: policy, ..ResourceOptions::default() };
+    pair.run_command(0, AdminCommand::ResourceOptions(options));
+    pair.run_command(0, AdminCommand::Detach { volume: 0 });
+    settle(&mut pair);
+    write(&mut pair, 0, 8);
+    pair.until_holds(|pair| !pair.completed.is_empty());
+    pair.completed.clear();
+    pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op: IoRequest::Flush, payload: None });
+    let socket = pair.nodes[0].data.expect("the nodes are connected");
+    pair.handle(0, Event::Closed { socket });
+    pair
+}
+
+/// The peer may have lost its power, and with it the writes that it had acknowledged.
+#[test]
+fn a_flush_fails_when_no_up_to_date_disk_is_left() {
+    let mut pair: Pair = flush_without_data(0);
+    pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(2), op: IoRequest::Flush, payload: None });
+    assert_eq!(pair.completed, [(IoRequestId(1), false), (IoRequestId(2), false)]);
+}
+
+#[test]
+fn a_flush_waits_while_io_is_suspended_for_lack_of_data() {
+    let mut pair: Pair = flush_without_data(1);
+    assert_eq!(pair.completed, []);
+    pair.run_command(0, AdminCommand::FailSuspendedIo);
+    assert_eq!(pair.completed, [(IoRequestId(1), false)]);
+}
+
 /// A peer that has agreed to a detach no longer replicates to this disk, so a read must come from the peer.
 #[test]
 fn application_io_waits_during_a_detach() {

@@ -75,8 +75,8 @@ pub struct Pair {
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     /// Every metadata job that the test's two engines have issued, with the index of the node.
     pub written: Vec<(usize, Vec<MetaStep>)>,
-    /// The application requests that have completed, in order.
-    pub completed: Vec<IoRequestId>,
+    /// The application requests that have completed, in order, each with whether it succeeded.
+    pub completed: Vec<(IoRequestId, bool)>,
     /// The node whose disk operations never complete.
     pub hung: Option<usize>,
 }
@@ -255,7 +255,7 @@ impl Pair {
                     self.written.push((n, steps));
                     self.nodes[n].due.push_back(PendingEvent::Io(tag));
                 }
-                Action::Complete { request, .. } => self.completed.push(request),
+                Action::Complete { request, outcome, .. } => self.completed.push((request, outcome.is_ok())),
                 Action::Resized { sectors, .. } => self.resized.push((n, sectors)),
                 Action::Reply { ticket, outcome } => {
                     self.replies.insert(ticket, outcome);
