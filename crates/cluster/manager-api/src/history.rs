@@ -60,6 +60,37 @@ pub fn member_status(
     }
 }
 
+/// The `<node_state>` of a node that has left cleanly or was fenced.
+pub fn absent_status(node: &Node) -> NodeStatus {
+    NodeStatus {
+        id: node.id.clone(),
+        name: node.name.clone(),
+        is_member: Some(false),
+        join: Some(Join::Down),
+        expected: Some(Join::Down),
+        ..NodeStatus::default()
+    }
+}
+
+/// Adds a record for each change of role that is in progress, as Pacemaker's `record-pending` does.
+pub(crate) fn add_pending(status: &mut NodeStatus, report: &Report) {
+    for history in &mut status.resources {
+        let running: Option<Verb> = report.get(&history.id).and_then(|instance| instance.running);
+        let Some(verb) = running.filter(|verb| *verb != Verb::Monitor) else { continue };
+        let latest: Option<&OperationRecord> =
+            history.operations.iter().find(|record| record.interval_ms == 0);
+        history.operations.push(OperationRecord {
+            action: verb.name().to_owned(),
+            call_id: -1,
+            exit_code: exit_code::UNKNOWN,
+            expected_code: Some(exit_code::SUCCESS),
+            execution: ExecutionStatus::Pending,
+            digest: latest.filter(|_| verb != Verb::Start).and_then(|record| record.digest.clone()),
+            ..OperationRecord::default()
+        });
+    }
+}
+
 fn add_attributes(attributes: &mut Attributes, id: &str, instance: &Instance) {
     if let Some(score) = instance.promotion_score {
         attributes.entry(format!("master-{id}")).or_insert_with(|| Score::new(score.into()).to_string());

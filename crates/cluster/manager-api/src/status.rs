@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_model::{Configuration, Join, Node, NodeStatus};
+use cluster_model::{Configuration, Join, Node, NodeStatus, Primitive};
 use serde::{Deserialize, Serialize};
 
-use crate::history::member_status;
+use crate::history::{absent_status, add_pending, member_status};
 use crate::report::{NodeAttributes, Report};
 
 /// The coordinator's view of the cluster, or the local node's own while there is no coordinator.
@@ -56,20 +56,42 @@ impl Status {
         }
     }
 
+    /// What the daemon's scheduler sees. Unclean nodes are cleanly down in it: what may still run on them is in
+    /// [`Self::awaiting_fencing`].
+    pub fn scheduler_input(&self, configuration: &Configuration) -> (Configuration, cluster_model::Status) {
+        let mut section: cluster_model::Status = self.section(configuration);
+        for (status, node) in section.nodes.iter_mut().zip(&configuration.nodes) {
+            if !self.reports.contains_key(&node.name) {
+                *status = absent_status(node);
+            }
+        }
+        (as_scheduled(configuration), section)
+    }
+
     fn node_status(&self, configuration: &Configuration, node: &Node) -> NodeStatus {
         let none: NodeAttributes = NodeAttributes::new();
         let name: &String = &node.name;
         if let Some(report) = self.reports.get(name) {
             let attributes: &NodeAttributes = self.attributes.get(name).unwrap_or(&none);
-            return member_status(configuration, node, report, attributes, self.leaving.contains(name));
+            let mut status: NodeStatus =
+                member_status(configuration, node, report, attributes, self.leaving.contains(name));
+            add_pending(&mut status, report);
+            return status;
         }
-        let last_seen: Option<&Report> = self.unclean.get(name);
+        let Some(last_seen) = self.unclean.get(name) else { return absent_status(node) };
         NodeStatus {
-            is_member: Some(false),
-            has_controller: false,
-            join: Some(Join::Down),
-            expected: Some(if last_seen.is_some() { Join::Member } else { Join::Down }),
-            ..member_status(configuration, node, last_seen.unwrap_or(&Report::new()), &none, false)
+            expected: Some(Join::Member),
+            resources: member_status(configuration, node, last_seen, &none, false).resources,
+            ..absent_status(node)
         }
     }
+}
+
+/// The configuration with which the daemon calls the scheduler. Pacemaker starts nothing while fencing is enabled
+/// and no fence device exists. Lockstep does, and lets resources wait for a lost node to be confirmed off.
+pub fn as_scheduled(configuration: &Configuration) -> Configuration {
+    let mut scheduled: Configuration = configuration.clone();
+    scheduled.options.is_fencing_enabled &= configuration.options.has_external_fencing
+        || configuration.primitives().any(Primitive::is_fence_device);
+    scheduled
 }

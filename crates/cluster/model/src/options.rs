@@ -25,6 +25,8 @@ pub struct ClusterOptions {
     pub probes_at_startup: bool,
     /// `stonith-enabled`.
     pub is_fencing_enabled: bool,
+    /// Nodes can be fenced without a device in the CIB, by cluster.conf's methods. The daemon sets this.
+    pub has_external_fencing: bool,
     /// `stonith-action`: `reboot` or `off`.
     pub fence_action: &'static str,
     /// `stonith-timeout`.
@@ -89,6 +91,7 @@ impl Default for ClusterOptions {
             is_start_failure_fatal: true,
             probes_at_startup: true,
             is_fencing_enabled: true,
+            has_external_fencing: false,
             fence_action: "reboot",
             fence_timeout: Duration::from_secs(60),
             fences_unseen_nodes: true,
