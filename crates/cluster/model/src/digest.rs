@@ -7,11 +7,11 @@ use crate::rule::Attributes;
 
 /// The digest of these parameters.
 pub fn of(parameters: &Attributes) -> String {
-    let mut text: String = "<parameters".to_owned();
+    let mut text: String = " <parameters".to_owned();
     for (name, value) in parameters {
         text += &format!(" {name}=\"{}\"", escape(value, Style::Attribute));
     }
-    text += "/>";
+    text += "/>\n";
     Md5::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
