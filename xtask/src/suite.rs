@@ -27,6 +27,7 @@ pub const INTEROP: &[(&str, &str)] = &[
     ("gluster-tests", "interop-gluster-tests"),
     ("locks", "interop-locks"),
     ("cluster", "interop-cluster"),
+    ("scheduler", "interop-cluster"),
     ("drbd", "interop-drbd"),
 ];
 
@@ -56,6 +57,12 @@ pub struct InteropOptions {
     /// For the suite `release`: regenerate the fixtures that hold each release's on-disk state
     #[arg(long, conflicts_with = "old")]
     write_fixtures: bool,
+    /// For the suite `scheduler`: compare this many generated CIBs, instead of the fixed ones
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u64>,
+    /// The first of those seeds
+    #[arg(long, value_name = "SEED", default_value_t = 0, requires = "seeds")]
+    from: u64,
     /// Run one share of the scenarios; 1/2 and 2/2 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: String,
@@ -105,7 +112,7 @@ fn releases(workspace: &Workspace, options: &InteropOptions) -> anyhow::Result<b
 /// Builds the `interop` test program, and returns the command that runs the selected scenarios of the suite
 /// `name`.
 fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions) -> anyhow::Result<Command> {
-    let InteropOptions { quick, list, only, source, partition, .. } = options;
+    let InteropOptions { quick, list, only, source, seeds, from, partition, .. } = options;
     // Scenarios use the load generator of the crate `mirror`.
     let programs: PathBuf = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
     let mut interop: Command = Command::new(programs.join("interop"));
@@ -122,6 +129,9 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
     }
     if let Some(source) = source {
         interop.arg("--source").arg(source);
+    }
+    if let Some(seeds) = seeds {
+        interop.args(["--seeds", &seeds.to_string(), "--from", &from.to_string()]);
     }
     Ok(interop)
 }

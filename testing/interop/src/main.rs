@@ -1,6 +1,7 @@
 //! The `interop` program, which runs a suite by name.
 
 use std::io::Write;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -35,6 +36,12 @@ struct Cli {
     /// Write the earlier release's on-disk state to this directory, as test fixtures
     #[arg(long, value_name = "DIR", requires = "old")]
     write_fixtures: Option<PathBuf>,
+    /// For `scheduler`: compare this many generated CIBs, instead of the fixed ones
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u64>,
+    /// The first of those seeds
+    #[arg(long, value_name = "SEED", default_value_t = 0, requires = "seeds")]
+    from: u64,
     /// Run only this share of the scenarios; 1/3, 2/3 and 3/3 can run in parallel
     #[arg(long, value_name = "PART/PARTS", default_value = "1/1")]
     partition: Partition,
@@ -98,8 +105,9 @@ fn main() -> ExitCode {
         eprintln!("interop: unknown suite `{name}`; there are {}", names.join(", "));
         return ExitCode::from(2);
     };
-    let Cli { quick, list, only, source, old, write_fixtures, partition, .. } = cli;
-    let selection = Selection { quick, list, only, source, old, write_fixtures, partition };
+    let Cli { quick, list, only, source, old, write_fixtures, seeds, from, partition, .. } = cli;
+    let seeds: Option<Range<u64>> = seeds.map(|count| from..from.saturating_add(count));
+    let selection = Selection { quick, list, only, source, old, write_fixtures, seeds, partition };
     match (suite.run)(&selection) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

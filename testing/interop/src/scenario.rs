@@ -1,6 +1,7 @@
 //! Scenarios, their prerequisites, and the runner that reports their results.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Instant;
@@ -70,6 +71,8 @@ pub struct Selection {
     /// The directory to which the suite `release` writes the earlier release's on-disk state, as test
     /// fixtures.
     pub write_fixtures: Option<PathBuf>,
+    /// The seeds that the suite `scheduler` runs instead of its fixed ones.
+    pub seeds: Option<Range<u64>>,
     /// This process's share of the selected scenarios.
     pub partition: Partition,
 }
@@ -186,6 +189,7 @@ mod tests {
                 source: None,
                 old: None,
                 write_fixtures: None,
+                seeds: None,
                 partition: "1/1".parse().unwrap(),
             };
             assert_eq!(run(&scenarios, &selection, || Ok(())).unwrap(), expected, "--only {only}");

@@ -13,6 +13,7 @@ mod gluster_tests;
 mod locks;
 mod nbd;
 pub mod release;
+mod scheduler;
 
 use crate::scenario::Selection;
 
@@ -78,6 +79,11 @@ pub const SUITES: &[Suite] = &[
         name: "cluster",
         against: "Debian's resource agents, and failures below a web site on DRBD",
         run: cluster::run,
+    },
+    Suite {
+        name: "scheduler",
+        against: "Pacemaker's crm_simulate: the same decisions on generated CIBs (`--seeds N --from SEED`)",
+        run: scheduler::run,
     },
     Suite { name: "drbd", against: "the kernel's DRBD in User Mode Linux, as peer", run: drbd::run },
     Suite {

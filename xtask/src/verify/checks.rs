@@ -23,6 +23,7 @@ const DEFAULT_INTEROP: &[(&str, &str)] = &[
     ("gluster-client", "both-clients-at-once"),
     ("locks", ""),
     ("cluster", "cables-pulled"),
+    ("scheduler", ""),
 ];
 
 /// Checks the formatting, and builds every program that `cargo xtask test` runs afterwards. A failed build is

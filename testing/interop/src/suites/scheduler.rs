@@ -1,0 +1,95 @@
+//! A differential test of the resource scheduler: Lockstep's `crm_simulate` must decide as Pacemaker's does, on CIBs
+//! that are generated from seeds.
+
+mod cluster;
+mod constraints;
+mod events;
+mod generate;
+mod history;
+mod random;
+mod resources;
+mod shrink;
+mod simulators;
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use cluster_cib::Element;
+
+use crate::scenario::{self, Need, Scenario, Selection};
+use simulators::{Difference, Simulators};
+
+const NEEDS: &[Need] = &[Need::Path(simulators::PACEMAKER), Need::Personality("crm_simulate")];
+
+/// The seeds on which the schedulers are known to differ, each with the reason. Any other difference fails, and so
+/// does a seed of this list that agrees.
+const KNOWN_DIFFERENCES: &[(u64, &str)] = &[];
+
+/// Shrinking takes several seconds for each seed, so later differences of a run are saved as they are.
+const SHRUNK_MAX: usize = 10;
+
+/// The context of a scenario is the range of `--seeds` and `--from`.
+const FIXED: &[Scenario<Range<u64>>] = &[
+    Scenario { name: "seeds-0-to-39", quick: true, needs: NEEDS, run: |_| compare(0..40) },
+    Scenario { name: "seeds-40-to-999", quick: false, needs: NEEDS, run: |_| compare(40..1000) },
+];
+const CHOSEN: &[Scenario<Range<u64>>] =
+    &[Scenario { name: "chosen-seeds", quick: true, needs: NEEDS, run: |seeds| compare(seeds.clone()) }];
+
+pub fn run(selection: &Selection) -> anyhow::Result<bool> {
+    let scenarios: &[Scenario<Range<u64>>] = if selection.seeds.is_some() { CHOSEN } else { FIXED };
+    scenario::run(scenarios, selection, || Ok(selection.seeds.clone().unwrap_or_default()))
+}
+
+fn compare(seeds: Range<u64>) -> anyhow::Result<()> {
+    ensure!(!seeds.is_empty(), "there are no seeds to compare");
+    let simulators: Simulators = Simulators::new()?;
+    let (mut agreeing, mut unexpected): (u64, Vec<u64>) = (0, Vec::new());
+    for seed in seeds.clone() {
+        let cib: Element = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;
+        let difference: Difference =
+            simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;
+        agreeing += u64::from(difference.is_empty());
+        match (KNOWN_DIFFERENCES.iter().find(|(known, _)| *known == seed), difference.is_empty()) {
+            (None, true) => continue,
+            (Some((_, reason)), false) => {
+                println!("    seed {seed} is known to differ: {reason}");
+                continue;
+            }
+            (Some(_), true) => println!("    seed {seed} agrees: remove it from the known differences"),
+            (None, false) => report(seed, cib, difference, unexpected.len() < SHRUNK_MAX, &simulators)?,
+        }
+        unexpected.push(seed);
+    }
+    println!("    {agreeing} of {} seeds agree", seeds.end - seeds.start);
+    ensure!(unexpected.is_empty(), "unexpected results for the seeds {unexpected:?}");
+    Ok(())
+}
+
+/// Saves the CIB of a differing seed, and prints the difference.
+fn report(
+    seed: u64,
+    mut cib: Element,
+    mut difference: Difference,
+    shrinks: bool,
+    simulators: &Simulators,
+) -> anyhow::Result<()> {
+    if shrinks {
+        let has_failed: bool = difference.failure.is_some();
+        let differs = |smaller: &Element| {
+            simulators
+                .compare(smaller, false)
+                .is_ok_and(|own| !own.is_empty() && own.failure.is_some() == has_failed)
+        };
+        cib = shrink::shrink(cib, differs);
+        difference = simulators.compare(&cib, true)?;
+    }
+    let directory: PathBuf = std::env::temp_dir().join("lockstep-scheduler");
+    let file: PathBuf = directory.join(format!("{seed}.xml"));
+    std::fs::create_dir_all(&directory)?;
+    std::fs::write(&file, cib.to_string())?;
+    println!("    seed {seed} differs: TZ=UTC crm_simulate -t '{}' -Rx {}", cluster::NOW, file.display());
+    difference.to_string().lines().for_each(|line| println!("        {line}"));
+    Ok(())
+}

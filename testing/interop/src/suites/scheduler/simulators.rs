@@ -1,0 +1,143 @@
+//! Runs Pacemaker's `crm_simulate` and Lockstep's on a CIB, and compares their decisions.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster_cib::Element;
+use regex::Regex;
+use tempfile::TempDir;
+
+use super::cluster::NOW;
+use crate::lockstep;
+use crate::subprocess::{self, Finished};
+
+pub const PACEMAKER: &str = "/usr/sbin/crm_simulate";
+const TIME_LIMIT: Duration = Duration::from_secs(60);
+
+pub struct Simulators {
+    directory: TempDir,
+    /// Instance numbers and reasons, which do not count, each with its replacement.
+    insignificant: Vec<(Regex, &'static str)>,
+}
+
+/// The lines of the transition summary that only one of the schedulers has.
+#[derive(Debug, Default)]
+pub struct Difference {
+    pub only_pacemaker: Vec<String>,
+    pub only_lockstep: Vec<String>,
+    /// Lockstep's error, if it did not complete the transition.
+    pub failure: Option<String>,
+}
+
+impl Difference {
+    pub fn is_empty(&self) -> bool {
+        self.only_pacemaker.is_empty() && self.only_lockstep.is_empty() && self.failure.is_none()
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.only_pacemaker.iter().try_for_each(|line| writeln!(f, "only Pacemaker: {line}"))?;
+        self.only_lockstep.iter().try_for_each(|line| writeln!(f, "only Lockstep:  {line}"))?;
+        self.failure.iter().try_for_each(|error| writeln!(f, "Lockstep failed: {}", error.trim()))
+    }
+}
+
+impl Simulators {
+    pub fn new() -> anyhow::Result<Self> {
+        let patterns: [(&str, &str); 5] = [
+            (r" '.*'$", ""),
+            (r"\)\s+(due to .*)?\(?blocked\)?$", ") blocked"),
+            (r"\)\s+due to .*$", ")"),
+            (r":\d+\b", ""),
+            (r"[()]", " $0 "),
+        ];
+        let compiled = patterns.into_iter().map(|(pattern, new)| Ok((Regex::new(pattern)?, new)));
+        Ok(Self { directory: tempfile::tempdir()?, insignificant: compiled.collect::<anyhow::Result<_>>()? })
+    }
+
+    /// Fails if Pacemaker refuses the CIB. Loading the schemas takes most of its time, so `validates` is optional.
+    pub fn compare(&self, cib: &Element, validates: bool) -> anyhow::Result<Difference> {
+        let theirs: Finished = self.pacemaker(cib, validates, &["-R"])?;
+        ensure!(theirs.status == Some(0), "Pacemaker refuses the CIB: {}", theirs.stderr);
+        let mut difference: Difference =
+            Difference { only_pacemaker: self.decisions(&theirs.stdout), ..Difference::default() };
+        let ours: Finished = self.run(lockstep::personality("crm_simulate").arg("-S"), cib)?;
+        for line in self.decisions(&ours.stdout) {
+            match difference.only_pacemaker.iter().position(|theirs| *theirs == line) {
+                Some(position) => drop(difference.only_pacemaker.remove(position)),
+                None => difference.only_lockstep.push(line),
+            }
+        }
+        // Contradictory orderings make a transition impossible, which is no fault if Pacemaker finds that too.
+        if ours.status != Some(0) && (ours.status != Some(1) || self.status_after_transition(cib)?.is_some())
+        {
+            difference.failure = Some(ours.stderr);
+        }
+        Ok(difference)
+    }
+
+    /// The status section after Pacemaker's transition; `None` if the transition cannot be completed.
+    pub fn status_after_transition(&self, cib: &Element) -> anyhow::Result<Option<Element>> {
+        if self.pacemaker(cib, false, &["-S", "-O", "after.xml"])?.status != Some(0) {
+            return Ok(None);
+        }
+        let after: Element =
+            Element::parse(&std::fs::read_to_string(self.directory.path().join("after.xml"))?)?;
+        after.child("status").cloned().context("Pacemaker saved no status").map(Some)
+    }
+
+    fn pacemaker(&self, cib: &Element, validates: bool, arguments: &[&str]) -> anyhow::Result<Finished> {
+        let mut command: Command = Command::new(PACEMAKER);
+        command.args(arguments);
+        if validates {
+            return self.run(&mut command, cib);
+        }
+        self.run(
+            command.env("PCMK_schema_directory", self.directory.path()),
+            &cib.clone().with("validate-with", "none"),
+        )
+    }
+
+    fn run(&self, command: &mut Command, cib: &Element) -> anyhow::Result<Finished> {
+        let file: PathBuf = self.directory.path().join("cib.xml");
+        std::fs::write(&file, cib.to_string())?;
+        command
+            .current_dir(self.directory.path())
+            .env("TZ", "UTC")
+            .env("CIB_shadow_dir", self.directory.path());
+        subprocess::finish(command.args(["-t", NOW, "-x"]).arg(file), TIME_LIMIT)
+    }
+
+    fn decisions(&self, output: &str) -> Vec<String> {
+        let after: &str = output.split_once("Transition Summary:").map_or("", |(_, after)| after);
+        let lines = after
+            .split("\n\n")
+            .take(1)
+            .flat_map(str::lines)
+            .filter_map(|line| line.trim().strip_prefix("* "));
+        let normalise = |line: &str| {
+            let replace =
+                |line: String, (pattern, new): &(Regex, &str)| pattern.replace_all(&line, *new).into_owned();
+            let line: String = self.insignificant.iter().fold(line.to_owned(), replace);
+            line.split_whitespace().collect::<Vec<&str>>().join(" ")
+        };
+        lines.map(normalise).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn instance_numbers_and_reasons_do_not_count() {
+        let output: &str = "Transition Summary:\n  * Fence (reboot) b 'peer is gone'\n  * Stop  db:1  ( Promoted b )  due to \
+                            node availability\n  * Start ip (a)  due to unrunnable db start (blocked)\n\nNext:\n  * other\n";
+        assert_eq!(
+            super::Simulators::new().unwrap().decisions(output),
+            ["Fence ( reboot ) b", "Stop db ( Promoted b )", "Start ip ( a ) blocked"]
+        );
+    }
+}
