@@ -27,6 +27,8 @@ pub struct Finding {
     /// How often the CIB has it in the same object.
     pub(crate) uses: usize,
     pub(crate) held: BTreeSet<String>,
+    /// The held primitives whose own definition it concerns, and the fence devices of a topology that it concerns.
+    pub(crate) doubted: BTreeSet<String>,
     pub(crate) offset: usize,
 }
 

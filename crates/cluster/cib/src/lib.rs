@@ -1,7 +1,7 @@
 //! Pacemaker's cluster information base (CIB): which resources exist, and where they may run.
 //!
 //! The XML ([`Element`]) is stored as it is, including the parts that Lockstep does not interpret. [`crm`]
-//! converts it to and from crm shell syntax, and [`unpack`] turns it into the scheduler's configuration.
+//! converts it to and from crm shell syntax, and [`read`] turns it into the scheduler's configuration.
 //!
 //! The resource manager and the tools call these functions on a document in memory; neither conversion runs
 //! an agent or changes a resource.
@@ -13,8 +13,11 @@ pub mod crm;
 mod element;
 mod error;
 mod finding;
+mod iso8601;
+mod read;
 mod redact;
 mod repair;
+mod status;
 pub mod table;
 mod unpack;
 mod value;
@@ -23,9 +26,12 @@ pub use adjust::{adjust, find_resource};
 pub use element::{Element, NotXml};
 pub use error::{EditError, NewFindings};
 pub use finding::{Fault, Finding, validate_change};
+pub use iso8601::parse_date_time;
+pub use read::{ACCEPTS_DATA_LOSS, Reading, read, read_without_holds};
 pub use redact::{HIDDEN, redact};
 pub use repair::{duplicate_id, repair};
-pub use unpack::{ACCEPTS_DATA_LOSS, UnpackedCib, unpack};
+pub use status::{StatusError, check_schedulable, read_status, write_status};
+pub use unpack::{UnpackedCib, unpack};
 pub use value::{duration, is_yes, score};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.

@@ -40,7 +40,7 @@ pub(crate) fn is_anonymous(element: &Element) -> bool {
     ANONYMOUS.contains(&element.name.as_str())
 }
 
-fn is_id_character(c: char) -> bool {
+pub(crate) fn is_id_character(c: char) -> bool {
     c.is_alphabetic() || c.is_ascii_digit() || "_-.".contains(c)
 }
 

@@ -27,8 +27,6 @@ pub enum Scope<'a> {
     FenceParameter,
     /// A resource agent, as `class:provider:type`.
     Agent,
-    /// The same in a promotable clone, where it differs.
-    PromotableAgent,
     /// A value of this option or attribute, written as `name` or `element/name`.
     Value(&'a str),
 }

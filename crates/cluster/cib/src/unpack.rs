@@ -12,11 +12,14 @@ mod reach;
 mod reader;
 mod resources;
 mod rules;
+#[allow(dead_code)]
+mod table;
 
 use cluster_resources::{CloneMode, Configuration, Unit};
 
 use crate::element::Element;
 use crate::finding::Finding;
+use crate::read::ACCEPTS_DATA_LOSS;
 use reader::Reader;
 
 /// What is wanted, and what of the CIB is not taken into account, for who has configured it.
@@ -33,9 +36,6 @@ pub struct UnpackedCib {
     /// The administrator has accepted running without the fencing that this configuration needs.
     pub accepts_data_loss: bool,
 }
-
-/// The cluster property that records the administrator's acceptance of possible data loss.
-pub const ACCEPTS_DATA_LOSS: &str = "accepts-data-loss";
 
 /// Reads a whole `<cib>`. The result is the same before and after a [repair](crate::repair).
 pub fn unpack(cib: &Element) -> UnpackedCib {

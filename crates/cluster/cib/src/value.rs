@@ -31,6 +31,13 @@ pub fn score(text: &str) -> Option<i32> {
     }
 }
 
+/// The number at the start of a text, which is what Pacemaker makes of a value such as `10x`.
+pub(crate) fn leading_integer(text: &str) -> Option<i64> {
+    let text: &str = text.trim_start();
+    let is_part = |(at, c): &(usize, char)| c.is_ascii_digit() || *at == 0 && matches!(c, '+' | '-');
+    text[..text.char_indices().take_while(is_part).count()].parse().ok()
+}
+
 pub(crate) fn role(text: &str) -> Option<Role> {
     match text.to_ascii_lowercase().as_str() {
         "stopped" => Some(Role::Stopped),

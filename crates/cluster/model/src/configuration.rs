@@ -1,5 +1,7 @@
 //! The configuration section of a CIB.
 
+use std::collections::HashMap;
+
 use crate::constraint::{Colocation, Location, Order};
 use crate::options::ClusterOptions;
 use crate::resource::{Primitive, Resource, ResourceOptions};
@@ -77,6 +79,12 @@ impl Configuration {
     pub fn primitives_of(&self, id: &str) -> &[Primitive] {
         let mut names = self.resources.iter().flat_map(Resource::names);
         names.find(|(name, _)| *name == id).map_or(&[], |(_, primitives)| primitives)
+    }
+
+    /// For the id of every resource, the position in [`Self::resources`] of the one that it is or is in.
+    pub fn positions(&self) -> HashMap<&str, usize> {
+        let resources = self.resources.iter().enumerate();
+        resources.flat_map(|(at, resource)| resource.names().map(move |(id, _)| (id, at))).collect()
     }
 
     /// Pacemaker compares node names without regard to case.

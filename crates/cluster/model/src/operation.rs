@@ -33,6 +33,8 @@ pub enum OnFail {
     Ignore,
     Demote,
     Restart,
+    /// Restarts the resource that the meta-attribute `container` names.
+    RestartContainer,
     /// Pacemaker 1's value, which bans the resource from the node.
     Migrate,
     Block,

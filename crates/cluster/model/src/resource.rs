@@ -57,6 +57,9 @@ pub struct ResourceOptions {
     pub is_in_maintenance: bool,
     /// An unsupported setting affects the resource or one that it depends on, so it must be left as it is.
     pub is_held: bool,
+    /// Such a setting is in the primitive's own definition or, for a fence device, in the fencing topology. A fence
+    /// device that is merely held still fences, but this one must not.
+    pub is_doubtful: bool,
     /// `resource-stickiness`; `None` for the default, which is 1 in a clone and 0 elsewhere.
     pub stickiness: Option<Score>,
     /// `None` for the default, which depends on the class and on the cluster's fencing.
@@ -154,6 +157,7 @@ impl Default for ResourceOptions {
             is_managed: true,
             is_in_maintenance: false,
             is_held: false,
+            is_doubtful: false,
             stickiness: None,
             requires: None,
             migration_threshold: Score::INFINITY,

@@ -7,8 +7,8 @@ use support::Risk;
 
 use super::ACCEPTS_DATA_LOSS;
 use super::reader::{Pairs, Reader, Setting};
+use super::table::Scope;
 use crate::element::Element;
-use crate::table::Scope;
 
 /// The properties that [`Configuration`] has no field for.
 pub struct Properties {

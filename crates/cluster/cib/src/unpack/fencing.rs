@@ -7,8 +7,8 @@ use cluster_resources::{Configuration, FenceAction, FenceDevice, FenceLevel, INF
 use support::Risk;
 
 use super::reader::{Pairs, Reader, Setting};
+use super::table::{self, Scope};
 use crate::element::Element;
-use crate::table::{self, Scope};
 use crate::value;
 
 /// Twice Pacemaker's default: a cloud gives a hung server a minute to shut down.

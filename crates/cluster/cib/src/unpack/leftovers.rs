@@ -3,8 +3,8 @@
 use support::{Risk, Support};
 
 use super::reader::{Reader, Setting};
+use super::table::{self, Row, Scope, Syntax};
 use crate::element::Element;
-use crate::table::{self, Row, Scope, Syntax};
 use crate::value;
 
 pub fn report<'a>(reader: &mut Reader<'a>, cib: &'a Element) {

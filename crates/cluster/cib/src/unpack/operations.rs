@@ -8,8 +8,8 @@ use cluster_resources::{MonitorOp, OnFail, OperationOptions};
 use support::{Risk, Support};
 
 use super::reader::{Pairs, Reader, Setting};
+use super::table::{self, Scope};
 use crate::element::Element;
-use crate::table::{self, Scope};
 use crate::value;
 
 /// Pacemaker's default.

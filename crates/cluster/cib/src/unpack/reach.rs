@@ -31,7 +31,14 @@ pub fn contain(reader: &Reader<'_>, configuration: &mut Configuration) -> Vec<Fi
             let offset =
                 reader.lineage(problem.element).map(|element| element.offset).find(|offset| *offset > 0);
             let (what, fault, offset) = (problem.what.clone(), problem.fault, offset.unwrap_or_default());
-            findings.push(Finding { what, fault, uses: 0, held: BTreeSet::new(), offset });
+            findings.push(Finding {
+                what,
+                fault,
+                uses: 0,
+                held: BTreeSet::new(),
+                doubted: BTreeSet::new(),
+                offset,
+            });
             findings.len() - 1
         });
         findings[position].uses += 1;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use support::{Risk, Support, Unsupported};
 
+use super::table::{self, Scope};
 use crate::element::Element;
 use crate::finding::Fault;
-use crate::table::{self, Scope};
 use crate::{repair, value};
 
 /// Pacemaker reads this set of properties before all others.

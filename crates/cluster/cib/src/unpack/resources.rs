@@ -8,9 +8,9 @@ use support::{Risk, Support};
 
 use super::cluster::Properties;
 use super::reader::{Pairs, Reader, Setting};
+use super::table::{self, Row, Scope};
 use super::{fencing, operations};
 use crate::element::Element;
-use crate::table::{self, Row, Scope};
 use crate::value;
 
 /// What constraints need to know of the resources.

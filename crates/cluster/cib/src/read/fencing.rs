@@ -1,0 +1,134 @@
+//! The parameters of fence devices, and the fencing topology.
+
+use std::collections::{BTreeMap, HashSet};
+
+use cluster_model::{Configuration, FenceLevel, FenceTarget};
+use support::Risk;
+
+use super::pairs::Pairs;
+use super::reader::{Reader, Setting};
+use super::rules;
+use crate::element::Element;
+use crate::table::{self, Scope};
+use crate::value;
+
+/// Pacemaker's limit.
+const LEVELS_MAX: u32 = 9;
+
+const ACTIONS: [&str; 6] = ["reboot", "off", "on", "monitor", "list", "status"];
+
+/// Reports the parameters of a fence device that are invalid, or with which it would not fence the right node.
+pub fn check_device<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pairs<'a>) {
+    pairs.take_all(reader, |name| {
+        !name.to_ascii_lowercase().starts_with("pcmk") && table::find(Scope::FenceParameter, name).is_none()
+    });
+    pairs.text(reader, "provides");
+    check_targets(reader, element, pairs);
+    // The deprecated parameter `action` replaces both ways of fencing.
+    let legacy: Option<&str> = pairs.text(reader, "action");
+    for action in ACTIONS {
+        pairs.duration(reader, &format!("pcmk_{action}_timeout"));
+        pairs.count(reader, &format!("pcmk_{action}_retries"), Risk::Degraded);
+        let name: Option<&str> = pairs.text(reader, &format!("pcmk_{action}_action")).or(legacy);
+        if let ("reboot" | "off", Some(name @ ("on" | "status" | "monitor" | "list" | "metadata"))) =
+            (action, name)
+        {
+            let reason: &str = "this action succeeds without fencing the node";
+            reader.unsupported(element, format!("the fencing action {name}"), Risk::Unsafe, reason);
+        }
+    }
+    pairs.score(reader, "pcmk_action_limit");
+    pairs.duration(reader, "pcmk_delay_max");
+    pairs.value(reader, "pcmk_delay_base", |reader, delays| {
+        reader.parse(delays, Risk::Degraded, "a duration, or a list such as a:0s;b:5s,", |text| {
+            let is_duration = |text: &str| value::duration(text).is_some();
+            (is_duration(text) || host_map(text)?.values().all(|delay| is_duration(delay))).then_some(())
+        })
+    });
+}
+
+fn check_targets<'a>(reader: &mut Reader<'a>, element: &'a Element, pairs: &Pairs<'a>) {
+    pairs.value(reader, "pcmk_host_map", |reader, map| {
+        reader.parse(map, Risk::Unsafe, "a list such as a:1;b:2,3", host_map)
+    });
+    let check: Option<&str> = pairs.word(reader, "pcmk_host_check");
+    let argument: Option<&str> = pairs.text(reader, "pcmk_host_argument");
+    let mut has = |name: &str| pairs.text(reader, name).is_some();
+    let is_listed: bool = ["pcmk_host_list", "pcmk_host_map", "hostlist"].map(&mut has).contains(&true);
+    let has_fixed_port: bool = ["plug", "port", "uuid"].map(&mut has).contains(&true);
+    let passes_no_port: bool = argument.is_some_and(|name| name == "none" || has(name));
+    if !is_listed
+        && !matches!(check, Some("none" | "static-list"))
+        && (has_fixed_port || check.is_some() && passes_no_port)
+    {
+        let reason: &str = "it would act on the same port for every node; add pcmk_host_list";
+        reader.unsupported(element, "a fence device without a host list", Risk::Unsafe, reason);
+    }
+}
+
+/// `a:1;b:2,3`. A comma separates the ports of one node, and a backslash protects the next character.
+fn host_map(text: &str) -> Option<BTreeMap<String, String>> {
+    let mut map: BTreeMap<String, String> = BTreeMap::new();
+    let (mut node, mut word): (Option<String>, String) = (None, String::new());
+    let mut characters = text.chars().chain([';']);
+    while let Some(c) = characters.next() {
+        match c {
+            '\\' => word.push(characters.next()?),
+            ':' | '=' if node.is_none() => node = Some(std::mem::take(&mut word).to_ascii_lowercase()),
+            // Earlier versions of Lockstep took `a:1,b:2` for two nodes.
+            ':' | '=' if word.contains(',') => {
+                let (ports, next) = word.rsplit_once(',')?;
+                map.insert(node.replace(next.to_ascii_lowercase())?, ports.to_owned());
+                word.clear();
+            }
+            ';' | ' ' | '\t' | '\n' => match (node.take(), std::mem::take(&mut word)) {
+                (None, word) if word.is_empty() => {}
+                (Some(node), ports) if !node.is_empty() && !ports.is_empty() => drop(map.insert(node, ports)),
+                _ => return None,
+            },
+            _ => word.push(c),
+        }
+    }
+    (node.is_none() && word.is_empty()).then_some(map)
+}
+
+pub fn topology<'a>(
+    reader: &mut Reader<'a>,
+    section: &'a Element,
+    configuration: &Configuration,
+) -> Vec<FenceLevel> {
+    let Some(topology) = reader.child(section, "fencing-topology") else { return Vec::new() };
+    let devices = configuration.primitives().filter(|primitive| primitive.is_fence_device());
+    let known: HashSet<&str> = devices.map(|device| device.id.as_str()).collect();
+    let levels: Vec<&Element> = reader.children(topology, "fencing-level");
+    levels.into_iter().filter_map(|element| level(reader, element, &known)).collect()
+}
+
+fn level<'a>(reader: &mut Reader<'a>, element: &'a Element, known: &HashSet<&str>) -> Option<FenceLevel> {
+    let in_range = |text: &str| text.parse::<u32>().ok().filter(|index| (1..=LEVELS_MAX).contains(index));
+    let index: Option<u32> = reader
+        .required(element, "index")
+        .and_then(|index| reader.parse(index, Risk::Unsafe, "a number from 1 to 9", in_range));
+    let list: Option<Setting<'a>> = reader.required(element, "devices");
+    let devices: Vec<String> =
+        list.iter().flat_map(|list| list.value.split(',')).map(str::to_owned).collect();
+    for id in devices.iter().filter(|id| !known.contains(id.as_str())) {
+        let reason: String = "there is no fence device with this id".to_owned();
+        reader.invalid(element, format!("device {id}"), Risk::Degraded, reason);
+    }
+    Some(FenceLevel { target: target(reader, element)?, index: index?, devices })
+}
+
+fn target<'a>(reader: &mut Reader<'a>, level: &'a Element) -> Option<FenceTarget> {
+    if level.get("target").is_none() {
+        if let Some(pattern) = reader.attribute(level, "target-pattern") {
+            rules::pattern(reader, pattern, pattern.value)?;
+            return Some(FenceTarget::Pattern(pattern.value.to_owned()));
+        }
+        if let Some(name) = reader.attribute(level, "target-attribute") {
+            let value: String = reader.required(level, "target-value")?.value.to_owned();
+            return Some(FenceTarget::Attribute { name: name.value.to_owned(), value });
+        }
+    }
+    Some(FenceTarget::Node(reader.required(level, "target")?.value.to_owned()))
+}

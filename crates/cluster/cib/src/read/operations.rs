@@ -1,0 +1,197 @@
+//! The operations of a primitive.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use cluster_model::{Agent, OnFail, Operation, Role};
+use jiff::Zoned;
+use support::Risk;
+
+use super::constraints::role;
+use super::dates;
+use super::pairs::{Pairs, Sets};
+use super::reader::{Reader, Setting};
+use super::rules::Subject;
+use crate::element::Element;
+use crate::table::{self, Scope};
+
+const OP: Scope<'static> = Scope::Attribute("op");
+
+/// The attributes of an `<op>` that can also be meta-attributes and defaults.
+const OPTIONS: [&str; 7] =
+    ["timeout", "enabled", "on-fail", "start-delay", "interval-origin", "record-pending", "role"];
+
+pub fn defaults<'a>(reader: &mut Reader<'a>, section: &'a Element) -> Sets<'a> {
+    let owner: Option<&Element> = reader.child(section, "op_defaults");
+    let sets: Sets<'a> = Sets::read(reader, owner.as_slice(), "meta_attributes", Some(OP));
+    // The defaults are checked even if there is no resource.
+    operation(reader, "monitor", Duration::ZERO, &sets.possible_pairs(), true);
+    sets
+}
+
+/// `owners` are the primitive's template, if it has one, and the primitive.
+pub fn read<'a>(
+    reader: &mut Reader<'a>,
+    owners: &[&'a Element],
+    agent: &Agent,
+    defaults: &Sets<'a>,
+    is_fencing_enabled: bool,
+) -> Vec<Operation> {
+    let mut operations: Vec<Operation> = Vec::new();
+    let mut seen: HashSet<(&str, Duration)> = HashSet::new();
+    for op in elements(reader, owners) {
+        let interval: Option<Duration> =
+            reader.attribute(op, "interval").and_then(|own| reader.duration(own));
+        let (name, interval): (Option<Setting<'a>>, Duration) =
+            (reader.required(op, "name"), interval.unwrap_or_default());
+        let Some(name) = name.filter(|name| reader.has_room_for(name.value.len() + op.id().len())) else {
+            reader.skip(op);
+            continue;
+        };
+        check_action(reader, name, interval);
+        let subject: Subject<'_> =
+            Subject { agent: Some(agent), operation: Some((name.value, interval)), ..Subject::default() };
+        // In an `<op>`, Pacemaker 2.1 lets each pair override those that it has read before.
+        let meta: Pairs<'a> =
+            Sets::read(reader, &[op], "meta_attributes", Some(OP)).pairs(reader, &subject).reversed();
+        let pairs: Pairs<'a> = Pairs::of(OPTIONS.into_iter().filter_map(|name| reader.attribute(op, name)))
+            .before(&meta)
+            .before(&defaults.pairs(reader, &subject));
+        let parameters: Sets<'a> = Sets::read(reader, &[op], "instance_attributes", Some(OP));
+        check_parameters(reader, op, &parameters.possible_pairs());
+        let operation: Operation = Operation {
+            id: Some(op.id().to_owned()),
+            role: reader.choice(op, "role").map(role),
+            parameters: parameters.for_nodes(reader),
+            ..operation(reader, name.value, interval, &pairs, is_fencing_enabled)
+        };
+        // A disabled action still runs when it is needed, but with the defaults.
+        if !operation.is_enabled && interval.is_zero() {
+            continue;
+        }
+        if !seen.insert((name.value, interval)) {
+            reader.invalid(op, "op", Risk::Degraded, "another one has the same name and interval".to_owned());
+        }
+        operations.push(operation);
+    }
+    for name in
+        Operation::STANDARD_ACTIONS.into_iter().filter(|name| !seen.contains(&(*name, Duration::ZERO)))
+    {
+        let subject: Subject<'_> =
+            Subject { agent: Some(agent), operation: Some((name, Duration::ZERO)), ..Subject::default() };
+        let pairs: Pairs<'a> = defaults.pairs(reader, &subject);
+        operations.push(Operation {
+            is_enabled: true,
+            ..operation(reader, name, Duration::ZERO, &pairs, is_fencing_enabled)
+        });
+    }
+    operations
+}
+
+/// The primitive's `<op>`s, and then those of its template for which it has none with the same name and role.
+fn elements<'a>(reader: &mut Reader<'a>, owners: &[&'a Element]) -> Vec<&'a Element> {
+    let key = |op: &'a Element| {
+        let is_special = |own: &Role| matches!(own, Role::Promoted | Role::Stopped);
+        (op.get("name"), op.get("role").map(role).filter(is_special))
+    };
+    let mut all: Vec<&Element> = Vec::new();
+    for owner in owners.iter().rev() {
+        let overridden: HashSet<(Option<&str>, Option<Role>)> = all.iter().map(|op| key(op)).collect();
+        if let Some(list) = reader.child(owner, "operations").and_then(|list| reader.resolve(list)) {
+            all.extend(reader.children(list, "op").into_iter().filter(|op| !overridden.contains(&key(op))));
+        }
+    }
+    all
+}
+
+fn operation<'a>(
+    reader: &mut Reader<'a>,
+    name: &str,
+    interval: Duration,
+    pairs: &Pairs<'a>,
+    is_fencing_enabled: bool,
+) -> Operation {
+    pairs.flag(reader, "record-pending");
+    let delay: Option<Duration> = pairs.duration(reader, "start-delay");
+    let origin: Option<Zoned> = pairs.value(reader, "interval-origin", dates::time);
+    let timeout: Option<Duration> = pairs.duration(reader, "timeout").filter(|timeout| !timeout.is_zero());
+    Operation {
+        interval,
+        timeout: timeout.unwrap_or(Operation::DEFAULT_TIMEOUT),
+        on_fail: on_fail(reader, name, pairs, is_fencing_enabled),
+        is_enabled: pairs.flag(reader, "enabled") != Some(false),
+        start_delay: delay.or_else(|| delay_until_next(&origin?, interval, reader.now())).unwrap_or_default(),
+        meta: pairs.effective(reader),
+        ..Operation::new(name)
+    }
+}
+
+/// The time from `now` until the next multiple of `interval` before or after `origin`.
+fn delay_until_next(origin: &Zoned, interval: Duration, now: &Zoned) -> Option<Duration> {
+    let ahead_s: i64 = origin.timestamp().as_second() - now.timestamp().as_second();
+    let delay_s: i64 = ahead_s.checked_rem_euclid(interval.as_secs().try_into().ok()?)?;
+    Some(Duration::from_secs(delay_s.unsigned_abs()))
+}
+
+/// The configured value, even if it cannot apply: the scheduler knows what Pacemaker does instead.
+fn on_fail<'a>(
+    reader: &mut Reader<'a>,
+    action: &str,
+    pairs: &Pairs<'a>,
+    is_fencing_enabled: bool,
+) -> Option<OnFail> {
+    let on_fail: OnFail = match pairs.word(reader, "on-fail")? {
+        "ignore" => OnFail::Ignore,
+        "demote" => OnFail::Demote,
+        "restart-container" => OnFail::RestartContainer,
+        "migrate" => OnFail::Migrate,
+        "block" => OnFail::Block,
+        "stop" => OnFail::Stop,
+        "standby" => OnFail::Standby,
+        "fence" => OnFail::Fence,
+        _ => OnFail::Restart,
+    };
+    let setting: Setting<'a> = pairs.setting(reader, "on-fail")?;
+    // A default for all operations is not wrong just because it cannot apply to one of them.
+    let is_own: bool = setting.element.name == "op";
+    let reason: &str = match (on_fail, action) {
+        (OnFail::Fence, _) if !is_fencing_enabled => "it needs stonith-enabled=true",
+        (OnFail::Restart | OnFail::Stop | OnFail::Standby, "stop") if is_own => {
+            "after a failed stop, only block, fence and ignore are possible"
+        }
+        (OnFail::Demote, _) if is_own && !["monitor", "promote"].contains(&action) => {
+            "it applies only to a promotion, and to the monitor of the promoted role"
+        }
+        _ => return Some(on_fail),
+    };
+    reader.unsupported(setting.element, setting, Risk::Degraded, reason);
+    Some(on_fail)
+}
+
+/// Misspelt options are left to be reported.
+fn check_parameters<'a>(reader: &mut Reader<'a>, op: &'a Element, pairs: &Pairs<'a>) {
+    for option in pairs.take_all(reader, |name| table::find(OP, name).is_some()) {
+        let reason: String = "it is an option of the operation, not a parameter".to_owned();
+        reader.invalid(op, option.name, Risk::Degraded, reason);
+    }
+    pairs.take_all(reader, |name| table::misspelt(OP, name).is_none());
+}
+
+/// An agent may have actions of its own, which the cluster calls only if they recur.
+fn check_action<'a>(reader: &mut Reader<'a>, name: Setting<'a>, interval: Duration) {
+    let scope: Scope<'_> = Scope::Value("op/name");
+    if name.value != "monitor" && Operation::STANDARD_ACTIONS.contains(&name.value) && !interval.is_zero() {
+        reader.invalid(name.element, "interval", Risk::Degraded, "this action cannot recur".to_owned());
+    }
+    if table::find(scope, name.value).is_some_and(|row| row.names().any(|own| own == name.value)) {
+        return;
+    }
+    match table::misspelt(scope, name.value) {
+        Some(known) => {
+            let reason: String = format!("there is no such action; did you mean {known}?");
+            reader.unsupported(name.element, "op", Risk::Degraded, &reason);
+        }
+        None if interval.is_zero() => reader.warn(name.element, "op", "the cluster never calls this action"),
+        None => {}
+    }
+}
