@@ -17,13 +17,9 @@ use crate::{outcome, tools};
 
 pub use device::{Device, DeviceError, HostCheck, cluster_parameters};
 
-/// Why a node could not be fenced.
+/// Why a fence agent has not succeeded.
 #[derive(Debug, thiserror::Error)]
 pub enum FenceError {
-    #[error(
-        "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf"
-    )]
-    NoDevice,
     #[error("{agent}: {source}")]
     Spawn { agent: String, source: io::Error },
     #[error("{agent}: {status}: {output}")]

@@ -36,7 +36,12 @@ pub fn run(program: Option<&Path>, call: &Call) -> Outcome {
 }
 
 fn monitor(program: &Path, call: &Call) -> Outcome {
-    match Device::new(&call.resource, program, &call.parameters).map(|device| device.monitor(call.timeout)) {
+    let check = |device: Device| {
+        // An agent that does not offer a monitor might take any call for an order to fence. It is only monitored on request.
+        let is_offered = || device.metadata().is_some_and(|metadata| metadata.action("monitor").is_some());
+        if !call.interval.is_zero() || is_offered() { device.monitor(call.timeout) } else { Ok(()) }
+    };
+    match Device::new(&call.resource, program, &call.parameters).map(check) {
         Ok(Ok(())) => Outcome::default(),
         Ok(Err(why @ FenceError::TimedOut { .. })) => outcome::timed_out(why.to_string()),
         Ok(Err(why)) => done(exit_code::GENERIC, outcome::reason(&why.to_string())),

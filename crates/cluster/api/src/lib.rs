@@ -2,7 +2,7 @@
 //!
 //! | Socket | Protocol |
 //! |---|---|
-//! | `cluster.sock` | [`membership`] |
+//! | `cluster.sock` | [`membership`] and [`fencing`] |
 //! | `dlm.sock` | [`dlm::ClientRequest`] and [`dlm::ClientEvent`] |
 //! | `locks.sock` | [`dlm::admin`] |
 //! | `resources.sock` | [`resources`], for clients that do not interpret the CIB |
@@ -13,5 +13,6 @@
 #![forbid(unsafe_code)]
 
 pub mod dlm;
+pub mod fencing;
 pub mod membership;
 pub mod resources;

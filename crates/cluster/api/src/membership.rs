@@ -3,12 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 /// A request from a tool to the cluster daemon.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Request {
     /// Asks for the membership and quorum status.
     Status,
     /// The administrator confirms that the node with this id is powered off.
     Fenced(u32),
+    /// A daemon of release 0.1.0 does not know these.
+    Fencing(crate::fencing::Request),
 }
 
 /// The cluster daemon's reply to a [`Request`].
@@ -19,6 +21,7 @@ pub enum Reply {
     Done,
     /// The request was rejected, with a reason for the user.
     Refused(String),
+    Fencing(crate::fencing::Reply),
 }
 
 /// The membership and quorum status, as one node sees it.

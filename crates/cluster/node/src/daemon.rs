@@ -116,7 +116,9 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
     let ran = std::thread::scope(|scope| {
         let (node, executor, dlm, shutdown) = (&node, &executor, &dlm, &shutdown);
         let serving = scope.spawn(|| {
-            membership_server.serve_with_roles(roles::membership, |_, request| node.handle_request(request))
+            membership_server.serve_with_roles(roles::membership, |peer, request| {
+                roles::without_agent_output(node.handle_request(request), peer.role)
+            })
         });
         let managing = scope.spawn(|| {
             resources_server.serve_with_roles(roles::resources, |peer, request| {

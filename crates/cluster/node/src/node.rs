@@ -22,18 +22,19 @@ use cluster_cib::Finding;
 use cluster_conf::Settings;
 use cluster_engine::{Action, DiskLease, Event, Membership, View, WriteLease, corosync as engine};
 use cluster_format::{Heartbeat, Member, ViewId};
+use cluster_model::ClusterOptions;
 use units::Instant;
 
 use crate::clock::now;
 use crate::links::{Links, StartError};
 use crate::membership::{MembershipBackend, is_lease_valid};
-use crate::resources::Devices;
 use crate::view_store::ViewStore;
 use crate::wire::Codec;
 use absences::Absences;
+use fencing::{Fencer, FencingState};
 
 pub use absences::{AbsenceState, AbsenceStates};
-pub use fencing::STARTUP_TIMEOUT;
+pub use fencing::{Devices, FencerMessage, FencingError};
 
 /// How many times a clean leave is announced. If all are lost, the other nodes treat this one as lost.
 const LEAVE_HEARTBEATS: u32 = 3;
@@ -57,8 +58,7 @@ pub struct Node {
     changed: Condvar,
     /// The daemon will exit without announcing a clean leave, because a local resource may still write.
     is_silent: AtomicBool,
-    /// The fence devices from the CIB, as opposed to those in cluster.conf.
-    devices: Mutex<Devices>,
+    fencer: Fencer,
 }
 
 /// A snapshot of this node's view, quorum and write lease.
@@ -79,8 +79,8 @@ pub struct MembershipStatus {
     pub is_cut_off: bool,
     /// How many times this node has been evicted since the daemon started.
     pub evictions: u64,
-    /// This node may fence others: it has quorum, with or without the witness, or is one of a two-node
-    /// cluster.
+    /// This node may fence others: it has quorum, with or without the witness, is one of a two-node cluster, or
+    /// has lost quorum under `no-quorum-policy=ignore`.
     pub may_fence: bool,
     /// After a node is lost, there is no write lease until that node is fenced.
     pub waits_for_fencing: bool,
@@ -114,13 +114,8 @@ struct State {
     /// The unclean (lost and not yet fenced) nodes that block cluster resources, according to the cluster's
     /// coordinator (DC).
     awaited: BTreeSet<u32>,
-    /// The cluster property `maintenance-mode`.
-    is_in_maintenance: bool,
-    /// The cluster property `startup-fencing` is false.
-    trusts_unseen_nodes: bool,
-    /// How long to wait at start-up before fencing the nodes that have not joined the cluster (cluster
-    /// property `dc-deadtime`).
-    startup_timeout: Duration,
+    options: ClusterOptions,
+    fencing: FencingState,
     /// The unsupported or invalid settings in the stored CIB.
     findings: Vec<Finding>,
 }
@@ -140,7 +135,7 @@ impl Node {
         has_corosync: bool,
         last_write_view: ViewId,
     ) -> Result<(Self, Receiver<Member>), StartError> {
-        let (id, links) = Links::open(&settings, codec, !has_corosync)?;
+        let (id, links) = Links::open(&settings, Arc::clone(&codec), !has_corosync)?;
         let backend = if has_corosync {
             let me = Member { node: id, incarnation: std::process::id().into() };
             MembershipBackend::Corosync(engine::Membership::new(settings.config(), me))
@@ -168,14 +163,13 @@ impl Node {
             absences: Absences::new(settings.nodes.iter().map(|node| node.id).filter(|node| *node != id)),
             to_fence: BTreeSet::new(),
             awaited: BTreeSet::new(),
-            is_in_maintenance: false,
-            trusts_unseen_nodes: false,
-            startup_timeout: STARTUP_TIMEOUT,
+            options: ClusterOptions::default(),
+            fencing: FencingState::default(),
             findings: Vec::new(),
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        let (is_silent, devices) = (AtomicBool::new(false), Mutex::default());
-        Ok((Self { settings, id, links, state, changed, is_silent, devices }, losses))
+        let (is_silent, fencer) = (AtomicBool::new(false), Fencer::new(codec));
+        Ok((Self { settings, id, links, state, changed, is_silent, fencer }, losses))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -252,6 +246,7 @@ impl Node {
                         number = state.backend.ring(),
                         "cluster membership changed"
                     );
+                    state.fencing.install_view(&members);
                     state.absences.install(&before, &view.members);
                     state.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));
                     if was_evicted {

@@ -7,7 +7,6 @@
 mod agent;
 mod coordinator;
 mod executor;
-mod fencing;
 mod lock_manager;
 mod message;
 mod store;
@@ -15,5 +14,5 @@ mod unclean;
 
 pub use coordinator::Coordinator;
 pub use executor::{Executor, ExecutorError};
-pub use fencing::Devices;
 pub use lock_manager::with_lock_manager_flag;
+pub use message::CoordinatorMessage;

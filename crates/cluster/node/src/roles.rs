@@ -1,5 +1,6 @@
 //! Access control: the role that each request needs, and what is hidden from lower roles.
 
+use cluster_api::{fencing, membership};
 use cluster_cib::{Element, redact, unpack};
 use cluster_resources::admin::Reply;
 use control::{Access, Role};
@@ -11,7 +12,21 @@ pub fn membership(request: &cluster_api::membership::Request) -> Role {
         Status => Role::View,
         // A false confirmation would let two nodes write.
         Fenced(_) => Role::Admin,
+        Fencing(fencing::Request::History { .. } | fencing::Request::Devices { target: None }) => Role::View,
+        Fencing(fencing::Request::CleanUp { .. }) => Role::Operate,
+        // These run fence agents.
+        Fencing(_) => Role::Admin,
     }
+}
+
+/// Removes the output of fence agents from a reply on the membership socket, unless the client has the admin role.
+pub fn without_agent_output(mut reply: membership::Reply, role: Role) -> membership::Reply {
+    if let (membership::Reply::Fencing(fencing::Reply::History(events)), true) =
+        (&mut reply, role < Role::Admin)
+    {
+        events.iter_mut().for_each(|event| event.reason.clear());
+    }
+    reply
 }
 
 /// The access role that a client needs for a request on the DLM administration socket, `locks.sock`.

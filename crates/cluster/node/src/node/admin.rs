@@ -12,6 +12,7 @@ impl Node {
     pub fn handle_request(&self, request: Request) -> Reply {
         match request {
             Request::Status => Reply::Status(self.status(&self.state())),
+            Request::Fencing(request) => Reply::Fencing(self.handle_fencing_request(request)),
             Request::Fenced(node) => {
                 self.confirm_off(node).map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
             }

@@ -120,7 +120,7 @@ impl Node {
             group.ping()?;
             self.handle_corosync_event(CorosyncEvent::Quorate(ring_state.is_quorate()));
             self.flush_outbox(&group)?;
-            if waits_since.take_if(|since| since.elapsed() >= self.state().startup_timeout).is_some() {
+            if waits_since.take_if(|since| since.elapsed() >= self.state().options.dc_deadtime).is_some() {
                 self.fence_unseen_nodes();
             }
         }
@@ -144,7 +144,7 @@ impl Node {
     /// After the start-up timeout, fences the nodes outside the cluster that were lost or whose departure no
     /// member saw. With `startup-fencing=false`, the latter count as fenced instead.
     fn fence_unseen_nodes(&self) {
-        let is_trusting: bool = self.state().trusts_unseen_nodes;
+        let is_trusting: bool = !self.state().options.fences_unseen_nodes;
         for (node, state) in self.membership().absence_states {
             if state.is_unseen() && is_trusting {
                 self.mark_fenced(Member { node, incarnation: UNKNOWN_INCARNATION });

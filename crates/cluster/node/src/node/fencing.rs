@@ -1,32 +1,59 @@
-//! Fencing of lost nodes, and the administrator's confirmation that a node is powered off.
+//! Fencing: of lost nodes, of members on request, and the administrator's confirmation that a node is powered off.
+//!
+//! *Invariant:* a node counts as fenced only after all devices of one method have succeeded, in an attempt that began
+//! when the fenced incarnation already existed, or after the administrator has confirmed it.
+
+mod attempt;
+mod devices;
+mod history;
+mod lost;
+mod operation;
+mod peers;
+mod requests;
+mod runner;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::PoisonError;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_api::fencing::{Action, Event, EventState, Order};
 use cluster_conf::Methods;
-use cluster_format::{Member, NodeId};
-use cluster_resources::Configuration;
+use cluster_format::{Member, NodeId, ViewId};
+use cluster_model::Configuration;
+use serde::{Deserialize, Serialize};
 
 use super::absences::UNKNOWN_INCARNATION;
-use super::{AbsenceStates, Node, State};
+use super::{AbsenceStates, Node};
 use crate::clock::now;
-use crate::membership::{MembershipBackend, is_lease_valid};
-use crate::resources::Devices;
-use cluster_agents::fence::{self, FenceError};
+use crate::membership::MembershipBackend;
+use crate::wire::Codec;
+use history::History;
+use peers::{PeerReply, PeerRequest};
+use runner::Runner;
 
-/// The pause between attempts to fence a node.
-const FENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a node that must fence another, but is not allowed to yet, checks again whether it may.
+pub use devices::Devices;
+pub use peers::FencerMessage;
+
+/// How often a waiting fencer checks whether the membership has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// After start-up, a node that stays unseen for this long is fenced, as in Pacemaker (`dc-deadtime`,
-/// `startup-fencing`).
-pub const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The history's name for the cluster itself, when it asks for fencing.
+const CLUSTER_CLIENT: &str = "lockstep-cluster";
+
+/// Why a node was not fenced or unfenced. Members send it to each other.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
+pub enum FencingError {
+    #[error(
+        "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf"
+    )]
+    NoDevice,
+    #[error("`{0}` is not a node of this cluster")]
+    UnknownNode(String),
+    #[error("on {member}: {why}")]
+    Failed { member: String, why: String },
+    #[error("cancelled, because the node is back or fenced, or quorum is lost")]
+    Cancelled,
+}
 
 /// Why `lockstep cluster confirm-off` was refused.
 #[derive(Debug, thiserror::Error)]
@@ -37,68 +64,115 @@ pub(super) enum ConfirmError {
     NeverSeen(NodeId),
 }
 
+/// The parts of fencing that need not change together with the membership.
+pub(super) struct Fencer {
+    codec: Arc<Codec>,
+    /// The fence devices from the CIB, as opposed to those in cluster.conf.
+    devices: Mutex<Arc<Devices>>,
+    runner: Arc<Runner>,
+}
+
+/// The parts of fencing that the node's lock protects.
+#[derive(Default)]
+pub(super) struct FencingState {
+    history: History,
+    /// The view in which the other members' histories were last collected.
+    collected_in: ViewId,
+    /// The target of each attempt that this node directs now.
+    directed: Vec<NodeId>,
+    /// When each member was fenced that has not dropped out of the view yet.
+    dying: BTreeMap<Member, units::Instant>,
+    /// By node name, the total priority of the resources that it last ran.
+    priorities: BTreeMap<String, i64>,
+}
+
+impl Fencer {
+    pub(super) fn new(codec: Arc<Codec>) -> Self {
+        Self { codec, devices: Mutex::default(), runner: Arc::default() }
+    }
+}
+
+impl FencingState {
+    pub(super) fn install_view(&mut self, members: &[String]) {
+        self.history.abandon(|origin| members.iter().any(|member| member == origin));
+    }
+}
+
 impl Node {
-    /// Fences each lost member in a thread of its own, until `run` has returned.
-    pub fn fence_lost(&self, losses: Receiver<Member>, shutdown: &AtomicBool) {
-        std::thread::scope(|scope| {
-            for member in losses {
-                scope.spawn(move || {
-                    self.fence(member, shutdown);
-                    self.state().unfenced.remove(&member.node);
-                });
+    /// Applies the fence devices, and the cluster properties that affect fencing.
+    pub fn configure(&self, configuration: &Configuration) {
+        self.state().options = configuration.options.clone();
+        let devices: Arc<Devices> = Arc::new(Devices::of(configuration));
+        let mut current = self.fencer.devices.lock().unwrap_or_else(PoisonError::into_inner);
+        let before: Arc<Devices> = std::mem::replace(&mut current, Arc::clone(&devices));
+        let (own, timeout): (&str, Duration) = (self.own_name(), configuration.options.fence_timeout);
+        for device in devices.usable_by(own).filter(|device| before.get(device.id(), own) != Some(device)) {
+            let (runner, device) = (Arc::clone(&self.fencer.runner), device.clone());
+            std::thread::spawn(move || runner.prepare(&device, timeout));
+        }
+    }
+
+    /// Sets the total priority of the resources on each named node, for `priority-fencing-delay`. Other nodes keep
+    /// their last value.
+    pub fn set_priorities(&self, priorities: BTreeMap<String, i64>) {
+        self.state().fencing.priorities.extend(priorities);
+    }
+
+    /// Has a node fenced (`reboot`, `off`) or unfenced (`on`) after `delay`, and blocks until that has ended. This needs
+    /// no quorum.
+    ///
+    /// # Errors
+    /// The last failure, or that no device is configured.
+    pub fn fence_member(&self, name: &str, action: &str, delay: Duration) -> Result<(), FencingError> {
+        if !self.can_fence(name) {
+            return Err(FencingError::NoDevice);
+        }
+        self.carry_out(&self.order(name, action, delay))
+    }
+
+    /// Has this node fenced, for `no-quorum-policy=suicide`.
+    ///
+    /// # Errors
+    /// The last failure, or that no device is configured.
+    pub fn fence_self(&self) -> Result<(), FencingError> {
+        let action: &str = self.state().options.fence_action;
+        self.fence_member(self.own_name(), action, Duration::ZERO)
+    }
+
+    /// Runs `on` for this node on all devices that provide unfencing, if there are any.
+    ///
+    /// # Errors
+    /// If one of them fails.
+    pub fn unfence_self(&self) -> Result<(), FencingError> {
+        if self.devices().unfencing(self.own_name()).is_empty() {
+            return Ok(());
+        }
+        self.direct(&self.order(self.own_name(), "on", Duration::ZERO))
+    }
+
+    fn order(&self, target: &str, action: &str, delay: Duration) -> Order {
+        let named: Option<Action> = [Action::Off, Action::On].into_iter().find(|own| own.name() == action);
+        Order {
+            target: target.to_owned(),
+            action: named.unwrap_or(Action::Reboot),
+            delay_ms: Some(delay.as_millis().try_into().unwrap_or(u64::MAX)),
+            timeout_ms: None,
+            client: CLUSTER_CLIENT.to_owned(),
+        }
+    }
+
+    /// A node cannot see its own fencing through, so it asks another member to direct that.
+    fn carry_out(&self, order: &Order) -> Result<(), FencingError> {
+        let is_suicide: bool =
+            order.action != Action::On && order.target.eq_ignore_ascii_case(self.own_name());
+        for peer in self.members().into_iter().filter(|peer| is_suicide && peer.node != self.id) {
+            if let Some(PeerReply::Directed(result)) =
+                self.receive(self.send(peer, PeerRequest::Direct(order.clone())))
+            {
+                return result;
             }
-        });
-    }
-
-    /// Fences `member`, retrying until it is fenced or has rejoined. Retries can succeed because a fence
-    /// device may be added or repaired, and maintenance mode may end.
-    fn fence(&self, member: Member, shutdown: &AtomicBool) {
-        let name = self.name(member);
-        if !self.can_fence(&name) && self.state().backend.waits_for_fencing() {
-            tracing::warn!(
-                node = name,
-                "node lost and no fence device is configured; writes are blocked until it rejoins, or until you power it off and run `lockstep cluster confirm-off`"
-            );
         }
-        // Two nodes that fence each other at once would both die, so the one with the higher id waits.
-        let mut yields: bool =
-            self.settings.config().is_pair() && self.id > member.node && !self.devices().has_delays();
-        while !shutdown.load(Relaxed) && self.keeps_fencing(member) {
-            if !self.can_fence(&name) || self.state().postpones_fencing() {
-                std::thread::sleep(FENCE_INTERVAL);
-            } else if std::mem::take(&mut yields) {
-                std::thread::sleep(self.settings.token * 2);
-            } else if !self.state().may_fence() {
-                std::thread::sleep(POLL_INTERVAL);
-            } else if let Err(why) = self.run_fence_methods(&name) {
-                tracing::error!(
-                    node = name,
-                    why = why.to_string(),
-                    "fencing failed and will be retried; repair the fence device, or power the node off and run `lockstep cluster confirm-off`"
-                );
-                self.state().unfenced.insert(member.node);
-                std::thread::sleep(FENCE_INTERVAL);
-            } else {
-                tracing::info!(node = name, "fenced");
-                self.mark_fenced(member);
-            }
-        }
-    }
-
-    /// Whether `member` still needs fencing. If not, its fencing thread is deregistered under the same lock,
-    /// so that a later loss of this incarnation starts a new thread.
-    fn keeps_fencing(&self, member: Member) -> bool {
-        let mut state = self.state();
-        let may_be_active: bool = state.absences.may_be_active(member);
-        if !may_be_active {
-            state.to_fence.remove(&member);
-        }
-        may_be_active
-    }
-
-    /// Starts fencing a node outside the cluster, unless that is already in progress.
-    pub fn start_fencing(&self, node: NodeId) {
-        self.state().start_fencing(node);
+        self.direct(order)
     }
 
     /// Records that this incarnation of a node is fenced, and informs the membership backend.
@@ -108,6 +182,10 @@ impl Node {
         state.absences.mark_fenced(member);
         drop(state);
         self.drive(|backend, now, out| {
+            // The node may have rejoined meanwhile. The mark would then excuse its next loss.
+            if backend.view().members.iter().any(|own| own.node == member.node) {
+                return;
+            }
             // Built-in membership would broadcast the unknown incarnation, and it would replace a known one
             // on other nodes.
             if member.incarnation != UNKNOWN_INCARNATION || matches!(backend, MembershipBackend::Corosync(_))
@@ -135,15 +213,9 @@ impl Node {
         drop(state);
         self.mark_fenced(absent);
         last_seen.into_iter().for_each(|member| self.mark_fenced(member));
+        let event: Event = self.new_event(&self.name(absent), Action::Off, "an administrator's confirmation");
+        self.publish(Event { state: EventState::Succeeded, ..event }, None);
         Ok(())
-    }
-
-    /// Applies the cluster properties that affect fencing.
-    pub fn set_properties(&self, configuration: &Configuration) {
-        let mut state = self.state();
-        state.is_in_maintenance = configuration.is_in_maintenance;
-        state.trusts_unseen_nodes = configuration.trusts_unseen_nodes;
-        state.startup_timeout = configuration.startup_timeout.unwrap_or(STARTUP_TIMEOUT);
     }
 
     /// Merges in the cluster coordinator's knowledge. `states` tells, for each configured node that is not a
@@ -172,13 +244,8 @@ impl Node {
         self.has_methods(name) || self.devices().can_fence(name)
     }
 
-    /// Replaces the fence devices that come from the CIB.
-    pub fn set_fence_devices(&self, devices: Devices) {
-        *self.devices.lock().unwrap_or_else(PoisonError::into_inner) = devices;
-    }
-
-    fn devices(&self) -> Devices {
-        self.devices.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn devices(&self) -> Arc<Devices> {
+        Arc::clone(&self.fencer.devices.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn methods(&self, name: &str) -> Methods {
@@ -188,53 +255,5 @@ impl Node {
         methods.retain(|method| method.iter().all(|device| device.agent != "fence_pcmk"));
         methods.retain(|method| !method.is_empty());
         methods
-    }
-
-    /// Fences the named node, trying cluster.conf's methods and then the CIB's devices until one succeeds.
-    ///
-    /// # Errors
-    /// The last failure, or that no device is configured.
-    pub fn run_fence_methods(&self, name: &str) -> Result<(), FenceError> {
-        let mut why: FenceError = FenceError::NoDevice;
-        for method in self.methods(name) {
-            match method.iter().try_for_each(|device| {
-                fence::execute(device.agent.as_ref(), Some(name), &device.options, Duration::from_secs(120))
-                    .map(drop)
-            }) {
-                Ok(()) => {
-                    self.report_fenced(name);
-                    return Ok(());
-                }
-                Err(failed) => why = failed,
-            }
-        }
-        let devices: Devices = self.devices();
-        if !devices.can_fence(name) {
-            return Err(why);
-        }
-        devices.fence(name).inspect(|()| self.report_fenced(name))
-    }
-}
-
-impl State {
-    /// Hands a node outside the cluster to the fencing thread, unless it is already being fenced.
-    pub(super) fn start_fencing(&mut self, node: NodeId) {
-        if let Some(member) = self.absences.incarnation(node).filter(|member| self.to_fence.insert(*member)) {
-            let _ = self.lost.as_ref().map(|lost| lost.send(member));
-        }
-    }
-
-    /// Whether this node may fence others. The membership backend's own check counts only the members' votes,
-    /// so a valid write lease is accepted too: it proves quorum with the witness's vote.
-    pub(super) fn may_fence(&self) -> bool {
-        self.backend.may_fence() || is_lease_valid(self.backend.view(), now(), &self.write_lease)
-    }
-
-    /// Whether fencing must wait. In maintenance mode, a node is fenced only if DRBD or the DLM on this node
-    /// is blocked until then.
-    fn postpones_fencing(&self) -> bool {
-        let drbd_socket: PathBuf = control::run_directory().join(drbd_api::admin::SOCKET);
-        let uses_write_lease = || drbd_socket.exists() || cluster_conf::dlm_client_socket().exists();
-        self.is_in_maintenance && !(self.backend.waits_for_fencing() && uses_write_lease())
     }
 }

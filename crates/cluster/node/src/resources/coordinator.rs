@@ -312,7 +312,7 @@ impl Term<'_> {
     fn fence(&self, name: &str) {
         let (node, name) = (Arc::clone(&self.coordinator.node), name.to_owned());
         std::thread::spawn(move || {
-            if let Err(why) = node.run_fence_methods(&name) {
+            if let Err(why) = node.fence_member(&name, "reboot", Duration::ZERO) {
                 tracing::error!(
                     node = name,
                     why = why.to_string(),

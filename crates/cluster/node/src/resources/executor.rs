@@ -21,7 +21,6 @@ use cluster_resources::{
 };
 
 use super::agent::{self, Notification};
-use super::fencing::Devices;
 use super::message::{Absent, CoordinatorMessage, ExecutorMessage, WireViewId, wire_view_id};
 use super::store::{CIB, CibError, Store, StoreError};
 use crate::channel::{self, ChannelHalf};
@@ -184,7 +183,11 @@ impl Executor {
 
     fn serve(self: &Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
         let (to, mut from) = channel::accept(stream, &self.codec)?;
-        let CoordinatorMessage::Hello(view) = from.receive()? else { return Ok(()) };
+        let view: WireViewId = match from.receive()? {
+            CoordinatorMessage::Hello(view) => view,
+            CoordinatorMessage::Fencer(message) => return self.node.serve_fencer(message, to),
+            _ => return Ok(()),
+        };
         from.clear_read_timeout()?;
         let mut membership = self.node.membership();
         if wire_view_id(membership.view) != view {
@@ -260,7 +263,7 @@ impl Executor {
             return false;
         }
         match message {
-            CoordinatorMessage::Hello(_) => return false,
+            CoordinatorMessage::Hello(_) | CoordinatorMessage::Fencer(_) => return false,
             CoordinatorMessage::StoreCib(cib) => {
                 if let Err(why) = self.store_cib(&mut state, cib) {
                     // The new CIB is not acknowledged, so the coordinator does not rely on it.
@@ -523,8 +526,7 @@ impl Executor {
 fn apply(cib: &Element, node: &Node) -> Configuration {
     let UnpackedCib { configuration, findings, .. } = unpack(cib);
     let configuration: Configuration = configuration.on_node(node.own_name());
-    node.set_fence_devices(Devices::of(&configuration));
-    node.set_properties(&configuration);
+    node.configure(&cluster_cib::read(cib, &jiff::Zoned::now()).configuration);
     node.set_findings(findings);
     configuration
 }

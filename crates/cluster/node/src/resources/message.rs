@@ -55,6 +55,8 @@ pub enum CoordinatorMessage {
     Lockspaces(LockspaceUpdate),
     /// Only for members whose reports have `absence_states`.
     Absent(Absent),
+    /// In place of `Hello`: the caller is another member's fencer.
+    Fencer(crate::node::FencerMessage),
 }
 
 /// What every member has to know of absent nodes, in case it is the next coordinator.

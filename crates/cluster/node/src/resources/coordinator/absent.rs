@@ -7,7 +7,7 @@ use cluster_format::NodeId;
 use cluster_resources::{Configuration, Report};
 
 use super::Term;
-use crate::node::{AbsenceState, AbsenceStates, STARTUP_TIMEOUT};
+use crate::node::{AbsenceState, AbsenceStates};
 use crate::resources::message::{Absent, CoordinatorMessage};
 use crate::resources::unclean::{Accounted, Holds, Situation, left_running};
 
@@ -62,7 +62,9 @@ impl Term<'_> {
         // Before that, a member may not yet know that the others went on without it, and that its knowledge is stale.
         if may_act {
             let has_waited: bool = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
-                >= configuration.startup_timeout.unwrap_or(STARTUP_TIMEOUT);
+                >= configuration
+                    .startup_timeout
+                    .unwrap_or(cluster_model::ClusterOptions::default().dc_deadtime);
             let due = holds.unclean().iter().filter(|node| has_waited || !states[node].is_unseen());
             due.for_each(|node| self.coordinator.node.start_fencing(*node));
             let running = |(name, report): (&String, &Report)| {

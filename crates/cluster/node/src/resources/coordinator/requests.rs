@@ -5,10 +5,8 @@ use cluster_resources::admin::{Adjustment, Reply, Request, Status};
 use jiff::Zoned;
 
 use super::{PendingChange, Term, version};
-use crate::node::{AbsenceState, Node};
-use crate::resources::fencing::Devices;
+use crate::node::{AbsenceState, Devices, FencingError, Node};
 use crate::resources::message::CoordinatorMessage;
-use cluster_agents::fence::FenceError;
 
 /// Why a change of the CIB was refused.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +69,7 @@ impl Term<'_> {
                     return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
                 }
                 if !self.coordinator.node.can_fence(&node) {
-                    return Some(Reply::Refused(format!("`{node}`: {}", FenceError::NoDevice)));
+                    return Some(Reply::Refused(format!("`{node}`: {}", FencingError::NoDevice)));
                 }
                 self.fence(&node);
                 Some(Reply::Done)
@@ -133,7 +131,7 @@ impl Term<'_> {
     /// Several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
     fn risks_data(&self, cib: &Element) -> bool {
         let unpacked: UnpackedCib = unpack(cib);
-        let devices: Devices = Devices::of(&unpacked.configuration);
+        let devices: Devices = Devices::of(&cluster_cib::read(cib, &Zoned::now()).configuration);
         let node: &Node = &self.coordinator.node;
         let can_fence = node.names().all(|(_, name)| node.has_methods(name) || devices.can_fence(name));
         unpacked.needs_fencing && !can_fence && !unpacked.accepts_data_loss

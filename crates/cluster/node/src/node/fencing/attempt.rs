@@ -1,0 +1,214 @@
+//! Directs an attempt to fence a node, and makes its result known to all members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_agents::fence;
+use cluster_api::fencing::{Action, Event, EventState, Order};
+use cluster_format::Member;
+
+use super::operation::{Means, Members, Operation, Step, StepResult};
+use super::peers::{PeerReply, PeerRequest, PendingReply};
+use super::{Devices, FencingError};
+use crate::clock::now;
+use crate::node::Node;
+use crate::node::absences::UNKNOWN_INCARNATION;
+
+/// The limit for an agent in cluster.conf.
+const METHOD_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The attempts for one order.
+pub struct Attempts<'a> {
+    node: &'a Node,
+    order: &'a Order,
+    /// Waits, and returns whether the order still stands.
+    proceeds_after: &'a dyn Fn(Duration) -> bool,
+    /// The history keeps the first attempt and the latest one.
+    event_ids: [u64; 2],
+    count: usize,
+}
+
+impl<'a> Attempts<'a> {
+    pub fn new(node: &'a Node, order: &'a Order, proceeds_after: &'a dyn Fn(Duration) -> bool) -> Self {
+        let event_ids: [u64; 2] = [(); 2].map(|()| crate::node::new_incarnation());
+        Self { node, order, proceeds_after, event_ids, count: 0 }
+    }
+
+    /// Makes one attempt. Its success ends the incarnation `victim`, which must have been the target's latest
+    /// one before this call.
+    pub fn make(&mut self, devices: &Devices, victim: Member) -> Result<(), FencingError> {
+        let (node, order): (&Node, &Order) = (self.node, self.order);
+        let mut event: Event = Event {
+            id: self.event_ids[self.count.min(1)],
+            revision: 2 * self.count as u64,
+            ..node.new_event(&order.target, order.action, &order.client)
+        };
+        let timeout: Duration = {
+            let mut state = node.state();
+            state.fencing.directed.push(victim.node);
+            order.timeout_ms.map_or(state.options.fence_timeout, Duration::from_millis)
+        };
+        node.publish(event.clone(), None);
+        let operation: Operation<'_> = Operation {
+            members: self,
+            devices,
+            method_count: node.methods(&order.target).len(),
+            target: &order.target,
+            target_id: Some(victim.node),
+            action: order.action,
+            timeout,
+            has_delays: order.delay_ms.is_some(),
+            attempt: self.count,
+        };
+        let result: Result<String, FencingError> = operation.run();
+        self.count += 1;
+        event.revision += 1;
+        event.changed_us = jiff::Timestamp::now().as_microsecond();
+        (event.state, event.delegate, event.reason) = match &result {
+            Ok(member) => (EventState::Succeeded, Some(member.clone()), String::new()),
+            Err(FencingError::Failed { member, why }) => {
+                (EventState::Failed, Some(member.clone()), why.clone())
+            }
+            Err(why) => (EventState::Failed, None, why.to_string()),
+        };
+        let is_fenced: bool = result.is_ok() && order.action != Action::On;
+        let told: Vec<PendingReply> = node.publish(event, is_fenced.then_some(victim));
+        if is_fenced {
+            node.report_fenced(&order.target);
+            // A member that has not heard the result would take over as soon as this node gives up its claim.
+            told.into_iter()
+                .filter(|reply| !reply.is_from(victim.node))
+                .for_each(|reply| drop(node.receive(reply)));
+        }
+        let directed = &mut node.state().fencing.directed;
+        directed.iter().position(|own| *own == victim.node).map(|at| directed.swap_remove(at));
+        result.map(drop)
+    }
+}
+
+impl Members for Attempts<'_> {
+    fn names(&self) -> Vec<String> {
+        let mut members: Vec<Member> = self.node.members();
+        members.sort_by_key(|member| member.node != self.node.id);
+        members.into_iter().map(|member| self.node.name(member)).collect()
+    }
+
+    fn execute(&self, name: &str, step: &Step) -> StepResult {
+        let node: &Node = self.node;
+        match node.members().into_iter().find(|member| node.name(*member) == name) {
+            Some(member) if member.node == node.id => node.execute_here(step),
+            Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
+                Some(PeerReply::Executed(result)) => result,
+                _ => StepResult::Declined,
+            },
+            None => StepResult::Declined,
+        }
+    }
+
+    fn proceeds_after(&self, delay: Duration) -> bool {
+        (self.proceeds_after)(delay)
+    }
+}
+
+impl Node {
+    /// Carries out an order from this node. Each member that may use the devices gets one attempt.
+    pub(super) fn direct(&self, order: &Order) -> Result<(), FencingError> {
+        let victim: Member = self.latest_incarnation(&order.target)?;
+        let order: Order = Order { target: self.name(victim), ..order.clone() };
+        let sleep = |delay: Duration| {
+            std::thread::sleep(delay);
+            true
+        };
+        sleep(Duration::from_millis(order.delay_ms.unwrap_or_default()));
+        let (mut attempts, devices): (Attempts<'_>, Arc<Devices>) =
+            (Attempts::new(self, &order, &sleep), self.devices());
+        let mut result: Result<(), FencingError> = attempts.make(&devices, victim);
+        for _ in 1..self.members().iter().filter(|member| member.node != victim.node).count() {
+            if matches!(result, Err(FencingError::Failed { .. })) {
+                result = attempts.make(&devices, victim);
+            }
+        }
+        result
+    }
+
+    fn latest_incarnation(&self, name: &str) -> Result<Member, FencingError> {
+        let state = self.state();
+        let id: Option<u32> = self.names().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(id, _)| id);
+        let member = |id: u32| state.backend.view().members.iter().copied().find(|member| member.node == id);
+        id.and_then(|id| member(id).or(state.absences.incarnation(id)))
+            .ok_or_else(|| FencingError::UnknownNode(name.to_owned()))
+    }
+
+    pub(super) fn execute_here(&self, step: &Step) -> StepResult {
+        match &step.means {
+            Means::Device(id) => match self.devices().get(id, self.own_name()) {
+                Some(device) => self.fencer.runner.run(device, step),
+                None => StepResult::Declined,
+            },
+            Means::Method(index) => {
+                self.methods(&step.target).get(*index).map_or(StepResult::Declined, |method| {
+                    let run = |device: &cluster_conf::FenceDevice| {
+                        fence::execute(
+                            device.agent.as_ref(),
+                            Some(&step.target),
+                            &device.options,
+                            METHOD_TIMEOUT,
+                        )
+                    };
+                    method.iter().try_for_each(|device| run(device).map(drop)).into()
+                })
+            }
+        }
+    }
+
+    /// A pending event.
+    pub(super) fn new_event(&self, target: &str, action: Action, client: &str) -> Event {
+        Event {
+            id: crate::node::new_incarnation(),
+            revision: 0,
+            target: target.to_owned(),
+            action,
+            origin: self.own_name().to_owned(),
+            client: client.to_owned(),
+            delegate: None,
+            state: EventState::Pending,
+            changed_us: jiff::Timestamp::now().as_microsecond(),
+            reason: String::new(),
+        }
+    }
+
+    pub(super) fn publish(&self, event: Event, fenced: Option<Member>) -> Vec<PendingReply> {
+        self.take_event(event.clone(), fenced);
+        // Without an incarnation, a member could not tell which absence the event has ended. It learns that from
+        // the coordinator.
+        let known: Option<Member> = fenced.filter(|member| member.incarnation != UNKNOWN_INCARNATION);
+        self.broadcast(&PeerRequest::Record {
+            event,
+            fenced: known.map(|member| (member.node, member.incarnation)),
+        })
+    }
+
+    /// Records an event of any member. `fenced` is the incarnation that it has ended.
+    pub(super) fn take_event(&self, event: Event, fenced: Option<Member>) {
+        let mut state = self.state();
+        let id: Option<u32> = self.names().find(|(_, name)| *name == event.target).map(|(id, _)| id);
+        if event.action == Action::On {
+            state.fencing.dying.retain(|member, _| Some(member.node) != id);
+        } else if event.state == EventState::Failed {
+            let lost: Option<u32> =
+                state.to_fence.iter().map(|member| member.node).find(|node| Some(*node) == id);
+            state.unfenced.extend(lost);
+        }
+        let (target, delegate) = (event.target.clone(), event.delegate.clone());
+        state.fencing.history.merge(event);
+        let Some(victim) = fenced else { return };
+        tracing::info!(node = target, by = delegate, "fenced");
+        if state.absences.incarnation(victim.node) == Some(victim) {
+            drop(state);
+            self.mark_fenced(victim);
+        } else if state.backend.view().members.contains(&victim) {
+            state.fencing.dying.retain(|member, _| member.node != victim.node);
+            state.fencing.dying.insert(victim, now());
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The fence devices and fencing levels of a CIB, and which nodes may use each device.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use cluster_agents::fence::{self, Device, HostCheck};
+use cluster_model::{
+    Attributes, Configuration, FenceLevel, FenceTarget, LocationScore, Primitive, Rule, Score, TargetRole,
+    ValueSource, evaluate,
+};
+
+/// *Invariant:* disabled devices, and those with an unsupported or doubtful setting, are left out. A level that
+/// names one of them is never tried.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Devices {
+    /// In the order of the CIB.
+    entries: Vec<Entry>,
+    levels: Vec<FenceLevel>,
+    /// The permanent attributes of the CIB's nodes, by name in lower case.
+    nodes: BTreeMap<String, Attributes>,
+    /// `stonith-enabled`.
+    is_enabled: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct Entry {
+    id: String,
+    provides_unfencing: bool,
+    /// The device as each node of the CIB that may use it sees it. The empty name stands for all other nodes.
+    users: BTreeMap<String, Device>,
+}
+
+impl Devices {
+    pub fn of(configuration: &Configuration) -> Self {
+        Self::with_programs(configuration, |primitive| {
+            let name: &str = &primitive.agent.name;
+            // Another node may have the agent, or it may be installed later.
+            let is_agent: bool = name.starts_with("fence_") && !name.contains('/');
+            is_agent.then(|| fence::program(&primitive.agent).unwrap_or_else(|| name.into()))
+        })
+    }
+
+    pub(super) fn with_programs(
+        configuration: &Configuration,
+        program: impl Fn(&Primitive) -> Option<PathBuf>,
+    ) -> Self {
+        let names = configuration.nodes.iter().map(|node| node.name.as_str()).chain([""]);
+        let attributes = |name: &str| configuration.node_attributes(name, &Attributes::new(), false);
+        let nodes: BTreeMap<String, Attributes> =
+            names.map(|name| (name.to_ascii_lowercase(), attributes(name))).collect();
+        let is_usable = |primitive: &&Primitive| {
+            primitive.is_fence_device()
+                && !primitive.options.is_doubtful
+                && primitive.options.target_role != TargetRole::Stopped
+        };
+        let entry = |primitive: &Primitive| {
+            let program: PathBuf = program(primitive)?;
+            let allowed = nodes.iter().filter(|(_, node)| is_allowed(configuration, primitive, node));
+            let users = allowed.filter_map(|(name, node)| {
+                let parameters: Attributes = evaluate(&primitive.parameters, node);
+                Some((name.clone(), Device::new(&primitive.id, &program, &parameters).ok()?))
+            });
+            let settings: [&Attributes; 2] = [&primitive.options.meta, &primitive.own_parameters];
+            Some(Entry {
+                id: primitive.id.clone(),
+                provides_unfencing: settings
+                    .iter()
+                    .any(|set| set.get("provides").is_some_and(|is| is == "unfencing")),
+                users: users.collect(),
+            })
+        };
+        Self {
+            entries: configuration.primitives().filter(is_usable).filter_map(entry).collect(),
+            levels: configuration.fence_levels.clone(),
+            is_enabled: configuration.options.is_fencing_enabled,
+            nodes,
+        }
+    }
+
+    /// Whether fencing is enabled, and a device or a complete level is configured for a node.
+    pub fn can_fence(&self, node: &str) -> bool {
+        self.is_enabled && !self.methods(node).is_empty()
+    }
+
+    /// Whether configured delays decide a fencing race.
+    pub(super) fn has_delays(&self) -> bool {
+        let mut devices = self.entries.iter().flat_map(|entry| entry.users.values());
+        devices.any(|device| self.nodes.keys().any(|node| !device.delay(node).1.is_zero()))
+    }
+
+    /// A device as `user` sees it, or `None` if that node may not use it.
+    pub(super) fn get(&self, id: &str, user: &str) -> Option<&Device> {
+        let user: String = user.to_ascii_lowercase();
+        let users: &BTreeMap<String, Device> = &self.entries.iter().find(|entry| entry.id == id)?.users;
+        users.get(if self.nodes.contains_key(&user) { user.as_str() } else { "" })
+    }
+
+    pub(super) fn usable_by<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a Device> {
+        self.entries.iter().filter_map(move |entry| self.get(&entry.id, user))
+    }
+
+    /// The ids of the devices whose configuration does not exclude `target`.
+    fn capable(&self, target: &str) -> impl Iterator<Item = &str> {
+        let target: String = target.to_ascii_lowercase();
+        // Nodes enter the CIB when they first join, so with fewer than two the list says too little.
+        let counts_others: bool = self.nodes.keys().filter(|name| !name.is_empty()).count() < 2;
+        let serves = move |(user, device): (&String, &Device)| {
+            (counts_others || !user.is_empty())
+                && !matches!(device.host_check(), HostCheck::StaticList(names) if !names.contains(&target))
+        };
+        self.entries
+            .iter()
+            .filter(move |entry| entry.users.iter().any(&serves))
+            .map(|entry| entry.id.as_str())
+    }
+
+    /// The ways to fence a node, in the order in which they are tried. One has worked when all its devices have.
+    pub(super) fn methods(&self, target: &str) -> Vec<Vec<&str>> {
+        let capable: Vec<&str> = self.capable(target).collect();
+        let Some(topology) = self.topology(target) else {
+            return capable.into_iter().map(|id| vec![id]).collect();
+        };
+        // Levels with the same target and index add up.
+        let mut levels: BTreeMap<u32, Vec<&str>> = BTreeMap::new();
+        for level in self.levels.iter().filter(|level| is_same(&level.target, topology)) {
+            levels.entry(level.index).or_default().extend(level.devices.iter().map(String::as_str));
+        }
+        levels
+            .into_values()
+            .filter(|ids| !ids.is_empty() && ids.iter().all(|id| capable.contains(id)))
+            .collect()
+    }
+
+    /// Only one topology applies to a node: the one for its name, or else the first that matches.
+    fn topology(&self, node: &str) -> Option<&FenceTarget> {
+        let attributes: Option<&Attributes> = self.nodes.get(&node.to_ascii_lowercase());
+        let matches = |target: &&FenceTarget| match target {
+            FenceTarget::Node(name) => name.eq_ignore_ascii_case(node),
+            FenceTarget::Pattern(pattern) => {
+                regex::Regex::new(pattern).is_ok_and(|regex| regex.is_match(node))
+            }
+            FenceTarget::Attribute { name, value } => {
+                attributes.and_then(|own| own.get(name)).is_some_and(|own| own.eq_ignore_ascii_case(value))
+            }
+        };
+        let matching = self.levels.iter().map(|level| &level.target).filter(matches);
+        matching.min_by_key(|target| !matches!(target, FenceTarget::Node(_)))
+    }
+
+    /// The devices that keep `target` from its storage until they have unfenced it. This may run their agents
+    /// for metadata.
+    pub(super) fn unfencing(&self, target: &str) -> Vec<&str> {
+        self.capable(target)
+            .filter(|id| self.has_on_flag(id, "automatic") || self.provides_unfencing(id))
+            .collect()
+    }
+
+    fn provides_unfencing(&self, id: &str) -> bool {
+        self.entries.iter().any(|entry| entry.id == id && entry.provides_unfencing)
+    }
+
+    /// Whether only the node itself can run the device's action `on`.
+    pub(super) fn is_on_target(&self, id: &str) -> bool {
+        self.has_on_flag(id, "on_target")
+    }
+
+    fn has_on_flag(&self, id: &str, flag: &str) -> bool {
+        let entry: Option<&Entry> = self.entries.iter().find(|entry| entry.id == id);
+        entry.and_then(|entry| entry.users.values().next()).is_some_and(|device| device.has_on_flag(flag))
+    }
+}
+
+fn is_same(one: &FenceTarget, other: &FenceTarget) -> bool {
+    match (one, other) {
+        (FenceTarget::Node(one), FenceTarget::Node(other)) => one.eq_ignore_ascii_case(other),
+        _ => one == other,
+    }
+}
+
+/// Whether the location constraints let a node with these attributes use a device.
+fn is_allowed(configuration: &Configuration, device: &Primitive, node: &Attributes) -> bool {
+    let setting = |source: ValueSource, name: &str| match source {
+        ValueSource::Meta => device.options.meta.get(name).cloned(),
+        _ => device.own_parameters.get(name).cloned(),
+    };
+    let holds = |rule: &Rule| rule.matches(node, &setting);
+    let score = |score: &LocationScore| match score {
+        LocationScore::Node { node: name, score } => {
+            node.get("#uname").is_some_and(|own| own.eq_ignore_ascii_case(name)).then_some(*score)
+        }
+        LocationScore::Rule { rule, score, .. } => holds(rule).then_some(*score),
+        LocationScore::Attribute { rule, attribute, .. } => holds(rule).then(|| {
+            node.get(attribute).and_then(|text| Score::parse(text)).unwrap_or(Score::MINUS_INFINITY)
+        }),
+    };
+    let is_about_it = |id: &str| configuration.primitives_of(id).iter().any(|own| own.id == device.id);
+    let locations = configuration.locations.iter().filter(|location| is_about_it(&location.resource));
+    let total: Option<Score> =
+        locations.filter_map(|location| score(&location.score)).reduce(|sum, one| sum + one);
+    total.map_or(configuration.options.is_symmetric, |total| total >= Score::ZERO)
+}

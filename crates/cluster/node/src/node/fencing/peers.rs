@@ -1,0 +1,139 @@
+//! What the fencers of a view say to each other. Each message has a TCP connection of its own.
+//!
+//! A node of release 0.1.0 closes the connection without an answer. It fences lost nodes by itself.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+
+use cluster_api::fencing::{Event, Order};
+use cluster_format::{Member, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::operation::{Step, StepResult};
+use super::{FencingError, POLL_INTERVAL};
+use crate::channel::ChannelHalf;
+use crate::node::Node;
+use crate::resources::CoordinatorMessage;
+use crate::wire::Codec;
+
+/// The first and only message on a connection between fencers.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct FencerMessage {
+    /// The sender's node id and incarnation. Only members of the receiver's view are answered.
+    from: (NodeId, u64),
+    request: PeerRequest,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub enum PeerRequest {
+    /// Asks whether the receiver takes care of a lost node.
+    Claim(NodeId),
+    Execute(Step),
+    /// Asks the receiver to direct the fencing of the sender.
+    Direct(Order),
+    /// `fenced` is the node id and the incarnation that the event has ended.
+    Record {
+        event: Event,
+        fenced: Option<(NodeId, u64)>,
+    },
+    History,
+    CleanUp(Option<String>),
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum PeerReply {
+    Claim(Claim),
+    Executed(StepResult),
+    Directed(Result<(), FencingError>),
+    History(Vec<Event>),
+    Done,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum Claim {
+    /// It cannot fence the node now.
+    Unable,
+    /// It will fence the node unless a member with a lower id does.
+    Willing,
+    /// It directs an attempt now.
+    Active,
+}
+
+/// An answer that may still arrive.
+pub struct PendingReply(Member, Receiver<PeerReply>);
+
+impl PendingReply {
+    pub fn is_from(&self, node: NodeId) -> bool {
+        self.0.node == node
+    }
+}
+
+fn exchange(addresses: &[SocketAddr], codec: &Arc<Codec>, message: FencerMessage) -> Option<PeerReply> {
+    let (mut to, mut from) =
+        addresses.iter().find_map(|address| crate::channel::connect(*address, codec).ok())?;
+    if matches!(message.request, PeerRequest::Execute(_) | PeerRequest::Direct(_)) {
+        // The agents' timeouts and TCP's keepalive limit the wait.
+        from.clear_read_timeout().ok()?;
+    }
+    to.send(&CoordinatorMessage::Fencer(message)).ok()?;
+    from.receive().ok()
+}
+
+impl Node {
+    pub(super) fn members(&self) -> Vec<Member> {
+        self.state().backend.view().members.clone()
+    }
+
+    /// Does not wait for the peer.
+    pub(super) fn send(&self, peer: Member, request: PeerRequest) -> PendingReply {
+        let own: Member =
+            self.members().into_iter().find(|member| member.node == self.id).unwrap_or_default();
+        let message: FencerMessage = FencerMessage { from: (own.node, own.incarnation), request };
+        let (addresses, codec) = (self.links.addresses_of(peer.node), Arc::clone(&self.fencer.codec));
+        let (answer, answered) = channel();
+        std::thread::spawn(move || exchange(&addresses, &codec, message).map(|reply| answer.send(reply)));
+        PendingReply(peer, answered)
+    }
+
+    /// `None` if the peer does not answer, or leaves the view first.
+    pub(super) fn receive(&self, PendingReply(peer, answered): PendingReply) -> Option<PeerReply> {
+        loop {
+            match answered.recv_timeout(POLL_INTERVAL) {
+                Err(RecvTimeoutError::Timeout) if self.members().contains(&peer) => {}
+                result => return result.ok(),
+            }
+        }
+    }
+
+    pub(super) fn broadcast(&self, request: &PeerRequest) -> Vec<PendingReply> {
+        let peers = self.members().into_iter().filter(|member| member.node != self.id);
+        peers.map(|peer| self.send(peer, request.clone())).collect()
+    }
+
+    /// Answers another member's fencer.
+    ///
+    /// # Errors
+    /// If the answer cannot be sent.
+    pub fn serve_fencer(&self, message: FencerMessage, mut to: ChannelHalf) -> io::Result<()> {
+        let FencerMessage { from: (node, incarnation), request } = message;
+        if !self.members().contains(&Member { node, incarnation }) {
+            return Ok(());
+        }
+        to.send(&match request {
+            PeerRequest::Claim(node) => PeerReply::Claim(self.claim(node)),
+            PeerRequest::Execute(step) => PeerReply::Executed(self.execute_here(&step)),
+            PeerRequest::Direct(order) => PeerReply::Directed(self.direct(&order)),
+            PeerRequest::Record { event, fenced } => {
+                self.take_event(event, fenced.map(|(node, incarnation)| Member { node, incarnation }));
+                PeerReply::Done
+            }
+            PeerRequest::History => PeerReply::History(self.state().fencing.history.events().to_vec()),
+            PeerRequest::CleanUp(target) => {
+                self.state().fencing.history.clean_up(target.as_deref());
+                PeerReply::Done
+            }
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Answers `stonith_admin`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_agents::fence::{Device, FenceError};
+use cluster_api::fencing::{Reply, Request};
+use cluster_format::ViewId;
+
+use super::peers::{PeerReply, PeerRequest};
+use super::{Devices, FencingError};
+use crate::node::Node;
+
+impl Node {
+    pub(in crate::node) fn handle_fencing_request(&self, request: Request) -> Reply {
+        let devices: Arc<Devices> = self.devices();
+        let ask = |id: &str, ask: &dyn Fn(&Device) -> Result<Reply, FenceError>| match devices
+            .get(id, self.own_name())
+        {
+            Some(device) => ask(device).unwrap_or_else(|why| Reply::Failed(why.to_string())),
+            None => Reply::NoDevice(format!("`{id}` is not a fence device that this node may use")),
+        };
+        match request {
+            Request::Fence(order) => match self.carry_out(&order) {
+                Ok(()) => Reply::Done,
+                Err(why @ (FencingError::NoDevice | FencingError::UnknownNode(_))) => {
+                    Reply::NoDevice(why.to_string())
+                }
+                Err(why) => Reply::Failed(why.to_string()),
+            },
+            Request::Devices { target } => {
+                let timeout: Duration = self.state().options.fence_timeout;
+                let can_fence = |device: &&Device| {
+                    let check = |target: &str| self.fencer.runner.can_fence(device, target, timeout);
+                    target.as_deref().is_none_or(|target| check(target).unwrap_or(false))
+                };
+                let usable = devices.usable_by(self.own_name()).filter(can_fence);
+                Reply::Names(usable.map(|device| device.id().to_owned()).collect())
+            }
+            Request::Targets { device, timeout_ms } => ask(&device, &|device| {
+                Ok(Reply::Names(
+                    self.fencer.runner.list(device, Duration::from_millis(timeout_ms))?.into_iter().collect(),
+                ))
+            }),
+            Request::Monitor { device, timeout_ms } => ask(&device, &|device| {
+                device.monitor(Duration::from_millis(timeout_ms)).map(|()| Reply::Done)
+            }),
+            Request::History { is_refreshed } => {
+                self.collect_history(is_refreshed);
+                Reply::History(self.state().fencing.history.events().to_vec())
+            }
+            Request::CleanUp { target } => {
+                self.state().fencing.history.clean_up(target.as_deref());
+                self.broadcast(&PeerRequest::CleanUp(target))
+                    .into_iter()
+                    .for_each(|reply| drop(self.receive(reply)));
+                Reply::Done
+            }
+        }
+    }
+
+    /// Fetches what other members recorded while this node was away. Once per view is enough.
+    fn collect_history(&self, is_forced: bool) {
+        let view: ViewId = self.state().backend.view().id;
+        if !is_forced && self.state().fencing.collected_in == view {
+            return;
+        }
+        for reply in self.broadcast(&PeerRequest::History) {
+            if let Some(PeerReply::History(events)) = self.receive(reply) {
+                let mut state = self.state();
+                events.into_iter().for_each(|event| state.fencing.history.merge(event));
+            }
+        }
+        self.state().fencing.collected_in = view;
+    }
+}
