@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod call;
+mod components;
 mod configuration;
 mod constraint;
 pub mod digest;
@@ -16,8 +17,10 @@ mod resource;
 mod rule;
 mod score;
 mod status;
+mod takeover;
 
 pub use call::{Call, Definition, Outcome};
+pub use components::components;
 pub use configuration::{Configuration, FenceLevel, FenceTarget, Node};
 pub use constraint::{
     Colocation, ConstraintSide, Discovery, Location, LocationScore, Order, OrderKind, OrderSide,
@@ -31,3 +34,4 @@ pub use resource::{
 pub use rule::{AttributeSet, AttributeTest, Attributes, Comparison, Rule, ValueSource, ValueType, evaluate};
 pub use score::Score;
 pub use status::{ExecutionStatus, Join, NodeStatus, OperationRecord, ResourceHistory, Status};
+pub use takeover::Takeover;

@@ -17,29 +17,18 @@ const HEADINGS: [&str; 8] = [
 ];
 
 const DIFFERENCES: &[(&str, &str)] = &[
+    ("stonith-timeout", "The default is 120 seconds, not 60."),
     (
-        "notify",
-        "An agent is notified only after a peer has started or was lost, and before a node without quorum demotes it.",
+        "stonith-enabled",
+        "If it is not set and there is no fence device, resources still start. Pacemaker starts none, and its `crm_verify` \
+         demands a device or `stonith-enabled=false`.",
     ),
+    ("notify", "`ocf:lockstep:drbd` is notified even if its clone does not ask for it."),
     (
-        "interleave",
-        "An instance waits only for the instance of an earlier clone on its own node, if there is one, even by default.",
+        "role of rsc_location",
+        "It also applies to rules that have no role of their own. Pacemaker 2.1 ignores it there.",
     ),
-    (
-        "promotion",
-        "An instance is promoted only if its agent has set a promotion score. A location score alone is not enough.",
-    ),
-    ("op monitor", "Without a role it also monitors a promoted instance."),
-    ("lsb", "An init script is run through systemd, which may not notice that its daemon has died."),
-    (
-        "fence devices",
-        "Any member runs any device, so a location constraint disables one only if it bans it from all nodes. \
-      The default timeout is 120 seconds.",
-    ),
-    (
-        "crm_verify",
-        "Pacemaker's check also demands a fence device or `stonith-enabled=false`. Lockstep adds neither.",
-    ),
+    ("empty values", "An option with an empty value counts as not set."),
 ];
 
 pub fn write(page: &mut Page) {
@@ -53,6 +42,15 @@ pub fn write(page: &mut Page) {
          used. Unknown elements, unknown attributes and most invalid values are unsafe, too.\n\nProperties, \
          meta-attributes and node attributes may have names of your own, unless a name is a misspelling of one below. \
          The attributes of `op` also apply in `op_defaults`. A final `*` stands for any ending.",
+    );
+    page.heading("Precedence");
+    page.text(
+        "A resource's own values override those of its group, then those of its clone, and then `rsc_defaults`. Among the \
+         sets of one resource and its template, the highest `score` counts, and of equal ones the last, as in Pacemaker \
+         2.1; a template's sets come before the resource's own. The attributes of an `op` override its meta-attributes, \
+         which override `op_defaults`.\n\nExpressions over node attributes work in location constraints and in the \
+         parameters of resources and operations. Elsewhere they are false. A date without an offset is in the local time \
+         zone. `rsc-pattern` is matched against top-level resources. Sets and patterns may relate up to 100,000 pairs.",
     );
     page.heading("Differences from Pacemaker");
     DIFFERENCES.iter().for_each(|(setting, difference)| page.define(*setting, *difference));
@@ -72,7 +70,7 @@ pub fn write(page: &mut Page) {
 }
 
 /// Returns where lockstep-cib(5) lists the names of a CIB scope: the index of the heading, and a preposition
-/// and its object that say where the names apply, such as "if" and "promotable".
+/// and its object that say where the names apply, such as "of" and "clone".
 fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
     match scope {
         Scope::Property => (0, "", ""),
@@ -80,7 +78,6 @@ fn place(scope: Scope<'static>) -> (usize, &'static str, &'static str) {
         Scope::Meta(elements) => (2, "of", elements),
         Scope::FenceParameter => (3, "", ""),
         Scope::Agent => (4, "", ""),
-        Scope::PromotableAgent => (4, "if", "promotable"),
         Scope::Child(parents) => (5, "in", parents),
         Scope::Attribute(elements) => (6, "of", elements),
         Scope::Value(settings) => (7, "for", settings),

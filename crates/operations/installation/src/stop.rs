@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, Parser};
-use cluster_cib::{Element, unpack};
-use cluster_resources::admin::{Reply, Request};
+use cluster_cib::{Element, read};
+use cluster_manager_api::{Reply, Request};
+use cluster_model::Configuration;
+use jiff::Zoned;
 use rustix::mount::{UnmountFlags, unmount};
 
 use crate::daemons::{self, Daemon, Kind};
@@ -113,9 +115,10 @@ fn cluster_directories() -> Vec<PathBuf> {
         Err(_) => Ok(None),
     });
     let Ok(Some(cib)) = cib else { return Vec::new() };
-    let primitives = unpack(&cib).configuration.primitives;
-    let file_systems = primitives.iter().filter(|primitive| primitive.agent == "Filesystem");
-    file_systems.filter_map(|primitive| primitive.parameters.get("directory").map(PathBuf::from)).collect()
+    let configuration: Configuration = read(&cib, &Zoned::now()).configuration;
+    let file_systems = configuration.primitives().filter(|primitive| primitive.agent.name == "Filesystem");
+    let sets = file_systems.flat_map(|primitive| &primitive.parameters);
+    sets.filter_map(|set| set.values.get("directory").map(PathBuf::from)).collect()
 }
 
 fn other_units_are_stopping() -> bool {

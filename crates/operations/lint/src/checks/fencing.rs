@@ -1,6 +1,6 @@
 //! Checks that two nodes that have lost contact cannot both write.
 
-use cluster_resources::{CloneMode, Takeover};
+use cluster_model::{CloneSet, Takeover};
 
 use crate::model::cib::{Cib, Primitive};
 use crate::model::drbd::Resource;
@@ -92,12 +92,12 @@ fn unleased<'a>(cib: &'a Cib, system: &System) -> Vec<&'a str> {
     let Some(configuration) = &cib.configuration else { return Vec::new() };
     let needing_fencing = Takeover::new(configuration).needing_fencing();
     let nodes: usize = system.node_names().len();
-    let moving = configuration
-        .units
-        .iter()
-        .filter(|unit| !matches!(unit.clone_mode, CloneMode::Clone(max) if max >= nodes));
-    let ids =
-        moving.flat_map(|unit| &unit.members).map(|member| configuration.primitives[*member].id.as_str());
+    let is_everywhere = |clone: &CloneSet| {
+        !clone.is_promotable && !clone.is_unique && clone.max.is_none_or(|max| max >= nodes)
+    };
+    let moving =
+        configuration.resources.iter().filter(|resource| !resource.as_clone().is_some_and(is_everywhere));
+    let ids = moving.flat_map(|resource| resource.primitives()).map(|primitive| primitive.id.as_str());
     ids.filter(|id| needing_fencing.contains(id)).collect()
 }
 

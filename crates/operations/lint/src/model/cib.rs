@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_cib::{Element, Fault, Finding, UnpackedCib, crm, unpack};
-use cluster_resources::Configuration;
+use cluster_cib::{Element, Fault, Finding, Reading, crm};
+use cluster_model::Configuration;
+use jiff::Zoned;
 
 use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
@@ -117,7 +118,7 @@ impl Cib {
     }
 
     fn interpret(&mut self, xml: &Element, document: &Document) {
-        let UnpackedCib { configuration, findings, .. } = unpack(xml);
+        let Reading { configuration, findings, .. } = cluster_cib::read(xml, &Zoned::now());
         self.configuration = (!self.is_partial).then_some(configuration);
         self.findings =
             findings.into_iter().map(|finding| (document.at(finding.offset()), finding)).collect();
