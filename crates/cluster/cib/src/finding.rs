@@ -1,12 +1,14 @@
 //! Settings that Lockstep cannot serve, and the rule that a change must not add one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use support::{Risk, Unsupported};
 
 use crate::error::NewFindings;
-use crate::{Element, unpack};
+use crate::{Element, read_without_holds};
 
 /// What is wrong with a setting.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -76,10 +78,13 @@ impl fmt::Display for Finding {
 /// # Errors
 /// The findings that `new` adds, one on each line.
 pub fn validate_change(old: &Element, new: &Element) -> Result<(), NewFindings> {
-    let before: Vec<Finding> = unpack(old).findings;
-    let is_old =
-        |finding: &Finding| before.iter().any(|old| old.what == finding.what && old.uses >= finding.uses);
+    // Settings are checked whether or not their date rules hold, so any time will do.
+    let findings =
+        |cib: &Element| read_without_holds(cib, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).findings;
+    let before: BTreeMap<Unsupported, usize> =
+        findings(old).into_iter().map(|old| (old.what, old.uses)).collect();
+    let is_old = |finding: &Finding| before.get(&finding.what).is_some_and(|uses| *uses >= finding.uses);
     let added: Vec<String> =
-        unpack(new).findings.iter().filter(|finding| !is_old(finding)).map(Finding::to_string).collect();
+        findings(new).iter().filter(|finding| !is_old(finding)).map(Finding::to_string).collect();
     if added.is_empty() { Ok(()) } else { Err(NewFindings(added)) }
 }

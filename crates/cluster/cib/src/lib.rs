@@ -20,6 +20,7 @@ mod repair;
 mod status;
 pub mod table;
 mod unpack;
+mod upgrade;
 mod value;
 
 pub use adjust::{adjust, find_resource};

@@ -24,6 +24,7 @@ use jiff::Zoned;
 
 use crate::element::Element;
 use crate::finding::Finding;
+use crate::upgrade;
 use reader::Reader;
 
 /// A CIB's configuration, and what is wrong with it.
@@ -62,6 +63,9 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         comments: Vec::new(),
         offset: cib.offset,
     };
+    if upgrade::is_needed(&cib) {
+        upgrade::upgrade(cib.child_mut("configuration"));
+    }
     crate::repair(&mut cib);
     let mut reader: Reader<'_> = Reader::new(&cib, now);
     let mut configuration: Configuration = Configuration::default();

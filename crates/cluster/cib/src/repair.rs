@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_resources::INFINITY;
+use cluster_model::Score;
 
 use crate::element::Element;
 use crate::table::{self, Scope};
+use crate::upgrade;
 use crate::value::{boolean, score};
 
 /// Elements whose `id` is not an XML ID: it refers to another element, or is free text.
@@ -52,6 +53,7 @@ pub(crate) fn is_valid_id(id: &str) -> bool {
 /// Makes ids valid and unique, and spells values as the schema demands. Returns a sentence for each change.
 pub fn repair(cib: &mut Element) -> Vec<String> {
     let mut changes: Vec<String> = Vec::new();
+    let is_old: bool = upgrade::is_needed(cib);
     let configuration: &mut Element = cib.child_mut("configuration");
     for section in ["crm_config", "nodes", "resources", "constraints"] {
         if configuration.child(section).is_none() {
@@ -61,8 +63,12 @@ pub fn repair(cib: &mut Element) -> Vec<String> {
     }
     respell(configuration, &mut changes);
     name_clones(configuration, &mut changes);
-    rename(configuration, &mut changes);
     let needed = configuration.descendants().into_iter().filter_map(schema_needed).max();
+    // Pacemaker 1 can still read a CIB that keeps its schema, so that one is upgraded only while it is read.
+    if is_old && needed.is_some() {
+        upgrade::upgrade(configuration);
+    }
+    rename(configuration, &mut changes);
     if let Some((major, minor)) = needed.filter(|needed| schema(cib).is_some_and(|own| own < *needed)) {
         cib.set("validate-with", format!("pacemaker-{major}.{minor}"));
         changes.push(format!("validate-with is raised to pacemaker-{major}.{minor}"));
@@ -157,7 +163,7 @@ fn spelling(element: &str, name: &str, value: &str) -> Option<String> {
         let is_valid = value.parse::<i64>().is_ok() || value.ends_with("INFINITY");
         return score(value)
             .filter(|_| !is_valid)
-            .map(|score| if score >= INFINITY { "INFINITY" } else { "-INFINITY" }.to_owned());
+            .map(|score| if score >= Score::INFINITY.value() { "INFINITY" } else { "-INFINITY" }.to_owned());
     }
     // An agent's actions and a node's attributes are case-sensitive.
     let is_free_text = ["name", "attribute"].contains(&name);

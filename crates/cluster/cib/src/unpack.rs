@@ -64,3 +64,12 @@ pub fn unpack(cib: &Element) -> UnpackedCib {
         accepts_data_loss,
     }
 }
+
+fn role(text: &str) -> Option<cluster_resources::Role> {
+    match text.to_ascii_lowercase().as_str() {
+        "stopped" => Some(cluster_resources::Role::Stopped),
+        "started" | "slave" | "unpromoted" => Some(cluster_resources::Role::Started),
+        "master" | "promoted" => Some(cluster_resources::Role::Promoted),
+        _ => None,
+    }
+}

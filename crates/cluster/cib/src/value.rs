@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_resources::{INFINITY, Role};
+use cluster_model::{Role, Score};
 
 /// Pacemaker counts milliseconds in 32 bits.
 const DURATION_MS_MAX: f64 = u32::MAX as f64;
@@ -22,6 +22,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
 
 /// `100`, `-5`, `INFINITY`, `-inf`.
 pub fn score(text: &str) -> Option<i32> {
+    const INFINITY: i32 = Score::INFINITY.value();
     match text.to_ascii_lowercase().as_str() {
         "infinity" | "+infinity" | "inf" | "+inf" => Some(INFINITY),
         "-infinity" | "-inf" => Some(-INFINITY),
@@ -41,7 +42,8 @@ pub(crate) fn leading_integer(text: &str) -> Option<i64> {
 pub(crate) fn role(text: &str) -> Option<Role> {
     match text.to_ascii_lowercase().as_str() {
         "stopped" => Some(Role::Stopped),
-        "started" | "slave" | "unpromoted" => Some(Role::Started),
+        "started" => Some(Role::Started),
+        "slave" | "unpromoted" => Some(Role::Unpromoted),
         "master" | "promoted" => Some(Role::Promoted),
         _ => None,
     }

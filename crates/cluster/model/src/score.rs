@@ -31,7 +31,7 @@ impl Score {
         Some(if text.starts_with('-') { -score } else { score })
     }
 
-    pub fn value(self) -> i32 {
+    pub const fn value(self) -> i32 {
         self.0
     }
 

@@ -2,8 +2,9 @@
 
 use cluster_model::{Colocation, ConstraintSide, Role, Score};
 
-use super::constraints::{Constraints, Member, Set, product, role};
+use super::constraints::{Constraints, Member, Set, product};
 use crate::element::Element;
+use crate::value::role;
 
 /// What the pairs of a constraint, of a set, or of two neighbouring sets have in common.
 #[derive(Clone, Copy)]
@@ -44,7 +45,7 @@ impl<'a> Constraints<'a, '_> {
 
     /// `Started` means any active role.
     fn colocated_role(&mut self, element: &'a Element, name: &'a str) -> Option<Role> {
-        self.reader.choice(element, name).map(role).filter(|role| *role != Role::Started)
+        self.reader.choice(element, name).and_then(role).filter(|role| *role != Role::Started)
     }
 
     fn colocate_sets(&mut self, terms: Terms<'a>) {

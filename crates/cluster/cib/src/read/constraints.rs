@@ -1,6 +1,6 @@
 //! What all kinds of constraints share: the resources that they name, directly or through sets, tags and templates.
 
-use cluster_model::{Configuration, Role, Rule};
+use cluster_model::{Configuration, Rule};
 use support::Risk;
 
 use super::reader::{Reader, Setting};
@@ -61,16 +61,6 @@ pub fn read<'a>(
             constraints.configuration.colocations.truncate(before[1]);
             constraints.configuration.orders.truncate(before[2]);
         }
-    }
-}
-
-/// A role as the table spells it.
-pub fn role(word: &str) -> Role {
-    match word {
-        "Stopped" => Role::Stopped,
-        "Unpromoted" | "Slave" => Role::Unpromoted,
-        "Promoted" | "Master" => Role::Promoted,
-        _ => Role::Started,
     }
 }
 

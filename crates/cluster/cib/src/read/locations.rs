@@ -3,10 +3,11 @@
 use cluster_model::{Discovery, Location, LocationScore, Role, Rule, Score};
 use regex::{Captures, Regex};
 
-use super::constraints::{Constraints, role};
+use super::constraints::Constraints;
 use super::reader::Setting;
 use super::rules::{self, Condition, Subject};
 use crate::element::Element;
+use crate::value::role;
 
 /// The nodes that a constraint, or one of its rules, gives a score.
 enum Place<'a> {
@@ -34,10 +35,10 @@ impl<'a> Constraints<'a, '_> {
             _ => Discovery::Always,
         };
         let placing: Placing<'a> = Placing { element, places: self.places(element), discovery };
-        let own_role: Option<Role> = self.reader.choice(element, "role").map(role);
+        let own_role: Option<Role> = self.reader.choice(element, "role").and_then(role);
         if element.child("resource_set").is_some() {
             for set in self.sets(element) {
-                let role: Option<Role> = self.reader.choice(set.element, "role").map(role).or(own_role);
+                let role: Option<Role> = self.reader.choice(set.element, "role").and_then(role).or(own_role);
                 self.disregard(&set, &["action", "require-all", "ordering", "score", "kind"]);
                 set.members.iter().for_each(|member| self.place(&placing, &member.id, role, None));
             }
@@ -74,7 +75,7 @@ impl<'a> Constraints<'a, '_> {
         Some(Place::Rule {
             id: rule.id(),
             condition,
-            role: self.reader.choice(rule, "role").map(role),
+            role: self.reader.choice(rule, "role").and_then(role),
             weight,
         })
     }

@@ -7,13 +7,13 @@ use cluster_model::{Agent, OnFail, Operation, Role};
 use jiff::Zoned;
 use support::Risk;
 
-use super::constraints::role;
 use super::dates;
 use super::pairs::{Pairs, Sets};
 use super::reader::{Reader, Setting};
 use super::rules::Subject;
 use crate::element::Element;
 use crate::table::{self, Scope};
+use crate::value::role;
 
 const OP: Scope<'static> = Scope::Attribute("op");
 
@@ -61,7 +61,7 @@ pub fn read<'a>(
         check_parameters(reader, op, &parameters.possible_pairs());
         let operation: Operation = Operation {
             id: Some(op.id().to_owned()),
-            role: reader.choice(op, "role").map(role),
+            role: reader.choice(op, "role").and_then(role),
             parameters: parameters.for_nodes(reader),
             ..operation(reader, name.value, interval, &pairs, is_fencing_enabled)
         };
@@ -92,7 +92,7 @@ pub fn read<'a>(
 fn elements<'a>(reader: &mut Reader<'a>, owners: &[&'a Element]) -> Vec<&'a Element> {
     let key = |op: &'a Element| {
         let is_special = |own: &Role| matches!(own, Role::Promoted | Role::Stopped);
-        (op.get("name"), op.get("role").map(role).filter(is_special))
+        (op.get("name"), op.get("role").and_then(role).filter(is_special))
     };
     let mut all: Vec<&Element> = Vec::new();
     for owner in owners.iter().rev() {

@@ -10,7 +10,6 @@ use super::resources::Names;
 use super::rules;
 use crate::element::Element;
 use crate::finding::Fault;
-use crate::value;
 
 /// Sets expand to pairs of resources, and their number grows with the square of the input.
 const PAIRS_MAX: usize = 100_000;
@@ -94,7 +93,7 @@ impl<'a> Constraints<'a, '_> {
         match self.reader.choice(element, name)? {
             "start" => Some(Role::Started),
             "promote" => Some(Role::Promoted),
-            role => value::role(role),
+            role => super::role(role),
         }
     }
 

@@ -105,7 +105,7 @@ pub fn read<'a>(
         let options: Options<'a> = defaults.overridden(reader, op);
         let pairs: Pairs<'a> = reader.pairs(op, "instance_attributes", Some(OP));
         let parameters: BTreeMap<String, String> = parameters(reader, op, &pairs);
-        let role = reader.choice(op, "role").and_then(value::role);
+        let role = reader.choice(op, "role").and_then(super::role);
         let interval = reader.attribute(op, "interval").and_then(|interval| reader.duration(interval));
         let (Some(name), Some(interval)) = (reader.required(op, "name"), interval) else { continue };
         // The first run of a recurring operation waits for its interval anyway.

@@ -95,7 +95,7 @@ impl<'a> Inherited<'a> {
         let target = reader.take(pairs, "target-role").and_then(|setting| match reader.word(setting)? {
             // Only Unpromoted forbids promotion.
             "Started" | "default" => Some((Role::Promoted, setting)),
-            role => Some((value::role(role)?, setting)),
+            role => Some((super::role(role)?, setting)),
         });
         let requires =
             reader.take(pairs, "requires").and_then(|setting| Some((reader.word(setting)?, setting)));
