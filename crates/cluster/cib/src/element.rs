@@ -18,6 +18,8 @@ pub struct Element {
     pub children: Vec<Self>,
     /// The comments in it, each with the number of children before it. Comparisons ignore them.
     pub comments: Vec<(usize, String)>,
+    /// Text to write between its tags, for the tools' XML output. Parsing leaves it empty.
+    pub text: String,
     /// Byte offset in the text it was read from, else 0. Comparisons ignore it.
     pub offset: usize,
 }
@@ -107,6 +109,7 @@ impl Element {
             attributes: node.attributes().map(|a| (a.name().to_owned(), a.value().to_owned())).collect(),
             children,
             comments,
+            text: String::new(),
             offset: node.range().start,
         }
     }
@@ -115,6 +118,19 @@ impl Element {
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
         self.set(name, value);
+        self
+    }
+
+    /// This element with text as its only content.
+    #[must_use]
+    pub fn with_text(self, text: impl Into<String>) -> Self {
+        Self { text: text.into(), ..self }
+    }
+
+    /// This element with further children.
+    #[must_use]
+    pub fn with_children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
+        self.children.extend(children);
         self
     }
 
@@ -229,6 +245,9 @@ impl Element {
         write!(f, "{:1$}<{2}", "", depth * 2, self.name)?;
         for (name, value) in &self.attributes {
             write!(f, " {name}=\"{}\"", escape(value, Style::Attribute))?;
+        }
+        if !self.text.is_empty() {
+            return writeln!(f, ">{}</{}>", escape(&self.text, Style::Text), self.name);
         }
         if self.children.is_empty() && self.comments.is_empty() {
             return f.write_str("/>\n");

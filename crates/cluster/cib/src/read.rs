@@ -61,6 +61,7 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         attributes: cib.attributes.clone(),
         children: sections.cloned().collect(),
         comments: Vec::new(),
+        text: String::new(),
         offset: cib.offset,
     };
     if upgrade::is_needed(&cib) {

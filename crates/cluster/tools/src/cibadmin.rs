@@ -9,7 +9,7 @@ use cluster_cib::Element;
 use cluster_cib::table::{self, Row, Scope};
 use support::Support;
 
-use crate::{CommandResult, manager};
+use crate::{CommandResult, old_manager as manager};
 
 /// Query or replace the cluster configuration as XML
 #[derive(Debug, Parser)]

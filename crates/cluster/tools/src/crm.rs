@@ -13,7 +13,7 @@ use cluster_cib::{Element, find_resource, unpack};
 use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
-use crate::{CommandResult, manager};
+use crate::{CommandResult, old_manager as manager};
 use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
 
 /// How long `crm --wait` waits for the cluster to finish acting on a change.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cluster_resources::admin::Request;
 
-use crate::{CommandResult, manager};
+use crate::{CommandResult, old_manager as manager};
 
 /// Set a resource's promotion score on this node
 #[derive(Debug, Parser)]

@@ -1,6 +1,6 @@
 //! The connection to the cluster daemon's sockets, and the ways in which a request fails.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster_cib::{EditError, NewFindings};
 use control::{Client, ControlError};
@@ -24,6 +24,23 @@ pub enum RequestError {
     Edit(#[from] EditError),
     #[error(transparent)]
     Findings(#[from] NewFindings),
+    #[error("{}: {reason}", path.display())]
+    File { path: PathBuf, reason: String },
+    #[error("{0} is unsupported")]
+    Unsupported(String),
+    #[error("Update was older than existing configuration")]
+    Older,
+}
+
+impl RequestError {
+    /// Whether nothing was changed, and the same change may succeed in a moment. The daemon's refusals carry only text.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Forming => true,
+            Self::Refused(why) => why.contains("changed concurrently") || why.contains("still forming"),
+            _ => false,
+        }
+    }
 }
 
 pub fn connect(socket: &Path) -> Result<Client, RequestError> {

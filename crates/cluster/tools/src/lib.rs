@@ -12,8 +12,9 @@ mod daemon;
 mod dlm;
 mod dlm_tool;
 mod fence_openstack;
-mod manager;
+pub mod manager;
 pub mod ocf;
+mod old_manager;
 mod quorumtool;
 
 use std::error::Error;

@@ -1,10 +1,26 @@
-//! The tools' client for the local resource manager's socket.
+//! The tools' access to the CIB: through the local resource manager's socket, or in the file that the
+//! environment names.
 
-use cluster_cib::{EditError, Element, UnpackedCib, repair, unpack, validate_change};
-use cluster_resources::admin::{Reply, Request, Status};
-use cluster_resources::{Command, Operation, decide};
+mod cib_file;
+mod status_change;
+
+use std::time::{Duration, Instant};
+
+use cluster_cib::{EditError, Element, Reading, read, repair, validate_change, write_status};
+use cluster_manager_api::{Reply, Request, Status};
+use jiff::Zoned;
 
 use crate::daemon::{RequestError, connect};
+use cib_file::CibFile;
+pub use cib_file::{file, shadow_file};
+pub use status_change::attribute_request;
+
+/// How long a change is repeated while other changes overtake it, or the cluster is forming.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE_MAX_MS: u64 = 200;
+
+/// The attributes of `<cib>` that belong to its status, and are not stored.
+const STATUS_ATTRIBUTES: [&str; 3] = ["have-quorum", "dc-uuid", "no-quorum-panic"];
 
 /// Sends a request to the local resource manager and returns its reply.
 ///
@@ -24,12 +40,12 @@ pub fn call(request: &Request) -> Result<Reply, RequestError> {
 /// If the daemon or the coordinator does not answer.
 pub fn status() -> Result<Status, RequestError> {
     match call(&Request::Status)? {
-        Reply::Status(status) => Ok(status),
+        Reply::Status(status) => Ok(*status),
         _ => Err(RequestError::UnexpectedReply),
     }
 }
 
-/// Parses the CIB in a status reply.
+/// Parses the stored CIB in a status reply. Its status section is not current.
 ///
 /// # Errors
 /// If the coordinator has no CIB yet, because the cluster is still forming.
@@ -37,45 +53,191 @@ pub fn cib(status: &Status) -> Result<Element, RequestError> {
     Element::parse(&status.cib).map_err(|_| RequestError::Forming)
 }
 
-/// Applies `change` to the current CIB, and returns when every member has stored the result.
+/// The CIB of a status reply with a current status section, and with every configured node in `<nodes>`.
 ///
 /// # Errors
-/// If the change fails or is rejected, or the CIB was changed concurrently.
-pub fn change(change: impl FnOnce(&mut Element) -> Result<(), EditError>) -> Result<(), RequestError> {
-    let status = status()?;
-    let current: Element = cib(&status)?;
-    let epoch = current.get("epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
-    let mut changed: Element = current.clone();
-    change(&mut changed)?;
-    let repairs: Vec<String> = repair(&mut changed);
+/// If the cluster is still forming.
+pub fn cib_with_status(status: &Status) -> Result<Element, RequestError> {
+    let mut cib: Element = cib(status)?;
+    let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
+    let is_missing =
+        |nodes: &Element, name: &str| nodes.all("node").all(|node| node.get("uname") != Some(name));
+    if status.nodes.iter().any(|name| is_missing(nodes, name)) {
+        for node in crate::status().map(|membership| membership.nodes).unwrap_or_default() {
+            if is_missing(nodes, &node.name) {
+                nodes
+                    .children
+                    .push(Element::new("node").with("id", node.id.to_string()).with("uname", node.name));
+            }
+        }
+    }
+    let section: cluster_model::Status = status.section(&read(&cib, &Zoned::now()).configuration);
+    write_status(&mut cib, &section);
+    Ok(cib)
+}
+
+/// The CIB with its status section, from [`file()`] or else from the daemon.
+///
+/// # Errors
+/// If the file is unreadable, or the daemon has no CIB to give.
+pub fn query() -> Result<Element, RequestError> {
+    cib_file::refuse_remote()?;
+    match file() {
+        Some(path) => cib_file::load(&path),
+        None => cib_with_status(&status()?),
+    }
+}
+
+/// Applies `edit` to the CIB of [`query`], and returns when every member has stored the result. Prints all
+/// warnings about the result. `edit` runs again if another change was faster.
+///
+/// # Errors
+/// If the edit fails or is rejected.
+pub fn change(mut edit: impl FnMut(&mut Element) -> Result<(), EditError>) -> Result<(), RequestError> {
+    commit(Warnings::All, |cib| Ok(edit(cib)?))
+}
+
+/// Like [`change`], for any result and error. Prints only the warnings that the edit causes.
+///
+/// # Errors
+/// If the edit fails or is rejected.
+pub fn transact<T, E: From<RequestError>>(edit: impl FnMut(&mut Element) -> Result<T, E>) -> Result<T, E> {
+    commit(Warnings::New, edit)
+}
+
+/// Like [`transact`], but on the running cluster even if the environment names a file.
+///
+/// # Errors
+/// If the edit fails or is rejected.
+pub fn transact_live<T, E: From<RequestError>>(
+    edit: impl FnMut(&mut Element) -> Result<T, E>,
+) -> Result<T, E> {
+    commit_live(Warnings::New, edit)
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Warnings {
+    All,
+    New,
+}
+
+fn commit<T, E: From<RequestError>>(
+    shown: Warnings,
+    mut edit: impl FnMut(&mut Element) -> Result<T, E>,
+) -> Result<T, E> {
+    cib_file::refuse_remote()?;
+    if let Some(path) = file() {
+        let file: CibFile = CibFile::lock(&path)?;
+        let mut changed: Element = file.cib().clone();
+        let result: T = edit(&mut changed)?;
+        let warnings: Vec<String> = check(file.cib(), &mut changed, shown)?;
+        file.store(changed)?;
+        print_warnings(&warnings);
+        return Ok(result);
+    }
+    commit_live(shown, edit)
+}
+
+fn commit_live<T, E: From<RequestError>>(
+    shown: Warnings,
+    mut edit: impl FnMut(&mut Element) -> Result<T, E>,
+) -> Result<T, E> {
+    let began: Instant = Instant::now();
+    let mut pause_ms: u64 = 10;
+    loop {
+        let outcome: Result<(T, Vec<String>), RequestError> =
+            match status().and_then(|status| cib_with_status(&status)) {
+                Ok(current) => {
+                    let mut changed: Element = current.clone();
+                    let result: T = edit(&mut changed)?;
+                    submit(&current, changed, shown).map(|warnings| (result, warnings))
+                }
+                Err(why) => Err(why),
+            };
+        match outcome {
+            Ok((result, warnings)) => {
+                print_warnings(&warnings);
+                return Ok(result);
+            }
+            Err(why) if why.is_temporary() && began.elapsed() < RETRY_TIMEOUT => {
+                // A random pause keeps the same writers from colliding again.
+                std::thread::sleep(Duration::from_millis(fastrand::u64(..=pause_ms)));
+                pause_ms = (pause_ms * 2).min(RETRY_PAUSE_MAX_MS);
+            }
+            Err(why) => return Err(why.into()),
+        }
+    }
+}
+
+/// Sends the daemon the requests that turn `current` into `changed`. Returns the warnings.
+fn submit(current: &Element, mut changed: Element, shown: Warnings) -> Result<Vec<String>, RequestError> {
+    let requests: Vec<Request> = status_change::requests(current, &changed)?;
+    let warnings: Vec<String> = check(current, &mut changed, shown)?;
+    let (before, after): (String, String) = (stored(current).to_string(), stored(&changed).to_string());
+    if before != after {
+        call(&Request::Configure { epoch: version(current)[1], cib: after })?;
+    }
+    requests.iter().try_for_each(|request| call(request).map(drop))?;
+    Ok(warnings)
+}
+
+/// Repairs and validates a changed CIB. Returns the warnings.
+fn check(current: &Element, changed: &mut Element, shown: Warnings) -> Result<Vec<String>, RequestError> {
+    if version(changed)[0] < version(current)[0] {
+        return Err(RequestError::Older);
+    }
+    if shown == Warnings::New && stored(current) == stored(changed) {
+        return Ok(Vec::new());
+    }
+    let mut warnings: Vec<String> = repair(changed);
     // The daemon validates too, but during an upgrade it may be an older one that does not.
-    validate_change(&current, &changed)?;
-    let unpacked: UnpackedCib = unpack(&changed);
-    let warnings = repairs.into_iter().chain(unpacked.warnings.iter().cloned()).chain(findings(&unpacked));
-    warnings.for_each(|warning| eprintln!("WARNING: {warning}"));
-    call(&Request::Configure { epoch, cib: changed.to_string() }).map(drop)
+    validate_change(current, changed)?;
+    let remarks = |cib: &Element| {
+        let reading: Reading = read(cib, &Zoned::now());
+        Vec::from_iter(reading.warnings.iter().cloned().chain(findings(&reading)))
+    };
+    let known: Vec<String> = if shown == Warnings::New { remarks(current) } else { Vec::new() };
+    warnings.extend(remarks(changed).into_iter().filter(|remark| !known.contains(remark)));
+    Ok(warnings)
+}
+
+fn print_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+}
+
+/// A CIB without its status.
+fn stored(cib: &Element) -> Element {
+    let is_kept = |(name, _): &&(String, String)| !STATUS_ATTRIBUTES.contains(&name.as_str());
+    let emptied =
+        |child: &Element| if child.name == "status" { Element::new("status") } else { child.clone() };
+    Element {
+        attributes: cib.attributes.iter().filter(is_kept).cloned().collect(),
+        children: cib.children.iter().map(emptied).collect(),
+        comments: cib.comments.clone(),
+        ..Element::new(&cib.name)
+    }
+}
+
+/// The attributes of `<cib>` that order its versions, from the most significant.
+pub const VERSION_ATTRIBUTES: [&str; 3] = ["admin_epoch", "epoch", "num_updates"];
+
+/// The values of an element's [`VERSION_ATTRIBUTES`].
+pub fn version(cib: &Element) -> [u64; 3] {
+    VERSION_ATTRIBUTES.map(|name| cib.get(name).and_then(|number| number.parse().ok()).unwrap_or_default())
 }
 
 /// One message for each unsupported or invalid CIB setting, naming any resources that are left untouched
 /// because of it.
-pub fn findings(unpacked: &UnpackedCib) -> impl Iterator<Item = String> {
-    unpacked.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
+pub fn findings(reading: &Reading) -> impl Iterator<Item = String> {
+    reading.findings.iter().map(|finding| match Vec::from_iter(finding.held().iter().cloned()).join(", ") {
         held if held.is_empty() => finding.to_string(),
         held => format!("{finding} (held as they are: {held})"),
     })
 }
 
 /// Whether the cluster is idle: it has a coordinator, no resource operation is running, and none is due,
-/// apart from starts and promotions that wait for fencing.
+/// apart from those that wait for fencing.
 pub fn is_settled(status: &Status) -> bool {
-    let Ok(cib) = cib(status) else { return false };
-    let is_idle =
-        status.reports.values().flat_map(|report| report.values()).all(|instance| instance.running.is_none());
-    let awaits_fencing = |command: &Command| {
-        matches!(command.operation, Operation::Start | Operation::Promote)
-            && status.awaiting_fencing.contains(&command.resource)
-    };
-    status.coordinator.is_some()
-        && is_idle
-        && decide(&unpack(&cib).configuration, &status.reports).commands.iter().all(awaits_fencing)
+    let is_running: bool = status.reports.values().flatten().any(|(_, instance)| instance.running.is_some());
+    status.coordinator.is_some() && !status.cib.is_empty() && !status.is_in_transition && !is_running
 }

@@ -10,7 +10,7 @@ use conf::Sources;
 
 use super::arguments::{Configure, Method};
 use crate::CommandResult;
-use crate::manager::{self, change};
+use crate::old_manager::{self as manager, change};
 
 /// Runs a `crm configure` subcommand. Without one, it reads statements from standard input.
 pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> CommandResult {

@@ -42,7 +42,7 @@ pub fn show(status: &Status, cib: &Element, is_full: bool) -> String {
     failures(&mut text, status);
     if !input.findings.is_empty() {
         text += "\nUnsupported Settings:\n";
-        text.extend(crate::manager::findings(&input).map(|finding| format!("  * {finding}\n")));
+        text.extend(crate::old_manager::findings(&input).map(|finding| format!("  * {finding}\n")));
     }
     text
 }

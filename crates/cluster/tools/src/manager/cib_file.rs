@@ -1,0 +1,87 @@
+//! A CIB in a file, which Pacemaker's tools use instead of the cluster's if the environment names one.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use cluster_cib::Element;
+
+use super::{stored, version};
+use crate::daemon::RequestError;
+
+const SHADOW_DIRECTORY: &str = "/var/lib/pacemaker/cib";
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// The file that `CIB_shadow` or `CIB_file` selects.
+pub fn file() -> Option<PathBuf> {
+    let shadow: Option<PathBuf> = variable("CIB_shadow").map(|name| shadow_file(&name.to_string_lossy()));
+    shadow.or_else(|| variable("CIB_file").map(PathBuf::from))
+}
+
+/// The file of the shadow CIB with this name.
+pub fn shadow_file(name: &str) -> PathBuf {
+    let directory: OsString = variable("CIB_shadow_dir").unwrap_or_else(|| SHADOW_DIRECTORY.into());
+    Path::new(&directory).join(format!("shadow.{name}"))
+}
+
+/// `CIB_port` selects another cluster, so the local one must not be changed in its place.
+pub(super) fn refuse_remote() -> Result<(), RequestError> {
+    match variable("CIB_port") {
+        Some(_) if file().is_none() => {
+            Err(RequestError::Unsupported("remote administration (CIB_port)".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn file_error(path: &Path, why: &dyn std::fmt::Display) -> RequestError {
+    RequestError::File { path: path.to_owned(), reason: why.to_string() }
+}
+
+pub(super) fn load(path: &Path) -> Result<Element, RequestError> {
+    let bytes: Vec<u8> = std::fs::read(path).map_err(|why| file_error(path, &why))?;
+    let mut cib: Element = Element::from_bytes(&bytes).map_err(|why| file_error(path, &why))?;
+    if cib.name != "cib" {
+        return Err(file_error(path, &format!("expected a <cib>, found <{}>", cib.name)));
+    }
+    cib.child_mut("status");
+    Ok(cib)
+}
+
+/// A CIB file that is locked against other changes.
+pub(super) struct CibFile {
+    path: PathBuf,
+    cib: Element,
+    _lock: File,
+}
+
+impl CibFile {
+    pub(super) fn lock(path: &Path) -> Result<Self, RequestError> {
+        let lock: File = File::open(path).map_err(|why| file_error(path, &why))?;
+        lock.lock().map_err(|why| file_error(path, &why))?;
+        Ok(Self { path: path.to_owned(), cib: load(path)?, _lock: lock })
+    }
+
+    pub(super) fn cib(&self) -> &Element {
+        &self.cib
+    }
+
+    /// Writes `changed` with a higher version. The file is overwritten, not replaced, because pcs keeps it open.
+    pub(super) fn store(self, mut changed: Element) -> Result<(), RequestError> {
+        if changed.to_string() == self.cib.to_string() {
+            return Ok(());
+        }
+        let [admin_epoch, epoch, updates] = version(&self.cib);
+        let is_raised: bool = version(&changed)[..2] > [admin_epoch, epoch][..];
+        if is_raised || stored(&changed) == stored(&self.cib) {
+            changed.set("num_updates", updates.saturating_add(1).to_string());
+        } else {
+            changed.set("epoch", epoch.saturating_add(1).to_string());
+            changed.set("num_updates", "0");
+        }
+        std::fs::write(&self.path, changed.to_string()).map_err(|why| file_error(&self.path, &why))
+    }
+}
