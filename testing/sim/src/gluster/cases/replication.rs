@@ -226,3 +226,13 @@ fn a_directory_that_a_healer_half_made_is_adopted_with_its_mode() {
          on c0>b2 RmDir: power b2, kill c0; c0 Rmdir d",
     );
 }
+
+#[test]
+fn a_directory_that_the_first_brick_serves_alone_survives_its_parents_heal() {
+    check(
+        &volume(1, TwoAuto),
+        "on c0>b1 MkDir: kill b0; c0 Mkdir d; c0 Stat d
+         on EntryLk #1: kill c2; c2 heal b1; sync
+         c0 Mkdir d/e; power b1; cut b1 c0; c0 Write d/e/a &; c1 Stat d/e",
+    );
+}

@@ -138,9 +138,20 @@ impl Replicate {
                     copy.blames(source, TransactionType::Data) || copy.blames(source, TransactionType::Entry)
                 })
         };
+        // Under `auto` quorum the first of two bricks serves clients alone, so they may be using an inode that
+        // the source has lost, before it blames the source. If a healer made the sink's directory, which then
+        // blames itself, its names are not left over from an earlier quorum setting either.
+        let is_in_use = |copy: &BrickCopy, have: BrickSet| {
+            self.has_quorum(have)
+                && (copy.kind() != FILE
+                    || have.iter().all(|replica| !copy.blames(replica, TransactionType::Data)))
+                && copies.iter().all(|(replica, _)| !sources.contains(*replica))
+                && have.iter().all(|replica| parent[replica].blames(replica, TransactionType::Entry))
+        };
         let prevails = |copy| {
-            has_majority(holders(lookups, copy))
-                || is_ahead(copy) && self.intersects_every_quorum(holders(lookups, copy))
+            let have: BrickSet = holders(lookups, copy);
+            has_majority(have)
+                || self.intersects_every_quorum(have) && (is_ahead(copy) || is_in_use(copy, have))
         };
         if !is_chosen && let Some(copy) = copies.iter().find(|(_, copy)| prevails(copy)) {
             return Ok(vec![*copy]);
