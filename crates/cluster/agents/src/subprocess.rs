@@ -18,7 +18,7 @@ use crate::orphans::{self, Record};
 const OUTPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Substrings of the parameter names that agents use for secrets.
-const SECRET_NAMES: [&str; 6] = ["pass", "secret", "token", "key", "credential", "community"];
+const SECRET_NAMES: [&str; 7] = ["auth_options", "pass", "secret", "token", "key", "credential", "community"];
 
 /// The exit status and output of an agent.
 pub struct ProcessResult {

@@ -117,6 +117,13 @@ fn route(lab: &Lab, request: &Request, port: u16) -> Response {
             Ok(servers) => json_response(Status::Ok, &json!({ "servers": servers })),
             Err(why) => error_response(Status::InternalServerError, &why.to_string()),
         },
+        ("GET", ["v2.1", "servers", id]) => {
+            match list_servers(lab).map(|servers| servers.into_iter().find(|server| server["id"] == *id)) {
+                Ok(Some(server)) => json_response(Status::Ok, &json!({ "server": server })),
+                Ok(None) => error_response(Status::NotFound, "the lab has no server with this id"),
+                Err(why) => error_response(Status::InternalServerError, &why.to_string()),
+            }
+        }
         ("POST", ["v2.1", "servers", id, "action"]) => {
             let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
             match server_action(lab, id, &body) {

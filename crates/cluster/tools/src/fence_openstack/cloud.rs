@@ -1,18 +1,32 @@
 //! The parts of OpenStack's identity (v3) and compute (v2.1) APIs that are needed to control a server's
 //! power.
 
+use std::time::Duration;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
+use super::account::{Account, AccountError};
 use super::http::{Http, HttpError, Response};
+
+/// The pauses before a request is repeated after an error that may pass.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
+/// The limit for a `Retry-After` header.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Nova lists a thousand servers on a page.
+const PAGES_MAX: usize = 100;
 
 /// Why a request to OpenStack's identity or compute API failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CloudError {
     #[error(transparent)]
     Http(#[from] HttpError),
+    #[error(transparent)]
+    Account(#[from] AccountError),
     #[error("{url}: status {status}: {message}")]
     Rejected { url: String, status: u16, message: String },
-    #[error("{url}: the catalog has no public compute endpoint in this region")]
+    #[error("{url}: the catalog has no compute endpoint for this region and interface")]
     NoEndpoint { url: String },
     #[error("the project has no server `{0}`")]
     NoServer(String),
@@ -20,19 +34,16 @@ pub enum CloudError {
     AmbiguousName { name: String, count: usize },
 }
 
-/// The credentials and endpoint for logging in to an OpenStack cloud.
-#[derive(Clone, Debug)]
-pub struct Account {
-    /// The URL of the identity service, with or without a trailing `/v3`.
-    pub auth_url: String,
-    pub username: String,
-    pub password: String,
-    /// The project that owns the servers.
-    pub project: String,
-    pub user_domain: String,
-    pub project_domain: String,
-    /// The region of the compute service. Without one, the first public endpoint is used.
-    pub region: Option<String>,
+impl CloudError {
+    /// Whether the same request may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Http(HttpError::Transfer { .. }) | Self::Rejected { status: 429 | 500.., .. })
+    }
+
+    /// Whether the server's state does not allow the request.
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Rejected { status: 409, .. })
+    }
 }
 
 /// An authenticated session with the compute service.
@@ -51,12 +62,19 @@ pub struct Server {
     pub name: String,
     /// The Nova status, such as `ACTIVE` or `SHUTOFF`.
     pub status: String,
+    /// A task, such as powering off, is in progress.
+    pub is_busy: bool,
 }
 
 impl Server {
     fn read(value: &Value) -> Option<Self> {
         let text = |key: &str| Some(value[key].as_str()?.to_owned());
-        Some(Self { id: text("id")?, name: text("name")?, status: text("status")? })
+        let is_busy: bool = text("OS-EXT-STS:task_state").is_some();
+        Some(Self { id: text("id")?, name: text("name")?, status: text("status")?, is_busy })
+    }
+
+    pub fn is_off(&self) -> bool {
+        self.status == "SHUTOFF"
     }
 }
 
@@ -67,22 +85,43 @@ fn refusal(url: &str, response: &Response) -> CloudError {
     CloudError::Rejected { url: url.to_owned(), status: response.status, message: message.to_owned() }
 }
 
+/// Sends a request until it succeeds, fails for good, or has been tried often enough.
+fn send(
+    http: &Http,
+    method: &str,
+    url: &str,
+    token: Option<&str>,
+    body: &Value,
+) -> Result<Response, CloudError> {
+    let mut pauses = RETRY_PAUSES.into_iter();
+    loop {
+        let (why, asked_s): (CloudError, Option<u64>) = match http.request(method, url, token, body) {
+            Ok(response) if (200..300).contains(&response.status) => return Ok(response),
+            Ok(response) => {
+                (refusal(url, &response), response.header("Retry-After").and_then(|text| text.parse().ok()))
+            }
+            Err(why) => (why.into(), None),
+        };
+        let Some(pause) = pauses.next().filter(|_| why.is_transient()) else { return Err(why) };
+        std::thread::sleep(asked_s.map_or(pause, Duration::from_secs).min(RETRY_PAUSE_MAX));
+    }
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
+}
+
 impl Cloud {
     /// Gets a token and finds the compute service in the catalog.
     ///
     /// # Errors
     /// If the identity service is unreachable or rejects the account, or the catalog has no compute service.
     pub fn log_in(http: Http, account: &Account) -> Result<Self, CloudError> {
-        let domain = |name: &str| json!({ "name": name });
-        let user = json!({
-            "name": account.username, "password": account.password, "domain": domain(&account.user_domain)
-        });
-        let credentials = json!({ "auth": {
-            "identity": { "methods": ["password"], "password": { "user": user } },
-            "scope": { "project": { "name": account.project, "domain": domain(&account.project_domain) } }
-        }});
-        let base = account.auth_url.trim_end_matches('/').trim_end_matches("/v3");
-        let response = http.request("POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
+        let credentials: Value = account.credentials()?;
+        let base: &str = account.require("auth_url")?.trim_end_matches('/').trim_end_matches("/v3");
+        let response: Response = send(&http, "POST", &format!("{base}/v3/auth/tokens"), None, &credentials)?;
+        let interface: &str = account.get("interface").unwrap_or("public").trim_end_matches("URL");
         let token = response.header("X-Subject-Token").filter(|_| response.status == 201);
         let token = token.ok_or_else(|| refusal(base, &response))?.to_owned();
         let services = response.body["token"]["catalog"].as_array();
@@ -93,8 +132,8 @@ impl Cloud {
             .flat_map(|service| service["endpoints"].as_array())
             .flatten();
         let is_ours = |endpoint: &&Value| {
-            endpoint["interface"] == "public"
-                && account.region.as_ref().is_none_or(|region| endpoint["region"] == region.as_str())
+            endpoint["interface"] == interface
+                && account.get("region_name").is_none_or(|region| endpoint["region"] == region)
         };
         let compute = endpoints.filter(is_ours).find_map(|endpoint| endpoint["url"].as_str());
         let compute = compute.ok_or_else(|| CloudError::NoEndpoint { url: base.to_owned() })?;
@@ -102,29 +141,65 @@ impl Cloud {
     }
 
     fn request(&self, method: &str, path: &str, body: &Value) -> Result<Response, CloudError> {
-        let url = format!("{}{path}", self.compute);
-        let response = self.http.request(method, &url, Some(&self.token), body)?;
-        if (200..300).contains(&response.status) { Ok(response) } else { Err(refusal(&url, &response)) }
+        send(&self.http, method, &format!("{}{path}", self.compute), Some(&self.token), body)
     }
 
-    /// Lists all servers of the project.
+    /// Checks that the compute service answers.
     ///
     /// # Errors
     /// If the request fails or is rejected.
-    pub fn servers(&self) -> Result<Vec<Server>, CloudError> {
-        let response = self.request("GET", "/servers/detail", &Value::Null)?;
-        Ok(response.body["servers"].as_array().into_iter().flatten().filter_map(Server::read).collect())
+    pub fn check(&self) -> Result<(), CloudError> {
+        self.request("GET", "/servers/detail?limit=1", &Value::Null).map(drop)
+    }
+
+    /// Lists the project's servers, or at least those that are called `name`.
+    ///
+    /// # Errors
+    /// If a request fails or is rejected.
+    pub fn servers(&self, name: Option<&str>) -> Result<Vec<Server>, CloudError> {
+        // Nova takes the name for a regular expression of its database, in which only a dot is sure to match
+        // punctuation.
+        let pattern: Option<String> = name.map(|name| name.replace(|c: char| c.is_ascii_punctuation(), "."));
+        let mut servers: Vec<Server> = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let pairs = [("name", pattern.as_ref()), ("marker", servers.last().map(|server| &server.id))];
+            let encode = |(key, value): (&str, Option<&String>)| {
+                Some(format!("{key}={}", utf8_percent_encode(value?, NON_ALPHANUMERIC)))
+            };
+            let query: String = pairs.into_iter().filter_map(encode).collect::<Vec<_>>().join("&");
+            let page: Value = self
+                .request("GET", format!("/servers/detail?{query}").trim_end_matches('?'), &Value::Null)?
+                .body;
+            servers.extend(page["servers"].as_array().into_iter().flatten().filter_map(Server::read));
+            if !page["servers_links"].as_array().into_iter().flatten().any(|link| link["rel"] == "next") {
+                break;
+            }
+        }
+        Ok(servers)
+    }
+
+    /// Fetches the server with this UUID.
+    ///
+    /// # Errors
+    /// If there is none, or the request fails.
+    pub fn server(&self, id: &str) -> Result<Server, CloudError> {
+        let found: Option<Server> = match self.request("GET", &format!("/servers/{id}"), &Value::Null) {
+            Err(CloudError::Rejected { status: 404, .. }) => None,
+            response => Server::read(&response?.body["server"]),
+        };
+        found.ok_or_else(|| CloudError::NoServer(id.to_owned()))
     }
 
     /// Finds a server by its UUID or its name.
     ///
     /// # Errors
     /// If no server matches, or several have that name.
-    pub fn server(&self, wanted: &str) -> Result<Server, CloudError> {
-        let mut servers = self.servers()?;
-        if let Some(at) = servers.iter().position(|server| server.id == wanted) {
-            return Ok(servers.swap_remove(at));
+    pub fn find(&self, wanted: &str) -> Result<Server, CloudError> {
+        match is_uuid(wanted).then(|| self.server(wanted)) {
+            Some(Err(CloudError::NoServer(_))) | None => {}
+            Some(result) => return result,
         }
+        let mut servers: Vec<Server> = self.servers(Some(wanted))?;
         servers.retain(|server| server.name == wanted);
         match servers.len() {
             0 => Err(CloudError::NoServer(wanted.to_owned())),
