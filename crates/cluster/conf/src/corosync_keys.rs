@@ -73,7 +73,8 @@ pub const COROSYNC_KEYS: &[Keys] = &[
     unsupported("resources", "watchdog_timeout", &[], "the watchdog keeps its driver's timeout"),
     unsupported("resources.system", ANY, &[], "load and memory are not monitored"),
     unsupported("resources.process", ANY, &[], "processes are monitored only as cluster resources"),
-    no_effect("system", "qb_ipc_type sched_rr priority move_to_root_cgroup allow_knet_handle_fallback state_dir", PROCESS),
+    implemented("system", "sched_rr", "With `no`, the heartbeat thread gets no real-time priority"),
+    no_effect("system", "qb_ipc_type priority move_to_root_cgroup allow_knet_handle_fallback state_dir", PROCESS),
     no_effect("qb", "ipc_type", PROCESS),
     no_effect("logging", "timestamp fileline function_name blackbox to_stderr to_logfile to_file to_syslog logfile \
         logfile_priority syslog_facility syslog_priority debug tags", LOGGING),

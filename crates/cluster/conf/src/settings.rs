@@ -107,6 +107,8 @@ pub struct Settings {
     pub port: u16,
     /// Heartbeats are encrypted and authenticated.
     pub is_secured: bool,
+    /// `sched_rr`: heartbeats are handled with real-time priority.
+    pub is_real_time: bool,
 }
 
 impl Settings {
@@ -218,6 +220,7 @@ impl Settings {
                 || asks_for("crypto_cipher")
                 || asks_for("crypto_hash")
                 || needs_tls,
+            is_real_time: file.merged("system").value("sched_rr").is_none_or(|(value, _)| value != "no"),
             nodes,
         })
     }

@@ -23,7 +23,7 @@ use crate::view_store::{ViewStore, ViewStoreError};
 use crate::watchdog::{self, WatchdogError};
 use crate::wire::Codec;
 use crate::witness_disk::{self, WitnessDisk, WitnessDiskError};
-use crate::{drbd_lease, roles};
+use crate::{drbd_lease, real_time, roles};
 
 /// Why a daemon cannot start, or has to exit.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,8 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
     capabilities::restrict(capabilities::Daemon::Cluster);
     start_log("lockstep-cluster");
     let (settings, codec) = load_settings(Path::new("/"))?;
-    let codec = Arc::new(codec);
+    let (codec, is_real_time) = (Arc::new(codec), settings.is_real_time);
+    real_time::lock_memory();
     let disk = match &settings.witness {
         Some(Witness { location: WitnessLocation::Disk(device), .. }) if !has_corosync => {
             Some(WitnessDisk::open(device, settings.digest())?)
@@ -153,6 +154,9 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
                 }
             }
         });
+        if is_real_time {
+            real_time::raise_priority();
+        }
         let ran = node.run(shutdown);
         if ran.is_err() {
             node.suppress_leave();

@@ -24,6 +24,7 @@ mod key;
 mod links;
 mod membership;
 mod node;
+mod real_time;
 mod resources;
 mod roles;
 mod view_store;

@@ -49,6 +49,8 @@ impl Daemon {
                 FILES,
                 (Set::CHOWN, "keeping cib.xml readable for Pacemaker's user"),
                 (Set::KILL, "ending timed-out agents that changed their user"),
+                (Set::IPC_LOCK, "mlockall"),
+                (Set::SYS_NICE, "real-time priority for heartbeats"),
                 LOW_PORTS,
             ],
             Self::Witness => &[LOW_PORTS],
