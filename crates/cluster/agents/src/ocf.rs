@@ -40,6 +40,10 @@ pub fn prepare(command: &mut Command, agent: &Agent) {
 pub fn run(mut command: Command, call: &Call) -> (Outcome, Output) {
     prepare(&mut command, &call.agent);
     command.env("OCF_RESOURCE_INSTANCE", &call.resource);
+    if call.agent.provider.as_deref() == Some("linbit") && tools::is_own("drbdadm") {
+        // LINBIT's agent, a bash script, loads the kernel module unless /proc/drbd exists. Lockstep's DRBD needs none.
+        command.env("BASH_FUNC_modprobe%%", "() { :; }");
+    }
     command.envs(call.meta.iter().map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)));
     command.env("OCF_RESKEY_CRM_meta_timeout", call.timeout.as_millis().to_string());
     command.envs(call.parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value)));

@@ -55,3 +55,11 @@ pub fn prefer(command: &mut Command) {
         command.env("PATH", path).env("HA_SBIN_DIR", directory);
     }
 }
+
+/// Whether the program of this name in `PATH` is Lockstep.
+pub fn is_own(name: &str) -> bool {
+    let path: OsString = std::env::var_os("PATH").unwrap_or_default();
+    let found: Option<PathBuf> =
+        std::env::split_paths(&path).find_map(|directory| directory.join(name).canonicalize().ok());
+    found.is_some_and(|program| program.ends_with("lockstep"))
+}

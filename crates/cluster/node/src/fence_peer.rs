@@ -6,8 +6,9 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use cluster_api::membership::{NodeStatus, Reply, Request, Status};
-use cluster_cib::{Element, unpack};
-use cluster_resources::{Primitive, Role, admin as manager};
+use cluster_cib::Element;
+use cluster_manager_api::{self as manager, Level};
+use cluster_model::{Attributes, Configuration, Primitive, evaluate};
 use control::Client;
 use drbd_api::status::ResourceStatus;
 
@@ -165,12 +166,17 @@ fn is_clean_down(cib: &Element, node: &str) -> bool {
 fn is_stopped_on_peer(peer: &str, resource: &str) -> bool {
     let Some(manager::Reply::Status(status)) = call_manager(&manager::Request::Status) else { return false };
     let Ok(cib) = Element::parse(&status.cib) else { return false };
-    let configuration = unpack(&cib).configuration;
-    let is_it =
-        |primitive: &&Primitive| primitive.parameters.get("drbd_resource").is_some_and(|own| own == resource);
-    let primitive = configuration.primitives.iter().find(is_it);
-    let there = primitive.and_then(|primitive| status.reports.get(peer)?.get(&primitive.id));
-    there.is_some_and(|instance| instance.at_most() == Role::Stopped && instance.running.is_none())
+    let configuration: Configuration = cluster_cib::read(&cib, &jiff::Zoned::now()).configuration;
+    let node: Attributes = configuration.node_attributes(peer, &Attributes::new(), false);
+    let is_it = |primitive: &&Primitive| {
+        evaluate(&primitive.parameters, &node).get("drbd_resource").is_some_and(|own| own == resource)
+    };
+    let is_stopped = |primitive: &Primitive| {
+        let there = status.reports.get(peer).and_then(|report| report.get(&primitive.id));
+        there.is_some_and(|instance| instance.at_most() == Level::Stopped && instance.running.is_none())
+    };
+    let mut primitives = configuration.primitives().filter(is_it).peekable();
+    primitives.peek().is_some() && primitives.all(is_stopped)
 }
 
 /// Finds the DRBD peer in the cluster status by name or address. Also returns whether the peer is no longer a

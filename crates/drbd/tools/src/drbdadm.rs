@@ -2,6 +2,7 @@
 
 mod checks;
 pub mod cli;
+mod cluster_scripts;
 mod execute;
 mod handler;
 mod hint;

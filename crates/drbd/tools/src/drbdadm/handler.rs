@@ -60,6 +60,7 @@ fn run_one(cli: &Cli, config: &Config, plan: &Plan<'_>, selected: Selected<'_>, 
     if cli.dry_run {
         return 0;
     }
+    super::cluster_scripts::prepare(&mut command, &setting.value);
     let timeout = config.global.command_timeouts_s[2].unwrap_or(TIMEOUT_DEFAULT_S);
     match run_with_timeout(&mut command, Duration::from_secs(u64::from(timeout))) {
         Ok(Some(status)) => status,
