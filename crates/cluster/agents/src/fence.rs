@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster_model::{Agent, Attributes};
 
 use crate::catalogue::Implementation;
-use crate::subprocess::run_to_completion;
+use crate::subprocess::{ProcessResult, run_to_completion};
 use crate::{outcome, tools};
 
 pub use device::{Device, DeviceError, HostCheck, cluster_parameters};
@@ -46,13 +46,7 @@ pub fn execute(
     options: &Attributes,
     timeout: Duration,
 ) -> Result<String, FenceError> {
-    let agent: String = program.file_name().unwrap_or_default().display().to_string();
-    let mut input: String = node.map(|node| format!("nodename={node}\n")).unwrap_or_default();
-    input.extend(options.iter().map(|(key, value)| format!("{key}={value}\n")));
-    let mut command: Command = Command::new(program);
-    tools::prefer(&mut command);
-    let ended = run_to_completion(&mut command, &input, timeout)
-        .map_err(|source| FenceError::Spawn { agent: agent.clone(), source })?;
+    let (agent, ended): (String, ProcessResult) = (name(program), spawn(program, node, options, timeout)?);
     match ended.status {
         Some(status) if status.success() => Ok(ended.output.stdout),
         Some(status) => Err(FenceError::Failed {
@@ -62,6 +56,46 @@ pub fn execute(
         }),
         None => Err(FenceError::TimedOut { agent, timeout }),
     }
+}
+
+/// Has an agent check the parameters of a device, without acting on any node.
+///
+/// # Errors
+/// If the agent cannot be started.
+pub fn validate(
+    program: &Path,
+    parameters: &Attributes,
+    timeout: Duration,
+) -> Result<ProcessResult, FenceError> {
+    let mut options: Attributes = parameters.clone();
+    let for_cluster: Vec<String> = cluster_parameters();
+    options.retain(|name, _| !for_cluster.contains(name));
+    options.insert("action".to_owned(), "validate-all".to_owned());
+    // Agents insist on a port, which the cluster supplies later.
+    let port: &str = parameters.get("pcmk_host_argument").map_or("port", String::as_str);
+    if port != "none" && !options.contains_key("plug") {
+        options.entry(port.to_owned()).or_insert_with(|| "node1".to_owned());
+    }
+    spawn(program, None, &options, timeout)
+}
+
+fn name(program: &Path) -> String {
+    program.file_name().unwrap_or_default().display().to_string()
+}
+
+fn spawn(
+    program: &Path,
+    node: Option<&str>,
+    options: &Attributes,
+    timeout: Duration,
+) -> Result<ProcessResult, FenceError> {
+    let mut input: String = node.map(|node| format!("nodename={node}\n")).unwrap_or_default();
+    // A further line could name another action.
+    input.extend(options.iter().map(|(key, value)| format!("{key}={value}").replace('\n', " ") + "\n"));
+    let mut command: Command = Command::new(program);
+    tools::prefer(&mut command);
+    run_to_completion(&mut command, &input, timeout)
+        .map_err(|source| FenceError::Spawn { agent: name(program), source })
 }
 
 #[cfg(test)]

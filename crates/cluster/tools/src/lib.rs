@@ -12,6 +12,7 @@ mod daemon;
 mod dlm;
 mod dlm_tool;
 mod fence_openstack;
+pub mod fencing;
 pub mod manager;
 pub mod ocf;
 mod old_manager;
