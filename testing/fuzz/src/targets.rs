@@ -1,6 +1,7 @@
 //! The table of all fuzz targets.
 
 mod cluster_beat;
+mod cluster_cib;
 mod cluster_locks;
 mod control_frame;
 mod drbd_activity_log;
@@ -44,6 +45,13 @@ pub const TARGETS: &[Target] = &[
         bytes_max: 4096,
         held_bytes_max: 1 << 20,
         run: cluster_beat::run,
+    },
+    Target {
+        name: "cluster-cib",
+        reads: "a CIB with its status",
+        bytes_max: 8192,
+        held_bytes_max: 16 << 20,
+        run: cluster_cib::run,
     },
     Target {
         name: "cluster-locks",

@@ -79,7 +79,9 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         configuration.fence_levels = fencing::topology(&mut reader, section, &configuration);
     }
     configuration.valid_until_s = reader.valid_until_s();
-    leftovers::report(&mut reader, &cib);
+    if !reader.is_exhausted() {
+        leftovers::report(&mut reader, &cib);
+    }
     let mut clones = configuration.resources.iter().filter_map(Resource::as_clone);
     Reading {
         needs_fencing: clones.any(|clone| clone.is_promotable && clone.promoted_max > 1),

@@ -1,4 +1,4 @@
-//! A cluster whose stored CIB has an unsupported rule, and an id that Pacemaker rejects.
+//! A cluster whose stored CIB has an unsupported constraint, and an id that Pacemaker rejects.
 
 use std::time::Duration;
 
@@ -26,9 +26,7 @@ const CIB: &str = r#"<cib validate-with="pacemaker-3.0" epoch="5" num_updates="0
   <clone id="webs"><primitive id="web" class="ocf" provider="test" type="file">
     <operations><op id="m" name="monitor" interval="200ms" OCF_CHECK_LEVEL="10"/></operations></primitive></clone>
 </resources>
-<constraints><rsc_location id="connected" rsc="db">
-  <rule id="r" score="-INFINITY"><expression id="e" attribute="pingd" operation="not_defined"/></rule>
-</rsc_location></constraints>
+<constraints><rsc_ticket id="granted" rsc="db" ticket="site"/></constraints>
 </configuration></cib>"#;
 
 #[test]
@@ -61,15 +59,15 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
     lab.inside("b", "! grep 1-instance_attributes /var/lib/pacemaker/cib/cib.xml");
     lab.inside(
         "a",
-        "! crm configure verify 2> /run/said && grep 'pingd.*unsupported.*held as they are: db' /run/said",
+        "! crm configure verify 2> /run/said && grep 'rsc_ticket.*unsupported.*held as they are: db' /run/said",
     );
-    lab.wait_until(TIMEOUT, "a", "lockstep status | grep pingd");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep rsc_ticket");
 
     lab.inside("a", "cibadmin -Q > /run/before; ! crm configure property enable-acl=true 2> /run/said");
     lab.inside("a", "grep 'enable-acl=true.*unsupported' /run/said && cibadmin -Q | cmp - /run/before");
     lab.inside("a", "crm -w node standby b && test ! -e /run/db");
     lab.inside("b", "test ! -e /run/web && test ! -e /run/db");
-    lab.inside("a", "crm -w configure delete connected && test -e /run/db && crm configure verify");
+    lab.inside("a", "crm -w configure delete granted && test -e /run/db && crm configure verify");
 
     lab.inside("a", "crm -w configure primitive power stonith:fence_test op monitor interval=200ms");
     lab.inside("a", "crm status | grep 'power.*Started a' && touch /run/broken");

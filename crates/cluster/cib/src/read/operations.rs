@@ -37,6 +37,9 @@ pub fn read<'a>(
     defaults: &Sets<'a>,
     is_fencing_enabled: bool,
 ) -> Vec<Operation> {
+    if reader.is_exhausted() {
+        return Operation::STANDARD_ACTIONS.map(Operation::new).into();
+    }
     let mut operations: Vec<Operation> = Vec::new();
     let mut seen: HashSet<(&str, Duration)> = HashSet::new();
     for op in elements(reader, owners) {

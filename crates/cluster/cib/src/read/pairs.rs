@@ -80,6 +80,9 @@ impl<'a> Sets<'a> {
     pub fn pairs(&self, reader: &mut Reader<'a>, subject: &Subject<'_>) -> Pairs<'a> {
         let mut pairs: Vec<Pair<'a>> = Vec::new();
         for set in &self.0 {
+            if !reader.has_room_for(0) {
+                break;
+            }
             let is_active: bool =
                 set.condition.as_ref().is_none_or(|own| own.bind(reader, subject) == Rule::Constant(true));
             let fitting = set.pairs.iter().take_while(|_| reader.has_room_for(0));
@@ -99,9 +102,12 @@ impl<'a> Sets<'a> {
         let subject: Subject<'_> = Subject { has_node: true, ..Subject::default() };
         let mut sets: Vec<AttributeSet> = Vec::new();
         for set in &self.0 {
+            if !reader.has_room_for(0) {
+                break;
+            }
             let rule: Rule =
                 set.condition.as_ref().map_or(Rule::Constant(true), |own| own.bind(reader, &subject));
-            if rule != Rule::Constant(false) && reader.has_room_for(0) {
+            if rule != Rule::Constant(false) {
                 sets.push(AttributeSet { rule, values: attributes(reader, set.pairs.iter()) });
             }
         }

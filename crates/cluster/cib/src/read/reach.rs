@@ -93,7 +93,7 @@ pub fn findings(reader: &Reader<'_>, configuration: &Configuration) -> Vec<Findi
             true => graph.positions.len(),
             false => affected.iter().map(|at| configuration.resources[*at].primitives().len()).sum(),
         };
-        reach.is_topology |= listed > LISTED_MAX;
+        reach.is_topology |= listed > LISTED_MAX || reader.is_exhausted();
         if reach.is_cluster_wide || listed > LISTED_MAX {
             affected = (0..configuration.resources.len()).collect();
         }

@@ -137,6 +137,11 @@ impl<'a> Reader<'a> {
         self.room_bytes.is_some()
     }
 
+    /// Whether the expansion was cut short, so that parts of the CIB have not been read.
+    pub fn is_exhausted(&self) -> bool {
+        self.room_bytes.is_none()
+    }
+
     /// The element, and then all that contain it.
     pub fn lineage(&self, element: &'a Element) -> impl Iterator<Item = &'a Element> {
         std::iter::successors(Some(element), |element| self.parents.get(&(*element as Address)).copied())

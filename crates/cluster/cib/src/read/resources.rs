@@ -1,6 +1,6 @@
 //! Primitives, templates, groups and clones.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use cluster_model::{Agent, AttributeSet, Configuration, Group, Primitive, Resource, ResourceOptions, Rule};
 use support::{Risk, Support};
@@ -45,6 +45,7 @@ struct Resources<'a, 'r> {
     op_defaults: Sets<'a>,
     is_fencing_enabled: bool,
     names: Names<'a>,
+    primitives: HashSet<&'a str>,
 }
 
 pub fn read<'a>(
@@ -61,8 +62,14 @@ pub fn read<'a>(
     let op_defaults: Sets<'a> = operations::defaults(reader, section);
     let Some(list) = reader.child(section, "resources") else { return Names::default() };
     let is_fencing_enabled: bool = configuration.options.is_fencing_enabled;
-    let mut resources =
-        Resources { reader, defaults, op_defaults, is_fencing_enabled, names: Names::default() };
+    let mut resources = Resources {
+        reader,
+        defaults,
+        op_defaults,
+        is_fencing_enabled,
+        names: Names::default(),
+        primitives: HashSet::new(),
+    };
     for template in resources.reader.children(list, "template") {
         // A template is checked like a primitive, even if no resource uses it.
         resources.primitive(template, &Parent::default());
@@ -80,24 +87,27 @@ impl<'a> Resources<'a, '_> {
         self.reader.required(element, "id");
         let mut named: Named<'a> =
             Named { clone: parent.clone, is_promotable: parent.is_promotable, is_critical: true };
-        // A second definition is reported as a duplicate, and the first is held.
-        if self.names.resources.contains_key(element.id()) {
+        // A second definition is reported as a duplicate, and the first is held. All other resources stay in the
+        // model even if their ids clash, or they would be stopped as orphans.
+        if element.name == "primitive" && !self.primitives.insert(element.id()) {
             self.reader.skip(element);
             return None;
         }
-        self.names.resources.insert(element.id(), named);
         let resource: Resource = match element.name.as_str() {
             "primitive" => Resource::Primitive(self.primitive(element, parent)),
             "group" => Resource::Group(self.group(element, parent)),
             _ => self.clone_set(element, &mut named)?,
         };
         named.is_critical = resource.options().meta.get("critical").is_none_or(|value| crate::is_yes(value));
-        self.names.resources.insert(element.id(), named);
+        self.names.resources.entry(element.id()).or_insert(named);
         Some(resource)
     }
 
     /// A resource's own meta-attributes override its parent's, which include the defaults that apply to the parent.
     fn meta(&mut self, owners: &[&'a Element], agent: &Agent, parent: &Parent<'a, '_>) -> Pairs<'a> {
+        if self.reader.is_exhausted() {
+            return Pairs::default();
+        }
         let subject: Subject<'_> = Subject { agent: Some(agent), ..Subject::default() };
         let scope: Option<Scope<'a>> = owners.last().map(|owner| Scope::Meta(&owner.name));
         Sets::read(self.reader, owners, "meta_attributes", scope)
@@ -115,7 +125,6 @@ impl<'a> Resources<'a, '_> {
             element.children.iter().find(|child| ["primitive", "group"].contains(&&*child.name))
         else {
             self.reader.invalid(element, &element.name, Risk::Degraded, "it has no members".to_owned());
-            self.names.resources.remove(element.id());
             return None;
         };
         (named.clone, named.is_promotable) = (Some((element.id(), child.id())), own.is_promotable());
@@ -178,7 +187,7 @@ impl<'a> Resources<'a, '_> {
             });
         } else {
             meta::check(self.reader, &pairs, parent.is_promotable, self.is_fencing_enabled);
-            if is_device {
+            if is_device && !self.reader.is_exhausted() {
                 let possible: Pairs<'a> =
                     all().fold(Pairs::default(), |nearer, sets| nearer.before(&sets.possible_pairs()));
                 fencing::check_device(self.reader, element, &possible);

@@ -1,10 +1,10 @@
 //! Edits change what they name, and nothing else.
 
-use cluster_cib::{Element, adjust, crm, unpack};
-use cluster_resources::Role;
-use cluster_resources::admin::Adjustment;
+use cluster_cib::{Element, adjust, crm};
+use cluster_manager_api::Adjustment;
+use cluster_model::TargetRole;
 
-use crate::{cib, statements, updated};
+use crate::{accepted, cib, statements, updated};
 
 /// Much of it has no words in crm text, or no meaning to Lockstep.
 const FOREIGN: &str = r##"<cib validate-with="pacemaker-3.0" epoch="1" num_updates="0" admin_epoch="0"><configuration>
@@ -61,9 +61,8 @@ fn deleting_a_resource_removes_the_references_to_it() {
     let mut cib = cib("primitive x Dummy\nprimitive y Dummy\nprimitive z Dummy\ngroup g x\nclone c g
         order o Mandatory: c y z\nlocation l g 1: a");
     crm::delete(&mut cib, &["x"]).unwrap();
-    let unpacked = unpack(&cib);
-    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
-    assert_eq!((unpacked.configuration.units.len(), unpacked.configuration.orders.len()), (2, 1));
+    let configuration = accepted(&cib);
+    assert_eq!((configuration.resources.len(), configuration.orders.len()), (2, 1));
 }
 
 #[test]
@@ -75,8 +74,41 @@ fn stopping_a_resource_overrides_members_and_other_sets() {
     for id in ["y", "z", "g"] {
         adjust(&mut cib, &Adjustment::TargetRole(id.into(), Some("Stopped".into())), &[]).unwrap();
     }
-    let primitives = unpack(&cib).configuration.primitives;
-    let stopped: Vec<&str> =
-        primitives.iter().filter(|p| p.target == Role::Stopped).map(|p| &*p.id).collect();
+    let configuration = accepted(&cib);
+    let stopped: Vec<&str> = configuration
+        .primitives()
+        .filter(|p| p.options.target_role == TargetRole::Stopped)
+        .map(|p| &*p.id)
+        .collect();
     assert_eq!(stopped, ["y", "z", "m"]);
+}
+
+#[test]
+fn what_crm_shell_reads_it_writes() {
+    let text = "node 1: a \\
+\tattributes standby=off
+primitive fence stonith:null \\
+\tparams hostlist=\"a b\"
+primitive ip IPaddr2 \\
+\tparams ip=10.0.0.9 nic=\"eth0 eth1\" \\
+\tmeta target-role=Started
+primitive disk ocf:lockstep:drbd \\
+\tparams drbd_resource=r0 \\
+\top monitor interval=10s role=Master
+group site ip
+ms disks disk \\
+\tmeta notify=true
+location l ip 100: a
+location m disks rule $role=Master 50: #uname eq a
+colocation c inf: site disks:Master
+order o Mandatory: disks:promote site:start symmetrical=true
+order p Mandatory: ip ( site fence ) disks:promote
+property cib-bootstrap-options: \\
+\tstonith-enabled=false
+rsc_defaults rsc-options: \\
+\tresource-stickiness=100
+";
+    let cib = cib(text);
+    assert_eq!(crm::show(&cib, &[]), text);
+    assert_eq!(Element::parse(&cib.to_string()).unwrap(), cib);
 }

@@ -1,9 +1,9 @@
 //! What is refused, and what a stored setting holds.
 
-use cluster_cib::{Element, adjust, crm, redact, unpack, validate_change};
-use cluster_resources::admin::Adjustment;
+use cluster_cib::{Element, adjust, crm, redact, validate_change};
+use cluster_manager_api::Adjustment;
 
-use crate::{cib, updated, with_xml};
+use crate::{accepted, cib, read, updated, with_xml};
 
 /// `web` depends on `db`, and `other` on nothing.
 const BASE: &str = "
@@ -19,57 +19,39 @@ const ALL: &str = "db other web";
 
 /// Statements; what the refusal names; what is held if it is stored.
 const STATEMENTS: &[(&str, &str, &str)] = &[
-    (
-        "location l db rule -inf: not_defined pingd or pingd lte 0",
-        "attribute=pingd in rsc_location l is unsupported",
-        "db web",
-    ),
-    ("location l web rule -inf: #uname gt a", "operation=gt", "web"),
-    ("location l web rule pingd: defined #uname", "score-attribute", "web"),
-    ("location l /d.*/ 5: a", "rsc-pattern", ALL),
-    ("location l web resource-discovery=exclusive 5: a", "resource-discovery=exclusive", "web"),
+    ("location l /d(/ 5: a", "regular expression", ALL),
     ("location l web role=Mastr 5: a", "role=Mastr", "web"),
-    ("order o Mandatory: other:stop web:stop", "first-action=stop", "other web"),
-    ("order o Serialize: other web", "kind=Serialize", "other web"),
+    ("order o Mandatory: web web", "after itself", ""),
     ("order o Mandatory: other web symetrical=false", "did you mean symmetrical?", "other web"),
     ("order o Mandatory: gone web", "there is no resource `gone`", "web"),
-    ("colocation c inf: web other:Slave", "with-rsc-role=Slave", "other web"),
-    ("colocation c inf: web other node-attribute=site", "node-attribute=site", "other web"),
     (
-        "primitive db Dummy meta multiple-active=block",
-        "multiple-active=block in primitive db is unsupported",
+        "primitive db Dummy meta multiple-active=blok",
+        "multiple-active=blok in primitive db is invalid",
         "db web",
     ),
+    ("primitive db Dummy meta remote-node=guest", "under Pacemaker itself", "db web"),
+    ("primitive db Dummy meta container=x\ncolocation c -inf: other db", "container=x", ALL),
+    ("primitive db Dummy meta container=x\ncolocation c 5: other db", "container=x", "db web"),
     ("primitive db Dummy meta target-role=Stoped", "target-role=Stoped", "db web"),
     ("primitive db Dummy meta is-managed=flase", "is-managed=flase", "db web"),
     ("primitive db Dummy meta target_role=Stopped", "did you mean target-role?", ""),
-    ("primitive db Dummy meta allow-migrate=true", "allow-migrate=true", ""),
     ("primitive db Dummy params $id-ref=gone", "id-ref=gone", "db web"),
-    (
-        "primitive db Dummy op monitor interval=5s on-fail=ignore",
-        "on-fail=ignore in op monitor in primitive db",
-        "",
-    ),
+    ("primitive db Dummy op stop on-fail=restart", "on-fail=restart in op stop in primitive db", ""),
     ("primitive db Dummy op monitor interval=5s timout=9s", "did you mean timeout?", ""),
     ("primitive db Dummy op monitor interval=often", "interval=often", ""),
     ("primitive db Dummy op moniter interval=5s", "did you mean monitor?", ""),
     ("primitive db Dummy op monitor interval=5s op monitor interval=5", "the same name and interval", ""),
     ("primitive db upstart:db", "class=upstart", "db web"),
-    ("primitive db ocf:pacemaker:ping", "ocf:pacemaker:ping", ""),
-    ("primitive db mysql\nms dbs db", "ocf:heartbeat:mysql", "db web"),
-    ("primitive db ocf:linbit:drbd", "use ocf:lockstep:drbd", "db web"),
     ("primitive db Dummy meta target-role=Master", "only a promotable clone", ""),
     ("primitive db Dummy op monitor op_params timeout=9", "timeout in op monitor", ""),
     ("property batch-limit=many", "batch-limit=many", ""),
-    ("primitive f stonith:fence_scsi", "stonith:fence_scsi", "f"),
+    ("primitive f stonith:fence_watchdog", "stonith:fence_watchdog", "f"),
     ("primitive f stonith:fence_x params pcmk_hostlist=a", "did you mean pcmk_host_list?", "f"),
-    ("clone dbs db meta globally-unique=true", "globally-unique=true", "db web"),
+    ("clone dbs db meta clone-node-max=2", "globally-unique=true", ""),
     ("clone dbs db meta clone-max=two", "clone-max=two", "db web"),
-    ("clone dbs db\nclone webs web meta interleave=false", "interleave=false", ""),
-    ("group g db other meta collocated=false", "collocated=false", ""),
     ("location db db 5: a", "duplicate", ""),
-    ("rsc_defaults multiple-active=block", "multiple-active=block in rsc_defaults", ALL),
-    ("property placement-strategy=balanced", "placement-strategy=balanced", ""),
+    ("rsc_defaults multiple-active=blok", "multiple-active=blok in rsc_defaults", ALL),
+    ("property shutdown-lock=true", "shutdown-lock=true", ""),
     ("property maintenance-mode=maybe", "maintenance-mode=maybe", ALL),
     ("property maintainance-mode=true", "did you mean maintenance-mode?", ""),
     ("node 1: a attributes stanby=on", "did you mean standby?", ""),
@@ -86,9 +68,21 @@ const XML: &[(&str, &str, &str, &str)] = &[
     ("constraints", r#"<rsc_novelty id="n" rsc="web"/>"#, "rsc_novelty", "web"),
     (
         "constraints",
-        r#"<rsc_location id="l" rsc="web" node="a" score="1"><lifetime/></rsc_location>"#,
-        "lifetime",
+        r#"<rsc_location id="l" rsc="web"><rule id="r" score="1"><date_expression operation="lt" end="soon"/></rule></rsc_location>"#,
+        "end=soon",
         "web",
+    ),
+    (
+        "constraints",
+        r#"<rsc_location id="l" rsc="web"><rule id="r" score="1"><rule id-ref="r"/></rule></rsc_location>"#,
+        "contains itself",
+        "web",
+    ),
+    (
+        "constraints",
+        r#"<rsc_order id="o" first="other" first-instance="1" then="web"/>"#,
+        "`other` is not a clone",
+        "other web",
     ),
     (
         "constraints",
@@ -105,8 +99,22 @@ const XML: &[(&str, &str, &str, &str)] = &[
     ),
     (
         "resources",
-        r#"<template id="t" class="lsb" type="x"/><primitive id="p" template="t"/>"#,
-        "template=t",
+        r#"<template id="t" class="nagios" type="x"/><primitive id="p" template="t"/>"#,
+        "class=nagios in template t",
+        "p",
+    ),
+    ("resources", r#"<primitive id="p" template="db"/>"#, "there is no template", "p"),
+    (
+        "resources",
+        r#"<group id="db"><primitive id="p" class="lsb" type="x"/></group>"#,
+        "duplicate",
+        "db p web",
+    ),
+    (
+        "resources",
+        r#"<primitive id="p" class="lsb" type="x"><meta_attributes><rule score="0"><date_expression operation="gt" start="2999-001"/></rule>
+       <nvpair name="target-role" value="Stoped"/></meta_attributes></primitive>"#,
+        "target-role=Stoped",
         "p",
     ),
     ("resources", r#"<bundle id="b"><podman image="i"/></bundle>"#, "bundle b", ""),
@@ -136,9 +144,9 @@ const XML: &[(&str, &str, &str, &str)] = &[
 fn check(stored: &Element, named: &str, held: &str) {
     let refusal = validate_change(&cib(BASE), stored).expect_err(named).to_string();
     assert!(refusal.contains(named), "{named}: {refusal}");
-    let primitives = unpack(stored).configuration.primitives;
+    let configuration = read(stored).configuration;
     let mut ids: Vec<&str> =
-        primitives.iter().filter(|p| p.is_held && !p.is_managed).map(|p| &*p.id).collect();
+        configuration.primitives().filter(|p| p.options.is_held).map(|p| &*p.id).collect();
     ids.sort_unstable();
     assert_eq!(ids.join(" "), held, "{refusal}");
     let mut changed = updated(stored.clone(), "property maintenance-mode=true\nprimitive more Dummy");
@@ -154,10 +162,49 @@ fn a_new_setting_is_refused_and_a_stored_one_holds_what_it_affects() {
 }
 
 #[test]
+fn only_a_doubt_about_a_device_or_the_topology_makes_it_unusable() {
+    let base = "node a\nprimitive f stonith:fence_x\nprimitive g stonith:fence_x";
+    let doubtful = |cib: Element| {
+        let configuration = read(&cib).configuration;
+        configuration.primitives().filter(|p| p.options.is_doubtful).map(|p| p.id.clone()).collect::<String>()
+    };
+    for (text, expected) in [
+        ("primitive f stonith:fence_x params plug=1", "f"),
+        ("primitive f stonith:fence_x params plug=1 pcmk_host_list=a", ""),
+        ("primitive f stonith:fence_x params pcmk_host_map=a", "f"),
+        ("primitive f stonith:fence_x params pcmk_off_action=status", "f"),
+        ("primitive f stonith:fence_x params action=on", "f"),
+        ("order o Mandatory: gone f", ""),
+        ("property maintenance-mode=maybe", ""),
+    ] {
+        assert_eq!(doubtful(updated(cib(base), text)), expected, "{text}");
+    }
+    for (level, expected) in [
+        ("index='1' target-pattern='^a'", ""),
+        ("index='1' target-attribute='rack' target-value='1'", ""),
+        ("index='1' target-attribute='rack'", "fg"),
+        ("index='1' target-pattern='('", "fg"),
+        ("index='10' target='a'", "fg"),
+    ] {
+        let xml = format!("<fencing-level devices='f' {level}/>");
+        assert_eq!(doubtful(with_xml(base, "fencing-topology", &xml)), expected, "{level}");
+    }
+}
+
+#[test]
+fn resources_without_a_fence_device_are_accepted() {
+    assert!(accepted(&cib(BASE)).options.is_fencing_enabled);
+}
+
+#[test]
 fn a_second_use_of_a_stored_setting_is_refused() {
-    let once = "primitive db Dummy op monitor interval=5s on-fail=ignore";
+    let once = "primitive db Dummy op monitor interval=5s on-fail=restart-container";
     assert!(
-        validate_change(&cib(once), &cib(&format!("{once} op monitor interval=9s on-fail=ignore"))).is_err()
+        validate_change(
+            &cib(once),
+            &cib(&format!("{once} op monitor interval=9s on-fail=restart-container"))
+        )
+        .is_err()
     );
 }
 
@@ -166,7 +213,7 @@ fn commands_remove_a_stored_setting() {
     let mut stored =
         with_xml(&format!("{BASE}property enable-acl=true"), "alerts", r#"<alert id="mail" path="/x"/>"#);
     crm::delete(&mut stored, &["mail"]).unwrap();
-    assert!(unpack(&updated(stored, "property enable-acl=")).findings.is_empty());
+    assert!(read(&updated(stored, "property enable-acl=")).findings.is_empty());
 }
 
 #[test]
@@ -176,10 +223,10 @@ fn own_names_and_features_that_are_off_are_accepted() {
         clone dbs db meta globally-unique=false clone-node-max=1 interleave=false
         property mysql_replication: db_REPL_INFO=a|b
         property shutdown-lock=no stonith-watchdog-timeout=0s";
-    let unpacked = unpack(&cib(text));
-    assert!(unpacked.findings.is_empty(), "{:?}", unpacked.findings);
+    let reading = read(&cib(text));
+    assert!(reading.findings.is_empty(), "{:?}", reading.findings);
     assert_eq!(
-        unpacked.warnings,
+        reading.warnings,
         ["owner in primitive db: it is not an option of the cluster manager, and is only stored"]
     );
 }
@@ -188,8 +235,8 @@ fn own_names_and_features_that_are_off_are_accepted() {
 fn findings_hold_no_secret_and_survive_redaction() {
     let mut stored = cib("node 1: a attributes maintenance=on
         primitive f stonith:fence_x params password=SECRET pcmk_password=SECRET pcmk_off_timeout=9 pcmk_host_check=none");
-    let before = format!("{:?}", unpack(&stored).findings);
+    let before = format!("{:?}", read(&stored).findings);
     assert!(before.contains("pcmk_password") && !before.contains("SECRET"), "{before}");
     redact(&mut stored);
-    assert_eq!(format!("{:?}", unpack(&stored).findings), before);
+    assert_eq!(format!("{:?}", read(&stored).findings), before);
 }

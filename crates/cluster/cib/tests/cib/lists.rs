@@ -138,12 +138,12 @@ fn the_options_of_the_daemons_are_classified() {
                 Scope::Property => format!("property {name}='{default}'"),
                 _ => format!("primitive x stonith:fence_x params {name}='{default}'"),
             };
-            let unpacked = cluster_cib::unpack(&crate::cib(&text));
+            let reading = crate::read(&crate::cib(&text));
             assert!(
-                unpacked.findings.is_empty() && unpacked.warnings.is_empty(),
+                reading.findings.is_empty() && reading.warnings.is_empty(),
                 "{text}: {:?} {:?}",
-                unpacked.findings,
-                unpacked.warnings
+                reading.findings,
+                reading.warnings
             );
         }
     }

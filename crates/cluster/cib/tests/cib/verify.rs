@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use cluster_cib::{Element, adjust, crm, repair, unpack, validate_change};
-use cluster_resources::admin::{Adjustment, Move};
+use cluster_cib::{Element, adjust, crm, repair, validate_change};
+use cluster_manager_api::{Adjustment, Move};
 
-use crate::{cib, is_installed, statements};
+use crate::{accepted, cib, is_installed, statements};
 
 const CRM_VERIFY: &str = "/usr/sbin/crm_verify";
 
@@ -121,8 +121,7 @@ fn a_cib_of_the_last_release_is_served_and_repaired() {
           <primitive id="y" class="ocf" provider="heartbeat" type="Dummy"/></resources>
         <constraints><rsc_order id="order" score="INFINITY" first="x" then="y"/></constraints></configuration></cib>"#;
     let mut stored = Element::parse(text).unwrap();
-    let unpacked = unpack(&stored);
-    assert!(unpacked.findings.is_empty() && unpacked.configuration.standby.contains("a"), "{unpacked:?}");
+    assert_eq!(accepted(&stored).nodes[0].attributes["standby"], "on");
     assert!(!repair(&mut stored).is_empty());
     assert!(stored.to_string().contains(r#"<nvpair id="nodes-1-standby""#), "{stored}");
     if is_installed("a_cib_of_the_last_release_is_served_and_repaired", CRM_VERIFY) {

@@ -69,17 +69,26 @@ fn keys_that_pcs_writes_are_known() {
 }
 
 #[test]
+fn linbits_agent_and_rules_over_node_attributes_are_supported() {
+    for name in ["pair", "single-primary"] {
+        let findings = Scratch::of(name).lint().findings;
+        let mut of_cluster =
+            findings.iter().filter(|finding| finding.product == Some(lint::Product::Cluster));
+        assert!(of_cluster.all(|finding| finding.code != Code::Unsupported), "{findings:?}");
+    }
+}
+
+#[test]
 fn what_lockstep_lacks_is_a_note() {
     let root = Scratch::of("three-nodes");
     root.expect(Code::Unsupported, "stonith:external/sbd");
     root.replace("crm.conf", "external/sbd", "fence_sbd");
     root.expect(Code::Unsupported, "quorum majority");
     let root = Scratch::of("pair");
-    root.replace("crm.conf", "linbit", "lockstep");
+    root.replace("crm.conf", "-inf: not_defined pingd", "$role=Mastr -inf: not_defined pingd");
     assert!(
-        root.lint().findings.iter().any(|finding| finding.line == 13 && finding.reason.contains("pingd"))
+        root.lint().findings.iter().any(|finding| finding.line == 13 && finding.reason.contains("Mastr"))
     );
-    Scratch::of("single-primary").expect(Code::Unsupported, "linbit");
     Scratch::of("gluster").expect(Code::Unsupported, "disperse_count");
 }
 
