@@ -41,6 +41,11 @@ impl<'c> Dependencies<'c> {
         graph.edges = pairs
             .filter_map(|(needed, dependent)| graph.position(needed).zip(graph.position(dependent)))
             .collect();
+        // A constraint on an id that two resources have may mean either.
+        for (at, resource) in configuration.resources.iter().enumerate() {
+            let others = resource.names().map(|(id, _)| graph.positions[id]).filter(|other| *other != at);
+            graph.edges.extend(others.flat_map(|other| [(at, other), (other, at)]));
+        }
         graph
     }
 

@@ -249,7 +249,7 @@ impl<'a> Resources<'a, '_> {
             name: name.map(text).unwrap_or_default(),
         };
         let name: String = agent.to_string();
-        if !self.reader.has_room_for(name.len()) {
+        if source.name == "template" && !self.reader.has_room_for(name.len()) {
             return Agent::default();
         }
         if is_known && is_promotable && agent.class != "ocf" {

@@ -1,6 +1,6 @@
 //! From [`Status`] to XML.
 
-use cluster_model::{Join, NodeStatus, OperationRecord, ResourceHistory, Status};
+use cluster_model::{Attributes, Join, NodeStatus, OperationRecord, ResourceHistory, Status, digest};
 
 use super::JOINS;
 use crate::element::Element;
@@ -95,6 +95,10 @@ fn record(record: &OperationRecord, id: String, key: String, node: &str) -> Elem
     let transition: String = format!("0:{number}:{}:{coordinator}", record.expected_code.unwrap_or(-1));
     let execution: i32 = record.execution as i32;
     let names = |(names, _): &(Vec<String>, String)| format!(" {} ", names.join(" "));
+    // Old records have a restart digest of all parameters, and no list.
+    let is_listed = |(names, digest): &&(Vec<String>, String)| {
+        !names.is_empty() || *digest == digest::of(&Attributes::new())
+    };
     let digest = |(_, digest): &(Vec<String>, String)| digest.clone();
     element(
         "lrm_rsc_op",
@@ -117,9 +121,9 @@ fn record(record: &OperationRecord, id: String, key: String, node: &str) -> Elem
             ("migrate_source", record.migration.as_ref().map(|(source, _)| source.clone())),
             ("migrate_target", record.migration.as_ref().map(|(_, target)| target.clone())),
             ("op-digest", record.digest.clone()),
-            ("op-force-restart", record.restart.as_ref().map(names)),
+            ("op-force-restart", record.restart.as_ref().filter(is_listed).map(names)),
             ("op-restart-digest", record.restart.as_ref().map(digest)),
-            ("op-secure-params", record.secure.as_ref().map(names)),
+            ("op-secure-params", record.secure.as_ref().filter(|(own, _)| !own.is_empty()).map(names)),
             ("op-secure-digest", record.secure.as_ref().map(digest)),
         ],
     )

@@ -35,7 +35,7 @@ impl<'a> Walk<'a> {
         if !self.seen.insert((file, node.id().get_usize(), element, attribute)) {
             return;
         }
-        let name = node.attribute("name").unwrap_or_default();
+        let name = node.attribute("name").unwrap_or_default().trim();
         let mut inner: Vec<Node<'a, 'a>> =
             node.children().filter(|child| !child.has_tag_name("define")).collect();
         match node.tag_name().name() {

@@ -72,8 +72,9 @@ fn keys_that_pcs_writes_are_known() {
 fn linbits_agent_and_rules_over_node_attributes_are_supported() {
     for name in ["pair", "single-primary"] {
         let findings = Scratch::of(name).lint().findings;
-        let mut of_cluster =
-            findings.iter().filter(|finding| finding.product == Some(lint::Product::Cluster));
+        let mut of_cluster = findings
+            .iter()
+            .filter(|finding| ["crm.conf", "cib.xml"].iter().any(|name| finding.file.ends_with(name)));
         assert!(of_cluster.all(|finding| finding.code != Code::Unsupported), "{findings:?}");
     }
 }
