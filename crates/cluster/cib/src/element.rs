@@ -82,7 +82,10 @@ impl Element {
         let skipped: u32 = text[..start].matches('\n').count() as u32;
         let text: &str = &text[start..];
         let root: Self = Self::parse(text).map_err(|why| NotXml { line: why.line + skipped, ..why })?;
-        for element in root.descendants().into_iter().filter(|_| str::from_utf8(bytes).is_err()) {
+        if str::from_utf8(bytes).is_ok() {
+            return Ok(root);
+        }
+        for element in root.descendants() {
             let is_damaged =
                 |(name, value): &&(String, String)| name != "description" && value.contains(conf::NOT_UTF8);
             if let Some((name, _)) = element.attributes.iter().find(is_damaged) {
