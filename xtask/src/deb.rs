@@ -18,7 +18,7 @@ const PRODUCTS: &[(&str, &[&str])] = &[
     ("drbd", &["drbd"]),
     ("gfs2", &["gfs2"]),
     ("gluster", &["gluster", "glfs"]),
-    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence"]),
+    ("cluster", &["corosync", "cman", "dlm", "crm", "cib", "fence", "attrd"]),
     ("lab", &["nova"]),
 ];
 
@@ -70,6 +70,9 @@ fn stage(repository: &Path, binary: &Path, root: &Path, changelog: String) -> an
     for (path, content) in staging::files(repository, binary, Path::new("/usr"))? {
         let place = place(&path)?;
         content.write(&usr, &place)?;
+        if is_called_by_pcs(&path) {
+            content.write(&usr, &Path::new("lib/lockstep/pcs").join(&path))?;
+        }
         if path.starts_with("share/man") {
             compressed.push(usr.join(place));
         }
@@ -95,6 +98,12 @@ fn place(path: &Path) -> anyhow::Result<PathBuf> {
         .find(|(_, parts)| parts.iter().any(|part| text.contains(part)))
         .with_context(|| format!("{text} belongs to no product: add it to PRODUCTS in {}", file!()))?;
     Ok(Path::new("lib/lockstep").join(product).join(path))
+}
+
+/// Whether a file replaces one of Pacemaker's tools, which pcs runs from /usr/sbin.
+fn is_called_by_pcs(path: &Path) -> bool {
+    let prefixes: [&str; 5] = ["sbin/crm_", "sbin/crmadmin", "sbin/cibadmin", "sbin/attrd_", "sbin/stonith_"];
+    prefixes.iter().any(|prefix| path.to_string_lossy().starts_with(prefix))
 }
 
 /// Generates the Debian changelog: a single entry that refers to CHANGELOG.md.

@@ -192,6 +192,9 @@ pub const NEEDS: &[Need] = &[
             "groff-base",
             "zsh",
             "fish",
+            "pcs",
+            "crmsh",
+            "apache2-bin",
         ],
         includes: &[
             "lab",

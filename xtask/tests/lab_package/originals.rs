@@ -69,6 +69,7 @@ fn contents(server: &Server<'_>) {
 
 fn refusals(server: &Server<'_>) {
     server.expect("lockstep links enable drdb", 1, &["no product `drdb`", "drbd"]);
+    server.expect("lockstep links enable pcs", 1, &["needs `cluster`"]);
     server.expect("touch /usr/local/sbin/tunegfs2; lockstep links enable all", 1, &["tunegfs2 exists"]);
     server.run("rm /usr/local/sbin/tunegfs2; test ! -e /usr/local/sbin/drbdadm");
 }
@@ -82,7 +83,11 @@ fn links(server: &Server<'_>) {
     ));
     let verify = "systemd-analyze verify --man=no $(dpkg --listfiles lockstep | grep -o '[^/]*[.]service$')";
     assert_eq!(server.run(&format!("{verify} 2>&1")), "");
-    server.expect("lockstep links", 0, &["drbd     enabled"]);
+    server.expect("lockstep links", 0, &["drbd     enabled", "pcs      disabled"]);
+    server.run(
+        "lockstep links enable pcs; test /usr/sbin/cibadmin -ef /usr/bin/lockstep
+        lockstep links disable pcs; test ! -L /usr/sbin/cibadmin",
+    );
     // The reverse order: install the upstream package second.
     server.run(&format!(
         "dpkg --remove --force-depends glusterfs-client; dpkg --install /root/client.deb; {are_ours}"

@@ -1,87 +1,243 @@
-//! `cibadmin`: prints or replaces the CIB as XML.
+//! `cibadmin`: queries and edits the CIB as XML.
+
+mod edit;
+mod patch;
+mod xpath;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{ArgAction, ArgGroup, Parser};
 use cluster_cib::Element;
-use cluster_cib::table::{self, Row, Scope};
-use support::Support;
 
-use crate::{CommandResult, old_manager as manager};
+use crate::manager;
+use crate::tool::{self, Failure, Output, OutputOptions, exit};
+use edit::Target;
 
-/// Query or replace the cluster configuration as XML
+/// The newest schema of Pacemaker 2.1.5.
+pub const LATEST_SCHEMA: &str = "pacemaker-3.9";
+
+const SECTIONS: [&str; 14] = [
+    "cib",
+    "all",
+    "status",
+    "configuration",
+    "crm_config",
+    "nodes",
+    "resources",
+    "constraints",
+    "rsc_defaults",
+    "op_defaults",
+    "fencing-topology",
+    "tags",
+    "acls",
+    "alerts",
+];
+
+/// Query and edit the cluster configuration as XML
 #[derive(Debug, Parser)]
-#[command(name = "cibadmin", no_binary_name = true)]
+#[command(name = "cibadmin", no_binary_name = true, infer_long_args = true)]
+#[command(group(ArgGroup::new("command").required(true)))]
 struct CommandLine {
-    /// Print the configuration
-    #[arg(short = 'Q', long, required_unless_present = "replace")]
+    /// Print the CIB, or a part of it
+    #[arg(short = 'Q', long, group = "command")]
     query: bool,
-    /// Replace the configuration with a file
-    #[arg(short = 'R', long, requires = "xml_file", conflicts_with = "query")]
+    /// Add an object to a section; it must not exist yet
+    #[arg(short = 'C', long, group = "command")]
+    create: bool,
+    /// Merge the input into the object with its tag and id
+    #[arg(short = 'M', long, group = "command", short_alias = 'U', alias = "update")]
+    modify: bool,
+    /// Replace the CIB, a section, or the object with the input's tag and id
+    #[arg(short = 'R', long, group = "command")]
     replace: bool,
-    /// Print only this section: nodes, resources, constraints, crm_config, rsc_defaults or op_defaults
-    #[arg(short = 'o', long, value_name = "SECTION", requires = "query")]
-    scope: Option<String>,
-    /// The XML file with the new configuration
+    /// Delete the first object that has the input's tag and attributes, or that --xpath selects
+    #[arg(short = 'D', long, group = "command")]
+    delete: bool,
+    /// Delete every object that --xpath selects; needs --force
+    #[arg(short = 'd', long, group = "command")]
+    delete_all: bool,
+    /// Apply a patch in format 2, as crm_diff prints it
+    #[arg(short = 'P', long, group = "command")]
+    patch: bool,
+    /// Erase the configuration; needs --force
+    #[arg(short = 'E', long, group = "command")]
+    erase: bool,
+    /// Raise the epoch by one
+    #[arg(short = 'B', long, group = "command")]
+    bump: bool,
+    /// Raise validate-with to the newest schema; needs --force
+    #[arg(short = 'u', long, group = "command")]
+    upgrade: bool,
+    /// Print an empty CIB
+    #[arg(short = 'a', long, group = "command", value_name = "SCHEMA", num_args = 0..=1, default_missing_value = LATEST_SCHEMA)]
+    empty: Option<String>,
+    /// Print the version and features
+    #[arg(short = '!', long, group = "command")]
+    features: bool,
+    /// Unsupported
+    #[arg(short = '5', long, group = "command", short_alias = '6', alias = "md5-sum-versioned")]
+    md5_sum: bool,
+    /// Read the input from this text
+    #[arg(short = 'X', long, value_name = "XML")]
+    xml_text: Option<String>,
+    /// Read the input from this file
     #[arg(short = 'x', long, value_name = "FILE")]
     xml_file: Option<PathBuf>,
+    /// Read the input from standard input
+    #[arg(short = 'p', long)]
+    xml_pipe: bool,
+    /// Act on this section only
+    #[arg(short = 'o', long, value_name = "SECTION", value_parser = SECTIONS, alias = "obj_type")]
+    scope: Option<String>,
+    /// Act on what this XPath 1.0 expression selects, instead of a section
+    #[arg(short = 'A', long, value_name = "XPATH")]
+    xpath: Option<String>,
+    /// Let --modify create the object
+    #[arg(short = 'c', long)]
+    allow_create: bool,
+    /// Print objects without their children
+    #[arg(short = 'n', long)]
+    no_children: bool,
+    /// Print the paths of the objects that --xpath selects
+    #[arg(short = 'e', long, requires = "xpath")]
+    node_path: bool,
+    /// Confirm a dangerous command
+    #[arg(short = 'f', long)]
+    force: bool,
+    /// Unsupported, as there are no ACLs
+    #[arg(long, value_name = "USER")]
+    user: Option<String>,
+    /// Unsupported, as there are no ACLs
+    #[arg(short = 'S', long, value_name = "STYLE", num_args = 0..=1, default_missing_value = "auto", require_equals = true)]
+    show_access: Option<String>,
+    /// No effect: all members have the same CIB
+    #[arg(short = 'l', long)]
+    local: bool,
+    /// No effect: all members have the same CIB
+    #[arg(short = 'N', long, value_name = "NODE")]
+    node: Option<String>,
+    /// No effect: every call waits for its result
+    #[arg(short = 's', long)]
+    sync_call: bool,
+    /// Give up after this many seconds
+    #[arg(short = 't', long, value_name = "SECONDS")]
+    timeout: Option<u32>,
+    /// No effect
+    #[arg(short = 'V', long, action = ArgAction::Count)]
+    verbose: u8,
 }
 
 /// The clap definition of `cibadmin`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
-    CommandLine::command()
+    tool::command::<CommandLine>()
 }
 
 pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
-    let line: CommandLine = cli::parse(args, 2);
-    crate::pacemaker_exit_status(
-        "cibadmin",
-        if line.replace { replace(&line) } else { query(line.scope.as_deref()) },
-    )
-}
-
-fn query(scope: Option<&str>) -> CommandResult {
-    let cib = manager::cib(&manager::status()?)?;
-    let Some(scope) = scope else {
-        print!("{cib}");
-        return Ok(());
-    };
-    let found = cib.child("configuration").and_then(|configuration| configuration.child(scope));
-    print!("{}", found.ok_or_else(|| format!("there is no section `{scope}`"))?);
-    Ok(())
-}
-
-fn replace(line: &CommandLine) -> CommandResult {
-    let file = line.xml_file.as_ref().expect("clap requires it");
-    let in_file = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let bytes: Vec<u8> = std::fs::read(file).map_err(|why| in_file(&why))?;
-    let new = Element::from_bytes(&bytes).map_err(|why| in_file(&why))?;
-    if let Some(id) = cluster_cib::duplicate_id(&new) {
-        return Err(
-            in_file(&format!("the duplicate id `{id}` is unsupported: every id must be unique")).into()
-        );
+    let line: CommandLine = tool::parse(&args);
+    if let Some(seconds) = line.timeout.filter(|seconds| *seconds > 0) {
+        tool::give_up_after("cibadmin", std::time::Duration::from_secs(seconds.into()));
     }
-    let configuration = new.child("configuration");
-    let configuration = configuration.ok_or_else(|| in_file(&"expected a <cib> with a <configuration>"))?;
-    manager::change(|cib| {
-        *cib.child_mut("configuration") = configuration.clone();
-        // Keep the cluster's own version and bookkeeping attributes. Everything else in the file is validated
-        // like the configuration.
-        let is_record = |name: &str| {
-            let support = table::find(Scope::Attribute("cib"), name).map(Row::support);
-            matches!(support, Some(Support::Implemented | Support::NoEffect(_)))
-        };
-        cib.attributes.retain(|(name, _)| is_record(name));
-        cib.attributes.extend(new.attributes.iter().filter(|(name, _)| !is_record(name)).cloned());
-        cib.children.retain(|child| ["configuration", "status"].contains(&child.name.as_str()));
-        let others = new
-            .children
-            .iter()
-            .filter(|child| !std::ptr::eq(*child, configuration) && child.name != "status");
-        cib.children.extend(others.cloned());
+    tool::run("cibadmin", &args, &OutputOptions::default(), |output| line.execute(output))
+}
+
+impl CommandLine {
+    fn execute(&self, output: &mut Output) -> Result<(), Failure> {
+        if self.user.is_some() || self.show_access.is_some() {
+            return Err(Failure::unsupported("access control with ACLs (--user, --show-access)"));
+        } else if self.md5_sum {
+            return Err(Failure::unsupported("--md5-sum"));
+        } else if (self.erase || self.upgrade || self.delete_all) && !self.force {
+            return Err(Failure::dangerous());
+        }
+        if self.features {
+            let build: &str = env!("CARGO_PKG_VERSION");
+            output.line(format!(
+                "Pacemaker {} (Build: lockstep-{build}): corosync-ge-2 systemd",
+                tool::PACEMAKER_VERSION
+            ));
+        } else if let Some(schema) = &self.empty {
+            output.line(empty(schema).to_string());
+        } else if self.query {
+            self.print(&manager::query()?, output)?;
+        } else {
+            let input: Option<Element> = tool::read_xml(
+                self.xml_file.as_deref(),
+                self.xml_text.as_deref(),
+                self.xml_pipe,
+                exit::CONFIG,
+            )?;
+            manager::transact(|cib| self.edit(cib, input.as_ref()))?;
+        }
         Ok(())
-    })?;
-    Ok(())
+    }
+
+    fn target(&self) -> Target<'_> {
+        match (&self.xpath, self.scope.as_deref()) {
+            (Some(xpath), _) => Target::XPath(xpath),
+            (None, None | Some("cib" | "all")) => Target::Whole,
+            (None, Some(section)) => Target::Section(section),
+        }
+    }
+
+    fn print(&self, cib: &Element, output: &mut Output) -> Result<(), Failure> {
+        let paths: Vec<xpath::Path> = self.target().require(cib)?;
+        if self.node_path {
+            paths.iter().for_each(|path| output.line(xpath::spell(cib, path)));
+            return Ok(());
+        }
+        let shown = |path: &xpath::Path| match xpath::element(cib, path) {
+            found if self.no_children => {
+                Element { attributes: found.attributes.clone(), ..Element::new(&found.name) }
+            }
+            found => found.clone(),
+        };
+        match &paths[..] {
+            [only] => output.line(shown(only).to_string()),
+            _ => output.line(Element::new("xpath-query").with_children(paths.iter().map(shown)).to_string()),
+        }
+        Ok(())
+    }
+
+    fn edit(&self, cib: &mut Element, input: Option<&Element>) -> Result<(), Failure> {
+        let needed = || input.ok_or_else(|| Failure::usage("Please supply XML to process with -X, -x or -p"));
+        let had_duplicate: bool = cluster_cib::duplicate_id(cib).is_some();
+        let target: Target<'_> = self.target();
+        if self.create {
+            edit::create(cib, target, needed()?)?;
+        } else if self.modify {
+            edit::modify(cib, target, needed()?, self.allow_create)?;
+        } else if self.replace {
+            // Release 0.1.0 loaded a file whatever its version, which is how its backups are restored.
+            let accepts_older: bool = self.xml_file.is_some() && manager::file().is_none();
+            edit::replace(cib, target, needed()?, accepts_older)?;
+        } else if self.patch {
+            patch::apply(cib, needed()?)?;
+        } else if self.erase {
+            edit::erase(cib);
+        } else if self.bump {
+            edit::raise(cib, "epoch");
+        } else if self.upgrade {
+            cib.set("validate-with", LATEST_SCHEMA);
+        } else if let Target::XPath(xpath) = target {
+            edit::delete_selected(cib, xpath, self.delete_all)?;
+        } else {
+            edit::delete(cib, target, needed()?)?;
+        }
+        match cluster_cib::duplicate_id(cib).filter(|_| !had_duplicate) {
+            Some(id) => Err(Failure::new(
+                exit::CONFIG,
+                format!("the duplicate id `{id}` is unsupported: every id must be unique"),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A CIB without any configuration.
+pub fn empty(schema: &str) -> Element {
+    let mut cib: Element = cluster_cib::empty().with("validate-with", schema).with("epoch", "1");
+    cib.child_mut("status");
+    cib
 }

@@ -1,54 +1,288 @@
-//! `crm_master` and `crm_attribute --promotion`, with which agents set a resource's promotion score on this
-//! node.
+//! `crm_attribute`: cluster properties, defaults and node attributes. `crm_master` and `crm_standby` are
+//! short forms of it.
+
+mod location;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
-use cluster_resources::admin::Request;
+use clap::{ArgAction, Parser};
+use cluster_cib::Element;
+use cluster_manager_api::{AttributeUpdate, Request};
+use regex::Regex;
 
-use crate::{CommandResult, old_manager as manager};
+use crate::manager;
+use crate::tool::attribute_set::{Selector, increment};
+use crate::tool::{self, Failure, Output, OutputOptions};
+use location::{Location, Section};
 
-/// Set a resource's promotion score on this node
-#[derive(Debug, Parser)]
-#[command(name = "crm_master", no_binary_name = true)]
+/// Query and change cluster properties, defaults and node attributes
+#[derive(Clone, Debug, Parser)]
+#[command(name = "crm_attribute", no_binary_name = true)]
 struct CommandLine {
-    /// Set the promotion score; the node with the highest score is promoted
-    #[arg(short = 'v', long, allow_hyphen_values = true, required_unless_present = "delete")]
+    /// Print the attribute, or all of them if none is named (the default)
+    #[arg(short = 'G', long, alias = "get-value", overrides_with_all = ["update", "delete"])]
+    query: bool,
+    /// Set the attribute; `value++` and `value+=N` add to it
+    #[arg(
+        short = 'v',
+        long,
+        alias = "attr-value",
+        value_name = "VALUE",
+        allow_hyphen_values = true,
+        overrides_with = "delete"
+    )]
     update: Option<String>,
-    /// Delete the score, which prevents promotion
-    #[arg(short = 'D', long)]
+    /// Delete the attribute
+    #[arg(short = 'D', long, alias = "delete-attr")]
     delete: bool,
-    /// Ignored: nothing is printed on success
-    #[arg(short = 'Q', long)]
-    quiet: bool,
-    /// Ignored: a score always lasts until reboot
-    #[arg(short = 'l', long)]
-    lifetime: Option<String>,
-    /// The resource (default: OCF_RESOURCE_INSTANCE from the environment)
-    #[arg(short = 'p', long, num_args = 0..=1, default_missing_value = "")]
+    /// The attribute's name
+    #[arg(short = 'n', long, alias = "attr-name")]
+    name: Option<String>,
+    /// Act on all attributes that match this regular expression; only transient ones can be changed this way
+    #[arg(short = 'P', long, value_name = "REGEX", conflicts_with = "name")]
+    pattern: Option<Regex>,
+    /// Act on the promotion score of this resource (default: OCF_RESOURCE_INSTANCE)
+    #[arg(short = 'p', long, value_name = "RESOURCE", num_args = 0..=1, default_missing_value = "")]
     promotion: Option<String>,
+    /// The id of the <nvpair>
+    #[arg(short = 'i', long, alias = "attr-id")]
+    id: Option<String>,
+    /// The id of the attribute set; no effect on transient attributes
+    #[arg(short = 's', long, value_name = "ID")]
+    set_name: Option<String>,
+    /// Act on an attribute of this node (default: the local node, if a node attribute is meant)
+    #[arg(short = 'N', long, short_alias = 'U', alias = "node-uname")]
+    node: Option<String>,
+    /// `reboot` for a transient node attribute, `forever` for a permanent one
+    #[arg(short = 'l', long, value_enum, ignore_case = true, overrides_with = "section")]
+    lifetime: Option<Section>,
+    /// The section of the CIB (default: crm_config, or nodes with --node)
+    #[arg(short = 't', long = "type", value_name = "SECTION", value_enum, ignore_case = true)]
+    section: Option<Section>,
+    /// Act on the node's utilization
+    #[arg(short = 'z', long)]
+    utilization: bool,
+    /// The value to print if the attribute is not set
+    #[arg(short = 'd', long, value_name = "VALUE", allow_hyphen_values = true)]
+    default: Option<String>,
+    /// Print only values
+    #[arg(short = 'q', long, short_alias = 'Q')]
+    quiet: bool,
+    /// No effect
+    #[arg(short = 'V', long, action = ArgAction::Count)]
+    verbose: u8,
+    #[command(flatten)]
+    output: OutputOptions,
 }
 
-/// The clap definition of `crm_master` and `crm_attribute`, for manual pages and completions.
+/// The clap definition of `crm_attribute`, for manual pages and completions.
 pub fn command_line() -> clap::Command {
-    CommandLine::command()
+    tool::command::<CommandLine>()
 }
 
-/// Runs `crm_attribute` or `crm_master` with the given arguments.
+pub fn master_command_line() -> clap::Command {
+    command_line()
+        .name("crm_master")
+        .about("Query and change a resource's promotion score: crm_attribute --promotion")
+}
+
+pub fn standby_command_line() -> clap::Command {
+    command_line()
+        .name("crm_standby")
+        .about("Query and change a node's standby mode: crm_attribute --name standby")
+}
+
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
-    crate::pacemaker_exit_status("crm_attribute", set_score(&cli::parse(args, 2)))
+    let mut line: CommandLine = tool::parse(&args);
+    // Release 0.1.0 knew only promotion scores, and so needed no --promotion.
+    if line.is_change() && line.name.is_none() && line.pattern.is_none() && line.id.is_none() {
+        line.promotion.get_or_insert_default();
+    }
+    tool::run("crm_attribute", &args, &line.output, |output| line.execute(output))
 }
 
-fn set_score(line: &CommandLine) -> CommandResult {
-    let named = line.promotion.clone().filter(|name| !name.is_empty());
-    let resource = named.or_else(|| std::env::var("OCF_RESOURCE_INSTANCE").ok());
-    let resource = resource
-        .ok_or("OCF_RESOURCE_INSTANCE is not set: this command is meant to be run by resource agents")?;
-    let score = match &line.update {
-        Some(text) => Some(cluster_cib::score(text).ok_or_else(|| format!("`{text}` is not a valid score"))?),
-        None => None,
+pub fn crm_master(args: Vec<OsString>) -> ExitCode {
+    // Only this form has -r.
+    let renamed = |arg: &OsString| match arg.to_str() {
+        Some("-r" | "--resource") => "--promotion".into(),
+        Some(text) if text.starts_with("--resource=") => text.replacen("resource", "promotion", 1).into(),
+        _ => arg.clone(),
     };
-    manager::call(&Request::Score { resource, score })?;
-    Ok(())
+    let mut line: CommandLine = tool::parse(&Vec::from_iter(args.iter().map(renamed)));
+    line.promotion.get_or_insert_default();
+    tool::run("crm_master", &args, &line.output, |output| line.execute(output))
+}
+
+pub fn crm_standby(args: Vec<OsString>) -> ExitCode {
+    let line: CommandLine = CommandLine { name: Some("standby".to_owned()), ..tool::parse(&args) };
+    let in_section = |section: Section, default: Option<&str>| CommandLine {
+        lifetime: line.lifetime.or(line.section).or(Some(section)),
+        default: default.map(str::to_owned),
+        ..line.clone()
+    };
+    tool::run("crm_standby", &args, &line.output, |output| match (&line.update, line.delete) {
+        (Some(_), _) => in_section(Section::Nodes, None).execute(output),
+        (None, true) => [Section::Nodes, Section::Status]
+            .into_iter()
+            .try_for_each(|section| in_section(section, None).execute(output)),
+        (None, false) => in_section(Section::Nodes, None)
+            .execute(output)
+            .or_else(|_| in_section(Section::Status, Some("off")).execute(output)),
+    })
+}
+
+impl CommandLine {
+    fn is_change(&self) -> bool {
+        self.update.is_some() || self.delete
+    }
+
+    fn promoted_resource(&self) -> Result<Option<String>, Failure> {
+        match self.promotion.as_deref() {
+            Some("") => std::env::var("OCF_RESOURCE_INSTANCE").map(Some).map_err(|_| {
+                Failure::usage(
+                    "OCF_RESOURCE_INSTANCE is not set: name an attribute with -n, or a resource with -p",
+                )
+            }),
+            named => Ok(named.map(str::to_owned)),
+        }
+    }
+
+    fn execute(&self, output: &mut Output) -> Result<(), Failure> {
+        let resource: Option<String> = self.promoted_resource()?;
+        let name: Option<String> = resource.as_ref().map(|id| format!("master-{id}")).or(self.name.clone());
+        let section: Section = match self.lifetime.or(self.section) {
+            Some(Section::Tickets) => return Err(Failure::unsupported("a ticket")),
+            Some(section) => section,
+            None if resource.is_some() => Section::Status,
+            None if self.node.is_some() || self.utilization => Section::Nodes,
+            None => Section::CrmConfig,
+        };
+        let location: Location = Location::new(section, self.node.as_deref(), self.utilization)?;
+        let selector: Selector<'_> = Selector {
+            tag: location.tag(),
+            set_id: self
+                .set_name
+                .as_deref()
+                .filter(|_| section != Section::Status || manager::file().is_some()),
+            id: self.id.as_deref(),
+            name: name.as_deref(),
+        };
+        if !self.is_change() {
+            return self.print(&location, selector, output);
+        } else if self.pattern.is_some() && section != Section::Status {
+            return Err(Failure::usage(
+                "--pattern can only query attributes, or change those with --lifetime reboot",
+            ));
+        }
+        let is_absolute: bool = self.update.as_ref().is_none_or(|value| increment("value", value).is_none());
+        match name.as_deref() {
+            Some(name) if section == Section::Status && is_absolute && manager::file().is_none() => {
+                self.send_transient(name, resource)
+            }
+            _ => self.change(&location, selector, output),
+        }
+    }
+
+    /// Agents do this in every monitor, so it does not read the CIB.
+    fn send_transient(&self, name: &str, resource: Option<String>) -> Result<(), Failure> {
+        let membership: cluster_api::membership::Status = tool::membership()?;
+        let node: cluster_api::membership::NodeStatus =
+            tool::cluster_node(&membership, self.node.as_deref())?;
+        let request: Request = match resource {
+            Some(resource) if node.id == membership.node => {
+                let score = |text: &String| {
+                    cluster_cib::score(text)
+                        .ok_or_else(|| Failure::usage(format!("`{text}` is not a valid score")))
+                };
+                Request::Score { resource, score: self.update.as_ref().map(score).transpose()? }
+            }
+            _ if self.delete && !node.is_member => return Ok(()),
+            _ => {
+                let update: AttributeUpdate = AttributeUpdate {
+                    name: name.to_owned(),
+                    value: self.update.clone(),
+                    delay_ms: None,
+                    is_private: false,
+                };
+                manager::attribute_request(&node.name, update)?
+            }
+        };
+        manager::call(&request)?;
+        Ok(())
+    }
+
+    fn matches<'e>(&self, selector: Selector<'_>, owner: &'e Element) -> Vec<&'e Element> {
+        let fits = |pair: &&Element| {
+            self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(pair.get("name").unwrap_or_default()))
+        };
+        selector.find(owner).into_iter().filter(fits).collect()
+    }
+
+    fn print(&self, location: &Location, selector: Selector<'_>, output: &mut Output) -> Result<(), Failure> {
+        let mut cib: Element = manager::query()?;
+        let (owner, _) = location.owner(&mut cib)?;
+        let mut pairs: Vec<(&str, &str)> = self
+            .matches(selector, owner)
+            .into_iter()
+            .filter_map(|pair| pair.get("name").zip(pair.get("value")))
+            .collect();
+        if pairs.is_empty() {
+            let missing = || Failure::not_found("Error performing operation: No such device or address");
+            pairs.push((selector.name.unwrap_or_default(), self.default.as_deref().ok_or_else(missing)?));
+        }
+        let id: String = self.id.as_ref().map(|id| format!("id={id}")).unwrap_or_default();
+        for (name, value) in pairs {
+            let scope: &str = location.scope();
+            output.line(if self.quiet {
+                value.to_owned()
+            } else {
+                format!("scope={scope} {id} name={name} value={value}")
+            });
+            let mut element: Element = Element::new("attribute").with("name", name).with("value", value);
+            element.attributes.extend(self.id.clone().map(|id| ("id".to_owned(), id)));
+            output.element(element.with("scope", scope));
+        }
+        Ok(())
+    }
+
+    fn change(
+        &self,
+        location: &Location,
+        selector: Selector<'_>,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        let deleted: Vec<Element> = manager::transact(|cib| {
+            // A deletion that finds nothing must not leave an empty section behind.
+            let mut edited: Element = cib.clone();
+            let (owner, set_id) = location.owner(&mut edited)?;
+            let ids: Vec<Option<String>> = match self.pattern {
+                Some(_) => {
+                    self.matches(selector, owner).iter().map(|pair| Some(pair.id().to_owned())).collect()
+                }
+                None => vec![self.id.clone()],
+            };
+            let mut deleted: Vec<Element> = Vec::new();
+            for selector in ids.iter().map(|id| Selector { id: id.as_deref(), ..selector }) {
+                match &self.update {
+                    Some(value) => drop(selector.update(owner, &set_id, value)?),
+                    None => deleted.extend(selector.delete(owner)?),
+                }
+            }
+            if self.update.is_some() || !deleted.is_empty() {
+                *cib = edited;
+            }
+            Ok::<_, Failure>(deleted)
+        })?;
+        for pair in deleted.iter().filter(|_| !self.quiet) {
+            let name: &str = pair.get("name").unwrap_or_default();
+            output.line(format!(
+                "Deleted {} {}: id={} name={name}",
+                location.scope(),
+                location.noun(),
+                pair.id()
+            ));
+        }
+        Ok(())
+    }
 }

@@ -3,11 +3,16 @@
 //! The tools send requests to the cluster daemon's sockets, and print the replies in the formats of Corosync
 //! 3.1, Pacemaker 2.1 and dlm 4.2.
 
+mod attrd_updater;
 mod cfgtool;
 mod cibadmin;
 mod cman_tool;
 mod crm;
 mod crm_attribute;
+mod crm_node;
+mod crm_shadow;
+mod crm_verify;
+mod crmadmin;
 mod daemon;
 mod dlm;
 mod dlm_tool;
@@ -17,6 +22,7 @@ pub mod manager;
 pub mod ocf;
 mod old_manager;
 mod quorumtool;
+mod tool;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -26,11 +32,19 @@ use std::time::Duration;
 use cluster_api::membership::{Reply, Request, Status};
 use control::{Client, PERMISSION_DENIED};
 
+pub use attrd_updater::{attrd_updater, command_line as attrd_updater_command_line};
 pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
 pub use cman_tool::{cman_tool, command_line as cman_tool_command_line};
 pub use crm::{command_line as crm_command_line, crm, crm_mon, crm_mon_command_line};
-pub use crm_attribute::{command_line as crm_attribute_command_line, crm_attribute};
+pub use crm_attribute::{
+    command_line as crm_attribute_command_line, crm_attribute, crm_master, crm_standby,
+    master_command_line as crm_master_command_line, standby_command_line as crm_standby_command_line,
+};
+pub use crm_node::{command_line as crm_node_command_line, crm_node};
+pub use crm_shadow::{command_line as crm_shadow_command_line, crm_shadow};
+pub use crm_verify::{command_line as crm_verify_command_line, crm_verify};
+pub use crmadmin::{command_line as crmadmin_command_line, crmadmin};
 pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
 pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};

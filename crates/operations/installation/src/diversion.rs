@@ -1,4 +1,4 @@
-//! dpkg diversions of mount helpers, which mount(8) does not look for in /usr/local.
+//! dpkg diversions of programs in /sbin whose callers, mount(8) and pcs, do not look in /usr/local.
 //!
 //! With a merged /usr, /sbin/NAME and /usr/sbin/NAME are one file but two names to dpkg, and packages move from one to
 //! the other between releases. So both are diverted, to different files.

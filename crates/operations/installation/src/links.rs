@@ -2,7 +2,8 @@
 //!
 //! The package keeps each product's files in a tree of its own. Enabling a product mirrors that tree in
 //! /usr/local, which shells, man(1) and systemd search first. The originals stay where they are: they call
-//! each other by absolute path, and `gluster hand-back` needs them.
+//! each other by absolute path, and `gluster hand-back` needs them. Only programs that are run by absolute
+//! path are diverted: the mount helpers, and Pacemaker's tools for pcs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -27,11 +28,15 @@ const PRIVATE: &str = "/usr/lib/lockstep";
 /// The file in which `lockstep links` records what it has created. It exists only while a product is enabled.
 const RECORD: &str = "/var/lib/lockstep/links.json";
 
+/// The product that displaces Pacemaker's own tools. It depends on `cluster`, and `enable all` leaves it out,
+/// because Pacemaker cannot be administered while it is enabled.
+const PCS: &str = "pcs";
+
 /// Make the originals' command and unit names run Lockstep, or undo that
 ///
 /// The package installs drbdadm, mount.gfs2, gluster, crm and the rest below /usr/lib/lockstep, where they disturb no
 /// other package. Enabling a product puts its programs, manual pages, completions and units into /usr/local and diverts
-/// its mount helpers in /sbin. No service is started or stopped. Without a command, the products are listed.
+/// its mount helpers in /sbin. `pcs` diverts Pacemaker's tools there too. No service is started or stopped. Without a command, the products are listed.
 #[derive(Parser)]
 #[command(name = "lockstep links", args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -62,7 +67,7 @@ enum Command {
 
 #[derive(clap::Args)]
 struct Selection {
-    /// The products to act on: drbd, gfs2, gluster, cluster, lab, or all
+    /// The products to act on: drbd, gfs2, gluster, cluster, pcs, lab, or all (which does not enable pcs)
     #[arg(required = true, value_name = "PRODUCT")]
     products: Vec<String>,
 }
@@ -97,9 +102,16 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let mut record = Record::load()?;
     let before = &record.products & &known;
-    let after = match command {
+    let mut after = match command {
         Command::Enable { selection, force } => {
-            let added = &selection.resolve(&known)? - &before;
+            let wants_pcs: bool = selection.products.iter().any(|name| name == PCS);
+            let mut added = &selection.resolve(&known)? - &before;
+            added.retain(|name| name != PCS || wants_pcs);
+            let has_cluster: bool = before.contains("cluster") || added.contains("cluster");
+            ensure!(
+                has_cluster || !wants_pcs,
+                "`pcs` needs `cluster`: run `lockstep links enable cluster pcs`"
+            );
             let checked = added.iter().filter(|_| !force).filter_map(|name| lint::Product::named(name));
             let refusals = Vec::from_iter(
                 checked.filter_map(|product| Some(lint::takeover::require(product).err()?.to_string())),
@@ -110,6 +122,9 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Disable(selection) => &before - &selection.resolve(&known)?,
         Command::Refresh => before.clone(),
     };
+    if !after.contains("cluster") {
+        after.remove(PCS);
+    }
     record.change_to(&after)?;
     after.difference(&before).for_each(|product| println!("{product}: enabled"));
     before.difference(&after).for_each(|product| println!("{product}: disabled"));
@@ -154,8 +169,9 @@ fn files<'a>(products: impl IntoIterator<Item = &'a String>) -> anyhow::Result<B
         for entry in WalkDir::new(&tree) {
             let source = entry?.into_path();
             let relative = source.strip_prefix(&tree)?;
-            let prefix =
-                if relative.to_string_lossy().starts_with("sbin/mount.") { "/" } else { "/usr/local" };
+            let is_diverted: bool =
+                tree.ends_with(PCS) || relative.to_string_lossy().starts_with("sbin/mount.");
+            let prefix = if is_diverted { "/" } else { "/usr/local" };
             if !source.is_dir() {
                 files.insert(Path::new(prefix).join(relative), source);
             }
@@ -168,7 +184,7 @@ fn as_unit(path: &Path) -> Option<&str> {
     path.file_name()?.to_str().filter(|name| name.ends_with(".service"))
 }
 
-fn as_mount_helper(path: &Path) -> Option<&str> {
+fn as_diverted(path: &Path) -> Option<&str> {
     path.to_str().filter(|path| path.starts_with("/sbin/"))
 }
 
@@ -217,7 +233,7 @@ impl Record {
 }
 
 fn check(added: &BTreeSet<PathBuf>, removed: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
-    for path in added.iter().filter(|path| as_mount_helper(path).is_none()) {
+    for path in added.iter().filter(|path| as_diverted(path).is_none()) {
         ensure!(path.symlink_metadata().is_err(), "{} exists: move it away first", path.display());
     }
     // Stopping Debian's glusterd.service kills the bricks, and stopping ours does not: a takeover swaps the unit first.
@@ -242,7 +258,7 @@ fn publish(path: &Path, source: &Path) -> anyhow::Result<()> {
         return replace(path, &fs::read(source)?);
     }
     if !is_own_link(path) {
-        as_mount_helper(path).map_or(Ok(()), diversion::add)?;
+        as_diverted(path).map_or(Ok(()), diversion::add)?;
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         symlink(source, path)?;
     }
@@ -263,7 +279,7 @@ fn withdraw(path: &Path) -> anyhow::Result<()> {
     if is_own_link(path) {
         fs::remove_file(path)?;
     }
-    as_mount_helper(path).map_or(Ok(()), diversion::remove)
+    as_diverted(path).map_or(Ok(()), diversion::remove)
 }
 
 /// Writes a file atomically, and creates its directory if that is missing.

@@ -63,8 +63,8 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
     );
     lab.wait_until(TIMEOUT, "a", "lockstep status | grep rsc_ticket");
 
-    lab.inside("a", "cibadmin -Q > /run/before; ! crm configure property enable-acl=true 2> /run/said");
-    lab.inside("a", "grep 'enable-acl=true.*unsupported' /run/said && cibadmin -Q | cmp - /run/before");
+    lab.inside("a", "cibadmin -Q -n > /run/before; ! crm configure property enable-acl=true 2> /run/said");
+    lab.inside("a", "grep 'enable-acl=true.*unsupported' /run/said && cibadmin -Q -n | cmp - /run/before");
     lab.inside("a", "crm -w node standby b && test ! -e /run/db");
     lab.inside("b", "test ! -e /run/web && test ! -e /run/db");
     lab.inside("a", "crm -w configure delete granted && test -e /run/db && crm configure verify");

@@ -45,6 +45,9 @@ pub fn install(server: &Server) -> Result<()> {
             link(&ocf_directory.join(name))?;
         }
     }
+    if Path::new("/usr/sbin/pcs").exists() {
+        write_script(Path::new("/usr/local/sbin/pcs"), include_str!("pcs"))?;
+    }
     if server.init == Init::Systemd {
         systemd::files::install_units()?;
     }

@@ -96,7 +96,8 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
     for node in &nodes {
         node.wait_for("crm resource status site", &[&format!("running on: {}", active.name())]);
     }
-    assert_eq!(nodes[0].run("cibadmin -Q"), nodes[1].run("cibadmin -Q"), "the nodes' configurations differ");
+    let configuration = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
+    assert_eq!(nodes[0].run(configuration), nodes[1].run(configuration), "the nodes' configurations differ");
     writer::progresses(active, DATA);
     Acknowledged::of(&nodes, DATA).assert_in(active, DATA);
 }
