@@ -1,17 +1,26 @@
-//! The words of crm shell: a statement a line, which a backslash at its end continues.
+//! The configuration language of crm shell (crmsh): one statement for each object of a CIB.
+//!
+//! [`read`] turns text into statements, which are elements whose members are only named. [`update`] and [`replace`]
+//! put statements into a CIB, and [`show`] prints one.
 
-mod constraints;
 mod edit;
+mod modify;
 mod objects;
 mod read;
+mod references;
+mod select;
 mod show;
 mod survey;
 mod words;
 
-pub use edit::{delete, find_mut, replace, update};
-pub use read::read;
+pub use edit::{define, find_mut, replace, replace_selected, update};
+pub use modify::{Position, add_member, add_operation, delete, erase, remove_member, rename};
+pub use objects::statements_of;
+pub use read::{KEYWORDS, is_keyword, read, read_lines};
+pub use select::{excerpt, select};
 pub use show::{quoted, show};
 pub use survey::{Statement, survey};
+pub use words::{Line, lines};
 
 /// In a group or clone that has just been read: the name of what is to be there.
 const MEMBER: &str = "crmsh-ref";
@@ -20,8 +29,9 @@ const MEMBER: &str = "crmsh-ref";
 fn section_of(tag: &str) -> Option<&'static str> {
     Some(match tag {
         "node" => "nodes",
-        "primitive" | "group" | "clone" | "master" => "resources",
+        "template" | "primitive" | "group" | "clone" | "master" => "resources",
         "rsc_location" | "rsc_colocation" | "rsc_order" => "constraints",
+        "tag" => "tags",
         "fencing-topology" => "fencing-topology",
         "cluster_property_set" => "crm_config",
         "rsc_defaults" => "rsc_defaults",

@@ -9,6 +9,24 @@ pub enum EditError {
     NoNode(String),
     #[error("there is no object `{0}` in the configuration")]
     NoObject(String),
+    #[error("there is no group `{0}`")]
+    NoGroup(String),
+    #[error("there is no primitive `{0}`")]
+    NoPrimitive(String),
+    #[error("`{member}` is not a member of the group {group}")]
+    NoMember { group: String, member: String },
+    #[error("`{member}` is the only member of the group {group}, which cannot be empty")]
+    LastMember { group: String, member: String },
+    #[error(
+        "`{0}` is an invalid id: an id starts with a letter, and has only letters, digits, `_`, `-` and `.`"
+    )]
+    InvalidId(String),
+    #[error("the id `{0}` is in use")]
+    IdInUse(String),
+    #[error("{resource} already has the operation {name} with the interval {interval}")]
+    DuplicateOperation { resource: String, name: String, interval: String },
+    #[error("{resource} refers to the operations `{shared}` of another resource: add the operation there")]
+    SharedOperations { resource: String, shared: String },
     #[error("`{0}` is not a valid role")]
     InvalidRole(String),
     #[error("{container}: the resource `{member}` does not exist, or already belongs to a group or clone")]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::objects::{has_crm_syntax, name_of, objects, referenced, shape};
+use super::references::{drop_references, resolve_objects};
 use super::{MEMBER, section_of};
 use crate::element::Element;
 use crate::error::EditError;
@@ -37,8 +38,57 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
         }
         statements = postponed.into_iter().map(|(statement, _)| statement).collect();
     }
+    resolve_objects(configuration);
     crate::repair(cib);
     Ok(())
+}
+
+/// Like [`update`], for statements that were typed: one on an existing node keeps the attributes that it does not name.
+///
+/// # Errors
+/// As [`update`].
+pub fn define(cib: &mut Element, statements: Vec<Element>) -> Result<(), EditError> {
+    let mut others: Vec<Element> = Vec::new();
+    let nodes: &mut Element = cib.child_mut("configuration").child_mut("nodes");
+    for statement in statements {
+        let is_mergeable: bool = statement.name == "node"
+            && statement.attributes.iter().all(|(name, _)| ["id", "uname"].contains(&name.as_str()))
+            && statement
+                .children
+                .iter()
+                .all(|set| is_plain(set) && set.get("score").or(set.get("id-ref")).is_none());
+        match nodes
+            .children
+            .iter_mut()
+            .find(|node| is_mergeable && node.get("uname") == statement.get("uname"))
+        {
+            Some(node) => {
+                for tag in ["instance_attributes", "utilization"] {
+                    statement.pairs(tag).for_each(|(name, value)| node.set_pair(tag, name, Some(value)));
+                }
+            }
+            None => others.push(statement),
+        }
+    }
+    update(cib, others)
+}
+
+/// Like [`replace`], but only for the objects with these names.
+///
+/// # Errors
+/// As [`update`]; nothing has changed then.
+pub fn replace_selected(
+    cib: &mut Element,
+    names: &[String],
+    statements: Vec<Element>,
+) -> Result<(), EditError> {
+    let mut kept: Vec<Element> = objects(cib.child_mut("configuration"));
+    let redefined: BTreeSet<_> = statements.iter().map(|new| (section_of(&new.name), name_of(new))).collect();
+    kept.retain(|old| {
+        let is_selected: bool = names.iter().any(|name| name == name_of(old));
+        has_crm_syntax(old) && !is_selected && !redefined.contains(&(section_of(&old.name), name_of(old)))
+    });
+    replace(cib, [kept, statements].concat())
 }
 
 /// Makes everything that has words as the statements say. What has none stays, and an object that does not change keeps
@@ -49,7 +99,9 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
 pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), EditError> {
     let mut new: Element = cib.clone();
     let before: &Element = cib.child_mut("configuration");
-    let (old, referenced) = (objects(before), referenced(before));
+    let old: Vec<Element> = objects(before);
+    let all: Element = Element::new("all").with_children(statements.iter().chain(&old).cloned());
+    let referenced: BTreeSet<&str> = referenced(&all);
     let old: BTreeMap<_, &Element> =
         old.iter().map(|old| ((section_of(&old.name), name_of(old)), old)).collect();
     for statement in &mut statements {
@@ -58,6 +110,8 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Ed
             *statement = (*same).clone();
         }
     }
+    // An XML document also has the objects that stay anyway.
+    statements.retain(|new| has_crm_syntax(new) || old.get(&(None, name_of(new))) != Some(&new));
     let configuration: &mut Element = new.child_mut("configuration");
     configuration.children.retain(|section| !has_crm_syntax(section));
     configuration
@@ -66,6 +120,11 @@ pub fn replace(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Ed
         .for_each(|section| section.children.retain(|object| !has_crm_syntax(object)));
     update(&mut new, statements)?;
     drop_references(new.child_mut("configuration"), before, |constraint| !has_crm_syntax(constraint));
+    // The scheduler places resources of equal priority in the order of the CIB.
+    let old_resources = before.all("resources").flat_map(|section| &section.children);
+    let positions: BTreeMap<&str, usize> = old_resources.map(Element::id).zip(0..).collect();
+    let resources: &mut Vec<Element> = &mut new.child_mut("configuration").child_mut("resources").children;
+    resources.sort_by_key(|resource| positions.get(resource.id()).copied().unwrap_or(usize::MAX));
     *cib = new;
     Ok(())
 }
@@ -133,11 +192,14 @@ fn levels(configuration: &Element, topology: &Element) -> Result<Vec<Element>, E
     Ok(levels)
 }
 
+/// Whether a set has neither a rule nor references to pairs.
+fn is_plain(set: &Element) -> bool {
+    set.children.iter().all(|pair| pair.name == "nvpair" && pair.get("id-ref").is_none())
+}
+
 /// Adds a set of options to a section. A set without an id changes each option where it is, and an empty value removes it.
 fn merge(section: &mut Element, default_id: &str, mut new: Element) {
     let tag: String = new.name.clone();
-    let is_plain =
-        |set: &Element| set.children.iter().all(|pair| pair.name == "nvpair" && pair.get("id-ref").is_none());
     if new.get("id").is_none() && new.attributes.is_empty() && is_plain(&new) {
         for pair in std::mem::take(&mut new.children) {
             let (name, value) =
@@ -152,6 +214,12 @@ fn merge(section: &mut Element, default_id: &str, mut new: Element) {
             return;
         }
         new.set("id", default_id);
+    }
+    // crm shell would put a rule into the default set, and so make the other options in it conditional.
+    if new.get("id").or(new.get("id-ref")).is_none() {
+        let is_free = |id: &String| section.children.iter().all(|set| set.id() != id);
+        let numbered = (0..=section.children.len()).map(|number| format!("{default_id}-{number}"));
+        new.set("id", numbered.into_iter().find(is_free).unwrap_or_default());
     }
     match section.children.iter_mut().find(|set| set.get("id").is_some() && set.id() == new.id()) {
         None => section.children.push(new),
@@ -200,7 +268,7 @@ fn adopt_members(section: &mut Element, statement: &mut Element) {
 
 /// Replaces what has the same name, wherever that is.
 fn put(section: &mut Element, statement: Element) {
-    match find_mut(section, statement.id()) {
+    match find_object_mut(section, statement.id()) {
         Some(old) => {
             // What was in a group, and is not any more, goes on by itself.
             let old = std::mem::replace(old, statement);
@@ -218,68 +286,11 @@ pub fn find_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Elemen
     element.children.iter_mut().find_map(|child| find_mut(child, id))
 }
 
-/// Removes objects of any kind, with the constraints that name them.
-///
-/// # Errors
-/// There is none of such a name, and nothing has changed.
-pub fn delete(cib: &mut Element, ids: &[&str]) -> Result<(), EditError> {
-    let before: Element = cib.child_mut("configuration").clone();
-    let mut configuration: Element = before.clone();
-    for id in ids {
-        let is_it = |object: &Element| {
-            object.get("id") == Some(id) || object.name == "node" && name_of(object) == *id
-        };
-        let is_topology = |section: &Element| section.name == "fencing-topology" && name_of(section) == *id;
-        let is_in = |object: &Element| {
-            is_it(object) || object.descendants().into_iter().any(|inner| inner.is_resource() && is_it(inner))
-        };
-        if !before.children.iter().any(|section| is_topology(section) || section.children.iter().any(is_in)) {
-            return Err(EditError::NoObject((*id).to_owned()));
-        }
-        configuration.children.retain(|section| !is_topology(section));
-        for section in &mut configuration.children {
-            section.children.retain_mut(|object| !is_it(object) && remove_member(object, id));
-        }
+/// Like [`find_mut`], and also for templates and tags.
+pub(super) fn find_object_mut<'a>(element: &'a mut Element, id: &str) -> Option<&'a mut Element> {
+    let is_named: bool = matches!(section_of(&element.name), Some("resources" | "constraints" | "tags"));
+    if element.id() == id && (is_named || element.name == "rsc_ticket") {
+        return Some(element);
     }
-    drop_references(&mut configuration, &before, |_| true);
-    *cib.child_mut("configuration") = configuration;
-    Ok(())
-}
-
-/// False if that has emptied a group or clone.
-fn remove_member(container: &mut Element, id: &str) -> bool {
-    let count: usize = container.children.len();
-    container
-        .children
-        .retain_mut(|child| !child.is_resource() || child.id() != id && remove_member(child, id));
-    container.children.len() == count || container.children.iter().any(Element::is_resource)
-}
-
-/// Removes what refers to objects that `before` had and `configuration` lacks: from tags, ACLs and `prunable` constraints.
-fn drop_references(configuration: &mut Element, before: &Element, prunable: impl Fn(&Element) -> bool) {
-    let ids = |root: &Element| -> BTreeSet<String> {
-        let defining = root.descendants().into_iter().filter(|element| repair::has_xml_id(element));
-        defining.map(|element| element.id().to_owned()).collect()
-    };
-    // An emptied tag goes, then the constraints on it, then the permissions on those.
-    for name in ["tags", "constraints", "acls"] {
-        let gone: BTreeSet<String> = &ids(before) - &ids(configuration);
-        for section in configuration.children.iter_mut().filter(|section| section.name == name) {
-            section.children.retain_mut(|object| !prunable(object) || prune(object, &gone));
-        }
-    }
-}
-
-/// False if the element refers to something that is gone, or has lost all that it lists.
-fn prune(element: &mut Element, gone: &BTreeSet<String>) -> bool {
-    let names: &[&str] = match element.name.as_str() {
-        "resource_ref" | "obj_ref" | "role" => &["id"],
-        _ => &["rsc", "with-rsc", "first", "then", "reference"],
-    };
-    let lists = |element: &Element| {
-        ["resource_set", "resource_ref", "obj_ref"].iter().any(|tag| element.child(tag).is_some())
-    };
-    let listed: bool = lists(element);
-    element.children.retain_mut(|child| prune(child, gone));
-    listed == lists(element) && !names.iter().filter_map(|name| element.get(name)).any(|id| gone.contains(id))
+    element.children.iter_mut().find_map(|child| find_object_mut(child, id))
 }

@@ -9,11 +9,28 @@ use crate::repair;
 /// Attributes that say what their absence says.
 const DEFAULTS: &[(&str, &str)] = &[
     ("sequential", "true"),
+    ("require-all", "true"),
     ("boolean-op", "and"),
     ("kind", "Mandatory"),
     ("type", "member"),
     ("type", "normal"),
 ];
+
+/// The statements that define the objects in an XML document: a CIB, its configuration, a section or one object.
+pub fn statements_of(document: &Element) -> Vec<Element> {
+    let around = |tag: &str, inner: Element| Element { children: vec![inner], ..Element::new(tag) };
+    match (document.name.as_str(), section_of(&document.name)) {
+        ("cib", _) => document.all("configuration").flat_map(objects).collect(),
+        ("configuration", _) => objects(document),
+        (tag, Some(section)) if tag != section => {
+            objects(&around("configuration", around(section, document.clone())))
+        }
+        ("crm_config" | "nodes" | "resources" | "constraints" | "tags", _) | (_, Some(_)) => {
+            objects(&around("configuration", document.clone()))
+        }
+        (_, None) => vec![document.clone()],
+    }
+}
 
 /// The objects of a configuration in the order of `crm configure show`. Groups and clones only name their members.
 pub(super) fn objects(configuration: &Element) -> Vec<Element> {
@@ -33,14 +50,14 @@ pub(super) fn objects(configuration: &Element) -> Vec<Element> {
         }
     }
     // A member stands before the group or clone that has it.
-    resources.sort_by_key(|resource| (resource.name != "primitive", resource.name != "group"));
+    resources.sort_by_key(|resource| ["template", "primitive", "group"].map(|tag| resource.name != tag));
     let topology = configuration.all("fencing-topology").filter(|topology| !topology.children.is_empty());
     let defaults = ["rsc_defaults", "op_defaults"].into_iter().flat_map(|name| {
         section(name).map(move |set| Element { children: vec![set.clone()], ..Element::new(name) })
     });
     let rest = section("constraints").chain(topology).chain(section("crm_config")).cloned();
-    let wordless = ["alerts", "tags", "acls"].into_iter().flat_map(section).cloned();
-    section("nodes").cloned().chain(resources).chain(rest).chain(defaults).chain(wordless).collect()
+    let last = ["tags", "alerts", "acls"].into_iter().flat_map(section).cloned();
+    section("nodes").cloned().chain(resources).chain(rest).chain(defaults).chain(last).collect()
 }
 
 /// Whether statements can describe an object, if need be with `xml`.
@@ -77,17 +94,23 @@ pub(super) fn shape(object: &Element, referenced: &BTreeSet<&str>) -> Element {
 }
 
 fn simplify(element: &mut Element, referenced: &BTreeSet<&str>) {
-    if repair::is_anonymous(element) && !referenced.contains(element.id()) {
+    let is_date: bool = ["date_spec", "duration"].contains(&element.name.as_str());
+    if (repair::is_anonymous(element) || is_date) && !referenced.contains(element.id()) {
         element.remove("id");
     }
-    element.attributes.retain(|(name, value)| !DEFAULTS.contains(&(name, value)));
+    // On an order, `require-all` has a default that depends on the clone.
+    let is_order: bool = element.name == "rsc_order";
+    element
+        .attributes
+        .retain(|(name, value)| !DEFAULTS.contains(&(name, value)) || is_order && name != "kind");
     element.attributes.sort();
     element.children.iter_mut().for_each(|child| simplify(child, referenced));
     element.children.retain(|child| {
         !(repair::is_anonymous(child) && child.attributes.is_empty() && child.children.is_empty())
     });
     element.children.sort_by_cached_key(|child| {
-        let keys = ["name", "target", "index"].map(|name| child.get(name).map(str::to_owned));
+        let keys = ["name", "target", "target-pattern", "target-attribute", "target-value", "index"]
+            .map(|name| child.get(name).map(str::to_owned));
         (child.name.clone(), keys)
     });
 }

@@ -1,15 +1,24 @@
 //! From words to elements.
 
+mod attributes;
+mod constraints;
+mod resource_sets;
+mod rules;
+
 use std::collections::BTreeSet;
 
 use conf::{Diagnostic, FileId, Sources};
 
-use super::words::{Word, statements};
-use super::{MEMBER, constraints, section_of};
+use super::words::{Line, Word, lines};
+use super::{MEMBER, section_of};
 use crate::element::Element;
+use attributes::{SECTIONS, sections, set};
+pub(super) use rules::DATE_FIELDS;
 
-pub(super) const KEYWORDS: &[&str] = &[
+/// The words with which statements begin.
+pub const KEYWORDS: &[&str] = &[
     "node",
+    "rsc_template",
     "primitive",
     "group",
     "clone",
@@ -17,7 +26,9 @@ pub(super) const KEYWORDS: &[&str] = &[
     "master",
     "location",
     "colocation",
+    "collocation",
     "order",
+    "tag",
     "fencing_topology",
     "property",
     "rsc_defaults",
@@ -25,30 +36,44 @@ pub(super) const KEYWORDS: &[&str] = &[
     "xml",
 ];
 
-/// Statements and commands of crm shell that are not implemented.
-pub(super) const OTHER_KEYWORDS: &str = "acl_group acl_target alert bundle delete erase load modgroup monitor rename role rsc_template rsc_ticket set tag user";
+/// The statements of crm shell for what Lockstep does not implement.
+pub(super) const UNSUPPORTED: &[&str] =
+    &["acl_group", "acl_target", "alert", "bundle", "role", "rsc_ticket", "user"];
+
+/// The commands of `crm configure` that change objects instead of defining them.
+pub(super) const EDITING: &[&str] = &["delete", "erase", "load", "modgroup", "monitor", "rename"];
 
 /// What people type around the statements of a session. All statements are committed together at the end.
 const SESSION: &[&str] = &["configure", "verify", "commit", "up", "end", "exit", "quit", "bye"];
 
-const SECTIONS: &[&str] = &["params", "meta", "attributes", "utilization", "operations", "op"];
+/// Whether a statement of crm shell begins with this word, be it a supported one or not.
+pub fn is_keyword(word: &str) -> bool {
+    KEYWORDS.contains(&word) || UNSUPPORTED.contains(&word)
+}
 
-/// Reads statements; groups and clones have names in them, for [`super::update`].
+/// Reads the statements of a file.
 ///
 /// # Errors
 /// The first that cannot be understood.
 pub fn read(sources: &Sources, file: FileId) -> Result<Vec<Element>, Diagnostic> {
+    let mut lines: Vec<Line> = lines(sources.text(file), file)?;
+    lines.retain(|line| !matches!(line.words(), [only] if SESSION.contains(&only.text.as_str())));
+    read_lines(&lines)
+}
+
+/// Reads statements that define different objects. An OCF agent has a provider only if its statement names one.
+///
+/// # Errors
+/// The first that cannot be understood.
+pub fn read_lines(lines: &[Line]) -> Result<Vec<Element>, Diagnostic> {
     let mut elements: Vec<Element> = Vec::new();
     let mut ids: BTreeSet<String> = BTreeSet::new();
-    for words in statements(sources.text(file), file)? {
-        if matches!(&words[..], [only] if SESSION.contains(&only.text.as_str())) {
-            continue;
-        }
+    for words in lines.iter().map(Line::words) {
         if let Some(word) = words.iter().find(|word| word.text.contains(conf::NOT_UTF8)) {
             return Err(word.error("a word that is not UTF-8", "only comments may have another encoding"));
         }
-        let element: Element = statement(&words)?;
-        let is_named = matches!(section_of(&element.name), Some("resources" | "constraints"));
+        let element: Element = statement(words)?;
+        let is_named: bool = matches!(section_of(&element.name), Some("resources" | "constraints" | "tags"));
         if is_named && !ids.insert(element.id().to_owned()) {
             return Err(words[1]
                 .error(format!("the id `{}` is a duplicate", element.id()), "an earlier statement has it"));
@@ -62,29 +87,37 @@ pub(super) fn statement(words: &[Word]) -> Result<Element, Diagnostic> {
     let (keyword, rest) = words.split_first().expect("statements have words");
     match keyword.text.as_str() {
         "node" => node(keyword, rest),
-        "primitive" => primitive(keyword, rest),
+        "rsc_template" => primitive("template", keyword, rest),
+        "primitive" => primitive("primitive", keyword, rest),
         "group" => container("group", keyword, rest),
         "clone" => container("clone", keyword, rest),
         "ms" | "master" => {
-            let mut clone = container("clone", keyword, rest)?;
+            let mut clone: Element = container("clone", keyword, rest)?;
             clone.set_pair("meta_attributes", "promotable", Some("true"));
             Ok(clone)
         }
         "location" => constraints::location(keyword, rest),
-        "colocation" | "collocation" => constraints::pair("rsc_colocation", keyword, rest),
-        "order" => constraints::pair("rsc_order", keyword, rest),
+        "colocation" | "collocation" => constraints::colocation(keyword, rest),
+        "order" => constraints::order(keyword, rest),
+        "tag" => tag(keyword, rest),
         "fencing_topology" => constraints::topology(rest),
         "property" => set("cluster_property_set", None, rest),
         "rsc_defaults" | "op_defaults" => {
             Ok(Element { children: vec![set("meta_attributes", None, rest)?], ..Element::new(&keyword.text) })
         }
         "xml" => xml(rest.first().ok_or_else(|| keyword.lacks("an element"))?),
-        other if OTHER_KEYWORDS.split(' ').any(|known| known == other) => Err(keyword.error(
+        other if UNSUPPORTED.contains(&other) => Err(keyword.error(
             format!("`{other}` is unsupported"),
-            format!("the statements are {}", KEYWORDS.join(", ")),
+            "a cluster that needs it must run under Pacemaker itself",
         )),
+        other if EDITING.contains(&other) => Err(keyword
+            .error(
+                format!("`{other}` is a command, and defines no object"),
+                "only statements are expected here",
+            )
+            .help("commands can be given to `crm configure` on its standard input")),
         other => {
-            let error =
+            let error: Diagnostic =
                 keyword.error(format!("unknown keyword `{other}`"), "a statement begins with a keyword");
             Err(match conf::nearest(other, KEYWORDS.iter().copied()) {
                 Some(nearest) => error.help(format!("did you mean `{nearest}`?")),
@@ -99,135 +132,14 @@ fn xml(word: &Word) -> Result<Element, Diagnostic> {
         element.offset = 0;
         element.children.iter_mut().for_each(forget_offsets);
     }
-    let mut element =
+    let mut element: Element =
         Element::parse(&word.text).map_err(|why| word.error("this is not XML", why.to_string()))?;
     if section_of(&element.name).is_none() {
-        let expected = "a node, a resource, a constraint or a set of options is expected";
+        let expected: &str = "a node, a resource, a constraint, a tag or a set of options is expected";
         return Err(word.error(format!("`xml` with <{}> is unsupported", element.name), expected));
     }
     forget_offsets(&mut element);
     Ok(element)
-}
-
-/// `[ID:] [SCORE:] name=value …`, where older ones have `$id=ID`; or `$id-ref=ID`.
-fn set(tag: &str, default_id: Option<String>, mut words: &[Word]) -> Result<Element, Diagnostic> {
-    let mut set = Element::new(tag);
-    while let Some((first, rest)) = words.split_first() {
-        let label: Option<&str> = first.text.strip_suffix(':').filter(|label| !label.contains('='));
-        match (label, first.text.split_once('=')) {
-            (Some(label), _) if crate::score(label).is_some() => set.set("score", label),
-            (Some(id), _) | (_, Some(("$id", id))) => set.set("id", id),
-            (_, Some(("$id-ref", id))) if words.len() == 1 => return Ok(Element::new(tag).with("id-ref", id)),
-            _ => break,
-        }
-        words = rest;
-    }
-    if let Some(id) = default_id.filter(|_| set.get("id").is_none()) {
-        set.attributes.insert(0, ("id".to_owned(), id));
-    }
-    let mut names: BTreeSet<&str> = BTreeSet::new();
-    for word in words {
-        if word.is("rule") || word.text.starts_with(['$', '@']) {
-            let name: &str = word.text.split('=').next().unwrap_or_default();
-            return Err(word.error(
-                format!("`{name}` is unsupported in a set of attributes"),
-                "`name=value` is expected",
-            ));
-        }
-        let (name, value) = word.assignment()?;
-        if !names.insert(name) {
-            return Err(word.error(format!("`{name}` is given twice"), "remove one of them"));
-        }
-        let pair = Element::new("nvpair").with("id", format!("{}-{name}", set.id()));
-        set.children
-            .push(Element { offset: word.span.start, ..pair.with("name", name).with("value", value) });
-    }
-    Ok(set)
-}
-
-fn add_set(element: &mut Element, tag: &str, words: &[Word]) -> Result<(), Diagnostic> {
-    let id: String = match (element.name.as_str(), tag) {
-        ("node", "instance_attributes") => format!("nodes-{}", element.id()),
-        ("node", _) => format!("nodes-{}-{tag}", element.id()),
-        _ => format!("{}-{tag}", element.id()),
-    };
-    element.children.push(set(tag, Some(id), words)?);
-    Ok(())
-}
-
-/// The words before the first of `keywords`, and the rest.
-fn until<'a>(words: &'a [Word], keywords: &[&str]) -> (&'a [Word], &'a [Word]) {
-    words
-        .split_at(words.iter().position(|word| keywords.contains(&word.text.as_str())).unwrap_or(words.len()))
-}
-
-/// `params …`, `meta …`, `op …` behind a resource's name. Pairs before any of these go into a set called `implied`.
-fn sections(element: &mut Element, implied: &str, words: &[Word]) -> Result<(), Diagnostic> {
-    let (mut leading, mut rest) = until(words, SECTIONS);
-    if let Some((first, others)) = leading.split_first()
-        && let Some(description) = first.text.strip_prefix("description=")
-    {
-        element.set("description", description);
-        leading = others;
-    }
-    if let Some(word) = leading.iter().find(|word| !word.text.contains('=')) {
-        return Err(
-            word.error(format!("unexpected word `{}`", word.text), "`params`, `meta` or `op` is expected")
-        );
-    }
-    if !leading.is_empty() {
-        add_set(element, implied, leading)?;
-    }
-    while let Some((section, after)) = rest.split_first() {
-        let own: &[Word];
-        (own, rest) = until(after, SECTIONS);
-        match section.text.as_str() {
-            "params" | "attributes" => add_set(element, "instance_attributes", own)?,
-            "meta" => add_set(element, "meta_attributes", own)?,
-            "utilization" => add_set(element, "utilization", own)?,
-            "operations" => {
-                for word in own {
-                    let (name, value) = word.assignment()?;
-                    element.child_mut("operations").set(name.trim_start_matches('$'), value);
-                }
-            }
-            _ => operation(element, section, own)?,
-        }
-    }
-    Ok(())
-}
-
-fn operation(element: &mut Element, section: &Word, words: &[Word]) -> Result<(), Diagnostic> {
-    const SETS: &[&str] = &["op_params", "op_meta"];
-    let named = words.split_first().filter(|(name, _)| !name.text.contains('='));
-    let (name, words) = named.ok_or_else(|| section.lacks("the operation's name"))?;
-    let (options, mut rest) = until(words, SETS);
-    let mut op =
-        Element { offset: section.span.start, ..Element::new("op").with("name", name.text.as_str()) };
-    for word in options {
-        let (name, value) = word.assignment()?;
-        if op.get(name).is_some() {
-            return Err(word.error(format!("`{name}` is given twice"), "remove one of them"));
-        }
-        op.set(name.trim_start_matches('$'), value);
-    }
-    let interval: String = op.get("interval").unwrap_or("0").to_owned();
-    op.set("interval", interval.as_str());
-    if op.get("id").is_none() {
-        op.set("id", format!("{}-{}-{interval}", element.id(), name.text));
-    }
-    while let Some((set, after)) = rest.split_first() {
-        let own: &[Word];
-        (own, rest) = until(after, SETS);
-        add_set(&mut op, if set.is("op_meta") { "meta_attributes" } else { "instance_attributes" }, own)?;
-    }
-    let operations = element.child_mut("operations");
-    if operations.children.iter().any(|other| other.id() == op.id()) {
-        let message = format!("`op {}` twice with the same interval", name.text);
-        return Err(name.error(message, "operations of one name need different intervals"));
-    }
-    operations.children.push(op);
-    Ok(())
 }
 
 fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
@@ -238,10 +150,10 @@ fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
         (id, words) = (Some(given), rest);
     }
     let (name, rest) = words.split_first().ok_or_else(|| keyword.lacks("a node's name"))?;
-    let typed =
+    let typed: Option<(&str, &str)> =
         name.text.rsplit_once(':').filter(|(_, kind)| ["member", "normal", "ping", "remote"].contains(kind));
     let name: &str = typed.map_or(&name.text, |(name, _)| name);
-    let mut node = Element::new("node").with("id", id.unwrap_or(name)).with("uname", name);
+    let mut node: Element = Element::new("node").with("id", id.unwrap_or(name)).with("uname", name);
     if let Some((_, kind @ ("ping" | "remote"))) = typed {
         node.set("type", kind);
     }
@@ -249,39 +161,35 @@ fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
     Ok(node)
 }
 
-fn primitive(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
+fn primitive(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let [id, agent, rest @ ..] = words else { return Err(keyword.lacks("a name and an agent")) };
-    let mut primitive = Element::new("primitive").with("id", id.id()?);
-    let (class, provider, kind) = match agent.text.split(':').collect::<Vec<&str>>()[..] {
-        [template] if template.starts_with('@') => {
-            return Err(
-                agent.error(format!("the template `{template}` is unsupported"), "name the agent instead")
-            );
+    let primitive: Element = Element::new(tag).with("id", id.id()?);
+    let mut primitive: Element = match agent.text.split(':').collect::<Vec<&str>>()[..] {
+        [template] if template.starts_with('@') && tag == "primitive" => {
+            primitive.with("template", &template[1..])
         }
-        [kind] | ["ocf", kind] if !kind.contains('=') && !SECTIONS.contains(&kind) => {
-            ("ocf", Some("heartbeat"), kind)
+        [name] | ["ocf", name] if !name.contains(['=', '@']) && !SECTIONS.contains(&name) => {
+            primitive.with("class", "ocf").with("type", name)
         }
-        [class, kind] => (class, None, kind),
-        ["ocf", provider, kind] => ("ocf", Some(provider), kind),
+        [class, name] if class != "ocf" => primitive.with("class", class).with("type", name),
+        ["ocf", provider, name] => {
+            primitive.with("class", "ocf").with("provider", provider).with("type", name)
+        }
         _ => {
-            let expected = "a name such as `ocf:heartbeat:IPaddr2` or `systemd:nginx` is expected";
+            let expected: &str = "a name such as `ocf:heartbeat:IPaddr2` or `systemd:nginx` is expected";
             return Err(agent.error(format!("`{}` is not a valid agent name", agent.text), expected));
         }
     };
-    primitive.set("class", class);
-    if let Some(provider) = provider {
-        primitive.set("provider", provider);
-    }
-    primitive.set("type", kind);
     sections(&mut primitive, "instance_attributes", rest)?;
     Ok(primitive)
 }
 
 fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (id, rest) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
-    let end = rest.iter().position(|word| word.is("params") || word.is("meta") || word.text.contains('='));
+    let end: Option<usize> =
+        rest.iter().position(|word| word.is("params") || word.is("meta") || word.text.contains('='));
     let (members, rest) = rest.split_at(end.unwrap_or(rest.len()));
-    let mut element = Element::new(tag).with("id", id.id()?);
+    let mut element: Element = Element::new(tag).with("id", id.id()?);
     sections(&mut element, "meta_attributes", rest)?;
     match (tag, members) {
         (_, []) => return Err(id.lacks("its members")),
@@ -290,8 +198,18 @@ fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
         }
         _ => {}
     }
-    element
-        .children
-        .extend(members.iter().map(|member| Element::new(MEMBER).with("id", member.text.as_str())));
+    element.children.extend(members.iter().map(|member| Element::new(MEMBER).with("id", &member.text)));
     Ok(element)
+}
+
+/// `NAME[:] ID…`
+fn tag(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
+    let (name, members) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
+    let name: Word = name.part(name.text.strip_suffix(':').unwrap_or(&name.text));
+    if members.is_empty() {
+        return Err(name.lacks("its members"));
+    }
+    let references = members.iter().map(|member| Ok(Element::new("obj_ref").with("id", member.id()?)));
+    let children: Vec<Element> = references.collect::<Result<_, Diagnostic>>()?;
+    Ok(Element { children, ..Element::new("tag") }.with("id", name.id()?))
 }

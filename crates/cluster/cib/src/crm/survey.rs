@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use conf::{Diagnostic, FileId};
 
-use super::read::{KEYWORDS, OTHER_KEYWORDS, statement};
-use super::words::{Word, statements};
+use super::read::{EDITING, KEYWORDS, UNSUPPORTED, statement};
+use super::words::{Line, Word, lines};
 use crate::element::Element;
 
 /// Commands of an interactive session that configure nothing.
@@ -34,24 +34,27 @@ pub fn survey(text: &str) -> Result<Vec<Statement>, Diagnostic> {
             || word.text.starts_with(['-', '['])
             || word.text.ends_with(['#', '$'])
     };
-    let read = |words: &Vec<Word>| {
+    let read = |line: &Line| {
+        let words: &[Word] = line.words();
         let words = &words[words.iter().position(|word| !is_prefix(word))?..];
         let (first, offset) = (words[0].text.as_str(), words[0].span.start);
         if SESSION.split(' ').any(|command| command == first) {
             return None;
         }
-        let keyword = KEYWORDS
-            .iter()
-            .copied()
-            .chain(["collocation"])
-            .chain(OTHER_KEYWORDS.split(' '))
-            .find(|known| *known == first);
-        let whole = statement(words).ok();
-        let is_supported = whole.is_some();
-        let element = whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
+        let keyword: Option<&str> =
+            [KEYWORDS, UNSUPPORTED, EDITING, &["set"]].concat().into_iter().find(|known| *known == first);
+        let whole: Option<Element> = statement(words).ok();
+        let is_supported: bool = whole.is_some() || EDITING.contains(&first);
+        let mut element: Option<Element> =
+            whole.or_else(|| simplified(words)).map(|element| Element { offset, ..element });
+        if let Some(agent) =
+            element.as_mut().filter(|own| own.get("class") == Some("ocf") && own.get("provider").is_none())
+        {
+            agent.set("provider", "heartbeat");
+        }
         Some(Statement { offset, keyword, element, is_supported })
     };
-    Ok(statements(text, FileId::default())?.iter().filter_map(read).collect())
+    Ok(lines(text, FileId::default())?.iter().filter_map(read).collect())
 }
 
 /// A primitive or clone with nothing but its head and its `name=value` words.

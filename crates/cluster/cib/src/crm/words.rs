@@ -12,7 +12,41 @@ pub(super) struct Word {
     pub(super) span: Span,
 }
 
+/// The words of a statement or a command: a line, with those that backslashes join to it. It is never empty.
+#[derive(Clone)]
+pub struct Line(Vec<Word>);
+
+impl Line {
+    pub(super) fn words(&self) -> &[Word] {
+        &self.0
+    }
+
+    /// The words without their quotes.
+    pub fn texts(&self) -> Vec<&str> {
+        self.0.iter().map(|word| word.text.as_str()).collect()
+    }
+
+    /// The line from the word at `index` on, with `keyword` in that word's place.
+    ///
+    /// # Panics
+    /// If the line has no such word.
+    #[must_use]
+    pub fn statement_at(&self, index: usize, keyword: &str) -> Self {
+        Self([&[self.0[index].part(keyword)], &self.0[index + 1..]].concat())
+    }
+
+    /// An error that points at the line's first word.
+    pub fn error(&self, message: impl Into<String>, label: impl Into<String>) -> Diagnostic {
+        self.0[0].error(message, label)
+    }
+}
+
 impl Word {
+    /// A word for a part of this one. Its errors point at the whole word.
+    pub(super) fn part(&self, text: &str) -> Self {
+        Self { text: text.to_owned(), span: self.span }
+    }
+
     pub(super) fn is(&self, text: &str) -> bool {
         self.text == text
     }
@@ -31,6 +65,15 @@ impl Word {
         parts.ok_or_else(|| self.error(format!("`{}` has no value", self.text), "`name=value` is expected"))
     }
 
+    /// `name=value` or `$name=value`, for an XML attribute.
+    pub(super) fn option(&self) -> Result<(&str, &str), Diagnostic> {
+        let (name, value) = self.assignment()?;
+        match name.trim_start_matches('$') {
+            name if crate::repair::is_valid_id(name) => Ok((name, value)),
+            _ => Err(self.error(format!("`{name}` is not a valid option"), "`name=value` is expected")),
+        }
+    }
+
     /// The id of a new object.
     pub(super) fn id(&self) -> Result<&str, Diagnostic> {
         if crate::repair::is_valid_id(&self.text) {
@@ -47,8 +90,11 @@ struct Lexer<'a> {
     chars: Peekable<CharIndices<'a>>,
 }
 
-/// Cuts a text into statements.
-pub(super) fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Diagnostic> {
+/// Cuts a text into lines of words, and leaves out comments.
+///
+/// # Errors
+/// If a quote is not closed.
+pub fn lines(text: &str, file: FileId) -> Result<Vec<Line>, Diagnostic> {
     // A file whose lines end in CR alone would otherwise be one statement, or one comment. Offsets stay as they are.
     let text: &str = &if text.contains("\r\n") { text.to_owned() } else { text.replace('\r', "\n") };
     let mut lexer = Lexer { text, file, chars: text.char_indices().peekable() };
@@ -62,14 +108,22 @@ pub(super) fn statements(text: &str, file: FileId) -> Result<Vec<Vec<Word>>, Dia
         } else if c.is_whitespace() {
             lexer.chars.next();
             statements.extend((c == '\n' && !words.is_empty()).then(|| std::mem::take(&mut words)));
-        } else if matches!(&words[..], [keyword] if keyword.is("xml")) {
+        } else if is_xml_keyword(&words) {
             words.push(lexer.rest(start));
         } else {
             words.push(lexer.word(start)?);
         }
     }
     statements.extend((!words.is_empty()).then_some(words));
-    Ok(statements)
+    Ok(statements.into_iter().map(Line).collect())
+}
+
+fn is_xml_keyword(words: &[Word]) -> bool {
+    match words {
+        [keyword] => keyword.is("xml"),
+        [level, keyword] => level.is("configure") && keyword.is("xml"),
+        _ => false,
+    }
 }
 
 impl Lexer<'_> {
@@ -90,9 +144,16 @@ impl Lexer<'_> {
             if quote.is_none() && (c.is_whitespace() || self.continues(at)) {
                 break;
             }
+            if self.continues(at) {
+                self.skip_line();
+                self.chars.next();
+                while self.chars.next_if(|(_, next)| [' ', '\t'].contains(next)).is_some() {}
+                continue;
+            }
             self.chars.next();
             word.span.end = at + c.len_utf8();
             match (c, quote) {
+                ('\\', None) if self.chars.next_if(|(_, next)| *next == ' ').is_some() => word.text.push(' '),
                 ('"' | '\'', None) => quote = Some(c),
                 ('\\', Some('"')) if self.chars.next_if(|(_, next)| *next == '"').is_some() => {
                     word.text.push('"')

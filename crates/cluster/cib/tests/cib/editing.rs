@@ -32,8 +32,8 @@ fn replaced(mut cib: Element, edit: impl Fn(String) -> String) -> Element {
 fn what_lockstep_does_not_know_survives_an_edit() {
     let before = Element::parse(FOREIGN).unwrap();
     assert_eq!(replaced(before.clone(), |text| text).to_string(), before.to_string());
-    let after = replaced(before.clone(), |text| text.replace("type=\"db\"", "type=\"pg\""));
-    assert_eq!(after.to_string(), before.to_string().replace("type=\"db\"", "type=\"pg\""));
+    let after = replaced(before.clone(), |text| text.replace("lsb:x", "lsb:y"));
+    assert_eq!(after.to_string(), before.to_string().replace("type=\"x\"", "type=\"y\""));
     assert!(after.to_string().contains("<!-- Ask Ann first -->"));
 }
 

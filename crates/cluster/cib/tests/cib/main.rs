@@ -1,6 +1,7 @@
 //! Reading, judging and editing CIBs.
 
 mod constraints;
+mod crm_syntax;
 mod editing;
 mod findings;
 mod limits;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_cib::{Element, crm, repair};
 use cluster_model::{Attributes, Configuration, OnFail, Primitive, Requires, Score, TargetRole, evaluate};
 
-use crate::{accepted, cib, read, set, statements, with_xml};
+use crate::{accepted, cib, read, set, with_xml};
 
 fn primitive(text: &str, id: &str) -> Primitive {
     accepted(&cib(text)).primitive(id).unwrap().clone()
@@ -138,23 +138,6 @@ fn saved_forms_of_crm_text_give_the_clean_result() {
         b"clone xs x clone-max=2\nprimitive x Dummy a=\"1 \\\"2\\\"\"\\\n op monitor interval=9 op_params depth=0\ncommit\n",
     ] {
         assert_eq!(crm::show(&cib(&conf::decode(saved)), &[]), crm::show(&clean, &[]));
-    }
-}
-
-#[test]
-fn crm_text_that_cannot_be_read_is_refused_by_name() {
-    for (text, named) in [
-        ("rsc_ticket t site: x", "`rsc_ticket` is unsupported"),
-        ("primitive x @t", "`@t` is unsupported"),
-        ("primitive x Dummy params rule #uname eq a nic=1", "`rule` is unsupported"),
-        ("location l x rule inf: date lt 2030-01-01", "`date` is unsupported"),
-        ("primitive 1x Dummy", "`1x` is an invalid id"),
-        ("primitive x Dummy\nprimitive x nginx", "`x` is a duplicate"),
-        ("primitive x Dummy params a=1 a=2", "`a` is given twice"),
-        ("primitive x Dummy params a=r\u{fffd}seau", "not UTF-8"),
-    ] {
-        let why = statements(text).expect_err(text);
-        assert!(why.contains(named), "{why}");
     }
 }
 
