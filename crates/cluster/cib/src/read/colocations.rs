@@ -1,6 +1,7 @@
 //! Colocation constraints.
 
 use cluster_model::{Colocation, ConstraintSide, Role, Score};
+use support::Risk;
 
 use super::constraints::{Constraints, Member, Set, product};
 use crate::element::Element;
@@ -40,6 +41,10 @@ impl<'a> Constraints<'a, '_> {
             self.reader.attribute(element, "node-attribute").map(|own| own.value);
         let dependents: Vec<Member> = self.members(element, "rsc", Some("rsc-instance"));
         let primaries: Vec<Member> = self.members(element, "with-rsc", Some("with-rsc-instance"));
+        if self.names_a_list(element, "rsc") && self.names_a_list(element, "with-rsc") {
+            let reason: String = "only one side may be a tag or template; use resource sets".to_owned();
+            return self.reader.invalid(element, &element.name, Risk::Unsafe, reason);
+        }
         self.colocate(Terms { roles, node_attribute, ..terms }, product(&dependents, &primaries));
     }
 

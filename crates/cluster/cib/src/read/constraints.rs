@@ -110,6 +110,11 @@ impl<'a> Constraints<'a, '_> {
         ids.into_iter().filter_map(|id| self.member(element, id, instance)).collect()
     }
 
+    /// Whether an attribute names a tag or a template.
+    pub fn names_a_list(&self, element: &Element, name: &str) -> bool {
+        element.get(name).is_some_and(|id| self.names.lists.contains_key(id))
+    }
+
     fn member(&mut self, element: &'a Element, id: &str, instance: Option<Setting<'a>>) -> Option<Member> {
         let find = |id: &str| self.names.resources.get(id).copied();
         let numbered = || {

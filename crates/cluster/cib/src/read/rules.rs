@@ -15,6 +15,9 @@ const DEPTH_MAX: usize = 64;
 
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
+/// Compiling a pattern counts as this much expansion, which limits the number of patterns.
+const PATTERN_COST_BYTES: usize = 32 << 10;
+
 /// A rule before it is applied to a [`Subject`]. Date expressions and invalid parts are constants.
 pub enum Condition<'a> {
     Constant(bool),
@@ -208,6 +211,9 @@ fn attribute_test<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<A
 
 /// Compiles `text`, which is the value of `setting` or a part of it.
 pub fn pattern<'a>(reader: &mut Reader<'a>, setting: Setting<'a>, text: &str) -> Option<Regex> {
+    if !reader.has_room_for(PATTERN_COST_BYTES) {
+        return None;
+    }
     reader.parse(setting, Risk::Unsafe, "an extended regular expression", |_| {
         RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build().ok()
     })

@@ -162,6 +162,12 @@ fn a_new_setting_is_refused_and_a_stored_one_holds_what_it_affects() {
 }
 
 #[test]
+fn a_constraint_on_a_tag_holds_its_members() {
+    let tag = "<tag id='t'><obj_ref id='db'/></tag>";
+    check(&with_xml(&format!("{BASE}colocation c inf: t t"), "tags", tag), "only one side", "db web");
+}
+
+#[test]
 fn only_a_doubt_about_a_device_or_the_topology_makes_it_unusable() {
     let base = "node a\nprimitive f stonith:fence_x\nprimitive g stonith:fence_x";
     let doubtful = |cib: Element| {

@@ -87,7 +87,7 @@ fn advisory_orders(cib: &Cib, report: &mut Report) {
 }
 
 fn managed_drbd(primitive: &Primitive, cib: &Cib, system: &System, report: &mut Report) {
-    let Some(name) = primitive.parameters.get("drbd_resource") else { return };
+    let Some(name) = primitive.value_of("drbd_resource") else { return };
     let Some(resource) = system.drbd.iter().find(|resource| resource.name == name.text) else {
         if !system.drbd.is_empty() && primitive.parameter("drbdconf").is_none() {
             let known = list(system.drbd.iter().map(|resource| &resource.name));

@@ -1,6 +1,7 @@
 //! Pacemaker's configuration, from crm text or XML.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use cluster_cib::{Element, Fault, Finding, Reading, crm};
 use cluster_model::Configuration;
@@ -32,6 +33,7 @@ pub struct Cib {
     /// The cluster's nodes, without remote nodes.
     pub nodes: Vec<Value>,
     pub primitives: Vec<Primitive>,
+    templates: BTreeMap<String, Primitive>,
     pub containers: Vec<Container>,
     pub constraints: Vec<Constraint>,
     properties: Pairs,
@@ -49,10 +51,12 @@ pub struct Primitive {
     pub class: String,
     pub provider: String,
     pub agent: String,
-    pub parameters: Pairs,
+    /// Its own, and then those of its template.
+    parameters: Vec<Rc<Pairs>>,
+    template: Option<String>,
 }
 
-/// A Pacemaker group, clone, bundle or tag: an element that contains other resources.
+/// A Pacemaker group, clone, bundle, tag or template: an element that contains or stands for other resources.
 pub struct Container {
     pub id: String,
     members: Vec<String>,
@@ -71,7 +75,11 @@ pub struct Constraint {
 
 impl Primitive {
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        self.parameters.get(name).map(|value| value.text.as_str())
+        self.value_of(name).map(|value| value.text.as_str())
+    }
+
+    pub fn value_of(&self, parameter: &str) -> Option<&Value> {
+        self.parameters.iter().find_map(|pairs| pairs.get(parameter))
     }
 }
 
@@ -117,7 +125,33 @@ impl Cib {
         reached.contains(to)
     }
 
+    /// Gives each primitive the agent of its template, and the parameters that it lacks.
+    fn apply_templates(&mut self) {
+        let mut users: BTreeMap<&str, Vec<String>> =
+            self.templates.keys().map(|id| (id.as_str(), Vec::new())).collect();
+        for primitive in &mut self.primitives {
+            let Some(id) = &primitive.template else { continue };
+            let Some(template) = self.templates.get(id) else {
+                self.is_partial = true;
+                continue;
+            };
+            users.entry(&template.id).or_default().push(primitive.id.clone());
+            primitive.class.clone_from(&template.class);
+            primitive.provider.clone_from(&template.provider);
+            primitive.agent.clone_from(&template.agent);
+            primitive.parameters.extend(template.parameters.iter().cloned());
+        }
+        let container = |(id, members): (&str, _)| Container {
+            id: id.to_owned(),
+            members,
+            is_clone: false,
+            meta: Pairs::new(),
+        };
+        self.containers.extend(users.into_iter().map(container));
+    }
+
     fn interpret(&mut self, xml: &Element, document: &Document) {
+        self.apply_templates();
         let Reading { configuration, findings, .. } = cluster_cib::read(xml, &Zoned::now());
         self.configuration = (!self.is_partial).then_some(configuration);
         self.findings =
@@ -141,15 +175,15 @@ impl Cib {
             "cluster_property_set" => self.properties.extend(pairs(element, document)),
             "primitive" | "template" => {
                 let [class, provider, agent] = ["class", "provider", "type"].map(attribute);
-                self.is_partial |= agent.is_empty() || agent.starts_with('@');
-                self.primitives.push(Primitive {
-                    id,
-                    at,
-                    class,
-                    provider,
-                    agent,
-                    parameters: sets("instance_attributes"),
-                });
+                let template: Option<String> = element.get("template").map(str::to_owned);
+                self.is_partial |= template.is_none() && agent.is_empty() || agent.starts_with('@');
+                let parameters: Vec<Rc<Pairs>> = vec![Rc::new(sets("instance_attributes"))];
+                let primitive: Primitive =
+                    Primitive { id: id.clone(), at, class, provider, agent, parameters, template };
+                match element.name.as_str() {
+                    "template" => _ = self.templates.insert(id, primitive),
+                    _ => self.primitives.push(primitive),
+                }
             }
             kind @ ("group" | "clone" | "master" | "bundle" | "tag") => {
                 let members =

@@ -80,6 +80,19 @@ fn linbits_agent_and_rules_over_node_attributes_are_supported() {
 }
 
 #[test]
+fn a_primitive_is_checked_with_its_template() {
+    let root = Scratch::of("single-primary");
+    let template = r#"<resources><template id="mirror" class="ocf" provider="linbit" type="drbd"><instance_attributes id="t">
+        <nvpair id="t1" name="drbd_resource" value="r0"/></instance_attributes></template>"#;
+    root.replace("cib.xml", r#"<nvpair id="drbd-drbd_resource" name="drbd_resource" value="r0"/>"#, "");
+    root.replace("cib.xml", r#"class="ocf" provider="linbit" type="drbd""#, r#"template="mirror""#);
+    root.replace("cib.xml", "<resources>", template);
+    assert_clean(&root.lint());
+    root.replace("cib.xml", r#"value="r0""#, r#"value="r9""#);
+    root.expect(Code::CrmDrbdMismatch, "r9");
+}
+
+#[test]
 fn what_lockstep_lacks_is_a_note() {
     let root = Scratch::of("three-nodes");
     root.expect(Code::Unsupported, "stonith:external/sbd");
