@@ -1,0 +1,121 @@
+//! Starts and cancels recurring operations.
+//!
+//! A stop ends the recurring operations on its node, so only a change of role or of configuration needs a cancel.
+
+use cluster_model::{Operation, Role, exit_code};
+
+use super::{ActionId, DEMOTE, PROMOTE, Plan, START, STOP, Task};
+use crate::cluster::{NodeId, Resource, ResourceId};
+use crate::ordering::Link;
+
+/// A recurring operation that is active on a node.
+#[derive(Clone, Copy)]
+pub struct Monitor<'a> {
+    pub node: NodeId,
+    pub name: &'a str,
+    pub interval_ms: u64,
+    /// It must be started anew.
+    pub is_outdated: bool,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn add_recurring_actions(&mut self, resource: ResourceId) {
+        let own: &Resource<'a> = &self.cluster[resource];
+        if own.is_blocked || own.is_in_maintenance {
+            return;
+        }
+        let runs: bool = own.next_role != Some(Role::Stopped) || !own.is_managed;
+        let host: Option<NodeId> = own.node.filter(|&node| runs && !self.cluster[node].is_in_maintenance);
+        let start: Option<(ActionId, NodeId)> =
+            host.map(|node| (self.want(resource, START, host, false), node));
+        let mut seen: Vec<(&str, u64)> = Vec::new();
+        for operation in self.cluster[resource].operations() {
+            let key: (&'a str, u64) =
+                (&operation.name, operation.interval.as_millis().try_into().unwrap_or(u64::MAX));
+            if key.1 == 0 || matches!(key.0, "start" | "stop" | "promote" | "demote") || seen.contains(&key) {
+                continue;
+            }
+            seen.push(key);
+            if operation.role == Some(Role::Stopped) {
+                self.watch_inactive(resource, key);
+            } else if let Some((start, node)) = start {
+                self.watch_active(resource, operation, key, start, node);
+            }
+        }
+    }
+
+    fn monitor(&self, resource: ResourceId, node: NodeId, key: (&str, u64)) -> Option<Monitor<'a>> {
+        let mut monitors = self.monitors[resource.0].iter().copied();
+        monitors.find(|monitor| monitor.node == node && (monitor.name, monitor.interval_ms) == key)
+    }
+
+    fn watch_active(
+        &mut self,
+        resource: ResourceId,
+        operation: &Operation,
+        key: (&'a str, u64),
+        start: ActionId,
+        node: NodeId,
+    ) {
+        let Resource { role, next_role, is_managed, .. } = self.cluster[resource];
+        let surviving: Option<Monitor<'a>> =
+            self.monitor(resource, node, key).filter(|_| !self[start].is_required);
+        let is_promoted: bool = next_role == Some(Role::Promoted);
+        if operation.role.map_or(is_promoted, |own| Some(own) != next_role) {
+            if surviving.is_some() {
+                let cancel: ActionId = self.want(resource, Task::Cancel(key.0, key.1), Some(node), true);
+                let change: Task<'a> = if role == Role::Promoted { DEMOTE } else { PROMOTE };
+                self.order(cancel, (resource, change), Link::NEEDS_FIRST);
+            }
+            return;
+        }
+        let is_required: bool = surviving.is_none_or(|monitor| monitor.is_outdated);
+        let monitor: ActionId = self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+        self[monitor].is_runnable &= self[start].is_runnable && self.cluster[node].is_clean();
+        if is_promoted {
+            self[monitor].expected_code = exit_code::RUNNING_PROMOTED;
+        }
+        if is_managed {
+            for task in [START, Task::Reload] {
+                self.order((resource, task), monitor, Link::REQUIRES_THEN | Link::NEEDS_FIRST);
+            }
+            if is_promoted || role == Role::Promoted {
+                let change: Task<'a> = if is_promoted { PROMOTE } else { DEMOTE };
+                self.order((resource, change), monitor, Link::SEQUENCE | Link::NEEDS_FIRST);
+            }
+        }
+    }
+
+    /// A monitor for the role `Stopped` runs on every node but the resource's own.
+    fn watch_inactive(&mut self, resource: ResourceId, key: (&'a str, u64)) {
+        let Resource { node: host, is_managed, is_unique, .. } = self.cluster[resource];
+        if !is_unique {
+            return;
+        }
+        for node in self.cluster.node_ids() {
+            let existing: Option<Monitor<'a>> = self.monitor(resource, node, key);
+            if Some(node) == host {
+                if existing.is_some() {
+                    let cancel: ActionId = self.want(resource, Task::Cancel(key.0, key.1), host, true);
+                    self.order(cancel, (resource, START), Link::NEEDS_FIRST);
+                }
+                continue;
+            }
+            let is_required: bool = existing.is_none_or(|monitor| monitor.is_outdated);
+            let monitor: ActionId =
+                self.want(resource, Task::Recurring(key.0, key.1), Some(node), is_required);
+            self[monitor].expected_code = exit_code::NOT_RUNNING;
+            self[monitor].is_runnable &=
+                self.cluster[node].is_clean() && !self.cluster[node].is_in_maintenance;
+            if let Some(probe) = self.find(resource, Task::Probe, Some(node)).filter(|_| is_managed) {
+                self.connect(probe, monitor, Link::NEEDS_FIRST);
+            }
+            if let Some(stop) = self.find(resource, STOP, Some(node)) {
+                self[monitor].is_runnable &= self[stop].is_runnable;
+                if is_managed {
+                    self.connect(stop, monitor, Link::REQUIRES_THEN | Link::NEEDS_FIRST);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Spreads a clone's instances over the nodes.
+//!
+//! Healthy instances first get the chance to stay where they are, up to an even share for each node. The others
+//! then take the best nodes that still have room.
+
+use std::cmp::Reverse;
+
+use cluster_model::{CloneSet, Role, Score};
+
+use super::Assigner;
+use super::influence::Influence;
+use crate::cluster::{Cause, Colocation, NodeId, Resource, ResourceId, Scores, Stage};
+
+/// An instance's claim to be assigned early. The lesser value goes first.
+#[derive(Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Rank {
+    is_multiply_active: bool,
+    is_on_banned_node: bool,
+    priority: Reverse<Score>,
+    is_inactive: bool,
+    is_on_unavailable_node: bool,
+    is_clone_banned: bool,
+    is_failed: bool,
+    colocation_score: Reverse<Score>,
+    number: Option<usize>,
+}
+
+/// The state of one clone's distribution.
+struct Spread {
+    clone: ResourceId,
+    node_max: usize,
+    /// The instances on each node so far.
+    counts: Vec<usize>,
+    /// There are fewer instances than nodes, so mere preferences decide which nodes get one.
+    has_choice: bool,
+}
+
+impl<'a> Assigner<'_, 'a> {
+    pub(super) fn assign_clone(&mut self, clone: ResourceId, set: &CloneSet) {
+        if set.is_promotable {
+            self.prefer_promotable_nodes(clone);
+        }
+        for link in self[clone].primaries.clone() {
+            self.assign_primary(self.colocations[link].primary);
+        }
+        for link in self[clone].dependents.clone() {
+            if self.has_influence(link, clone) {
+                let how: Influence = Influence { spares_nodes: true, ..Influence::default() };
+                let (own, dependent) = (self[clone].scores.clone(), self.colocations[link].dependent);
+                self[clone].scores = self.influenced(own, dependent, link, how);
+            }
+        }
+        let mut instances: Vec<ResourceId> = self[clone].children.clone();
+        instances.sort_by_cached_key(|&instance| self.rank(instance));
+        self.distribute(clone, set, &instances);
+        if set.is_promotable {
+            self.choose_roles(clone, set);
+        }
+    }
+
+    pub(super) fn rank(&mut self, instance: ResourceId) -> Rank {
+        let own: &Resource<'a> = &self[instance];
+        let current: Option<NodeId> = self.current_node(instance);
+        let kept: Option<NodeId> = current.filter(|&node| own.scores.permits(node));
+        let mut rank: Rank = Rank {
+            is_multiply_active: own.running_on.len() > 1,
+            is_on_banned_node: current != kept,
+            priority: Reverse(own.priority),
+            is_inactive: kept.is_none(),
+            number: own.instance,
+            ..Rank::default()
+        };
+        if let Some(node) = kept {
+            rank.is_on_unavailable_node = !self[node].is_available();
+            rank.is_clone_banned = self.root(instance).scores.get(node).is_none();
+            rank.is_failed = self.any_in(instance, |part| part.is_failed);
+            rank.colocation_score = Reverse(self.colocation_score(instance, node));
+        }
+        rank
+    }
+
+    /// How much the resources that are colocated with the clone like this node.
+    fn colocation_score(&mut self, instance: ResourceId, node: NodeId) -> Score {
+        let clone: ResourceId = self[instance].root;
+        let mut scores: Scores = Scores::new(self.nodes.len(), None);
+        scores.set(node, Score::ZERO);
+        let how: Influence = Influence { is_binding: true, ..Influence::default() };
+        for link in self[clone].primaries.clone() {
+            scores = self.influenced(scores, self.colocations[link].primary, link, how);
+        }
+        for link in self[clone].dependents.clone() {
+            if self.has_influence(link, instance) {
+                let dependent: ResourceId = self.colocations[link].dependent;
+                scores = self.influenced(scores, dependent, link, Influence { spares_nodes: true, ..how });
+            }
+        }
+        scores.get(node).unwrap_or_default()
+    }
+
+    fn distribute(&mut self, clone: ResourceId, set: &CloneSet, instances: &[ResourceId]) {
+        let max: usize = self.clone_max(clone);
+        let available: usize =
+            self[clone].scores.iter().filter(|&(node, _)| self[node].is_available()).count();
+        let share: usize = max.checked_div(available).unwrap_or_default().max(1);
+        let mut spread: Spread = Spread {
+            clone,
+            node_max: set.node_max,
+            counts: vec![0; self.nodes.len()],
+            has_choice: max < available,
+        };
+        let mut placed: usize = 0;
+        for &instance in instances {
+            if let Some(node) = self.current_node(instance)
+                && placed < max
+                && !self[instance].is_failed
+                && self[node].is_available()
+                && spread.counts[node.0] < share
+            {
+                placed += usize::from(self.place_instance(&mut spread, instance, Some(node)));
+            }
+        }
+        for &instance in instances {
+            if self[instance].stage != Stage::Unassigned {
+                continue;
+            }
+            if placed < max {
+                placed += usize::from(self.place_instance(&mut spread, instance, None));
+            } else {
+                self.ban_everywhere(instance, Cause::CloneMax);
+            }
+        }
+    }
+
+    /// With `only`, the instance gets that node or stays unassigned.
+    fn place_instance(&mut self, spread: &mut Spread, instance: ResourceId, only: Option<NodeId>) -> bool {
+        self.inherit_colocations(spread, instance);
+        if only.is_some_and(|node| !self[instance].scores.permits(node)) {
+            return false;
+        }
+        self.ban_unsuitable_nodes(spread, instance);
+        let save = |part: ResourceId| {
+            (part, self[part].scores.clone(), self[part].notes.len(), self[part].next_role)
+        };
+        let saved: Vec<(ResourceId, Scores, usize, Option<Role>)> =
+            only.map(|_| self.family(instance).into_iter().map(save).collect()).unwrap_or_default();
+        let Some(node) = self.assign(instance, only) else { return false };
+        if only.is_some_and(|only| only != node) {
+            for (part, scores, note_count, next_role) in saved {
+                self.release(part);
+                let part: &mut Resource<'a> = &mut self[part];
+                (part.stage, part.scores, part.next_role) = (Stage::Unassigned, scores, next_role);
+                part.notes.truncate(note_count);
+            }
+            return false;
+        }
+        spread.counts[node.0] += 1;
+        true
+    }
+
+    fn inherit_colocations(&mut self, spread: &Spread, instance: ResourceId) {
+        for link in self[spread.clone].primaries.clone() {
+            let Colocation { score, .. } = self.colocations[link];
+            if spread.has_choice || score < Score::ZERO || score == Score::INFINITY {
+                self[instance].primaries.insert(0, link);
+            }
+        }
+        for link in self[spread.clone].dependents.clone() {
+            let Colocation { score, .. } = self.colocations[link];
+            if (spread.has_choice || score < Score::ZERO) && self.has_influence(link, instance) {
+                self[instance].dependents.insert(0, link);
+            }
+        }
+    }
+
+    fn ban_unsuitable_nodes(&mut self, spread: &Spread, instance: ResourceId) {
+        for node in self.node_ids() {
+            let (score, cause): (Score, Cause<'a>) = match self[spread.clone].scores.get(node) {
+                _ if self[instance].scores.get(node).is_none() => continue,
+                _ if self[instance].is_orphan => (Score::MINUS_INFINITY, Cause::CloneMax),
+                _ if !self[node].is_available() => (Score::MINUS_INFINITY, Cause::NodeState),
+                None => (Score::MINUS_INFINITY, Cause::Clone),
+                Some(score) if score < Score::ZERO => (score, Cause::Clone),
+                _ if spread.counts[node.0] >= spread.node_max => (Score::MINUS_INFINITY, Cause::CloneNodeMax),
+                _ => continue,
+            };
+            self.add_score(instance, node, score, cause);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The orders that follow from what a resource is.
+
+use cluster_model::{CloneSet, Group, PlacementStrategy, Requires, Role};
+
+use super::Link;
+use crate::actions::{ActionId, DEMOTE, PROMOTE, Plan, START, STOP, Step, Task};
+use crate::cluster::{Kind, NodeId, Resource, ResourceId};
+
+const STARTED: Task<'static> = Task::Done(Step::Start);
+const STOPPED: Task<'static> = Task::Done(Step::Stop);
+const PROMOTED: Task<'static> = Task::Done(Step::Promote);
+const DEMOTED: Task<'static> = Task::Done(Step::Demote);
+
+impl<'a> Plan<'a> {
+    pub(super) fn order_within(&mut self, resource: ResourceId) {
+        match self.cluster[resource].kind {
+            Kind::Group(group) => self.order_group(resource, group),
+            Kind::Clone(set) => self.order_clone(resource, set),
+            _ if self.cluster[resource].is_managed => self.order_primitive(resource),
+            _ => {}
+        }
+    }
+
+    fn order_own(&mut self, resource: ResourceId, first: Task<'a>, then: Task<'a>, link: Link) {
+        self.order((resource, first), (resource, then), link);
+    }
+
+    fn order_primitive(&mut self, id: ResourceId) {
+        let Resource { role, node, container, requires, .. } = self.cluster[id];
+        self.order_own(id, STOP, START, Link::SEQUENCE | Link::REQUIRES_THEN | Link::RESTART);
+        if self.cluster.root(id).is_promotable() || role == Role::Promoted {
+            self.order_own(id, DEMOTE, STOP, Link::DEMOTE_FIRST);
+            self.order_own(id, START, PROMOTE, Link::NEEDS_FIRST);
+        }
+        if let Some(node) = node.filter(|_| requires == Requires::Unfencing) {
+            let unfence: ActionId = self.node_action(node, Task::Unfence);
+            self.order(unfence, (id, START), Link::REQUIRES_THEN);
+        }
+        let uses_capacity: bool = self.cluster[id].primitive().is_some_and(|own| !own.utilization.is_empty());
+        if uses_capacity
+            && self.cluster.configuration.options.placement_strategy != PlacementStrategy::Default
+        {
+            for node in self.cluster[id].running_on.clone() {
+                let freed: ActionId = self.capacity_freed(node);
+                self.order((id, STOP), freed, Link::CAPACITY | Link::SAME_NODE);
+            }
+            if let Some(node) = node {
+                let freed: ActionId = self.capacity_freed(node);
+                self.order(freed, (id, START), Link::CAPACITY | Link::SAME_NODE);
+                self.order(freed, (id, Task::MigrateTo), Link::CAPACITY);
+            }
+        }
+        if let Some(container) = container {
+            self.order((container, Task::Probe), (id, STOP), Link::SEQUENCE);
+            self.order((container, START), (id, START), Link::REQUIRES_THEN | Link::NEEDS_FIRST);
+            self.order((id, STOP), (container, STOP), Link::INVERSE);
+        }
+    }
+
+    fn capacity_freed(&mut self, node: NodeId) -> ActionId {
+        let freed: ActionId = self.node_action(node, Task::CapacityFreed);
+        self[freed].is_pseudo = true;
+        self[freed].is_required = true;
+        freed
+    }
+
+    fn order_group(&mut self, id: ResourceId, group: &Group) {
+        self.order_own(id, STOP, STOPPED, Link::NEEDS_FIRST);
+        self.order_own(id, STOPPED, START, Link::SEQUENCE);
+        self.order_own(id, START, STARTED, Link::NEEDS_FIRST);
+        let is_promotable: bool = self.cluster.root(id).is_promotable();
+        let count: usize = if is_promotable { 2 } else { 1 };
+        let (ups, downs) = (&[Step::Start, Step::Promote][..count], &[Step::Stop, Step::Demote][..count]);
+        let mandatory: Link = Link::REQUIRES_THEN | Link::NEEDS_FIRST;
+        let members: Vec<ResourceId> = self.cluster[id].children.clone();
+        for (index, &member) in members.iter().enumerate() {
+            self.order_within(member);
+            let (is_first, is_last) =
+                (group.is_ordered && index == 0, group.is_ordered && index + 1 == members.len());
+            for &step in downs {
+                let begin: Link = if is_last { Link::REQUIRES_THEN } else { Link::NONE };
+                self.order((id, Task::Do(step)), (member, Task::Do(step)), begin | Link::KEEPS_FIRST);
+                let end: Link = if is_first { Link::REQUIRES_THEN } else { Link::KEEPS_THEN };
+                self.order((member, Task::Do(step)), (id, Task::Done(step)), end);
+            }
+            for &step in ups {
+                self.order((member, Task::Do(step)), (id, Task::Done(step)), mandatory | Link::KEEPS_THEN);
+                let begin: Link = if group.is_ordered { Link::NONE } else { mandatory };
+                self.order((id, Task::Do(step)), (member, Task::Do(step)), begin | Link::KEEPS_FIRST);
+            }
+            if group.is_ordered && index > 0 {
+                self.order_neighbours(&members[..index], member, is_promotable);
+            }
+        }
+    }
+
+    fn order_neighbours(&mut self, earlier: &[ResourceId], member: ResourceId, is_promotable: bool) {
+        let Some(&previous) = earlier.last() else { return };
+        self.order((previous, START), (member, START), Link::REQUIRES_THEN | Link::NEEDS_FIRST);
+        self.order((member, STOP), (previous, STOP), Link::SEQUENCE | Link::RESTART);
+        if is_promotable {
+            self.order((previous, PROMOTE), (member, PROMOTE), Link::REQUIRES_THEN | Link::NEEDS_FIRST);
+            self.order((member, DEMOTE), (previous, DEMOTE), Link::SEQUENCE);
+        }
+        // An inactive member has no stop that could carry the order of its neighbours.
+        if self.cluster[member].is_active() && !self.cluster[previous].is_active() {
+            self.order((member, STOP), (previous, START), Link::INVERSE | Link::NEEDS_FIRST);
+            if let Some(&active) = earlier.iter().rfind(|&&one| self.cluster[one].is_active()) {
+                self.order((member, STOP), (active, STOP), Link::SEQUENCE);
+            }
+        }
+    }
+
+    fn order_clone(&mut self, id: ResourceId, set: &CloneSet) {
+        self.order_own(id, STOPPED, START, Link::SEQUENCE);
+        self.order_own(id, START, STARTED, Link::NEEDS_FIRST);
+        self.order_own(id, STOP, STOPPED, Link::NEEDS_FIRST);
+        if set.is_promotable {
+            self.order_own(id, STARTED, PROMOTE, Link::SEQUENCE | Link::NEEDS_FIRST);
+            for (first, then) in [(DEMOTED, STOP), (DEMOTED, START), (DEMOTED, PROMOTE), (STOPPED, PROMOTE)] {
+                self.order_own(id, first, then, Link::SEQUENCE);
+            }
+        }
+        let mut previous: Option<ResourceId> = None;
+        for instance in self.cluster[id].children.clone() {
+            self.order_within(instance);
+            self.order((id, START), (instance, START), Link::NEEDS_FIRST | Link::KEEPS_FIRST);
+            self.order((instance, START), (id, STARTED), Link::KEEPS_THEN);
+            self.order((id, STOP), (instance, STOP), Link::KEEPS_FIRST);
+            self.order((instance, STOP), (id, STOPPED), Link::KEEPS_THEN);
+            if set.is_promotable {
+                self.order_own(instance, DEMOTE, PROMOTE, Link::SEQUENCE);
+                self.order((id, PROMOTE), (instance, PROMOTE), Link::SEQUENCE);
+                self.order((instance, PROMOTE), (id, PROMOTED), Link::SEQUENCE);
+                self.order((id, DEMOTE), (instance, DEMOTE), Link::KEEPS_FIRST);
+                self.order((instance, DEMOTE), (id, DEMOTED), Link::KEEPS_THEN);
+            }
+            if let Some(previous) = previous.replace(instance).filter(|_| set.is_ordered) {
+                for &step in self.steps(id) {
+                    let is_up: bool = matches!(step, Step::Start | Step::Promote);
+                    let (first, then) = if is_up { (previous, instance) } else { (instance, previous) };
+                    self.order((first, Task::Do(step)), (then, Task::Do(step)), Link::SEQUENCE);
+                }
+            }
+        }
+    }
+}

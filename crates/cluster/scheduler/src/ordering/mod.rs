@@ -1,0 +1,185 @@
+//! Phase 4: the edges between actions, and what follows from them.
+//!
+//! Constraints and the structure of resources yield [`Order`]s between kinds of actions. Once all actions exist,
+//! these become [`Edge`]s. Along the edges, optional actions then become required and runnable ones unrunnable,
+//! until nothing changes any more.
+
+mod collective;
+mod constraints;
+mod implicit;
+mod link;
+mod probes;
+mod propagation;
+
+use cluster_model::Role;
+
+use crate::actions::{ActionId, DEMOTE, PROMOTE, Phase, Plan, START, STOP, Task};
+use crate::cluster::ResourceId;
+pub use link::Link;
+
+#[derive(Clone, Copy)]
+pub struct Edge {
+    pub first: ActionId,
+    pub then: ActionId,
+    pub link: Link,
+}
+
+#[derive(Clone, Copy)]
+pub struct Order<'a> {
+    first: Side<'a>,
+    then: Side<'a>,
+    link: Link,
+}
+
+#[derive(Clone, Copy)]
+pub enum Side<'a> {
+    Action(ActionId),
+    /// All of the resource's actions of this kind.
+    Task(ResourceId, Task<'a>),
+}
+
+impl From<ActionId> for Side<'_> {
+    fn from(action: ActionId) -> Self {
+        Self::Action(action)
+    }
+}
+
+impl<'a> From<(ResourceId, Task<'a>)> for Side<'a> {
+    fn from((resource, task): (ResourceId, Task<'a>)) -> Self {
+        Self::Task(resource, task)
+    }
+}
+
+impl<'a> Plan<'a> {
+    pub fn order_by_configuration(&mut self) {
+        self.order_by_constraints();
+        for root in self.cluster.roots.clone() {
+            self.order_within(root);
+        }
+    }
+
+    pub fn settle_orders(&mut self) {
+        let orders: Vec<Order<'a>> = std::mem::take(&mut self.orders);
+        for order in &orders {
+            self.resolve(order);
+        }
+        self.order_probes(&orders);
+        self.wait_for_completion();
+        self.propagate();
+    }
+
+    pub fn order(&mut self, first: impl Into<Side<'a>>, then: impl Into<Side<'a>>, link: Link) {
+        let order: Order<'a> = Order { first: first.into(), then: then.into(), link };
+        self.orders.push(order);
+        if let (Side::Task(first, first_task), Side::Task(then, then_task)) = (order.first, order.then) {
+            self.order_migrations((first, first_task), (then, then_task));
+        }
+    }
+
+    /// Adds an edge, unless an existing one implies it.
+    pub fn connect(&mut self, first: ActionId, then: ActionId, link: Link) {
+        let (outgoing, incoming) = (&self[first].after, &self[then].before);
+        let mut existing = if outgoing.len() < incoming.len() { outgoing } else { incoming }
+            .iter()
+            .map(|&edge| self.edges[edge]);
+        if first != then
+            && !existing.any(|edge| edge.first == first && edge.then == then && edge.link.has(link))
+        {
+            let index: usize = self.edges.len();
+            self.edges.push(Edge { first, then, link });
+            self[first].after.push(index);
+            self[then].before.push(index);
+        }
+    }
+
+    /// A migration is a stop and a start in one, so it takes part in the orders of both.
+    fn order_migrations(
+        &mut self,
+        (first, first_task): (ResourceId, Task<'a>),
+        (then, then_task): (ResourceId, Task<'a>),
+    ) {
+        let is_related: bool =
+            first == then || self.cluster.is_inside(first, then) || self.cluster.is_inside(then, first);
+        if !self.cluster[then].allows_migration || is_related {
+            return;
+        }
+        let does_first_migrate: bool = self.cluster[first].allows_migration;
+        let link: Link = match (first_task, then_task) {
+            (START, START) | (STOP, STOP) if does_first_migrate => {
+                Link::SEQUENCE | Link::UNLESS_FIRST_MIGRATES
+            }
+            (START, START) | (STOP, STOP) | (PROMOTE, START) | (DEMOTE, STOP) => Link::SEQUENCE,
+            _ => return,
+        };
+        if first_task == START && does_first_migrate {
+            self.order((first, Task::MigrateFrom), (then, Task::MigrateTo), Link::SEQUENCE);
+        }
+        self.order((first, first_task), (then, Task::MigrateTo), link);
+        if then_task == STOP && self.cluster[then].partial_migration.is_some() {
+            self.order((first, first_task), (then, Task::MigrateFrom), link);
+        }
+    }
+
+    fn resource_of(&self, side: Side<'a>) -> Option<ResourceId> {
+        match side {
+            Side::Action(action) => self[action].resource,
+            Side::Task(resource, _) => Some(resource),
+        }
+    }
+
+    fn actions_at(&self, side: Side<'a>) -> Vec<ActionId> {
+        match side {
+            Side::Action(action) => vec![action],
+            Side::Task(resource, task) => self.all(resource, task).collect(),
+        }
+    }
+
+    fn resolve(&mut self, order: &Order<'a>) {
+        let is_internal: bool = self.resource_of(order.first) == self.resource_of(order.then);
+        let mut firsts: Vec<ActionId> = self.actions_at(order.first);
+        // An action that will not happen gets an unrunnable stand-in, unless its result holds already.
+        if let Side::Task(resource, task) = order.first
+            && firsts.is_empty()
+            && !is_internal
+            && !matches!(
+                (task, self.cluster.role(resource)),
+                (STOP, Role::Stopped) | (DEMOTE, Role::Unpromoted)
+            )
+        {
+            firsts.push(self.want(resource, task, None, false));
+        }
+        for then in self.actions_at(order.then) {
+            for &first in &firsts {
+                let ends_migration: bool = is_internal && self[first].ends_migration;
+                self.connect(
+                    first,
+                    then,
+                    if ends_migration { order.link.without(Link::REQUIRES_THEN) } else { order.link },
+                );
+            }
+        }
+    }
+
+    /// To be ordered after a step of a group or a clone means to wait for its end, and for its notifications.
+    fn wait_for_completion(&mut self) {
+        for index in 0..self.edges.len() {
+            let Edge { first, then, link } = self.edges[index];
+            let (Some(resource), Some(other), Task::Do(step)) =
+                (self[first].resource, self[then].resource, self[first].task)
+            else {
+                continue;
+            };
+            if self.cluster[resource].is_primitive()
+                || other == resource
+                || self.cluster.is_inside(other, resource)
+            {
+                continue;
+            }
+            let announced: Option<ActionId> = self.find(resource, Task::Announced(Phase::Post, step), None);
+            if let Some(end) = announced.or_else(|| self.find(resource, Task::Done(step), None)) {
+                self.edges[index].link = Link::NONE;
+                self.connect(end, then, link);
+            }
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Phase 5: the public form of the result.
+
+mod causes;
+mod changes;
+mod graph;
+mod placements;
+mod state;
+
+use crate::actions::Plan;
+use crate::cluster::ResourceId;
+use crate::transition::Transition;
+pub use changes::summary;
+pub use state::state;
+
+pub fn transition(plan: &Plan<'_>) -> Transition {
+    let primitives: Vec<ResourceId> = plan.cluster.all_primitives();
+    let mut warnings: Vec<String> = plan.cluster.warnings.clone();
+    let graph: graph::Graph = graph::Graph::new(plan, &mut warnings);
+    Transition {
+        actions: graph.actions(plan),
+        changes: changes::list(plan, &primitives),
+        placements: placements::list(plan, &graph, &primitives),
+        scores: placements::scores(&plan.cluster, &primitives),
+        recheck_s: plan.cluster.recheck_s,
+        warnings,
+    }
+}

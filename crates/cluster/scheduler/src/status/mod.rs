@@ -1,0 +1,143 @@
+//! Phase 1: what the status says about nodes and resources.
+//!
+//! A node's membership decides whether it is online or must be fenced. Each resource's history on each node is
+//! then replayed from its oldest record, which yields the role there and the recovery that its failures call for.
+
+mod digests;
+mod failures;
+mod instances;
+mod migration;
+mod nodes;
+mod records;
+mod replay;
+
+use cluster_model::{Configuration, MultipleActive, ResourceHistory, Role, Score, Status};
+
+use crate::cluster::{Cause, Cluster, Demand, Detail, History, NodeId, ResourceId};
+pub use digests::Drift;
+use failures::Recovery;
+use replay::Replay;
+
+pub fn interpret<'a>(
+    configuration: &'a Configuration,
+    status: &'a Status,
+    now_s: i64,
+    detail: Detail,
+) -> Cluster<'a> {
+    let mut cluster: Cluster<'a> =
+        Cluster::new(configuration, status, nodes::read(configuration, status), now_s, detail);
+    nodes::apply_suicide_policy(&mut cluster);
+    for state in &status.nodes {
+        let is_own = |node: &NodeId| cluster[*node].status.is_some_and(|own| std::ptr::eq(own, state));
+        let Some(node) = cluster.node_ids().find(is_own) else { continue };
+        // Without fencing, a node that is gone is assumed to run nothing.
+        if cluster[node].is_online || configuration.options.is_fencing_enabled {
+            for entry in state.resources.iter().filter(|entry| !entry.operations.is_empty()) {
+                cluster.read_history(node, entry);
+            }
+        }
+    }
+    for resource in cluster.resource_ids() {
+        if cluster[resource].role == Role::Started && cluster.root(resource).is_promotable() {
+            cluster[resource].role = Role::Unpromoted;
+        }
+    }
+    cluster
+}
+
+impl<'a> Cluster<'a> {
+    fn read_history(&mut self, node: NodeId, entry: &'a ResourceHistory) {
+        let resource: ResourceId = self.owner_of(node, entry);
+        let records: Vec<_> = records::in_order(&entry.operations);
+        let mut replay: Replay<'_, 'a> = Replay::new(self, resource, node, entry);
+        for record in &records {
+            replay.apply(record);
+        }
+        let Replay { role, recovery, expired_intervals_ms, .. } = replay;
+        let current: Vec<_> = records::since_last_start(&records).to_vec();
+        self.histories.push(History { resource, node, entry, current, expired_intervals_ms });
+        if role.is_some() {
+            self.mark_known(resource, node);
+        }
+        self.conclude(resource, node, role.unwrap_or(Role::Stopped), recovery);
+        if let Some(limit) = self.target_role(resource) {
+            self[resource].next_role = Some(self[resource].next_role.map_or(limit, |role| role.min(limit)));
+        }
+    }
+
+    fn mark_known(&mut self, resource: ResourceId, node: NodeId) {
+        for holder in [Some(resource), self[resource].parent, Some(self[resource].root)].into_iter().flatten()
+        {
+            if !self[holder].known_on.contains(&node) {
+                self[holder].known_on.push(node);
+            }
+        }
+        if self.root(resource).is_promotable() {
+            let name: &'a str = self[resource].name;
+            self[node].probed_promotables.insert(name);
+        }
+    }
+
+    /// Applies the result of one node's history.
+    fn conclude(&mut self, resource: ResourceId, node: NodeId, role: Role, recovery: Recovery<'a>) {
+        let is_active: bool = role > Role::Stopped;
+        self[resource].role = self[resource].role.max(role);
+        if is_active && !self[node].is_online && !self[node].is_in_maintenance && self[resource].is_managed {
+            let reason: String = format!("{} is thought to be active there", self[resource].id);
+            self[node].mark_unclean(reason);
+        }
+        // Fencing recovers everything on the node.
+        let recovery: Recovery<'a> = if self[node].is_unclean() { Recovery::NONE } else { recovery };
+        self.recover(resource, node, is_active, recovery);
+        if is_active {
+            self.mark_active(resource, node);
+            self[resource].is_failed |= recovery.is_needed();
+            self[resource].needs_full_recovery |= recovery.needs_stop();
+        } else if self[resource].history_id.is_some_and(|id| id.contains(':')) {
+            self[resource].history_id = None;
+        } else {
+            self[resource].demands.retain(|&demand| demand != Demand::Stop(node));
+        }
+    }
+
+    fn mark_active(&mut self, resource: ResourceId, node: NodeId) {
+        if self[resource].running_on.contains(&node) {
+            return;
+        }
+        self[resource].running_on.push(node);
+        if self[node].is_in_maintenance {
+            self[resource].is_managed = false;
+            self[resource].is_in_maintenance = true;
+        }
+        if !self[resource].is_managed {
+            self.add_score(resource, node, Score::INFINITY, Cause::Unmanaged);
+        } else if self.is_multiply_active(resource) {
+            self.apply_multiple_active(resource);
+        }
+        if self[resource].is_managed || self[node].is_online {
+            for holder in [self[resource].parent, Some(self[resource].root)].into_iter().flatten() {
+                if !self[holder].running_on.contains(&node) {
+                    self[holder].running_on.push(node);
+                    if !self[holder].is_managed && self[resource].is_managed {
+                        self.add_score(holder, node, Score::INFINITY, Cause::Unmanaged);
+                    }
+                }
+            }
+        }
+    }
+
+    fn apply_multiple_active(&mut self, resource: ResourceId) {
+        match self[resource].options.multiple_active {
+            MultipleActive::StopOnly => self.ban_everywhere(resource, Cause::MultipleActive),
+            MultipleActive::Block => {
+                let group: Option<ResourceId> = self[resource].parent.filter(|&parent| {
+                    self[parent].is_group() && self[parent].options.multiple_active == MultipleActive::Block
+                });
+                for member in self.primitives(group.unwrap_or(resource)) {
+                    self[member].block();
+                }
+            }
+            MultipleActive::StopStart | MultipleActive::StopUnexpected => {}
+        }
+    }
+}
