@@ -67,6 +67,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Cluster, "crm_node", cluster_tools::crm_node, cluster_tools::crm_node_command_line).linked("sbin"),
     row(Group::Cluster, "crm_verify", cluster_tools::crm_verify, cluster_tools::crm_verify_command_line).linked("sbin"),
     row(Group::Cluster, "crm_shadow", cluster_tools::crm_shadow, cluster_tools::crm_shadow_command_line).linked("sbin"),
+    row(Group::Cluster, "stonith_admin", cluster_tools::stonith_admin, cluster_tools::stonith_admin_command_line).linked("sbin"),
     row(Group::Cluster, "cluster", cluster_node::cluster, cluster_node::command_line),
     row(Group::Cluster, "witness", cluster_node::witness, cluster_node::witness_command_line),
     row(Group::Cluster, "corosync-quorumtool", cluster_tools::corosync_quorumtool, cluster_tools::quorumtool_command_line).linked("sbin"),

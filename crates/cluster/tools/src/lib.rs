@@ -17,11 +17,12 @@ mod daemon;
 mod dlm;
 mod dlm_tool;
 mod fence_openstack;
-pub mod fencing;
+mod fencing;
 pub mod manager;
 pub mod ocf;
 mod old_manager;
 mod quorumtool;
+mod stonith_admin;
 mod tool;
 
 use std::error::Error;
@@ -48,6 +49,7 @@ pub use crmadmin::{command_line as crmadmin_command_line, crmadmin};
 pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
 pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};
+pub use stonith_admin::{command_line as stonith_admin_command_line, stonith_admin};
 
 /// The result of a command-line tool's action. Its error is only printed, so it needs no specific type.
 type CommandResult<T = ()> = Result<T, Box<dyn Error>>;

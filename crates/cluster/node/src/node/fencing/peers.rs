@@ -78,7 +78,10 @@ fn exchange(addresses: &[SocketAddr], codec: &Arc<Codec>, message: FencerMessage
         from.clear_read_timeout().ok()?;
     }
     to.send(&CoordinatorMessage::Fencer(message)).ok()?;
-    from.receive().ok()
+    let reply: Option<PeerReply> = from.receive().ok();
+    // The side that closes first keeps its port for a minute. Without a key, this side's is one of few privileged ones.
+    let _ = from.receive::<()>();
+    reply
 }
 
 impl Node {
