@@ -38,10 +38,10 @@ impl<'a> Plan<'a> {
         let History { resource, node, .. } = *history;
         let own: &Resource<'a> = &self.cluster[resource];
         let is_active: bool = own.running_on.contains(&node);
-        if own.is_orphan {
-            if own.is_unique {
-                self.delete_history(resource, node);
-            }
+        if own.is_orphan && own.is_unique {
+            return self.delete_history(resource, node);
+        }
+        if own.is_orphan && is_active {
             return;
         }
         if own.agent() != Some(&history.entry.agent) {
@@ -95,7 +95,7 @@ impl<'a> Plan<'a> {
         if has_changed {
             self.unfence_for_device(resource, node, "Device parameters changed (reschedule)");
         }
-        if has_changed || history.expired_intervals_ms.contains(&record.interval_ms) {
+        if has_changed || history.expired.contains(&record) {
             for monitor in &mut self.monitors[resource.0] {
                 monitor.is_outdated |= monitor.node == node && monitor.interval_ms == record.interval_ms;
             }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use cluster_model::{Attributes, MultipleActive, NoQuorumPolicy, Requires, Role, Score};
 
 use super::{ActionId, DEMOTE, PROMOTE, Plan, Reason, START, STOP, Task};
-use crate::cluster::{Demand, NodeId, Resource, ResourceId};
+use crate::cluster::{Demand, Kind, NodeId, Resource, ResourceId};
 use crate::ordering::Link;
 
 /// What a primitive needs before it can take its next role.
@@ -29,7 +29,8 @@ impl<'a> Plan<'a> {
             let action: ActionId = self.want(resource, task, Some(node), true);
             self[action].ends_migration |= demand == Demand::StopAfterMigration(node);
         }
-        if self.cluster[resource].is_orphan && self.cluster.configuration.options.stops_orphan_resources {
+        let is_removed: bool = matches!(self.cluster[resource].kind, Kind::Removed(_));
+        if is_removed && self.cluster.configuration.options.stops_orphan_resources {
             for node in self.cluster.node_ids() {
                 if self.cluster[node].is_online && self.cluster.fail_count(resource, node) != Score::ZERO {
                     let clear: ActionId = self.want(resource, Task::ClearFailures, Some(node), true);

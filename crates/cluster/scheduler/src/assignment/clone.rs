@@ -161,13 +161,13 @@ impl<'a> Assigner<'_, 'a> {
         for link in self[spread.clone].primaries.clone() {
             let Colocation { score, .. } = self.colocations[link];
             if spread.has_choice || score < Score::ZERO || score == Score::INFINITY {
-                self[instance].primaries.insert(0, link);
+                self.add_primary(instance, link);
             }
         }
         for link in self[spread.clone].dependents.clone() {
             let Colocation { score, .. } = self.colocations[link];
             if (spread.has_choice || score < Score::ZERO) && self.has_influence(link, instance) {
-                self[instance].dependents.insert(0, link);
+                self.add_dependent(instance, link);
             }
         }
     }

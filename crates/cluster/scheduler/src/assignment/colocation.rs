@@ -33,17 +33,23 @@ impl<'a> Assigner<'_, 'a> {
         for resource in self.resource_ids() {
             self.add_implied_colocations(resource);
         }
-        let mut links: Vec<usize> = (0..self.colocations.len()).rev().collect();
-        links.sort_by_key(|&link| importance(&self[self.colocations[link].primary]));
-        for &link in &links {
-            let dependent: ResourceId = self.colocations[link].dependent;
-            self[dependent].primaries.push(link);
+        for link in 0..self.colocations.len() {
+            let Colocation { dependent, primary, .. } = self.colocations[link];
+            self.add_primary(dependent, link);
+            self.add_dependent(primary, link);
         }
-        links.sort_by_key(|&link| (importance(&self[self.colocations[link].dependent]), Reverse(link)));
-        for &link in &links {
-            let primary: ResourceId = self.colocations[link].primary;
-            self[primary].dependents.push(link);
-        }
+    }
+
+    pub(super) fn add_primary(&mut self, resource: ResourceId, link: usize) {
+        let key = |link: usize| importance(&self[self.colocations[link].primary]);
+        let position: usize = self[resource].primaries.partition_point(|&other| key(other) < key(link));
+        self[resource].primaries.insert(position, link);
+    }
+
+    pub(super) fn add_dependent(&mut self, resource: ResourceId, link: usize) {
+        let key = |link: usize| importance(&self[self.colocations[link].dependent]);
+        let position: usize = self[resource].dependents.partition_point(|&other| key(other) < key(link));
+        self[resource].dependents.insert(position, link);
     }
 
     fn add_implied_colocations(&mut self, resource: ResourceId) {

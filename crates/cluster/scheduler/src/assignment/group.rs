@@ -25,15 +25,17 @@ impl Assigner<'_, '_> {
     /// The first member follows the group's primaries, and the last one carries the group's dependents.
     fn hand_down_colocations(&mut self, group: ResourceId, members: &[ResourceId]) {
         let (Some(&first), Some(&last)) = (members.first(), members.last()) else { return };
-        let mut primaries: Vec<usize> = std::mem::take(&mut self[group].primaries);
-        self[first].primaries.extend(&primaries);
         // An unmanaged member stays where it is, so it does not pass a mandatory colocation on.
-        primaries.retain(|&link| self.colocations[link].score == Score::INFINITY);
         let unmanaged: Option<usize> = members.iter().position(|&member| !self[member].is_managed);
-        for &member in &members[unmanaged.map_or(members.len(), |index| index + 1)..] {
-            self[member].primaries.splice(0..0, primaries.iter().rev().copied());
+        let detached: &[ResourceId] = &members[unmanaged.map_or(members.len(), |index| index + 1)..];
+        for link in std::mem::take(&mut self[group].primaries) {
+            self.add_primary(first, link);
+            if self.colocations[link].score == Score::INFINITY {
+                detached.iter().for_each(|&member| self.add_primary(member, link));
+            }
         }
-        let dependents: Vec<usize> = std::mem::take(&mut self[group].dependents);
-        self[last].dependents.extend(dependents);
+        for link in std::mem::take(&mut self[group].dependents) {
+            self.add_dependent(last, link);
+        }
     }
 }

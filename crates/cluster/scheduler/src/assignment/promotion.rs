@@ -42,7 +42,7 @@ impl<'a> Assigner<'_, 'a> {
             own.known_on.contains(&node)
                 || own.running_on.contains(&node)
                 || own.known_on.is_empty() && !own.is_active()
-                || !own.is_unique && self[node].probed_promotables.contains(own.name)
+                || !own.is_unique && self[node].stopped_promotables.contains(own.name)
         };
         if !own.scores.permits(node) || !is_credible() {
             return None;

@@ -64,8 +64,8 @@ pub struct History<'a> {
     pub entry: &'a ResourceHistory,
     /// The records since the last start, oldest first. Empty if a stop followed.
     pub current: Vec<&'a OperationRecord>,
-    /// The intervals of recurring operations whose failure has expired, and which must therefore begin again.
-    pub expired_intervals_ms: Vec<u64>,
+    /// The expired failures of recurring operations, which must begin again to report a new result.
+    pub expired: Vec<&'a OperationRecord>,
 }
 
 impl<'a> Cluster<'a> {

@@ -28,8 +28,8 @@ pub struct Node<'a> {
     pub is_ping: bool,
     /// By a primitive's id, both with and without an instance number.
     pub failures: HashMap<&'a str, FailureTally>,
-    /// The primitives of promotable clones whose state on this node is known.
-    pub probed_promotables: HashSet<&'a str>,
+    /// The primitives of promotable clones that are known to have no active instance on this node.
+    pub stopped_promotables: HashSet<&'a str>,
     /// The capacity that the primitives assigned so far have left.
     pub capacity: BTreeMap<&'a str, i64>,
     pub assigned_count: usize,

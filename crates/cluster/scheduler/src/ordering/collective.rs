@@ -172,7 +172,10 @@ impl<'a> Propagation<'_, 'a> {
             for action in self.plan.actions_of(primitive).to_vec() {
                 match self.plan[action].task {
                     STOP => self.require(action, None),
-                    START | Task::Recurring(..) => self.prevent(action, None),
+                    START | Task::Recurring(..) => {
+                        self.plan[action].is_runnable = false;
+                        self.changed(action);
+                    }
                     _ => {}
                 }
             }

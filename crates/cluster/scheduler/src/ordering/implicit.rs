@@ -85,8 +85,7 @@ impl<'a> Plan<'a> {
             }
             for &step in ups {
                 self.order((member, Task::Do(step)), (id, Task::Done(step)), mandatory | Link::KEEPS_THEN);
-                let begin: Link = if group.is_ordered { Link::NONE } else { mandatory };
-                self.order((id, Task::Do(step)), (member, Task::Do(step)), begin | Link::KEEPS_FIRST);
+                self.order((id, Task::Do(step)), (member, Task::Do(step)), Link::KEEPS_FIRST);
             }
             if group.is_ordered && index > 0 {
                 self.order_neighbours(&members[..index], member, is_promotable);
@@ -103,11 +102,11 @@ impl<'a> Plan<'a> {
             self.order((member, DEMOTE), (previous, DEMOTE), Link::SEQUENCE);
         }
         // An inactive member has no stop that could carry the order of its neighbours.
-        if self.cluster[member].is_active() && !self.cluster[previous].is_active() {
-            self.order((member, STOP), (previous, START), Link::INVERSE | Link::NEEDS_FIRST);
-            if let Some(&active) = earlier.iter().rfind(|&&one| self.cluster[one].is_active()) {
-                self.order((member, STOP), (active, STOP), Link::SEQUENCE);
-            }
+        if self.cluster[member].is_active()
+            && !self.cluster[previous].is_active()
+            && let Some(&active) = earlier.iter().rfind(|&&one| self.cluster[one].is_active())
+        {
+            self.order((member, STOP), (active, STOP), Link::SEQUENCE);
         }
     }
 

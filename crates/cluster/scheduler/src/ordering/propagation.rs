@@ -79,7 +79,7 @@ impl<'a> Propagation<'_, 'a> {
     }
 
     /// The outlook of the milestones around the action may have changed too.
-    fn changed(&mut self, action: ActionId) {
+    pub(super) fn changed(&mut self, action: ActionId) {
         if let (Some(resource), Task::Do(step) | Task::Done(step)) =
             (self.plan[action].resource, self.plan[action].task)
         {

@@ -15,8 +15,10 @@ pub enum Drift {
 impl Cluster<'_> {
     pub fn drift(&self, resource: ResourceId, node: NodeId, record: &OperationRecord) -> Drift {
         let (parameters, has_own_parameters) = self.parameters_of(resource, node, record);
+        // Old records do not list the parameters, and their digest covers all of them.
         if let Some((names, recorded)) = &record.restart
             && *recorded != digest::for_restart(&parameters, names)
+            && !(names.is_empty() && *recorded == digest::of(&parameters))
         {
             return Drift::NeedsRestart;
         }

@@ -64,7 +64,10 @@ impl<'a> Cluster<'a> {
     pub(super) fn response_to(&self, resource: ResourceId, record: &OperationRecord) -> Response {
         let own: &Resource<'a> = &self[resource];
         let has_fencing: bool = self.configuration.options.is_fencing_enabled;
-        let operation: Option<&Operation> = own.operation(&record.action, record.interval_ms);
+        // The `on-fail` of a disabled operation still applies to the failures that it has left behind.
+        let interval: Duration = Duration::from_millis(record.interval_ms);
+        let operation: Option<&Operation> =
+            own.primitive().and_then(|primitive| primitive.operation(&record.action, interval));
         let watches_promoted = |operation: &Operation| {
             operation.name == "monitor"
                 && operation.role == Some(Role::Promoted)

@@ -41,6 +41,12 @@ pub fn interpret<'a>(
         if cluster[resource].role == Role::Started && cluster.root(resource).is_promotable() {
             cluster[resource].role = Role::Unpromoted;
         }
+        // An interrupted migration may have left it on a target that has no record of it.
+        if cluster[resource].is_primitive() && cluster[resource].role == Role::Stopped {
+            for node in cluster[resource].running_on.clone() {
+                cluster[resource].demand(Demand::Stop(node));
+            }
+        }
     }
     cluster
 }
@@ -53,11 +59,15 @@ impl<'a> Cluster<'a> {
         for record in &records {
             replay.apply(record);
         }
-        let Replay { role, recovery, expired_intervals_ms, .. } = replay;
+        let Replay { role, recovery, expired, .. } = replay;
         let current: Vec<_> = records::since_last_start(&records).to_vec();
-        self.histories.push(History { resource, node, entry, current, expired_intervals_ms });
+        self.histories.push(History { resource, node, entry, current, expired });
         if role.is_some() {
             self.mark_known(resource, node);
+        }
+        if role == Some(Role::Stopped) && self.root(resource).is_promotable() {
+            let name: &'a str = self[resource].name;
+            self[node].stopped_promotables.insert(name);
         }
         self.conclude(resource, node, role.unwrap_or(Role::Stopped), recovery);
         if let Some(limit) = self.target_role(resource) {
@@ -71,10 +81,6 @@ impl<'a> Cluster<'a> {
             if !self[holder].known_on.contains(&node) {
                 self[holder].known_on.push(node);
             }
-        }
-        if self.root(resource).is_promotable() {
-            let name: &'a str = self[resource].name;
-            self[node].probed_promotables.insert(name);
         }
     }
 
@@ -95,8 +101,6 @@ impl<'a> Cluster<'a> {
             self[resource].needs_full_recovery |= recovery.needs_stop();
         } else if self[resource].history_id.is_some_and(|id| id.contains(':')) {
             self[resource].history_id = None;
-        } else {
-            self[resource].demands.retain(|&demand| demand != Demand::Stop(node));
         }
     }
 

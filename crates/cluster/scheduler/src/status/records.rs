@@ -20,7 +20,7 @@ pub fn is_newer(record: &OperationRecord, other: &OperationRecord, is_same_node:
     match (record.call_id < 0, other.call_id < 0) {
         (true, true) => false,
         (false, false) if is_same_node && record.call_id != other.call_id => record.call_id > other.call_id,
-        (false, false) => record.changed_s > other.changed_s,
+        (false, false) => other.changed_s.is_some() && record.changed_s > other.changed_s,
         (is_pending, _) => match (&record.transition, &other.transition) {
             (Some((own, own_dc)), Some((others, others_dc))) if own_dc == others_dc && own != others => {
                 // Results that the coordinator made up have the transition number -1.

@@ -18,7 +18,7 @@ pub struct Replay<'c, 'a> {
     /// `None` while the records leave the state open.
     pub role: Option<Role>,
     pub recovery: Recovery<'a>,
-    pub expired_intervals_ms: Vec<u64>,
+    pub expired: Vec<&'a OperationRecord>,
     last_failure: Option<&'a OperationRecord>,
 }
 
@@ -47,7 +47,7 @@ impl<'c, 'a> Replay<'c, 'a> {
             entry,
             role: None,
             recovery: Recovery::NONE,
-            expired_intervals_ms: Vec::new(),
+            expired: Vec::new(),
             last_failure: None,
         }
     }
@@ -72,7 +72,7 @@ impl<'c, 'a> Replay<'c, 'a> {
                 return;
             }
             if self.cluster[self.node].is_clean() {
-                return self.expired_intervals_ms.push(record.interval_ms);
+                return self.expired.push(record);
             }
         }
         match record.execution {
@@ -204,7 +204,8 @@ impl<'c, 'a> Replay<'c, 'a> {
             "demote" => self.role = Some(Role::Unpromoted),
             _ => {}
         }
-        self.role = self.role.max(Some(Role::Started));
+        let is_absent: bool = is_probe(record) && code == INSTALLED;
+        self.role = if is_absent { Some(Role::Stopped) } else { self.role.max(Some(Role::Started)) };
         let scope: ResourceId = self.cluster.ban_scope(self.resource);
         if response == Response::Stop || verdict == Verdict::FatalFailure {
             self.cluster.ban_everywhere(scope, Cause::Failure(record));
