@@ -5,6 +5,7 @@ pub(crate) mod faults;
 pub(crate) mod load;
 mod network;
 mod node;
+pub mod resources;
 pub(crate) mod scenario;
 pub(crate) mod world;
 
@@ -18,9 +19,19 @@ const SIZES: [u32; 8] = [2, 2, 2, 3, 3, 4, 5, 7];
 /// tolerates.
 pub(crate) const DRIFT_PERMILLE: u64 = 5;
 
-/// Runs the simulation for one seed. With `tracing`, it prints every event.
+/// Runs the simulations of membership and of [resources] for one seed. With `tracing`, it prints every event.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    run_with_drift(seed, tracing, DRIFT_PERMILLE)
+    let membership: Outcome = run_with_drift(seed, tracing, DRIFT_PERMILLE);
+    if membership.fault.is_some() {
+        return membership;
+    }
+    let resources: Outcome = resources::run(seed, tracing);
+    Outcome {
+        fault: resources.fault,
+        trace_hash: membership.trace_hash ^ resources.trace_hash,
+        events: membership.events + resources.events,
+        requests: membership.requests + resources.requests,
+    }
 }
 
 /// Runs the membership simulation for one seed, with clocks that drift by up to `drift_permille`. This may

@@ -40,7 +40,7 @@ pub struct Outcome {
     /// The number of simulation events processed.
     pub events: u64,
     /// The amount of work in the simulation run: the number of acknowledged writes and checked reads or, in a
-    /// membership simulation, of write leases granted.
+    /// cluster simulation, of write leases granted and agent calls.
     pub requests: u64,
 }
 

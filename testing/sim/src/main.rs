@@ -37,7 +37,7 @@ struct Arguments {
 enum Engine {
     /// Simulates a DRBD resource on two nodes.
     Drbd,
-    /// Membership and write leases in a cluster of two to seven nodes.
+    /// Membership, write leases and resource management in a cluster of two to seven nodes.
     Cluster,
     /// Simulates a GFS2 file system that is mounted on several nodes, usually two to five.
     Gfs2,

@@ -37,6 +37,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
     (
         Layer::Engine,
         &[
+            "cluster-controller",
             "cluster-engine",
             "cluster-resources",
             "cluster-scheduler",
@@ -120,7 +121,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
 /// dependency in the same layer.
 const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-agents", "cluster-cib"),
-    ("cluster-resources", "cluster-scheduler"),
+    ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gluster-conf", "gluster-format"),
     ("gluster-tools", "lint"),
@@ -134,6 +135,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
 /// The permitted dependencies on engine crates (state machines without I/O): pairs of a daemon's crate and an
 /// engine that it runs.
 const ENGINE_DRIVERS: &[(&str, &str)] = &[
+    ("cluster-node", "cluster-controller"),
     ("cluster-node", "cluster-engine"),
     ("cluster-tools", "cluster-scheduler"),
     ("drbd-node", "drbd-engine"),

@@ -1,5 +1,5 @@
 //! The part of the resource manager's protocol that a DLM client needs: whether the cluster is going to start
-//! the lock manager. The types are a subset of `cluster_resources::admin`, with the same JSON.
+//! the lock manager. The types are a subset of `cluster-manager-api`, with the same JSON.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The changes that `crm resource` and `crm node` make.
 
-use cluster_resources::admin::{Adjustment, Move};
+use cluster_manager_api::{Adjustment, Move};
 
 use crate::error::EditError;
 use crate::{Element, crm};

@@ -18,7 +18,7 @@ use crate::dlm::DlmService;
 use crate::key::{self, KeyError};
 use crate::links::StartError;
 use crate::node::Node;
-use crate::resources::{Coordinator, Executor, ExecutorError, with_lock_manager_flag};
+use crate::resources::{Coordinator, ResourceService, ServiceError, with_lock_manager_flag};
 use crate::view_store::{ViewStore, ViewStoreError};
 use crate::watchdog::{self, WatchdogError};
 use crate::wire::Codec;
@@ -49,7 +49,7 @@ pub enum DaemonError {
     #[error(transparent)]
     Links(#[from] StartError),
     #[error(transparent)]
-    Executor(#[from] ExecutorError),
+    ResourceService(#[from] ServiceError),
     #[error(transparent)]
     Watchdog(#[from] WatchdogError),
     #[error(transparent)]
@@ -99,7 +99,7 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
         let writer = Arc::clone(&node);
         DlmService::new(node.id(), node.all_addresses(), move || writer.lease_and_evictions())
     };
-    let executor = Executor::new(Arc::clone(&node), Arc::clone(&codec), Arc::clone(&dlm))?;
+    let resources = ResourceService::new(Arc::clone(&node), Arc::clone(&codec), Arc::clone(&dlm))?;
     let coordinator = Coordinator::new(Arc::clone(&node), codec);
     let listen =
         |address| TcpListener::bind(address).map_err(|source| DaemonError::Listen { address, source });
@@ -110,12 +110,12 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
     let [membership_server, resources_server, dlm_server] =
         [bind(&sockets[0])?, bind(&sockets[1])?, bind(&sockets[2])?];
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    let _registration = register_status(&node, &executor, &dlm);
+    let _registration = register_status(&node, &resources, &dlm);
     // The sockets are bound, so requests from now on will be answered.
     readiness::notify("READY=1");
     let (signalled, shutdown) = (signals.handle(), AtomicBool::new(false));
     let ran = std::thread::scope(|scope| {
-        let (node, executor, dlm, shutdown) = (&node, &executor, &dlm, &shutdown);
+        let (node, resources, dlm, shutdown) = (&node, &resources, &dlm, &shutdown);
         let serving = scope.spawn(|| {
             membership_server.serve_with_roles(roles::membership, |peer, request| {
                 roles::without_agent_output(node.handle_request(request), peer.role)
@@ -123,7 +123,7 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
         });
         let managing = scope.spawn(|| {
             resources_server.serve_with_roles(roles::resources, |peer, request| {
-                with_lock_manager_flag(roles::redacted(executor.handle_request(request), peer.role))
+                with_lock_manager_flag(roles::redacted(resources.handle_request(request), peer.role))
             })
         });
         let locked = scope
@@ -131,18 +131,19 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
         scope.spawn(move || node.fence_lost(losses, shutdown));
         scope.spawn(|| node.persist_views(&view_store, shutdown));
         for listener in &listeners {
-            scope.spawn(|| executor.listen(listener, shutdown));
+            scope.spawn(|| resources.listen(listener, shutdown));
         }
-        scope.spawn(|| executor.guard(shutdown));
-        scope.spawn(|| executor.report_lockspaces(shutdown));
+        scope.spawn(|| resources.guard(shutdown));
+        scope.spawn(|| resources.keep_time(shutdown));
+        scope.spawn(|| resources.report_lockspaces(shutdown));
         scope.spawn(|| coordinator.run(shutdown));
         scope.spawn(|| drbd_lease::renew(node, shutdown));
-        watchdog.map(|device| scope.spawn(|| watchdog::feed(device, || !executor.is_halting(), shutdown)));
+        watchdog.map(|device| scope.spawn(|| watchdog::feed(device, || !resources.is_halting(), shutdown)));
         scope.spawn(move || {
             let mut received = signals.forever();
             if received.next().is_some() {
                 scope.spawn(|| {
-                    executor.leave();
+                    resources.leave();
                     shutdown.store(true, Relaxed);
                 });
                 // A second signal skips the clean shutdown, so the node counts as lost. It is ignored while a
@@ -179,15 +180,15 @@ pub fn run_node(has_corosync: bool) -> Result<(), DaemonError> {
 /// Registers the daemon as a source of `lockstep status` output.
 fn register_status(
     node: &Arc<Node>,
-    executor: &Arc<Executor>,
+    resources: &Arc<ResourceService>,
     dlm: &Arc<DlmService>,
 ) -> observe::Registration {
-    let (node, executor, dlm) = (Arc::clone(node), Arc::clone(executor), Arc::clone(dlm));
-    let surveyor = Arc::clone(&executor);
+    let (node, resources, dlm) = (Arc::clone(node), Arc::clone(resources), Arc::clone(dlm));
+    let surveyor = Arc::clone(&resources);
     // Not joined at shutdown, because a hung coordinator would block it.
     std::thread::spawn(move || surveyor.survey());
     observe::serve(observe::Program::Cluster, "", move || {
-        [vec![node.report()], executor.report(), dlm.report()].concat()
+        [vec![node.report()], resources.report(), dlm.report()].concat()
     })
 }
 

@@ -1,18 +1,22 @@
 //! The resource manager, which decides and controls which resources run on which node.
 //!
-//! Every node has an [`Executor`], which runs the local agents and reports their state. On one node of each
-//! view, the [`Coordinator`] decides for all. It talks to every executor, including its own, over a
-//! [`channel`](crate::channel).
+//! Every node has a [`ResourceService`], which runs the local agents and reports their state. On one node of each
+//! view, the [`Coordinator`] decides for all. It talks to every node's service, including its own, over a
+//! [`channel`](crate::channel). The decisions are made in `cluster-controller`; this module does the I/O.
 
-mod agent;
+mod cib;
 mod coordinator;
-mod executor;
 mod lock_manager;
 mod message;
+mod service;
 mod store;
-mod unclean;
 
 pub use coordinator::Coordinator;
-pub use executor::{Executor, ExecutorError};
 pub use lock_manager::with_lock_manager_flag;
 pub use message::CoordinatorMessage;
+pub use service::{ResourceService, ServiceError};
+
+/// Reads both clocks.
+fn now() -> cluster_controller::Time {
+    cluster_controller::Time { monotonic: crate::clock::now(), unix_s: jiff::Timestamp::now().as_second() }
+}

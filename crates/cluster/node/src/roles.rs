@@ -1,9 +1,11 @@
 //! Access control: the role that each request needs, and what is hidden from lower roles.
 
 use cluster_api::{fencing, membership};
-use cluster_cib::{Element, redact, unpack};
-use cluster_resources::admin::Reply;
+use cluster_cib::{Element, read, redact};
+use cluster_manager_api::{Reply, fingerprint};
+use cluster_model::{Configuration, Primitive};
 use control::{Access, Role};
+use jiff::Zoned;
 
 /// The access role that a client needs for a request on the membership socket, `cluster.sock`.
 pub fn membership(request: &cluster_api::membership::Request) -> Role {
@@ -39,31 +41,34 @@ pub fn locks(request: &cluster_api::dlm::admin::Request) -> Role {
 }
 
 /// The access role that a client needs for a request on the resource manager's socket, `resources.sock`.
-pub fn resources(request: &cluster_resources::admin::Request) -> Access {
-    use cluster_resources::admin::Request::*;
-    let role = match request {
+pub fn resources(request: &cluster_manager_api::Request) -> Access {
+    use cluster_manager_api::Request::*;
+    let role: Role = match request {
         Status => Role::View,
         Adjust(_) | CleanUp { .. } => Role::Operate,
-        // The CIB names programs that run as root on every node.
-        Configure { .. } | Fence { .. } | Score { .. } => Role::Admin,
+        // The CIB names programs that run as root on every node. Attributes and failures can get a node fenced.
+        Configure { .. } | Fence { .. } | Score { .. } | SetAttribute { .. } | Fail { .. } => Role::Admin,
     };
-    Access { role, is_periodic: matches!(request, Score { .. }) }
+    Access { role, is_periodic: matches!(request, Score { .. } | SetAttribute { .. }) }
 }
 
 /// Removes secrets from the resource manager's `reply`, unless the client has the admin role.
 pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
-    let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
-    let real = unpack(&cib).configuration;
+    let mut cib: Element = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
+    let real: Configuration = read(&cib, &Zoned::now()).configuration;
     redact(&mut cib);
-    let shown = unpack(&cib).configuration;
+    let shown: Configuration = read(&cib, &Zoned::now()).configuration;
     status.cib = cib.to_string();
-    for (id, instance) in status.reports.values_mut().flatten() {
-        // A fingerprint would confirm a guessed password. Clients only need to know whether it is the current one.
-        let is_current = real.primitive(id).is_some_and(|real| instance.is_current(real));
-        instance.full_fingerprint = None;
-        instance.fingerprint =
-            shown.primitive(id).filter(|_| is_current).map_or(0, |shown| shown.fingerprint());
+    // Digests and fingerprints would confirm a guessed password. Clients only need to know whether they are current.
+    for attributes in status.attributes.values_mut() {
+        attributes.retain(|name, _| !name.starts_with("#digests-"));
+    }
+    for (id, instance) in status.reports.values_mut().chain(status.unclean.values_mut()).flatten() {
+        let is_current = |real: &Primitive| fingerprint(real) == instance.fingerprint;
+        let is_current: bool = real.primitive(id).is_some_and(is_current);
+        instance.fingerprint = shown.primitive(id).filter(|_| is_current).map_or(0, fingerprint);
+        instance.history = None;
         if let Some(failure) = &mut instance.failure {
             // An agent may print any of its parameters.
             failure.output.clear();

@@ -174,9 +174,12 @@ fn peers(resource: &str) -> Vec<String> {
 /// Whether the cluster manager reports that none of the resource's peers is active. That is reliable, because
 /// a node that has left the cluster is fenced or has no write lease.
 fn is_alone(resource: &str) -> bool {
-    let active = std::env::var("OCF_RESKEY_CRM_meta_notify_active_uname").unwrap_or_default();
-    let is_there = |peer: &String| active.split_whitespace().any(|node| node == peer);
-    !active.is_empty() && !peers(resource).iter().any(is_there)
+    let meta = |name: &str| std::env::var(format!("OCF_RESKEY_CRM_meta_{name}")).ok();
+    // Lockstep's daemon names the members. Pacemaker names the instances that are active or starting.
+    let from_pacemaker =
+        || Some(meta("notify_active_uname")? + " " + &meta("notify_start_uname").unwrap_or_default());
+    let Some(present) = meta("members").or_else(from_pacemaker) else { return false };
+    !peers(resource).iter().any(|peer| present.split_whitespace().any(|node| node == peer))
 }
 
 fn promote(resource: &str) -> u8 {

@@ -1,6 +1,7 @@
 //! Tests that boot lab servers. They need root.
 
 mod cluster;
+mod cluster_resources;
 mod daemon;
 mod device;
 mod gfs2;

@@ -17,3 +17,10 @@ fn regression_seeds_pass() {
         assert_eq!(sim::cluster::run(seed, false).fault, None, "seed {seed}");
     }
 }
+
+/// The agents' checks must notice a start that does not wait for a lost node's fencing.
+#[test]
+fn a_resource_that_is_active_twice_is_detected() {
+    let mut faults = (0..200).filter_map(|seed| sim::cluster::resources::run_with(seed, false, false).fault);
+    assert!(faults.any(|fault| fault.contains("twice")));
+}

@@ -1,8 +1,8 @@
 //! Edits change what they name, and nothing else.
 
 use cluster_cib::{Element, adjust, crm};
+use cluster_manager_api::Adjustment;
 use cluster_model::TargetRole;
-use cluster_resources::admin::Adjustment;
 
 use crate::{accepted, cib, statements, updated};
 

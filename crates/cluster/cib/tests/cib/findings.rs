@@ -1,7 +1,7 @@
 //! What is refused, and what a stored setting holds.
 
 use cluster_cib::{Element, adjust, crm, redact, validate_change};
-use cluster_resources::admin::Adjustment;
+use cluster_manager_api::Adjustment;
 
 use crate::{accepted, cib, read, updated, with_xml};
 

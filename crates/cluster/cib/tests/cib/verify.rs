@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use cluster_cib::{Element, adjust, crm, repair, validate_change};
-use cluster_resources::admin::{Adjustment, Move};
+use cluster_manager_api::{Adjustment, Move};
 
 use crate::{accepted, cib, is_installed, statements};
 

@@ -2,39 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use cluster_controller::AbsenceState;
 use cluster_format::{Member, NodeId};
-use serde::{Deserialize, Serialize};
 
 /// Stands for the incarnation of a node whose departure was not observed. Real incarnations are never 0.
 pub const UNKNOWN_INCARNATION: u64 = 0;
-
-/// What is known about a node outside the cluster. If members disagree, the greater variant is the better
-/// informed and wins.
-#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub enum AbsenceState {
-    /// The node's departure was not observed, so it may be running any resource.
-    Unseen,
-    /// The node's departure was not observed, and the cluster is in maintenance mode. The node may have left
-    /// DRBD running without a write lease.
-    UnseenInMaintenance,
-    /// The node stopped answering and has not been fenced.
-    Lost,
-    /// The node left cleanly, or another node fenced it.
-    Left,
-    /// The node left cleanly while these unmanaged resources kept running on it. DRBD on that node can now
-    /// write without a write lease.
-    Detached(BTreeSet<String>),
-    /// The node was fenced, or an administrator confirmed that it is powered off.
-    #[serde(rename = "Off")]
-    Fenced,
-}
-
-impl AbsenceState {
-    /// Whether the node is outside the cluster without any current member having seen it leave or fail.
-    pub fn is_unseen(&self) -> bool {
-        *self < Self::Lost
-    }
-}
 
 /// The state of each node outside the cluster, by node id.
 pub type AbsenceStates = BTreeMap<NodeId, AbsenceState>;

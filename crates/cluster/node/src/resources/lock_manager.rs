@@ -1,16 +1,18 @@
 //! Tells local clients whether the cluster is configured to start the lock manager.
 
-use cluster_cib::{Element, unpack};
-use cluster_resources::Primitive;
-use cluster_resources::admin::Reply;
+use cluster_cib::{Element, read};
+use cluster_manager_api::Reply;
+use cluster_model::Primitive;
+use jiff::Zoned;
 
 /// Sets `has_lock_manager` in a status reply. The local daemon derives it from the reply's CIB, because the
 /// coordinator may be of an older release.
 pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
     if let Reply::Status(status) = &mut reply {
-        let has_it =
-            |cib: Element| unpack(&cib).configuration.primitives.iter().any(Primitive::is_lock_manager);
-        // `crm` polls the status, so the CIB is unpacked only if it can name the agent.
+        let has_it = |cib: Element| {
+            read(&cib, &Zoned::now()).configuration.primitives().any(Primitive::is_lock_manager)
+        };
+        // `crm` polls the status, so the CIB is read only if it can name the agent.
         status.has_lock_manager =
             Some(status.cib.contains("controld") && Element::parse(&status.cib).is_ok_and(has_it));
     }
@@ -21,7 +23,7 @@ pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
 mod tests {
     use cluster_api::resources as api;
     use cluster_cib::crm;
-    use cluster_resources::admin::{Request, Status};
+    use cluster_manager_api::{Request, Status};
     use conf::Sources;
 
     use super::*;
@@ -43,7 +45,7 @@ mod tests {
             let file = sources.add("test".as_ref(), text.to_owned()).unwrap();
             let mut cib = cluster_cib::empty();
             crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-            let reply = Reply::Status(Status { cib: cib.to_string(), ..Status::default() });
+            let reply = Reply::Status(Box::new(Status { cib: cib.to_string(), ..Status::default() }));
             assert_eq!(expects_lock_manager(&reply), expected, "{text}");
             assert_eq!(expects_lock_manager(&with_lock_manager_flag(reply)), expected, "{text}");
         }
@@ -51,7 +53,7 @@ mod tests {
 
     #[test]
     fn a_client_keeps_waiting_while_the_cluster_forms() {
-        assert!(expects_lock_manager(&with_lock_manager_flag(Reply::Status(Status::default()))));
+        assert!(expects_lock_manager(&with_lock_manager_flag(Reply::Status(Box::default()))));
         assert!(expects_lock_manager(&Reply::Refused(String::new())));
     }
 

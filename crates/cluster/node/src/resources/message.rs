@@ -1,62 +1,84 @@
-//! What who decides and members say to each other.
+//! The messages between the coordinator and the members.
+//!
+//! A node of release 0.1.0 drops the connection over a variant that it does not know. The later variants are
+//! therefore sent only to a node that has shown that it knows them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_controller::Task;
 use cluster_engine::dlm::LockspaceUpdate;
 use cluster_format::{NodeId, ViewId};
-use cluster_resources::admin::{Reply, Request};
-use cluster_resources::{Command, Report};
+use cluster_manager_api::{AttributeUpdate, NodeAttributes, Reply, Report, Request, Verb};
 use serde::{Deserialize, Serialize};
 
 use crate::dlm::LockspaceReports;
 use crate::node::AbsenceStates;
 
-/// A view's name: node and life of its representative, and its number.
+/// A view's id: the node and the incarnation of its coordinator, and its number.
 pub type WireViewId = (u32, u64, u64);
 
 pub fn wire_view_id(view: ViewId) -> WireViewId {
     (view.coordinator.node, view.coordinator.incarnation, view.number)
 }
 
-/// From who decides.
+/// `Execute`, `CleanUp`, `Task`, `SetAttribute` and `Fail` share one sequence of numbers on each connection,
+/// counted from 1.
 #[derive(Debug, Deserialize, Serialize)]
 pub enum CoordinatorMessage {
-    /// First of all: for which view.
+    /// The first message of a coordinator's connection.
     #[serde(rename = "Lead")]
     Hello(WireViewId),
-    /// The configuration from now on.
     #[serde(rename = "Keep")]
     StoreCib(String),
-    /// To be done now.
+    /// Release 0.1.0's form of a task.
     #[serde(rename = "Do")]
     Execute {
-        /// Counted from 1 on each link.
         number: u64,
         command: Command,
     },
-    /// Another instance of what runs here, too, has been started on that node, or runs there no more.
+    /// Asks for a notification that another instance of a primitive has started or is gone.
     #[serde(rename = "Other")]
     PeerChanged {
-        /// The primitive.
         resource: String,
         node: String,
-        /// Which of both.
         is_up: bool,
     },
     /// An evicted node has released its resources. Neighbours may still send a moved address's traffic to it.
     #[serde(rename = "Announce")]
     AnnounceAddresses,
-    /// Failures are forgotten, and everything, or this one, is looked for anew.
+    /// Forgets the history of one resource, or of all. It takes the next number.
     CleanUp(Option<String>),
-    /// Of a question.
+    /// The reply to the request with this id.
     #[serde(rename = "Answer")]
     Reply(u64, Reply),
-    /// Of lockspaces; whatever is done, it is answered.
+    /// The member always answers it with a report of its lockspaces.
     Lockspaces(LockspaceUpdate),
     /// Only for members whose reports have `absence_states`.
     Absent(Absent),
-    /// In place of `Hello`: the caller is another member's fencer.
+    /// The coordinator is later than release 0.1.0. This variant and those below are only for members whose
+    /// reports have `attributes`.
+    Capable,
+    Task {
+        number: u64,
+        task: Task,
+    },
+    SetAttribute {
+        number: u64,
+        update: AttributeUpdate,
+    },
+    Fail {
+        number: u64,
+        resource: String,
+    },
+    /// The first and only message of a connection from another node's fencer.
     Fencer(crate::node::FencerMessage),
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Command {
+    pub node: String,
+    pub resource: String,
+    pub operation: Verb,
 }
 
 /// What every member has to know of absent nodes, in case it is the next coordinator.
@@ -71,45 +93,46 @@ pub struct Absent {
     pub awaited: BTreeSet<NodeId>,
 }
 
-/// From a member.
 #[derive(Debug, Deserialize, Serialize)]
-pub enum ExecutorMessage {
-    /// How things are.
+pub enum MemberMessage {
     Report {
-        /// The last order that this takes into account.
+        /// The number of the last message that this report reflects.
         number: u64,
-        /// What is here.
         report: Report,
-        /// It is about to leave: nothing may be started here, and everything is to be stopped.
+        /// The node is about to leave, so everything on it is to be moved away or stopped.
         #[serde(rename = "leaves")]
         is_leaving: bool,
-        /// It was lost, and stops what it had run: the others have gone on without it.
+        /// The node was lost, and is stopping what the others have taken over.
         #[serde(rename = "is_left_over")]
         is_evicted: bool,
-        /// What it knows of absent nodes; none from an older release.
+        /// What it knows of absent nodes. Release 0.1.0 sends neither this nor the following fields.
         #[serde(default, rename = "fates")]
         absence_states: Option<AbsenceStates>,
+        #[serde(default)]
+        attributes: Option<NodeAttributes>,
+        /// The numbers of the tasks that have not ended.
+        #[serde(default)]
+        pending: Option<BTreeSet<u64>>,
     },
-    /// The configuration that it has; said first, and whenever it has kept another.
+    /// The node's CIB. It is sent first, and again whenever the node has stored another.
     #[serde(rename = "Has")]
     StoredCib {
-        /// The whole `<cib>`.
         cib: String,
-        /// The others have gone on without this node since.
+        /// The others have gone on without this node since it stored the CIB.
         is_stale: bool,
     },
-    /// A local client's request, forwarded to the coordinator with an id for the reply.
+    /// A local client's request, with an id for the reply.
     #[serde(rename = "Ask")]
     Request(u64, Request),
-    /// What lockspaces there are here.
     Lockspaces {
-        /// The last order that this takes into account.
+        /// The number of the last update that this report reflects.
         number: u64,
-        /// This node's lock manager: another number when it has forgotten all that it knew.
+        /// It changes when the node's lock manager has lost its state.
         #[serde(rename = "life")]
         incarnation: u64,
-        /// What is here.
         #[serde(rename = "parts")]
         reports: LockspaceReports,
     },
+    /// A `SetAttribute` or `Fail` had no effect. This precedes the report that has its number.
+    Refused { number: u64, why: String },
 }

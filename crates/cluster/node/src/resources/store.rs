@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use cluster_cib::{Element, NotXml};
 use os::atomic_file::{AtomicFile, Durability};
 
-/// The folder of `cib.xml`.
+/// The directory of `cib.xml`.
 pub const CIB: &str = "/var/lib/pacemaker/cib";
 
 /// Why a CIB cannot be read, parsed or saved.
@@ -30,19 +30,18 @@ pub struct StoreError {
     source: CibError,
 }
 
-/// One node's copy.
+/// This node's `cib.xml`.
 pub struct Store(PathBuf);
 
 impl Store {
-    /// In this folder.
     pub fn new(directory: &Path) -> Self {
         Self(directory.join("cib.xml"))
     }
 
-    /// What is kept; an empty one if there is none.
+    /// Returns the stored CIB, or an empty one if there is none.
     ///
     /// # Errors
-    /// It cannot be read: with what is in it, something may be running.
+    /// If the file is unreadable. It may define active resources, so the daemon must not start without it.
     pub fn read(&self) -> Result<Element, StoreError> {
         match fs::read(&self.0) {
             Ok(bytes) => parse(&bytes).map_err(|source| StoreError { path: self.0.clone(), source }),
@@ -51,19 +50,19 @@ impl Store {
         }
     }
 
-    /// Keeps another one. It is on the disk when this returns.
+    /// Replaces the stored CIB durably.
     ///
     /// # Errors
-    /// From the file system; then the one before is still there.
+    /// If the file cannot be written. The previous CIB then remains.
     pub fn write(&self, cib: &str) -> std::io::Result<()> {
         let directory = self.0.parent().expect("the path has a parent");
         fs::create_dir_all(directory)?;
-        // It has the fence devices' passwords. The directory's owner is Pacemaker's user, where that may take over again.
+        // The CIB holds passwords. It belongs to the directory's owner, so that Pacemaker can take over again.
         let mut staged: AtomicFile = AtomicFile::create(&self.0, "xml.new", 0o600)?;
         let owner = directory.metadata()?;
         fchown(&*staged.file(), Some(owner.uid()), Some(owner.gid()))?;
         staged.file().write_all(cib.as_bytes())?;
-        // Pacemaker's checksum of the one before: it would refuse this one.
+        // Pacemaker would refuse the new CIB over its checksum of the previous one.
         match fs::remove_file(self.0.with_extension("xml.sig")) {
             Err(why) if why.kind() != std::io::ErrorKind::NotFound => return Err(why),
             _ => {}

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use cluster_controller::{Accounted, Holds, Situation, left_running, primitive_id};
 use cluster_format::NodeId;
-use cluster_resources::{Configuration, Report};
+use cluster_manager_api::{Level, Report};
+use cluster_model::{Attributes, Configuration, NoQuorumPolicy, Takeover};
 
 use super::Term;
-use crate::node::{AbsenceState, AbsenceStates};
+use crate::node::AbsenceState;
 use crate::resources::message::{Absent, CoordinatorMessage};
-use crate::resources::unclean::{Accounted, Holds, Situation, left_running};
 
 /// What the coordinator has concluded in its view.
 #[derive(Default)]
@@ -18,7 +19,10 @@ pub struct Verdict {
     holds: Holds,
     /// When it could first act.
     acts_since: Option<Instant>,
-    logged: BTreeSet<NodeId>,
+    logged: BTreeSet<String>,
+    /// The primitives whose instances have been told that the absent nodes are gone.
+    notified: BTreeSet<String>,
+    has_notified_all: bool,
 }
 
 impl Verdict {
@@ -28,53 +32,55 @@ impl Verdict {
 }
 
 impl Term<'_> {
-    /// Finds the unclean nodes and tells the members. `members` leaves out those that are left over.
+    /// Finds the unclean nodes and tells the members. `members` leaves out the evicted ones.
     pub(super) fn judge_absent(
         &mut self,
         configuration: &Configuration,
         members: &BTreeMap<String, Report>,
-        may_act: bool,
+        has_quorum: bool,
     ) {
-        let names: BTreeMap<NodeId, &str> = self.coordinator.node.names().collect();
-        let states: AbsenceStates = self.pooled_states(&names, configuration.is_in_maintenance);
-        if may_act && !states.is_empty() {
+        let states: BTreeMap<String, AbsenceState> =
+            self.pooled_states(configuration.options.is_in_maintenance);
+        if self.is_acting && !states.is_empty() {
             self.verdict.accounted.observe(configuration, members);
         }
-        let situation = Situation {
+        let situation: Situation<'_> = Situation {
             configuration,
-            absence_states: &states,
-            names: &names,
+            absences: &states,
+            node_count: self.coordinator.node.names().count(),
             has_evicted_member: self.followers.values().any(|follower| follower.is_evicted),
             has_write_lease: self.membership.has_write_lease,
         };
-        let holds = Holds::new(&situation, &self.verdict.accounted);
-        let is_awaited: bool =
-            self.membership.may_fence && (holds.affects_resources() || self.membership.waits_for_fencing);
-        let mut absent = Absent::default();
-        absent.awaited.extend(holds.unclean().iter().filter(|_| is_awaited));
-        for node in absent.awaited.difference(&self.verdict.logged).filter(|node| !states[node].is_unseen()) {
+        let holds: Holds = Holds::new(&situation, &self.verdict.accounted);
+        let is_needed: bool = if self.membership.is_cut_off {
+            self.is_acting && would_gain_without_quorum(configuration, &holds)
+        } else {
+            holds.affects_resources() || self.membership.waits_for_fencing
+        };
+        let awaited: BTreeSet<String> =
+            holds.unclean().iter().filter(|_| self.membership.may_fence && is_needed).cloned().collect();
+        for node in awaited.difference(&self.verdict.logged).filter(|node| !states[*node].is_unseen()) {
             tracing::warn!(
-                node = names[node],
+                node,
                 "node is unclean: its resources cannot start elsewhere until it is fenced, or until you power it off and run `lockstep cluster confirm-off`"
             );
         }
-        self.verdict.logged.clone_from(&absent.awaited);
-        // Before that, a member may not yet know that the others went on without it, and that its knowledge is stale.
-        if may_act {
+        let id_of = |name: &String| -> NodeId { self.coordinator.id_of(name) };
+        let mut absent: Absent = Absent { awaited: awaited.iter().map(id_of).collect(), ..Absent::default() };
+        self.verdict.logged = awaited;
+        // Without quorum, a member may not know that the others went on without it, and that its knowledge is stale.
+        if has_quorum {
             let has_waited: bool = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
-                >= configuration
-                    .startup_timeout
-                    .unwrap_or(cluster_model::ClusterOptions::default().dc_deadtime);
-            let due = holds.unclean().iter().filter(|node| has_waited || !states[node].is_unseen());
-            due.for_each(|node| self.coordinator.node.start_fencing(*node));
+                >= configuration.options.dc_deadtime;
+            let due = holds.unclean().iter().filter(|node| has_waited || !states[*node].is_unseen());
+            due.for_each(|node| self.coordinator.node.start_fencing(id_of(node)));
             let running = |(name, report): (&String, &Report)| {
-                (self.coordinator.id_of(name), left_running(configuration, name, report))
+                (id_of(name), left_running(configuration, &self.attributes_of(configuration, name), report))
             };
             absent.unmanaged = members.iter().map(running).collect();
-            absent.absence_states = states;
+            absent.absence_states = states.iter().map(|(name, state)| (id_of(name), state.clone())).collect();
         }
         self.verdict.holds = holds;
-        // A member of an older release sends no fates, and would drop the connection over this order.
         for follower in self.followers.values_mut().filter(|follower| follower.absences.is_some()) {
             if follower.sent_absent.as_ref() != Some(&absent) {
                 follower.send(&CoordinatorMessage::Absent(absent.clone()));
@@ -83,20 +89,61 @@ impl Term<'_> {
         }
     }
 
-    fn pooled_states(&self, names: &BTreeMap<NodeId, &str>, is_in_maintenance: bool) -> AbsenceStates {
-        let least: AbsenceState =
-            if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
-        let best = |node: &NodeId| {
-            let known = self.followers.values().filter_map(|follower| follower.absences.as_ref()?.get(node));
-            known.fold(&least, Ord::max).clone()
-        };
-        let absent = names.iter().filter(|(_, name)| !self.followers.contains_key(**name));
-        absent.map(|(node, _)| (*node, best(node))).collect()
+    fn attributes_of(&self, configuration: &Configuration, member: &str) -> Attributes {
+        let transient =
+            self.controller.latest(member).into_iter().flat_map(|latest| latest.attributes.iter().flatten());
+        let published =
+            transient.filter_map(|(name, attribute)| Some((name.clone(), attribute.published.clone()?)));
+        configuration.node_attributes(member, &published.collect(), false)
     }
 
-    /// The unclean nodes by name. The member that is asked adds what it last saw there.
-    pub(super) fn unclean(&self) -> BTreeMap<String, Report> {
-        let names = self.coordinator.node.names().filter(|(id, _)| self.verdict.holds.unclean().contains(id));
-        names.map(|(_, name)| (name.to_owned(), Report::new())).collect()
+    fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
+        let least: AbsenceState =
+            if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
+        let best = |node: NodeId| {
+            let known = self.followers.values().filter_map(|follower| follower.absences.as_ref()?.get(&node));
+            known.fold(&least, Ord::max).clone()
+        };
+        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(*name));
+        absent.map(|(node, name)| (name.to_owned(), best(node))).collect()
     }
+
+    /// Tells active clone instances, once, that those on the absent nodes are gone. Pacemaker does this after it has
+    /// fenced a node. An instance that needs no fencing is told at once, so that its agent need not find out.
+    pub(super) fn notify_absent(&mut self, configuration: &Configuration) {
+        if self.verdict.has_notified_all {
+            return;
+        }
+        self.verdict.has_notified_all = self.verdict.holds.unclean().is_empty();
+        let waiting: BTreeSet<&str> = if self.verdict.has_notified_all {
+            BTreeSet::new()
+        } else {
+            Takeover::new(configuration).needing_fencing()
+        };
+        let notifying =
+            configuration.primitives().filter(|own| own.options.notifies && !waiting.contains(&*own.id));
+        let due: Vec<&String> =
+            notifying.map(|own| &own.id).filter(|id| self.verdict.notified.insert((*id).clone())).collect();
+        let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(*name));
+        let absent: Vec<&str> = absent.map(|(_, name)| name).collect();
+        for (name, follower) in &mut self.followers {
+            let instances = self.controller.latest(name).into_iter().flat_map(|latest| &latest.report);
+            let active = instances.filter(|(id, own)| {
+                own.level > Level::Stopped && due.iter().any(|due| *due == primitive_id(id))
+            });
+            for ((resource, _), node) in
+                active.flat_map(|instance| absent.iter().map(move |node| (instance, node)))
+            {
+                let (resource, node): (String, String) = (resource.clone(), (*node).to_owned());
+                follower.send(&CoordinatorMessage::PeerChanged { resource, node, is_up: false });
+            }
+        }
+    }
+}
+
+/// Whether fencing would let a partition without quorum start anything.
+fn would_gain_without_quorum(configuration: &Configuration, holds: &Holds) -> bool {
+    let on_lease: BTreeSet<&str> = Takeover::new(configuration).on_leased_storage();
+    configuration.options.no_quorum_policy == NoQuorumPolicy::Ignore
+        && holds.held().iter().any(|(id, _)| !on_lease.contains(id.as_str()))
 }

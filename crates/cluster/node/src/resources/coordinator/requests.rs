@@ -1,18 +1,33 @@
-//! The coordinator's handling of requests from tools: status, cleanup, fencing and CIB changes.
+//! The coordinator's handling of requests from tools: status, cleanup, fencing, attributes and CIB changes.
 
-use cluster_cib::{EditError, Element, NewFindings, NotXml, UnpackedCib, unpack};
-use cluster_resources::admin::{Adjustment, Reply, Request, Status};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_cib::{EditError, Element, NewFindings, NotXml, Reading};
+use cluster_controller::MemberReport;
+use cluster_manager_api::{Adjustment, Level, Reply, Report, Request, Status};
+use cluster_model::Configuration;
 use jiff::Zoned;
 
-use super::{PendingChange, Term, version};
+use super::{Requester, Term};
 use crate::node::{AbsenceState, Devices, FencingError, Node};
+use crate::resources::cib::{Cib, version};
 use crate::resources::message::CoordinatorMessage;
 
-/// Why a change of the CIB was refused.
 #[derive(Debug, thiserror::Error)]
-enum ChangeError {
+enum Refusal {
     #[error("the cluster is still forming: try again")]
     Forming,
+    #[error("`{0}` is not a cluster member")]
+    NotMember(String),
+    #[error("`{0}` runs Lockstep 0.1.0, which cannot do this: upgrade it first")]
+    FirstRelease(String),
+    #[error("there is no resource `{0}`")]
+    UnknownResource(String),
+    #[error("`{0}`: {why}", why = FencingError::NoDevice)]
+    NoDevice(String),
+    #[error("a promotion score must be set on its own node")]
+    ForeignScore,
     #[error("cannot change the configuration: no quorum, or a lost node is not fenced yet; see `crm status`")]
     NoQuorum,
     #[error("the configuration was changed concurrently: review it and try again")]
@@ -31,126 +46,200 @@ enum ChangeError {
     Findings(#[from] NewFindings),
 }
 
+/// When a request is answered.
+enum Answer {
+    Now(Reply),
+    /// When all members have stored the CIB.
+    AfterCib,
+    /// When this member's report has this number.
+    AfterReport(String, u64),
+}
+
 impl Term<'_> {
-    /// None if there is an answer later.
-    pub(super) fn handle_request(
-        &mut self,
-        member: &str,
-        request_id: u64,
-        request: Request,
-    ) -> Option<Reply> {
-        match request {
-            Request::Status => Some(Reply::Status(self.status())),
-            Request::Score { .. } => {
-                Some(Reply::Refused("a promotion score must be set on its own node".to_owned()))
+    pub(super) fn handle_request(&mut self, requester: Requester, request: Request) {
+        match self.answer(&requester.member, request) {
+            Ok(Answer::Now(reply)) => self.reply(requester, reply),
+            Ok(Answer::AfterCib) => self.awaiting_cib.push(requester),
+            Ok(Answer::AfterReport(member, number)) => {
+                self.followers.entry(member).or_default().awaiting_report.insert(number, requester);
             }
-            Request::CleanUp { resource, node } => {
-                if let Some(node) = node.as_ref().filter(|node| !self.followers.contains_key(*node)) {
-                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
-                }
-                let unpacked = self.cib.as_ref().map(unpack);
-                let knows = |name: &String| {
-                    unpacked
-                        .as_ref()
-                        .is_none_or(|unpacked| !unpacked.configuration.primitives_of(name).is_empty())
-                };
-                if let Some(name) = resource.as_ref().filter(|name| !knows(name)) {
-                    return Some(Reply::Refused(format!("there is no resource `{name}`")));
-                }
-                let wanted = |name: &String| node.as_ref().is_none_or(|node| node == name);
-                for (_, follower) in self.followers.iter_mut().filter(|(name, _)| wanted(name)) {
-                    follower.commands_sent += 1;
-                    follower.send(&CoordinatorMessage::CleanUp(resource.clone()));
-                }
-                Some(Reply::Done)
-            }
-            Request::Fence { node } => {
-                if !self.followers.contains_key(&node) {
-                    return Some(Reply::Refused(format!("`{node}` is not a cluster member")));
-                }
-                if !self.coordinator.node.can_fence(&node) {
-                    return Some(Reply::Refused(format!("`{node}`: {}", FencingError::NoDevice)));
-                }
-                self.fence(&node);
-                Some(Reply::Done)
-            }
-            Request::Adjust(adjustment) => match self.adjusted(&adjustment) {
-                Ok(configure) => self.handle_request(member, request_id, configure),
-                Err(why) => Some(Reply::Refused(why.to_string())),
-            },
-            Request::Configure { epoch, cib } => match self.configure(member, epoch, &cib) {
-                Ok(cib) => {
-                    self.waiting.push(PendingChange { member: member.to_owned(), request_id, cib });
-                    None
-                }
-                Err(why) => Some(Reply::Refused(why.to_string())),
-            },
+            Err(why) => self.reply(requester, Reply::Refused(why.to_string())),
         }
     }
 
-    /// The request that replaces the CIB by an adjusted copy.
-    fn adjusted(&self, adjustment: &Adjustment) -> Result<Request, ChangeError> {
-        let mut cib = self.cib.clone().ok_or(ChangeError::Forming)?;
-        cluster_cib::adjust(&mut cib, adjustment, &self.status().nodes)?;
-        let [_, epoch, _] = version(&cib);
-        Ok(Request::Configure { epoch, cib: cib.to_string() })
+    fn answer(&mut self, member: &str, request: Request) -> Result<Answer, Refusal> {
+        match request {
+            Request::Status => Ok(Answer::Now(Reply::Status(Box::new(self.status())))),
+            Request::Score { .. } => Err(Refusal::ForeignScore),
+            Request::CleanUp { resource, node } => self.clean_up(resource, node),
+            Request::Fence { node } => {
+                self.require_member(&node)?;
+                if !self.coordinator.node.can_fence(&node) {
+                    return Err(Refusal::NoDevice(node));
+                }
+                self.fence(&node, self.cib()?.configuration().options.fence_action, Duration::ZERO);
+                Ok(Answer::Now(Reply::Done))
+            }
+            Request::SetAttribute { node, update } => {
+                self.forward(node, |number| CoordinatorMessage::SetAttribute { number, update })
+            }
+            Request::Fail { resource, node } => {
+                self.forward(node, |number| CoordinatorMessage::Fail { number, resource })
+            }
+            Request::Adjust(adjustment) => self.adjust(member, &adjustment),
+            Request::Configure { epoch, cib } => self.configure(member, epoch, Element::parse(&cib)?),
+        }
     }
 
-    fn configure(&mut self, member: &str, epoch: u64, text: &str) -> Result<String, ChangeError> {
-        let Some(current) = &self.cib else {
-            return Err(ChangeError::Forming);
+    fn cib(&self) -> Result<&Cib, Refusal> {
+        self.cib.as_ref().ok_or(Refusal::Forming)
+    }
+
+    fn require_member(&self, node: &str) -> Result<(), Refusal> {
+        self.followers.contains_key(node).then_some(()).ok_or_else(|| Refusal::NotMember(node.to_owned()))
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (&String, &MemberReport)> {
+        self.followers.keys().filter_map(|name| Some((name, self.controller.latest(name)?)))
+    }
+
+    fn forward(
+        &mut self,
+        node: String,
+        message: impl FnOnce(u64) -> CoordinatorMessage,
+    ) -> Result<Answer, Refusal> {
+        self.require_member(&node)?;
+        self.controller.latest(&node).ok_or(Refusal::Forming)?;
+        if !self.is_capable(&node) {
+            return Err(Refusal::FirstRelease(node));
+        }
+        let number: u64 = self.controller.count_message(&node).ok_or(Refusal::Forming)?;
+        self.send(&node, &message(number));
+        Ok(Answer::AfterReport(node, number))
+    }
+
+    fn clean_up(&mut self, resource: Option<String>, node: Option<String>) -> Result<Answer, Refusal> {
+        node.iter().try_for_each(|node| self.require_member(node))?;
+        let is_unknown = |name: &&String| {
+            self.cib.as_ref().is_some_and(|cib| cib.configuration().primitives_of(name).is_empty())
+                && self.reports().all(|(_, latest)| !latest.report.contains_key(*name))
         };
+        if let Some(name) = resource.as_ref().filter(is_unknown) {
+            return Err(Refusal::UnknownResource(name.clone()));
+        }
+        let is_meant = |name: &String| node.as_ref().is_none_or(|node| node == name);
+        for (name, follower) in self.followers.iter_mut().filter(|(name, _)| is_meant(name)) {
+            self.controller.count_message(name);
+            follower.send(&CoordinatorMessage::CleanUp(resource.clone()));
+        }
+        Ok(Answer::Now(Reply::Done))
+    }
+
+    fn adjust(&mut self, member: &str, adjustment: &Adjustment) -> Result<Answer, Refusal> {
+        let mut cib: Element = self.cib()?.element().clone();
+        cluster_cib::adjust(&mut cib, adjustment, &self.node_names())?;
+        let [_, epoch, _] = version(&cib);
+        self.configure(member, epoch, cib)
+    }
+
+    fn configure(&mut self, member: &str, epoch: u64, mut cib: Element) -> Result<Answer, Refusal> {
+        let current: &Element = self.cib()?.element();
         // Where the write lease waits for fencing, the fence devices must remain repairable.
         let is_repair: bool = self.awaits_fencing()
             && self.membership.absence_states.values().any(|absence| *absence == AbsenceState::Lost);
         if !self.membership.has_write_lease && !is_repair {
-            return Err(ChangeError::NoQuorum);
+            return Err(Refusal::NoQuorum);
         }
-        let [_, is, _] = version(current);
-        if is != epoch {
-            return Err(ChangeError::Outdated);
+        let [admin_epoch, current_epoch, _] = version(current);
+        if current_epoch != epoch {
+            return Err(Refusal::Outdated);
         }
-        let mut cib = Element::parse(text)?;
         cluster_cib::repair(&mut cib);
+        self.add_members(&mut cib);
         cluster_cib::validate_change(current, &cib)?;
         if self.risks_data(&cib) && !self.risks_data(current) {
-            return Err(ChangeError::RisksData);
+            return Err(Refusal::RisksData);
         }
-        cib.set("epoch", (is + 1).to_string());
+        // With a lower version, an absent node's copy would win when that node returns.
+        cib.set("admin_epoch", admin_epoch.max(version(&cib)[0]).to_string());
+        cib.set("epoch", epoch.saturating_add(1).to_string());
         cib.set("num_updates", "0");
         // Pacemaker's bookkeeping attributes, which tools display.
         cib.set("cib-last-written", Zoned::now().strftime("%a %b %e %T %Y").to_string());
         for (name, value) in [("update-origin", member), ("update-client", "crm"), ("update-user", "root")] {
             cib.set(name, value);
         }
-        let text = cib.to_string();
-        self.cib = Some(cib);
-        Ok(text)
+        self.adopt(cib);
+        Ok(Answer::AfterCib)
     }
 
-    /// Several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
+    /// Whether several nodes write to the same data, one of them cannot be fenced, and that has not been accepted.
     fn risks_data(&self, cib: &Element) -> bool {
-        let unpacked: UnpackedCib = unpack(cib);
-        let devices: Devices = Devices::of(&cluster_cib::read(cib, &Zoned::now()).configuration);
+        let reading: Reading = cluster_cib::read(cib, &Zoned::now());
+        let devices: Devices = Devices::of(&reading.configuration);
         let node: &Node = &self.coordinator.node;
-        let can_fence = node.names().all(|(_, name)| node.has_methods(name) || devices.can_fence(name));
-        unpacked.needs_fencing && !can_fence && !unpacked.accepts_data_loss
+        let can_fence: bool = node.names().all(|(_, name)| node.has_methods(name) || devices.can_fence(name));
+        reading.needs_fencing && !can_fence && !reading.accepts_data_loss
+    }
+
+    fn node_names(&self) -> Vec<String> {
+        self.coordinator.node.names().map(|(_, name)| name.to_owned()).collect()
     }
 
     fn status(&self) -> Status {
-        let reports = self
-            .followers
-            .iter()
-            .filter_map(|(name, follower)| Some((name.clone(), follower.report.clone()?)));
+        let is_forming: bool = self.cib.is_none()
+            || !self.awaiting_cib.is_empty()
+            || self.reports().count() < self.followers.len();
+        let attributes =
+            self.reports().filter_map(|(name, latest)| Some((name.clone(), latest.attributes.clone()?)));
         Status {
-            cib: self.cib.as_ref().map(Element::to_string).unwrap_or_default(),
+            cib: self.cib.as_ref().map(|cib| cib.text().to_owned()).unwrap_or_default(),
             coordinator: Some(self.coordinator.node.own_name().to_owned()),
             has_quorum: self.membership.has_write_lease,
-            reports: reports.collect(),
-            nodes: self.coordinator.node.names().map(|(_, name)| name.to_owned()).collect(),
-            unclean: self.unclean(),
+            reports: self.reports().map(|(name, latest)| (name.clone(), latest.report.clone())).collect(),
+            nodes: self.node_names(),
+            // The member that is asked adds what it last saw on these nodes.
+            unclean: self
+                .verdict
+                .holds()
+                .unclean()
+                .iter()
+                .map(|name| (name.clone(), Report::new()))
+                .collect(),
             awaiting_fencing: self.verdict.holds().resources(),
+            attributes: attributes.collect(),
+            leaving: self
+                .reports()
+                .filter(|(_, latest)| latest.is_leaving)
+                .map(|(name, _)| name.clone())
+                .collect(),
+            is_in_transition: is_forming
+                || (self.is_acting || self.membership.has_write_lease) && self.controller.is_in_transition(),
+            obstacles: self.cib.as_ref().map(|cib| self.obstacles(cib.configuration())).unwrap_or_default(),
             has_lock_manager: None,
         }
+    }
+
+    /// The scheduler's reasons, and those that only the coordinator knows.
+    fn obstacles(&self, configuration: &Configuration) -> BTreeMap<String, String> {
+        let unclean: Vec<&str> = self.verdict.holds().unclean().iter().map(String::as_str).collect();
+        let waiting: String = match (self.membership.has_write_lease || self.awaits_fencing(), &*unclean) {
+            (false, _) => "this partition has no quorum".to_owned(),
+            (true, []) => "it waits for a lost node's resources to be stopped".to_owned(),
+            (true, nodes) => format!("it waits for the fencing of {}", nodes.join(", ")),
+        };
+        if !self.is_acting && !self.membership.has_write_lease {
+            let is_inactive = |id: &str| {
+                self.reports()
+                    .all(|(_, own)| own.report.get(id).is_none_or(|own| own.level == Level::Stopped))
+            };
+            let inactive = configuration.primitives().filter(|primitive| is_inactive(&primitive.id));
+            return inactive.map(|primitive| (primitive.id.clone(), waiting.clone())).collect();
+        }
+        let mut obstacles: BTreeMap<String, String> = self.controller.obstacles().clone();
+        for id in self.controller.blocked_by_holds() {
+            obstacles.entry(id).or_insert_with(|| waiting.clone());
+        }
+        obstacles
     }
 }

@@ -1,20 +1,23 @@
 //! Leaving the cluster in order: resources move away, GFS2 is unmounted, and only then the others are told.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster_api::dlm::admin::{Reply, Request};
-use cluster_resources::{Condition, Operation, Primitive, Role};
+use cluster_controller::Extent;
+use cluster_manager_api::{Condition, Level, Report};
+use cluster_model::{Call, Definition};
 use control::readiness;
 
 use super::unmounting::Dependents;
-use super::{Executor, State};
+use super::{ResourceService, State};
 
 /// What the coordinator has not begun to stop by then, this node stops by itself.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Beyond two tokens without a permit: nothing will be moved or unmounted in order any more.
+/// After two tokens and this long without a write lease, nothing will be moved or unmounted in order any more.
 const LEASE_GRACE: Duration = Duration::from_secs(10);
 
 /// An ordinary unmount takes less than this, and is not reported.
@@ -26,7 +29,7 @@ const POLL: Duration = Duration::from_millis(100);
 const STORAGE_AGENTS: &[&str] =
     &["LVM", "LVM-activate", "Raid1", "clvm", "crypt", "drbd", "iscsi", "lvmlockd", "mdraid"];
 
-/// What has to be gone.
+/// The users of the lock manager that have to be gone.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Users {
     /// The GFS2 mounts that no agent will unmount.
@@ -35,13 +38,13 @@ enum Users {
     All,
 }
 
-impl Executor {
+impl ResourceService {
     /// Has everything moved away, or stopped, before the node leaves. Unmanaged resources keep running, and in
     /// maintenance that is all of them: the next daemon, or another cluster manager, finds them.
     pub fn leave(self: &Arc<Self>) {
         self.state().is_stopping = true;
         loop {
-            let is_detaching: bool = self.state().configuration.is_in_maintenance;
+            let is_detaching: bool = self.state().cib.configuration().options.is_in_maintenance;
             if !is_detaching {
                 self.evacuate();
             }
@@ -52,7 +55,7 @@ impl Executor {
                 return self.node.suppress_leave();
             }
             // Maintenance may have ended while a mount was busy, and another mount may have been made since.
-            let is_done: bool = !is_detaching || self.state().configuration.is_in_maintenance;
+            let is_done: bool = !is_detaching || self.state().cib.configuration().options.is_in_maintenance;
             if is_done && matches!(self.dlm.handle_request(Request::Stop), Reply::Done) {
                 return;
             }
@@ -66,7 +69,7 @@ impl Executor {
         state.queue_report();
         self.changed.notify_all();
         // Each operation has a timeout of its own.
-        while state.report.values().any(|instance| instance.running.is_some())
+        while state.executor.report().values().any(|instance| instance.running.is_some())
             || began.elapsed() < LEAVE_TIMEOUT
                 && self.had_recent_lease(&mut last_lease)
                 && state.awaits_commands()
@@ -75,7 +78,7 @@ impl Executor {
         }
         drop(state);
         self.release(Users::UnmanagedMounts);
-        self.halt("the node is leaving", &|_| true, &|_| false);
+        self.halt("the node is leaving", &|_| true, Extent::Stop, BTreeSet::new());
         if self.is_halting() {
             tracing::error!(
                 "stopping with a resource that failed to stop; the other nodes will treat this node as failed. Stop the resource by hand, or reboot"
@@ -85,18 +88,21 @@ impl Executor {
     }
 
     /// While the daemon stops, the lock manager and storage wait for GFS2: a failed stop would get the node fenced.
-    pub(super) fn release_before(&self, primitive: &Primitive, operation: Operation) {
-        if !matches!(operation, Operation::Stop | Operation::Demote) || !self.state().is_stopping {
+    pub(super) fn release_before(&self, call: &Call) {
+        if call.agent.class != "ocf"
+            || !["stop", "demote"].contains(&call.action.as_str())
+            || !self.state().is_stopping
+        {
             return;
         }
-        if primitive.is_lock_manager() {
+        if call.agent.name == "controld" {
             self.release(Users::All);
-        } else if primitive.class == "ocf" && STORAGE_AGENTS.contains(&primitive.agent.as_str()) {
+        } else if STORAGE_AGENTS.contains(&call.agent.name.as_str()) {
             self.release(Users::UnmanagedMounts);
         }
     }
 
-    /// Unmounts, and waits for as long as a mount is busy. False if the node has lost its permit instead.
+    /// Unmounts, and waits for as long as a mount is busy. False if the node has lost its write lease instead.
     fn release(&self, users: Users) -> bool {
         let (began, mut last_lease): (Instant, Instant) = (Instant::now(), Instant::now());
         loop {
@@ -138,7 +144,7 @@ impl Executor {
         }
     }
 
-    /// Whether the node has had a permit lately. `latest` is when it was last seen to have one.
+    /// Whether the node has had a write lease lately. `latest` is when it was last seen to have one.
     fn had_recent_lease(&self, latest: &mut Instant) -> bool {
         if self.node.membership().has_write_lease {
             *latest = Instant::now();
@@ -150,25 +156,28 @@ impl Executor {
 impl State {
     /// Whether the coordinator has yet to stop something here.
     fn awaits_commands(&self) -> bool {
-        let mut running = self.report.iter().filter(|(_, instance)| instance.role > Role::Stopped);
+        let report: Report = self.executor.report();
+        let mut active = report.iter().filter(|(_, instance)| instance.level > Level::Stopped);
         self.session.is_some()
-            && running.any(|(id, instance)| {
-                instance.condition == Condition::Good
-                    && self.configuration.is_managed(id, self.node.own_name())
-            })
+            && active
+                .any(|(id, instance)| instance.condition == Condition::Good && self.executor.is_managed(id))
     }
 
     /// The mount points that an agent is going to unmount.
     fn managed_directories(&self) -> Vec<String> {
+        let report: Report = self.executor.report();
         let will_stop = |id: &str| {
-            let is_up = self.report.get(id).is_none_or(|instance| {
-                instance.at_most() > Role::Stopped && instance.condition != Condition::Stuck
+            let is_up: bool = report.get(id).is_none_or(|instance| {
+                instance.at_most() > Level::Stopped && instance.condition != Condition::Stuck
             });
-            is_up && self.configuration.is_managed(id, self.node.own_name())
+            is_up && self.executor.is_managed(id)
         };
-        let primitives = self.configuration.primitives.iter();
-        let mounts =
-            primitives.filter(|primitive| primitive.agent == "Filesystem" && will_stop(&primitive.id));
-        mounts.filter_map(|primitive| primitive.parameters.get("directory").cloned()).collect()
+        let mounts = self
+            .cib
+            .configuration()
+            .primitives()
+            .filter(|own| own.agent.name == "Filesystem" && will_stop(&own.id));
+        let definitions = mounts.filter_map(|own| self.executor.definition(&own.id));
+        definitions.filter_map(|own: Definition| own.parameters().remove("directory")).collect()
     }
 }

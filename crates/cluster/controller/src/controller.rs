@@ -1,0 +1,334 @@
+//! Runs the scheduler on the members' reports, and executes its transitions.
+//!
+//! Anything unforeseen aborts the transition, and a new one is computed at once. Where Pacemaker would first wait
+//! for all actions in progress, only the resources that are related to such an action wait here. One slow agent
+//! therefore does not delay the recovery of another service.
+
+mod gate;
+mod member;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_manager_api::{Level, Report, absent_status, as_scheduled};
+use cluster_model::{Configuration, Node, NodeStatus, Status, components, exit_code};
+use cluster_scheduler::{ActionKind, AgentAction, FenceAction, Transition, schedule};
+use units::Instant;
+
+use crate::task::Task;
+use crate::{Time, primitive_id};
+use gate::{Components, Gate};
+pub use member::MemberReport;
+use member::{Issued, Member, News};
+use progress::Progress;
+
+/// The pause before an action is tried again whose failure has changed nothing.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// What the controller's caller must do.
+#[derive(Clone, Debug)]
+pub enum Order {
+    /// Send a task to a member.
+    Task { node: String, number: u64, task: Task },
+    /// Send a member of release 0.1.0 the closest message that it knows, if there is one. A cleanup must be sent.
+    Unconfirmed { node: String, task: Task },
+    /// Fence a member. It then leaves the view, which ends this controller; otherwise call
+    /// [`Controller::fencing_failed`].
+    Fence(FenceAction),
+    /// Log a problem that the scheduler has worked around.
+    Warn(String),
+}
+
+/// The controller of one membership view.
+pub struct Controller {
+    coordinator: String,
+    configuration: Arc<Configuration>,
+    components: Components,
+    members: BTreeMap<String, Member>,
+    /// Members that the scheduler must take for offline.
+    excluded: BTreeSet<String>,
+    has_quorum: bool,
+    /// Primitives, and the level that each must not enter.
+    held: BTreeSet<(String, Level)>,
+    current: Option<Progress>,
+    /// Aborted transitions that may still have notifications to send.
+    aborted: Vec<Progress>,
+    transitions: u64,
+    /// The components that were busy when the current transition was computed. It does not apply to them.
+    frozen: HashSet<usize>,
+    is_outdated: bool,
+    /// When the scheduler runs again although nothing has changed.
+    recheck: Option<Instant>,
+    /// The members that are being fenced.
+    fencing: BTreeSet<String>,
+    obstacles: BTreeMap<String, String>,
+    warnings: Vec<String>,
+}
+
+impl Controller {
+    pub fn new(coordinator: &str, members: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            coordinator: coordinator.to_owned(),
+            configuration: Arc::default(),
+            components: Components::default(),
+            members: members.into_iter().map(|name| (name, Member::default())).collect(),
+            excluded: BTreeSet::new(),
+            has_quorum: true,
+            held: BTreeSet::new(),
+            current: None,
+            aborted: Vec::new(),
+            transitions: 0,
+            frozen: HashSet::new(),
+            is_outdated: true,
+            recheck: None,
+            fencing: BTreeSet::new(),
+            obstacles: BTreeMap::new(),
+            warnings: Vec::new(),
+        }
+    }
+
+    pub fn configure(&mut self, configuration: Arc<Configuration>) {
+        self.components = Components::new(components(&configuration));
+        self.configuration = configuration;
+        self.abort();
+    }
+
+    /// Says what the membership allows: which members to leave out, and which starts and promotions must wait.
+    pub fn restrict(
+        &mut self,
+        has_quorum: bool,
+        excluded: BTreeSet<String>,
+        held: BTreeSet<(String, Level)>,
+    ) {
+        if (self.has_quorum, &self.excluded, &self.held) != (has_quorum, &excluded, &held) {
+            (self.has_quorum, self.excluded, self.held) = (has_quorum, excluded, held);
+            self.abort();
+        }
+    }
+
+    /// Forgets a member's report and tasks, because its connection was lost or replaced.
+    pub fn reset_member(&mut self, node: &str) {
+        if let Some(member) = self.members.get_mut(node) {
+            *member = Member::default();
+            self.abort();
+        }
+    }
+
+    pub fn receive(&mut self, node: &str, report: MemberReport, now: Time) {
+        let Some(member) = self.members.get_mut(node) else { return };
+        let News { succeeded, is_surprising, is_futile } = member.receive(report);
+        for (number, index) in succeeded {
+            let transition =
+                self.current.iter_mut().chain(&mut self.aborted).find(|own| own.number() == number);
+            transition.into_iter().for_each(|transition| transition.succeed(index));
+        }
+        if is_futile {
+            // What depends on the failed action stays blocked until then.
+            self.recheck_by(now.monotonic + RETRY_DELAY);
+        } else if is_surprising {
+            self.abort();
+        }
+    }
+
+    /// Counts a message other than a task that changes a member's state, and returns its number. Nothing is
+    /// decided until the member's report reflects it.
+    pub fn count_message(&mut self, node: &str) -> Option<u64> {
+        self.abort();
+        self.members.get_mut(node).map(Member::next_number)
+    }
+
+    pub fn fencing_failed(&mut self, node: &str, now: Time) {
+        self.fencing.remove(node);
+        self.recheck_by(now.monotonic + RETRY_DELAY);
+    }
+
+    fn recheck_by(&mut self, latest: Instant) {
+        self.recheck = Some(self.recheck.map_or(latest, |earlier| earlier.min(latest)));
+    }
+
+    fn abort(&mut self) {
+        self.is_outdated = true;
+        if let Some(mut transition) = self.current.take() {
+            transition.abort();
+            self.aborted.push(transition);
+        }
+    }
+
+    /// When [`Self::poll`] next has work, if nothing else happens.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.recheck
+    }
+
+    /// Schedules if necessary, and returns what may begin now. Call it only while this view may act.
+    pub fn poll(&mut self, now: Time) -> Vec<Order> {
+        if self.members.values().any(|member| member.latest().is_none()) {
+            return Vec::new();
+        }
+        let mut orders: Vec<Order> = Vec::new();
+        for mut transition in std::mem::take(&mut self.aborted) {
+            self.issue(&mut transition, &HashSet::new(), &mut orders);
+            let mut issued = self.members.values().flat_map(Member::issued);
+            if issued.any(|issued| issued.action.0 == transition.number()) || !transition.ready().is_empty() {
+                self.aborted.push(transition);
+            }
+        }
+        let is_due: bool = self.recheck.take_if(|recheck| *recheck <= now.monotonic).is_some();
+        if is_due || !self.frozen.is_subset(&self.busy_components()) {
+            self.abort();
+        }
+        if self.is_outdated && self.members.values().all(Member::is_current) {
+            self.schedule(now, &mut orders);
+        }
+        if let Some(mut transition) = self.current.take() {
+            self.issue(&mut transition, &self.frozen.clone(), &mut orders);
+            self.current = Some(transition);
+        }
+        orders
+    }
+
+    fn busy_components(&self) -> HashSet<usize> {
+        let included = self.members.iter().filter(|(name, _)| !self.excluded.contains(*name));
+        included.flat_map(|(_, member)| member.busy_resources()).map(|id| self.components.of(id)).collect()
+    }
+
+    fn schedule(&mut self, now: Time, orders: &mut Vec<Order>) {
+        let mut configuration: Configuration = as_scheduled(&self.configuration);
+        if self.members.values().any(Member::is_of_first_release) {
+            let primitives =
+                configuration.resources.iter_mut().flat_map(|resource| resource.primitives_mut());
+            primitives.for_each(|primitive| primitive.options.allows_migration = false);
+        }
+        let Transition { actions, placements, recheck_s, warnings, .. } =
+            schedule(&configuration, &self.status(&configuration), now.unix_s);
+        let new = warnings.iter().filter(|warning| !self.warnings.contains(warning));
+        orders.extend(new.cloned().map(Order::Warn));
+        self.warnings = warnings;
+        self.obstacles =
+            placements.into_iter().rev().filter_map(|own| Some((own.name, own.obstacle?))).collect();
+        self.fencing.retain(|node| {
+            actions
+                .iter()
+                .any(|action| matches!(&action.kind, ActionKind::Fence(fence) if fence.node == *node))
+        });
+        let timer = recheck_s
+            .map(|at_s| Duration::from_secs(at_s.saturating_sub(now.unix_s).clamp(1, 86_400) as u64));
+        let interval = Some(configuration.options.recheck_interval).filter(|interval| !interval.is_zero());
+        self.recheck = timer.into_iter().chain(interval).min().map(|delay| now.monotonic + delay);
+        self.transitions += 1;
+        self.current = Some(Progress::new(self.transitions, actions));
+        (self.frozen, self.is_outdated) = (self.busy_components(), false);
+    }
+
+    /// Absent nodes appear as cleanly down. What may still run on them is in `held`.
+    fn status(&self, configuration: &Configuration) -> Status {
+        let node_status = |node: &Node| -> NodeStatus {
+            let member = self.members.get(&node.name).filter(|_| !self.excluded.contains(&node.name));
+            member
+                .and_then(|member| member.status(configuration, node))
+                .unwrap_or_else(|| absent_status(node))
+        };
+        Status {
+            has_quorum: self.has_quorum,
+            dc_id: configuration.node(&self.coordinator).map(|node| node.id.clone()),
+            has_lost_quorum: false,
+            nodes: configuration.nodes.iter().map(node_status).collect(),
+        }
+    }
+
+    /// Issues the ready actions of a transition, except those in the `frozen` components.
+    fn issue(&mut self, transition: &mut Progress, frozen: &HashSet<usize>, orders: &mut Vec<Order>) {
+        let mut gate: Gate<'_> = Gate::new(&self.configuration.options, &self.components, &self.held);
+        for (node, member) in &self.members {
+            member.issued().for_each(|issued| gate.count(node, &issued.task));
+        }
+        let mut is_progressing: bool = true;
+        while std::mem::take(&mut is_progressing) {
+            let mut ready: Vec<usize> = transition.ready();
+            ready.sort_by_key(
+                |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if own.action == "monitor"),
+            );
+            for index in ready {
+                let Some((node, task, expected_code)) = as_task(transition.kind(index)) else {
+                    if let ActionKind::Fence(fence) = transition.kind(index) {
+                        orders.extend(
+                            self.fencing.insert(fence.node.clone()).then(|| Order::Fence(fence.clone())),
+                        );
+                    }
+                    transition.take(index);
+                    continue;
+                };
+                let is_frozen: bool =
+                    task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
+                let Some(member) =
+                    self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
+                else {
+                    continue;
+                };
+                transition.take(index);
+                if !member.confirms(&task) {
+                    member.count_unconfirmed(&task);
+                    orders.push(Order::Unconfirmed { node, task });
+                    transition.succeed(index);
+                    is_progressing = true;
+                    continue;
+                }
+                gate.count(&node, &task);
+                let action: (u64, usize) = (transition.number(), index);
+                let number: u64 = member.issue(Issued { task: task.clone(), expected_code, action });
+                orders.push(Order::Task { node, number, task });
+            }
+        }
+    }
+
+    /// Whether more will happen without a new event.
+    pub fn is_in_transition(&self) -> bool {
+        self.is_outdated || self.members.values().any(Member::is_busy)
+    }
+
+    /// Why primitives do not run or are not promoted, by their ids.
+    pub fn obstacles(&self) -> &BTreeMap<String, String> {
+        &self.obstacles
+    }
+
+    /// The primitives whose start or promotion is held, or follows one that is.
+    pub fn blocked_by_holds(&self) -> BTreeSet<String> {
+        let is_held = |action: &AgentAction| gate::is_held(&self.held, &action.resource, &action.action);
+        let blocked =
+            self.current.iter().filter(|_| !self.held.is_empty()).flat_map(|own| own.downstream(is_held));
+        let raising = blocked.filter(|action| gate::entered_level(&action.action).is_some());
+        raising.map(|action| primitive_id(&action.resource).to_owned()).collect()
+    }
+
+    pub fn latest(&self, node: &str) -> Option<&MemberReport> {
+        self.members.get(node)?.latest()
+    }
+
+    /// A member's report, with the tasks that are on their way to it.
+    pub fn outlook(&self, node: &str) -> Option<Report> {
+        self.members.get(node)?.outlook()
+    }
+}
+
+/// An action's node, its task and the expected exit code. `None` if no executor carries it out.
+fn as_task(kind: &ActionKind) -> Option<(String, Task, i32)> {
+    let (node, task): (&String, Task) = match kind {
+        ActionKind::Agent(AgentAction { resource, node, action, expected_code, meta, .. }) => {
+            let task: Task =
+                Task::Run { resource: resource.clone(), action: action.clone(), meta: meta.clone() };
+            return Some((node.clone(), task, *expected_code));
+        }
+        ActionKind::ClearFailures { resource, node } => {
+            (node, Task::ClearFailures { resource: resource.clone() })
+        }
+        ActionKind::DeleteHistory { resource, node } => {
+            (node, Task::DeleteHistory { resource: resource.clone() })
+        }
+        ActionKind::Fence(FenceAction { node, action: "on", attributes, .. }) => {
+            (node, Task::Unfence { attributes: attributes.clone() })
+        }
+        _ => return None,
+    };
+    Some((node.clone(), task, exit_code::SUCCESS))
+}

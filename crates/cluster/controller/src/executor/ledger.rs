@@ -1,0 +1,271 @@
+//! What a node knows of one resource: its operation history, and the summary that follows from it.
+
+use std::time::Duration;
+
+use cluster_manager_api::{Condition, History, Instance, Level, OpResult, Verb, fingerprint};
+use cluster_model::exit_code::{
+    ARGS, CONFIGURED, DEGRADED, DEGRADED_PROMOTED, FAILED_PROMOTED, INSTALLED, NOT_RUNNING, PERM,
+    RUNNING_PROMOTED, SUCCESS,
+};
+use cluster_model::{Call, Definition, ExecutionStatus, OnFail, OperationRecord, Outcome, Score, digest};
+
+/// A finished call.
+pub(super) struct Entry<'a> {
+    pub call: &'a Call,
+    /// The definition that the call was made from.
+    pub definition: &'a Definition,
+    pub outcome: &'a Outcome,
+    pub call_id: i64,
+    pub began_s: i64,
+    pub took: Duration,
+    /// `start-failure-is-fatal`.
+    pub is_start_failure_fatal: bool,
+}
+
+pub(super) struct Ledger {
+    /// Its `history`, `running` and `promotion_score` are not kept up to date.
+    summary: Instance,
+    /// The definition that the resource was started or found with. Its stop uses the same parameters.
+    started: Option<Definition>,
+    /// The last probe, start, stop or migration.
+    activation: Option<OperationRecord>,
+    /// The last promotion or demotion since then.
+    role_change: Option<OperationRecord>,
+    failure: Option<OperationRecord>,
+    /// The last changed result of each recurring operation.
+    recurring: Vec<OperationRecord>,
+}
+
+impl Ledger {
+    pub fn new() -> Self {
+        let summary: Instance = Instance::unknown();
+        Self {
+            summary,
+            started: None,
+            activation: None,
+            role_change: None,
+            failure: None,
+            recurring: Vec::new(),
+        }
+    }
+
+    pub fn summary(&self) -> &Instance {
+        &self.summary
+    }
+
+    pub fn started(&self) -> Option<&Definition> {
+        self.started.as_ref()
+    }
+
+    /// The summary with the history, unless that adds nothing.
+    pub fn instance(&self) -> Instance {
+        let records =
+            self.activation.iter().chain(&self.role_change).chain(&self.failure).chain(&self.recurring);
+        let operations: Vec<OperationRecord> = records.cloned().collect();
+        let is_trivial = |record: &OperationRecord| is_probe(record) && record.exit_code == NOT_RUNNING;
+        let definition: Option<&Definition> =
+            self.started.as_ref().filter(|_| !operations.iter().all(is_trivial));
+        let history =
+            definition.map(|started| History { agent: started.primitive().agent.clone(), operations });
+        Instance { history, ..self.summary.clone() }
+    }
+
+    /// Whether a migration has handed the resource to another node, and only its stop is left to do.
+    pub fn has_migrated(&self) -> bool {
+        self.activation.as_ref().is_some_and(|record| record.action == "migrate_to")
+    }
+
+    pub fn has_failed_monitor(&self) -> bool {
+        self.recurring.iter().any(has_failed)
+    }
+
+    /// Forgets the history. The level stays as a hint for a node that must stop everything.
+    pub fn reset(&mut self) {
+        let summary: Instance = Instance { level: self.summary.level, ..Instance::unknown() };
+        *self = Self { summary, started: self.started.take(), ..Self::new() };
+    }
+
+    /// Forgets the history of a resource that cannot be probed any more, and assumes that it is active.
+    pub fn assume_active(&mut self) {
+        self.reset();
+        self.summary.level = self.summary.level.max(Level::Started);
+        self.summary.condition = Condition::Good;
+    }
+
+    /// Forgets failures. A resource that has not recovered from its failure is probed again.
+    pub fn clear_failures(&mut self) {
+        let mut records = self.activation.iter().chain(&self.role_change).chain(&self.recurring);
+        if self.summary.condition != Condition::Good || records.any(has_failed) {
+            return self.reset();
+        }
+        (self.summary.failures, self.summary.failure, self.failure) = (0, None, None);
+    }
+
+    /// Drops the results of recurring operations that do not run any more.
+    pub fn retain_recurring(&mut self, is_running: impl Fn(&OperationRecord) -> bool) -> bool {
+        let before: usize = self.recurring.len();
+        self.recurring.retain(is_running);
+        self.recurring.len() != before
+    }
+
+    /// Takes in a call's result. Returns `None` if nothing has changed, else whether the call failed.
+    pub fn record(&mut self, entry: &Entry<'_>) -> Option<bool> {
+        let mut record: OperationRecord = self.new_record(entry);
+        let is_same = |earlier: &OperationRecord| {
+            (&earlier.action, earlier.interval_ms) == (&record.action, record.interval_ms)
+        };
+        let result = |record: &OperationRecord| (record.exit_code, record.execution);
+        if self.recurring.iter().any(|earlier| is_same(earlier) && result(earlier) == result(&record)) {
+            return None;
+        }
+        self.recurring.retain(|earlier| record.interval_ms > 0 && !is_same(earlier));
+        let has_failed: bool = has_failed(&record);
+        let operation = entry.definition.primitive().operation(&entry.call.action, entry.call.interval);
+        let is_ignored: bool = operation.is_some_and(|operation| operation.on_fail == Some(OnFail::Ignore));
+        self.summarize(&record, has_failed && (!is_ignored || is_probe(&record)));
+        if has_failed && !is_missing_here(&record) {
+            self.count_failure(entry, &record, is_ignored);
+        }
+        let is_reload: bool = record.action.starts_with("reload");
+        let is_activation: bool = is_probe(&record) || matches!(&*record.action, "start" | "migrate_from");
+        if is_activation || is_reload && !has_failed || self.started.is_none() {
+            self.summary.fingerprint = fingerprint(entry.definition.primitive());
+            self.started = Some(entry.definition.clone());
+        }
+        match record.action.as_str() {
+            _ if record.interval_ms > 0 => self.recurring.push(record),
+            "promote" | "demote" => {
+                // The scheduler compares a promotion's digests too, so they must be those of the start.
+                if let Some(activation) = &self.activation {
+                    (record.digest, record.restart) = (activation.digest.clone(), activation.restart.clone());
+                }
+                self.role_change = Some(record);
+            }
+            "asyncmon" => {}
+            _ if is_reload && has_failed => {}
+            _ if is_reload => {
+                let start: OperationRecord = self.new_record(&Entry { call: &start_call(entry), ..*entry });
+                for earlier in self.activation.iter_mut().chain(&mut self.role_change) {
+                    (earlier.digest, earlier.restart) = (start.digest.clone(), start.restart.clone());
+                }
+            }
+            _ => (self.activation, self.role_change) = (Some(record), None),
+        }
+        Some(has_failed)
+    }
+
+    fn new_record(&self, entry: &Entry<'_>) -> OperationRecord {
+        let Entry { call, outcome, .. } = entry;
+        let interval_ms: u64 = call.interval.as_millis() as u64;
+        let expected: i32 = match (call.action.as_str(), interval_ms, self.summary.level) {
+            ("monitor", 0, _) | ("monitor", _, Level::Stopped) => NOT_RUNNING,
+            ("monitor", _, Level::Promoted) => RUNNING_PROMOTED,
+            _ => SUCCESS,
+        };
+        // The scheduler checks whatever activated the resource against the parameters of its start.
+        let parameters = if interval_ms > 0 { call.parameters.clone() } else { start_call(entry).parameters };
+        let with_digest = |names: &Vec<String>| (names.clone(), digest::for_restart(&parameters, names));
+        let ends = call.meta.get("migrate_source").zip(call.meta.get("migrate_target"));
+        let mut record: OperationRecord = OperationRecord {
+            action: call.action.clone(),
+            interval_ms,
+            call_id: entry.call_id,
+            exit_code: outcome.exit_code,
+            expected_code: Some(expected),
+            execution: outcome.execution,
+            changed_s: Some(entry.began_s),
+            took_ms: entry.took.as_millis() as u64,
+            migration: ends.map(|(source, target)| (source.clone(), target.clone())),
+            digest: Some(digest::of_operation(&parameters, interval_ms, call.timeout.as_millis() as u64)),
+            restart: outcome.restart_parameters.as_ref().filter(|_| interval_ms == 0).map(with_digest),
+            ..OperationRecord::default()
+        };
+        if has_failed(&record) {
+            record.exit_reason.clone_from(&outcome.reason);
+        }
+        record
+    }
+
+    /// Updates the level and the condition.
+    fn summarize(&mut self, record: &OperationRecord, has_failed: bool) {
+        let (was, verb): (Level, Verb) = (self.summary.level, Verb::standing_for(&record.action));
+        let code: i32 = plain_code(record);
+        let is_refusal: bool = matches!(code, ARGS | PERM | INSTALLED | CONFIGURED);
+        let is_promoted: bool = matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED);
+        let (level, condition): (Level, Condition) = match (record.action.as_str(), has_failed) {
+            ("monitor", false) if is_probe(record) => {
+                let active: Level = if is_promoted { Level::Promoted } else { Level::Started };
+                (if code == NOT_RUNNING { Level::Stopped } else { active }, Condition::Good)
+            }
+            // Until its stop, the source of a migration counts as active.
+            ("migrate_to", false) => (was, Condition::Good),
+            (_, false) => (verb.leads_to().unwrap_or(was), Condition::Good),
+            ("stop", true) => (was, Condition::Stuck),
+            ("monitor" | "start", true) if is_refusal && was == Level::Stopped => (was, Condition::Absent),
+            ("promote", true) => (Level::Promoted, Condition::Failed),
+            (_, true) if is_promoted => (Level::Promoted, Condition::Failed),
+            (_, true) => (was.max(Level::Started), Condition::Failed),
+        };
+        let was_failed: bool = self.summary.condition == Condition::Failed;
+        self.summary.is_recovering = was_failed && record.action == "stop" && !has_failed;
+        // One monitor's success does not outweigh the failure of another, or of an action.
+        let mut others = self.activation.iter().chain(&self.role_change).chain(&self.recurring);
+        let stays_failed: bool = was_failed && record.interval_ms > 0 && others.any(self::has_failed);
+        self.summary.level = level;
+        self.summary.condition = if stays_failed { Condition::Failed } else { condition };
+    }
+
+    fn count_failure(&mut self, entry: &Entry<'_>, record: &OperationRecord, is_ignored: bool) {
+        let infinity: u32 = Score::INFINITY.value().unsigned_abs();
+        let increment: u32 = match record.action.as_str() {
+            _ if is_ignored => 0,
+            "start" | "stop" if entry.is_start_failure_fatal => infinity,
+            "start" | "stop" | "promote" | "demote" | "asyncmon" => 1,
+            _ => u32::from(record.interval_ms > 0),
+        };
+        self.summary.failures = (self.summary.failures + increment).min(infinity);
+        self.summary.failure = Some(OpResult {
+            operation: Verb::standing_for(&record.action),
+            interval_ms: record.interval_ms,
+            // A failure expires `failure-timeout` after it was noticed, however long the call took.
+            at_s: u64::try_from(entry.began_s).unwrap_or_default() + entry.took.as_secs(),
+            took_ms: record.took_ms,
+            status: Some(record.exit_code).filter(|_| record.execution != ExecutionStatus::Timeout),
+            output: record.exit_reason.clone(),
+        });
+        self.failure = Some(OperationRecord { is_last_failure: true, ..record.clone() });
+    }
+}
+
+fn start_call(entry: &Entry<'_>) -> Call {
+    entry.definition.call("start", Duration::ZERO)
+}
+
+fn is_probe(record: &OperationRecord) -> bool {
+    record.action == "monitor" && record.interval_ms == 0
+}
+
+/// The exit code, with a degraded resource counting as active.
+fn plain_code(record: &OperationRecord) -> i32 {
+    match record.exit_code {
+        DEGRADED => SUCCESS,
+        DEGRADED_PROMOTED => RUNNING_PROMOTED,
+        code => code,
+    }
+}
+
+fn is_expected(record: &OperationRecord) -> bool {
+    record.execution == ExecutionStatus::Done && Some(plain_code(record)) == record.expected_code
+}
+
+/// A probe may find a resource in any role.
+fn has_failed(record: &OperationRecord) -> bool {
+    let is_found: bool =
+        record.execution == ExecutionStatus::Done && matches!(plain_code(record), SUCCESS | RUNNING_PROMOTED);
+    !(is_expected(record) || is_probe(record) && is_found)
+}
+
+/// A probe on a node where the resource cannot run is not a failure to show.
+fn is_missing_here(record: &OperationRecord) -> bool {
+    is_probe(record) && matches!(record.exit_code, ARGS | INSTALLED)
+}

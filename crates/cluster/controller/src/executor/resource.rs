@@ -1,0 +1,315 @@
+//! One resource on one node: its queue of tasks, the call in progress, and its monitors.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_manager_api::{Condition, Instance, Level, Verb};
+use cluster_model::{Attributes, Call, Configuration, Definition, Outcome, Primitive, exit_code};
+use units::Instant;
+
+use super::Completion;
+use super::ledger::{Entry, Ledger};
+use super::monitors::Monitors;
+use crate::task::{Origin, Task, Ticket};
+use crate::{Time, management};
+
+/// What all resources of a node share.
+pub(super) struct Context {
+    node: String,
+    configuration: Arc<Configuration>,
+    /// The node's attributes as rules see them.
+    attributes: Attributes,
+    last_call_id: Cell<i64>,
+}
+
+impl Context {
+    pub fn new(node: &str, configuration: Arc<Configuration>, transient: &Attributes, is_dc: bool) -> Self {
+        let attributes: Attributes = configuration.node_attributes(node, transient, is_dc);
+        Self { node: node.to_owned(), configuration, attributes, last_call_id: Cell::new(0) }
+    }
+
+    /// The same node with other settings.
+    pub fn with(&self, configuration: Arc<Configuration>, transient: &Attributes, is_dc: bool) -> Self {
+        Self {
+            last_call_id: self.last_call_id.clone(),
+            ..Self::new(&self.node, configuration, transient, is_dc)
+        }
+    }
+
+    pub fn configuration(&self) -> &Arc<Configuration> {
+        &self.configuration
+    }
+
+    pub fn is_managed(&self, id: &str) -> bool {
+        management::is_managed(&self.configuration, id, &self.attributes)
+    }
+
+    pub fn definition(&self, id: &str) -> Option<Definition> {
+        Definition::new(&self.configuration, id, &self.attributes)
+    }
+
+    fn next_call_id(&self) -> i64 {
+        self.last_call_id.update(|id| id + 1);
+        self.last_call_id.get()
+    }
+}
+
+pub(super) struct LocalResource {
+    id: String,
+    ledger: Ledger,
+    monitors: Monitors,
+    queue: VecDeque<Queued>,
+    running: Option<Running>,
+    /// The instance number that the scheduler gave last, for the calls that it does not make.
+    clone_number: Option<String>,
+    /// It is neither configured nor active.
+    is_forgotten: bool,
+}
+
+struct Queued {
+    /// `None` for a cleanup by an administrator.
+    ticket: Option<Ticket>,
+    task: Task,
+    /// The definition at the time when the task was decided. `None` for an orphan.
+    definition: Option<Definition>,
+    /// After the operation's `start-delay`.
+    due: Instant,
+}
+
+struct Running {
+    /// `None` for a recurring operation.
+    ticket: Option<Ticket>,
+    call: Call,
+    definition: Definition,
+    began: Time,
+}
+
+impl LocalResource {
+    pub fn new(id: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            ledger: Ledger::new(),
+            monitors: Monitors::default(),
+            queue: VecDeque::new(),
+            running: None,
+            clone_number: None,
+            is_forgotten: false,
+        }
+    }
+
+    pub fn level(&self) -> Level {
+        self.ledger.summary().level
+    }
+
+    pub fn started(&self) -> Option<&Definition> {
+        self.ledger.started()
+    }
+
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub fn is_forgotten(&self) -> bool {
+        self.is_forgotten && self.queue.is_empty() && self.running.is_none()
+    }
+
+    pub fn instance(&self) -> Instance {
+        Instance { running: self.next_verb(), ..self.ledger.instance() }
+    }
+
+    /// The first task, running or queued, that may change the resource's state.
+    fn next_verb(&self) -> Option<Verb> {
+        let running = self.running.iter().filter(|running| running.ticket.is_some());
+        let queued = self.queue.iter().map(|queued| queued.task.action().unwrap_or("monitor"));
+        let mut actions = running.map(|running| running.call.action.as_str()).chain(queued);
+        actions.find(|action| *action != "notify").map(Verb::standing_for)
+    }
+
+    pub fn tickets(&self) -> impl Iterator<Item = Ticket> {
+        let running = self.running.iter().filter_map(|running| running.ticket);
+        running.chain(self.queue.iter().filter_map(|queued| queued.ticket))
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let next: Option<Instant> = self.queue.front().map(|queued| queued.due);
+        next.or(self.monitors.deadline()).filter(|_| self.running.is_none())
+    }
+
+    pub fn enqueue(&mut self, ticket: Option<Ticket>, task: Task, context: &Context, now: Instant) {
+        if ticket.is_none() && self.queue.back().is_some_and(|last| last.task == task) {
+            return;
+        }
+        let definition: Option<Definition> = context.definition(&self.id);
+        let operation = definition.as_ref().zip(task.action());
+        let operation = operation.and_then(|(own, action)| own.primitive().operation(action, Duration::ZERO));
+        let due: Instant = now + operation.map_or(Duration::ZERO, |operation| operation.start_delay);
+        self.queue.push_back(Queued { ticket, task, definition, due });
+    }
+
+    /// Returns whether any task was dropped.
+    pub fn withdraw(&mut self, origin: Origin) -> bool {
+        let before: usize = self.queue.len();
+        self.queue.retain(|queued| queued.ticket.is_none_or(|ticket| ticket.origin != origin));
+        self.queue.len() != before
+    }
+
+    /// Begins the next task or the next due monitor.
+    pub fn begin(&mut self, context: &Context, now: Time) -> Option<Call> {
+        // A hung monitor must not delay a cleanup. Its result is discarded.
+        let is_in_task: bool = self.running.as_ref().is_some_and(|running| running.ticket.is_some());
+        while !is_in_task
+            && let Some(queued) = self.queue.pop_front_if(|queued| queued.task.action().is_none())
+        {
+            self.forget(&queued.task, context, now.monotonic);
+        }
+        if self.running.is_some() {
+            return None;
+        }
+        let (ticket, mut call, definition) =
+            match self.queue.pop_front_if(|queued| queued.due <= now.monotonic) {
+                Some(queued) => match self.prepare(&queued) {
+                    Some((call, definition)) => (queued.ticket, call, definition),
+                    None => return self.begin(context, now),
+                },
+                None if self.queue.is_empty() => {
+                    let call: Call = self.monitors.take_due(now.monotonic)?;
+                    (None, call, context.definition(&self.id).or_else(|| self.started().cloned())?)
+                }
+                None => return None,
+            };
+        call.meta.extend(self.clone_number.clone().map(|number| ("clone".to_owned(), number)));
+        if ticket.is_some() && call.action != "notify" {
+            self.monitors.clear();
+        }
+        self.running = Some(Running { ticket, call: call.clone(), definition, began: now });
+        Some(call)
+    }
+
+    fn forget(&mut self, task: &Task, context: &Context, now: Instant) {
+        let summary: &Instance = self.ledger.summary();
+        let is_inactive: bool = summary.level == Level::Stopped && summary.condition != Condition::Stuck;
+        match (task, context.configuration.primitive(&self.id)) {
+            (_, None) if is_inactive => self.is_forgotten = true,
+            (_, None) => self.ledger.assume_active(),
+            (Task::ClearFailures { .. }, _) => self.ledger.clear_failures(),
+            _ => self.ledger.reset(),
+        }
+        self.arm_monitors(context, now);
+    }
+
+    /// `None` if there is nothing to call.
+    fn prepare(&mut self, queued: &Queued) -> Option<(Call, Definition)> {
+        let Task::Run { action, meta, .. } = &queued.task else { return None };
+        let summary: &Instance = self.ledger.summary();
+        // The coordinator and a local halt may both have asked for it.
+        if action == "demote" && summary.level == Level::Stopped && summary.condition == Condition::Good {
+            return None;
+        }
+        let definition: Definition = queued.definition.as_ref().or(self.started())?.clone();
+        let mut call: Call = definition.call(action, Duration::ZERO);
+        // A resource is taken down with the parameters that it was started with, but with today's timeout.
+        let started =
+            self.started().filter(|_| matches!(&**action, "stop" | "demote" | "notify" | "migrate_to"));
+        if let Some(original) = started.map(|started| started.call(action, Duration::ZERO)) {
+            (call.agent, call.parameters) = (original.agent, original.parameters);
+        }
+        call.meta.extend(meta.clone());
+        self.clone_number = meta.get("clone").cloned().or(self.clone_number.take());
+        self.is_forgotten = false;
+        Some((call, definition))
+    }
+
+    pub fn complete(&mut self, outcome: &Outcome, context: &Context, now: Time) -> Completion {
+        let Some(running) = self.running.take() else { return Completion::Unchanged };
+        if running.ticket.is_none() && !self.monitors.finish(now.monotonic) {
+            return Completion::Unchanged;
+        }
+        // As in Pacemaker, the result of a notification is ignored.
+        if running.call.action == "notify" {
+            return Completion::Succeeded;
+        }
+        self.record(&running, outcome, context, now)
+    }
+
+    fn record(&mut self, running: &Running, outcome: &Outcome, context: &Context, now: Time) -> Completion {
+        let recorded: Option<bool> = self.ledger.record(&Entry {
+            call: &running.call,
+            definition: &running.definition,
+            outcome,
+            call_id: context.next_call_id(),
+            began_s: running.began.unix_s,
+            took: now.monotonic.since(running.began.monotonic),
+            is_start_failure_fatal: context.configuration.options.is_start_failure_fatal,
+        });
+        let Some(has_failed) = recorded else { return Completion::Unchanged };
+        self.arm_monitors(context, now.monotonic);
+        if has_failed { Completion::Failed } else { Completion::Succeeded }
+    }
+
+    pub fn fail(&mut self, context: &Context, now: Time) -> bool {
+        let is_idle: bool = self.level() > Level::Stopped && self.next_verb().is_none();
+        let Some(definition) = self.started().filter(|_| is_idle).cloned() else { return false };
+        let outcome: Outcome = Outcome {
+            exit_code: exit_code::GENERIC,
+            reason: "Simulated failure".to_owned(),
+            ..Outcome::default()
+        };
+        // Pacemaker's name for a failure that no operation has found.
+        let call: Call = definition.call("asyncmon", Duration::ZERO);
+        self.monitors.clear();
+        self.record(&Running { ticket: None, call, definition, began: now }, &outcome, context, now);
+        true
+    }
+
+    /// Returns whether anything has expired. A failed stop does not.
+    pub fn expire_failures(&mut self, context: &Context, now: Time) -> bool {
+        let summary: &Instance = self.ledger.summary();
+        let Some(failure) = summary.failure.as_ref().filter(|_| summary.condition != Condition::Stuck) else {
+            return false;
+        };
+        let age_s: u64 = u64::try_from(now.unix_s).unwrap_or_default().saturating_sub(failure.at_s);
+        let has_expired =
+            |primitive: &Primitive| (1..=age_s).contains(&primitive.options.failure_timeout.as_secs());
+        let is_due: bool =
+            self.next_verb().is_none() && context.configuration.primitive(&self.id).is_some_and(has_expired);
+        if is_due {
+            self.ledger.clear_failures();
+            self.arm_monitors(context, now.monotonic);
+        }
+        is_due
+    }
+
+    /// Makes the monitors fit the configuration and the resource's state. Returns whether the history has changed.
+    pub fn arm_monitors(&mut self, context: &Context, now: Instant) -> bool {
+        if self
+            .running
+            .as_ref()
+            .is_some_and(|running| running.ticket.is_some() && running.call.action != "notify")
+        {
+            return false;
+        }
+        let summary: &Instance = self.ledger.summary();
+        let is_paused: bool = management::is_paused(&context.configuration, &self.id, &context.attributes);
+        let is_watched: bool = match summary.condition {
+            Condition::Good => !self.ledger.has_migrated(),
+            // A monitor that has found a failure goes on, to notice a repair by hand.
+            Condition::Failed => self.ledger.has_failed_monitor(),
+            Condition::Unknown | Condition::Stuck | Condition::Absent => false,
+        };
+        let current: Option<Definition> = context.definition(&self.id).filter(|_| is_watched && !is_paused);
+        // Until a restart or a reload, new parameters would describe something that does not run.
+        let identity = |own: &Definition| (own.primitive().agent.clone(), own.parameters());
+        let started = self.started().filter(|_| summary.level > Level::Stopped);
+        match (&current, started) {
+            (None, _) => self.monitors.clear(),
+            (Some(_), _) if summary.condition == Condition::Failed && !self.monitors.is_empty() => {}
+            (Some(current), Some(started)) if identity(current) != identity(started) => {
+                self.monitors.arm(&started.clone(), summary.level, now)
+            }
+            (Some(current), _) => self.monitors.arm(current, summary.level, now),
+        }
+        self.ledger.retain_recurring(|record| self.monitors.has_made(record))
+    }
+}

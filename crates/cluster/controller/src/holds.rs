@@ -1,0 +1,205 @@
+//! Which absent nodes are unclean, and which starts and promotions wait for them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use cluster_manager_api::{Instance, Level, Report};
+use cluster_model::{Attributes, CloneSet, Configuration, Primitive, Requires, Takeover};
+use serde::{Deserialize, Serialize};
+
+use crate::{management, primitive_id};
+
+/// What is known about a node outside the cluster. If members disagree, the greater variant is the better
+/// informed and wins.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum AbsenceState {
+    /// The node's departure was not observed, so it may be running any resource.
+    Unseen,
+    /// The node's departure was not observed, and the cluster is in maintenance mode. The node may have left
+    /// DRBD running without a write lease.
+    UnseenInMaintenance,
+    /// The node stopped answering and has not been fenced.
+    Lost,
+    /// The node left cleanly, or another node fenced it.
+    Left,
+    /// The node left cleanly while these unmanaged resources kept running on it. DRBD on that node can now
+    /// write without a write lease.
+    Detached(BTreeSet<String>),
+    /// The node was fenced, or an administrator confirmed that it is powered off.
+    #[serde(rename = "Off")]
+    Fenced,
+}
+
+impl AbsenceState {
+    /// Whether the node is outside the cluster without any current member having seen it leave or fail.
+    pub fn is_unseen(&self) -> bool {
+        *self < Self::Lost
+    }
+}
+
+/// What the coordinator knows of the nodes that it cannot command.
+pub struct Situation<'a> {
+    pub configuration: &'a Configuration,
+    /// The best that any member knows of each absent node, by its name.
+    pub absences: &'a BTreeMap<String, AbsenceState>,
+    /// The number of nodes in the membership configuration.
+    pub node_count: usize,
+    /// A member has returned, and is still stopping what was taken over from it.
+    pub has_evicted_member: bool,
+    /// The leases of all absent nodes have expired.
+    pub has_write_lease: bool,
+}
+
+/// How many instances of a primitive may have a level.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit<'a> {
+    pub id: &'a str,
+    pub level: Level,
+    pub max: usize,
+    /// Whether the instances are interchangeable, and each node has at most one.
+    pub is_anonymous: bool,
+}
+
+/// Primitives at a level, of which all permitted instances were seen on members of this view. No absent node has one.
+#[derive(Default)]
+pub struct Accounted(BTreeSet<(String, Level)>);
+
+/// What has to wait, and for which nodes.
+#[derive(Default)]
+pub struct Holds {
+    unclean: BTreeSet<String>,
+    held: BTreeSet<(String, Level)>,
+    affects_resources: bool,
+}
+
+/// What would go on running if a member left now. Fence devices and the lock manager end with its daemon.
+pub fn left_running(configuration: &Configuration, node: &Attributes, report: &Report) -> BTreeSet<String> {
+    let mut is_active: HashMap<&str, bool> = HashMap::new();
+    for (id, instance) in report {
+        *is_active.entry(primitive_id(id)).or_default() |= instance.at_most() > Level::Stopped;
+    }
+    let outliving = configuration.primitives().filter(|own| !own.is_fence_device() && !own.is_lock_manager());
+    let active = outliving.filter(|own| is_active.get(own.id.as_str()) != Some(&false));
+    active
+        .filter(|own| !management::is_managed(configuration, &own.id, node))
+        .map(|own| own.id.clone())
+        .collect()
+}
+
+/// The limits of each primitive. A clone without `clone-max` has none but the number of nodes.
+pub fn limits(configuration: &Configuration) -> impl Iterator<Item = Limit<'_>> {
+    configuration.resources.iter().flat_map(|resource| {
+        let clone: Option<&CloneSet> = resource.as_clone();
+        let started: usize = clone.map_or(1, |clone| clone.max.unwrap_or(usize::MAX));
+        let promoted: Option<usize> =
+            clone.filter(|clone| clone.is_promotable).map(|clone| clone.promoted_max);
+        let is_anonymous: bool = clone.is_none_or(|clone| !clone.is_unique);
+        resource.primitives().iter().flat_map(move |Primitive { id, .. }| {
+            let levels =
+                [(Level::Started, started)].into_iter().chain(promoted.map(|max| (Level::Promoted, max)));
+            levels.map(move |(level, max)| Limit { id, level, max, is_anonymous })
+        })
+    })
+}
+
+impl Limit<'_> {
+    /// Whether these reports have as many such instances as there may be.
+    pub fn is_reached<'a>(
+        &self,
+        reports: impl Iterator<Item = &'a Report>,
+        counts: impl Fn(&Instance) -> bool,
+    ) -> bool {
+        let own = reports.flat_map(|report| {
+            let candidates = report.range(self.id.to_owned()..).take_while(|(id, _)| id.starts_with(self.id));
+            candidates.filter(|(id, _)| primitive_id(id) == self.id)
+        });
+        own.filter(|(_, instance)| counts(instance)).count() >= self.max.max(1)
+    }
+}
+
+impl Accounted {
+    /// Takes in what the members run now.
+    pub fn observe(&mut self, configuration: &Configuration, members: &BTreeMap<String, Report>) {
+        for limit in limits(configuration) {
+            if limit.is_reached(members.values(), |instance| instance.at_least() >= limit.level) {
+                self.0.insert((limit.id.to_owned(), limit.level));
+            }
+        }
+    }
+}
+
+impl Situation<'_> {
+    /// The managed resources that a detached node has left running.
+    fn abandoned<'a>(&self, node: &str, state: &'a AbsenceState) -> Vec<&'a str> {
+        let AbsenceState::Detached(running) = state else { return Vec::new() };
+        let attributes: Attributes = self.configuration.node_attributes(node, &Attributes::new(), false);
+        let requires_fencing =
+            |own: &Primitive| own.options.requires.is_none_or(|requires| requires >= Requires::Fencing);
+        let counts = |id: &&String| {
+            self.configuration.primitive(id).is_some_and(requires_fencing)
+                && management::is_managed(self.configuration, id, &attributes)
+        };
+        running.iter().filter(counts).map(String::as_str).collect()
+    }
+}
+
+impl Holds {
+    /// As Pacemaker does, this assumes that a lost node may run anything: a start may have been under way there.
+    pub fn new(situation: &Situation<'_>, accounted: &Accounted) -> Self {
+        let configuration: &Configuration = situation.configuration;
+        let (mut holds, mut waiting): (Self, BTreeSet<&str>) = (Self::default(), BTreeSet::new());
+        let mut may_run_anything: bool = situation.has_evicted_member;
+        for (node, state) in situation.absences.iter().filter(|_| configuration.options.is_fencing_enabled) {
+            let is_unknown: bool = *state == AbsenceState::Lost
+                || state.is_unseen() && configuration.options.fences_unseen_nodes;
+            let abandoned: Vec<&str> = situation.abandoned(node, state);
+            holds.unclean.extend((is_unknown || !abandoned.is_empty()).then(|| node.clone()));
+            may_run_anything |= is_unknown;
+            waiting.extend(abandoned);
+            if is_unknown && *state == AbsenceState::UnseenInMaintenance {
+                waiting.extend(Takeover::new(configuration).needing_write_lease());
+            }
+        }
+        if may_run_anything {
+            waiting.extend(Takeover::new(configuration).needing_fencing());
+        }
+        holds.affects_resources = !waiting.is_empty();
+        let blocked: BTreeSet<&str> = if situation.has_write_lease {
+            BTreeSet::new()
+        } else {
+            Takeover::new(configuration).on_leased_storage()
+        };
+        for Limit { id, level, max, is_anonymous } in limits(configuration) {
+            // A clone with an instance for every node takes nothing over by starting one.
+            let is_everywhere: bool = level == Level::Started && is_anonymous && max >= situation.node_count;
+            let key = || (id.to_owned(), level);
+            if blocked.contains(id) || waiting.contains(id) && !is_everywhere && !accounted.0.contains(&key())
+            {
+                holds.held.insert(key());
+            }
+        }
+        holds
+    }
+
+    /// The nodes that have to be fenced.
+    pub fn unclean(&self) -> &BTreeSet<String> {
+        &self.unclean
+    }
+
+    /// Whether any resource depends on their fencing.
+    pub fn affects_resources(&self) -> bool {
+        self.affects_resources
+    }
+
+    /// Primitives, and the level that each must not enter.
+    pub fn held(&self) -> &BTreeSet<(String, Level)> {
+        &self.held
+    }
+
+    /// The primitives whose start or promotion waits.
+    pub fn resources(&self) -> BTreeSet<String> {
+        self.held.iter().map(|(id, _)| id.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,25 @@
+//! Whether the cluster may act on a resource on a node. `node` holds the node's attributes.
+
+use cluster_model::{Attributes, Configuration};
+
+pub fn is_node_in_maintenance(node: &Attributes) -> bool {
+    let is_true =
+        |value: &String| ["true", "on", "yes", "y", "1"].iter().any(|word| word.eq_ignore_ascii_case(value));
+    node.get("maintenance").is_some_and(is_true)
+}
+
+/// Whether maintenance suspends the resource's recurring monitors.
+pub(crate) fn is_paused(configuration: &Configuration, id: &str, node: &Attributes) -> bool {
+    configuration.options.is_in_maintenance
+        || is_node_in_maintenance(node)
+        || configuration.primitive(id).is_some_and(|primitive| primitive.options.is_in_maintenance)
+}
+
+/// Whether the cluster may start, stop, promote or demote the resource.
+pub(crate) fn is_managed(configuration: &Configuration, id: &str, node: &Attributes) -> bool {
+    let is_allowed: bool = match configuration.primitive(id) {
+        Some(primitive) => primitive.options.is_managed && !primitive.options.is_held,
+        None => configuration.options.stops_orphan_resources && configuration.orphan_options.is_managed,
+    };
+    is_allowed && !is_paused(configuration, id, node)
+}

@@ -1,0 +1,102 @@
+use std::time::Duration;
+
+use cluster_controller::{Executor, Extent, Halt, Job, Origin, Task, Ticket};
+use cluster_manager_api::Condition::{Absent, Failed, Good, Stuck};
+use cluster_manager_api::Level::{Promoted, Started, Stopped};
+use cluster_model::Outcome;
+
+use crate::harness::{Cluster, at, configuration};
+
+const INFINITY: u32 = 1_000_000;
+
+fn run(executor: &mut Executor, resource: &str, action: &str, exit_code: i32) {
+    let task = Task::Run { resource: resource.to_owned(), action: action.to_owned(), meta: [].into() };
+    executor.submit(Ticket { origin: Origin::Session(1), number: 1 }, task, at(0));
+    assert_eq!(executor.poll(at(0)).len(), 1);
+    executor.complete(resource, &Outcome { exit_code, ..Outcome::default() }, at(0));
+}
+
+#[test]
+fn exit_codes_determine_level_condition_and_fail_count() {
+    let cases: [(&[(&str, i32)], _); 14] = [
+        (&[("monitor", 0)], (Started, Good, 0)),
+        (&[("monitor", 190)], (Started, Good, 0)),
+        (&[("monitor", 8)], (Promoted, Good, 0)),
+        (&[("monitor", 7)], (Stopped, Good, 0)),
+        (&[("monitor", 5)], (Stopped, Absent, 0)),
+        (&[("monitor", 1)], (Started, Failed, 0)),
+        (&[("monitor", 9)], (Promoted, Failed, 0)),
+        (&[("start", 1)], (Started, Failed, INFINITY)),
+        (&[("start", 5)], (Stopped, Absent, INFINITY)),
+        (&[("start", 1), ("stop", 0)], (Stopped, Good, INFINITY)),
+        (&[("start", 0), ("stop", 1)], (Started, Stuck, INFINITY)),
+        (&[("start", 0), ("promote", 1)], (Promoted, Failed, 1)),
+        (&[("monitor", 8), ("demote", 1)], (Promoted, Failed, 1)),
+        (&[("start", 0), ("notify", 1)], (Started, Good, 0)),
+    ];
+    for (calls, expected) in cases {
+        let mut executor = Executor::new("a", configuration("primitive r ocf:test:a"));
+        calls.iter().for_each(|(action, code)| run(&mut executor, "r", action, *code));
+        let instance = &executor.report()["r"];
+        assert_eq!((instance.level, instance.condition, instance.failures), expected, "{calls:?}");
+    }
+}
+
+#[test]
+fn a_stop_has_the_old_parameters_and_the_new_timeout() {
+    let mut cluster = Cluster::new("primitive r ocf:test:a params x=1\nlocation l r inf: a");
+    cluster.settle();
+    cluster.configure("primitive r ocf:test:a params x=2 op stop timeout=90s\nlocation l r inf: a");
+    assert_eq!(cluster.running(), ["stop r on a"]);
+    let stop = cluster.call("stop r on a");
+    assert_eq!((&*stop.parameters["x"], stop.timeout), ("1", Duration::from_secs(90)));
+    assert_eq!(cluster.settle(), ["stop r on a", "start r on a"]);
+}
+
+#[test]
+fn monitors_pause_in_maintenance_and_a_result_from_then_is_discarded() {
+    let text = "primitive r ocf:test:a op monitor interval=10s\nlocation l r inf: a";
+    let mut cluster = Cluster::new(text);
+    cluster.settle();
+    cluster.now_s = 1;
+    assert_eq!(cluster.running(), ["monitor r on a"]);
+    cluster.configure(&format!("{text}\nproperty maintenance-mode=true"));
+    cluster.finish("monitor r on a", Some(7));
+    cluster.now_s = 100;
+    assert!(cluster.running().is_empty());
+    cluster.configure(text);
+    cluster.now_s = 101;
+    assert_eq!(cluster.settle(), ["monitor r on a"]);
+    assert_eq!(cluster.executors["a"].report()["r"].failures, 0);
+}
+
+#[test]
+fn a_promoted_instance_is_monitored_without_an_operation_for_its_role() {
+    let mut cluster = Cluster::new("primitive db ocf:test:db op monitor interval=5s\nms dbs db");
+    cluster.settle();
+    cluster.now_s = 1;
+    assert_eq!(cluster.settle(), ["monitor db on a, monitor db on b"]);
+    cluster.now_s = 6;
+    cluster.settle_except("monitor db on a");
+    cluster.finish("monitor db on a", Some(9));
+    assert_eq!(cluster.settle()[0], "demote db on a");
+    assert_eq!(cluster.executors["a"].report()["db"].failures, 1);
+}
+
+#[test]
+fn a_halt_stops_in_order_despite_on_fail_block_and_leaves_what_is_kept() {
+    let text = "primitive x ocf:test:a\nprimitive y ocf:test:a op start on-fail=block\nprimitive z ocf:test:a\ngroup g x y z";
+    let mut executor = Executor::new("a", configuration(text));
+    [("x", 0), ("z", 0), ("y", 1)].iter().for_each(|(id, code)| run(&mut executor, id, "start", *code));
+    let mut halt = Halt::new("a", 1, Extent::Stop, ["x".to_owned()].into());
+    let mut calls = Vec::new();
+    while !halt.advance(&mut executor, at(0)).is_empty() {
+        for job in executor.poll(at(0)) {
+            let Job::Agent(call) = job else { panic!("unexpected unfencing") };
+            executor.complete(&call.resource, &Outcome::default(), at(0));
+            calls.push(format!("{} {}", call.action, call.resource));
+        }
+    }
+    assert!(halt.is_done());
+    assert_eq!(calls, ["stop z", "stop y"]);
+}

@@ -1,0 +1,5 @@
+//! The controller and the executors, driven call by call.
+
+mod executor;
+mod harness;
+mod transitions;

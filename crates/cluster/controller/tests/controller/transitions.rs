@@ -1,0 +1,117 @@
+use cluster_manager_api::Level;
+
+use crate::harness::Cluster;
+
+const MIRROR: &str = "primitive disk ocf:test:mirror params drbd_resource=r0
+    ms disks disk
+    primitive fs Filesystem params device=/dev/drbd0 directory=/srv fstype=ext4
+    colocation with-data inf: fs disks:Master
+    order data-first inf: disks:promote fs:start";
+
+const VM: &str = "primitive vm ocf:test:vm meta allow-migrate=true";
+
+/// DRBD refuses a promotion while its peer is going down.
+#[test]
+fn the_peer_is_promoted_only_after_the_leaving_node_has_stopped() {
+    let mut cluster = Cluster::new(MIRROR);
+    cluster.settle();
+    cluster.leaving.insert("a");
+    assert_eq!(
+        cluster.settle(),
+        ["stop fs on a", "demote disk on a", "stop disk on a", "promote disk on b", "start fs on b"]
+    );
+}
+
+#[test]
+fn a_hung_start_delays_only_related_resources() {
+    let slow = "primitive slow ocf:test:a\nprimitive after ocf:test:a\norder o inf: slow after\nlocation l slow inf: a";
+    let mut cluster = Cluster::new(slow);
+    assert!(cluster.settle_except("start slow on a").is_empty());
+    cluster.configure(&format!(
+        "{slow}\nprimitive other ocf:test:a\nlocation m other inf: b\nlocation n after inf: b"
+    ));
+    assert_eq!(cluster.settle_except("start slow on a"), ["start other on b"]);
+    assert!(cluster.controller.is_in_transition());
+    assert_eq!(cluster.settle(), ["start slow on a", "start after on b"]);
+    assert!(!cluster.controller.is_in_transition());
+}
+
+#[test]
+fn an_aborted_transition_still_notifies_of_what_it_has_done() {
+    let mut cluster = Cluster::new("primitive db ocf:test:db\nms dbs db meta notify=true");
+    let rounds = cluster.settle();
+    // The promotion scores that the starts set have aborted the first transition.
+    assert_eq!(rounds[..2], ["start db on a, start db on b", "post-start db on a, post-start db on b"]);
+    assert!(rounds.contains(&"promote db on a".to_owned()));
+}
+
+#[test]
+fn a_held_promotion_waits_with_its_notification_and_what_follows_it() {
+    let mut cluster = Cluster::new(&MIRROR.replace("ms disks disk", "ms disks disk meta notify=true"));
+    cluster.controller.restrict(true, [].into(), [("disk".to_owned(), Level::Promoted)].into());
+    assert_eq!(
+        cluster.settle(),
+        ["start disk on a, start disk on b", "post-start disk on a, post-start disk on b"]
+    );
+    assert_eq!(Vec::from_iter(cluster.controller.blocked_by_holds()), ["disk", "fs"]);
+    assert!(!cluster.controller.is_in_transition());
+    cluster.controller.restrict(true, [].into(), [].into());
+    let rounds = cluster.settle();
+    assert_eq!([&rounds[1], &rounds[3]], ["promote disk on a", "start fs on a"]);
+}
+
+#[test]
+fn a_resource_migrates_only_if_every_member_can_do_that() {
+    for (old, expected) in [
+        (None, &["migrate_to vm on a", "migrate_from vm on b", "stop vm on a"][..]),
+        (Some("b"), &["stop vm on a", "start vm on b"][..]),
+    ] {
+        let mut cluster = Cluster::new(&format!("{VM}\nlocation l vm inf: a"));
+        cluster.old.extend(old);
+        cluster.settle();
+        cluster.configure(&format!("{VM}\nlocation l vm inf: b"));
+        assert_eq!(cluster.settle(), expected);
+    }
+}
+
+#[test]
+fn members_of_the_first_release_are_managed_from_their_summaries() {
+    let site = |ip: u8| {
+        format!("{MIRROR}\nprimitive ip IPaddr2 params ip=10.0.0.{ip}\nlocation l ip inf: b")
+            .replace("ms disks disk", "ms disks disk meta notify=true")
+    };
+    let mut cluster = Cluster::new(&site(1));
+    cluster.old.extend(["a", "b"]);
+    assert_eq!(cluster.settle().last().unwrap(), "start fs on a");
+    assert!(cluster.unconfirmed.contains(&"notify on b".to_owned()));
+    cluster.configure(&site(2));
+    assert_eq!(cluster.settle(), ["stop ip on b", "start ip on b"]);
+    cluster.configure(&site(2));
+    assert!(cluster.settle().is_empty());
+}
+
+#[test]
+fn a_resource_that_an_old_member_does_not_know_runs_elsewhere() {
+    let text = "primitive new ocf:test:a\nlocation l new 100: b";
+    let mut cluster = Cluster::new(text);
+    cluster.old.insert("b");
+    cluster
+        .executors
+        .get_mut("b")
+        .unwrap()
+        .configure(crate::harness::configuration(""), crate::harness::at(0));
+    assert_eq!(cluster.settle(), ["start new on a"]);
+}
+
+#[test]
+fn a_failure_expires_without_any_event() {
+    let mut cluster = Cluster::new("primitive r ocf:test:a meta failure-timeout=30s\nlocation l r 100: a");
+    cluster.settle_except("start r on a");
+    cluster.finish("start r on a", Some(1));
+    assert_eq!(cluster.settle(), ["stop r on a", "start r on b"]);
+    cluster.now_s = 29;
+    assert!(cluster.settle().is_empty());
+    cluster.now_s = 32;
+    assert_eq!(cluster.settle(), ["stop r on b", "start r on a"]);
+    assert_eq!(cluster.executors["a"].report()["r"].failures, 0);
+}

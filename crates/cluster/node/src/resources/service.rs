@@ -1,0 +1,171 @@
+//! A node's resource service: it drives the executor, runs its jobs, and reports to the coordinator.
+
+mod halting;
+mod jobs;
+mod leaving;
+mod report;
+mod requests;
+mod session;
+mod unmounting;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cluster_agents::orphans::{self, Orphans};
+use cluster_cib::Element;
+use cluster_controller::Executor;
+
+use super::cib::Cib;
+use super::now;
+use super::store::{CIB, CibError, Store, StoreError};
+use crate::dlm::DlmService;
+use crate::node::Node;
+use crate::wire::Codec;
+use session::Session;
+
+/// How often the shutdown flag and the date rules are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why the resource service cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceError {
+    #[error("cannot install the tools for resource agents: {0}")]
+    Tools(std::io::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{}: {source}", directory.display())]
+    Orphans { directory: PathBuf, source: std::io::Error },
+}
+
+/// This node's resources.
+pub struct ResourceService {
+    node: Arc<Node>,
+    codec: Arc<Codec>,
+    dlm: Arc<DlmService>,
+    store: Store,
+    orphans: Orphans,
+    unmounter: Mutex<unmounting::Unmounter>,
+    state: Mutex<State>,
+    /// Signalled when anything in the state changes.
+    changed: Condvar,
+}
+
+struct State {
+    cib: Cib,
+    /// The others have gone on without this node since it stored the CIB.
+    is_stale: bool,
+    executor: Executor,
+    survey: report::Survey,
+    /// The connection to the current coordinator.
+    session: Option<Session>,
+    sessions: u64,
+    halts: u64,
+    /// Nothing is to be started here.
+    is_leaving: bool,
+    /// The daemon was told to end.
+    is_stopping: bool,
+    /// The daemon has asked for its resources to be moved away for that.
+    is_evacuating: bool,
+    /// What was last logged as keeping the daemon from ending.
+    reported_busy: String,
+    /// Resources have to be stopped, and some are not yet.
+    is_halting: bool,
+    /// The active resources ran while the others went on without this node.
+    is_evicted: bool,
+    /// The number of evictions after which the resources have been stopped.
+    handled_evictions: u64,
+}
+
+impl ResourceService {
+    /// # Errors
+    /// If the stored CIB cannot be read, or the agents' directories cannot be prepared.
+    pub fn new(node: Arc<Node>, codec: Arc<Codec>, dlm: Arc<DlmService>) -> Result<Arc<Self>, ServiceError> {
+        cluster_agents::install_tools().map_err(ServiceError::Tools)?;
+        let store: Store = Store::new(Path::new(CIB));
+        let cib: Cib = Cib::new(store.read()?, &node);
+        let directory: PathBuf = orphans::directory();
+        let orphans: Orphans =
+            Orphans::find(&directory).map_err(|source| ServiceError::Orphans { directory, source })?;
+        let mut state: State = State {
+            executor: Executor::new(node.own_name(), Arc::clone(cib.configuration())),
+            cib,
+            is_stale: false,
+            survey: report::Survey::new(node.own_name()),
+            session: None,
+            sessions: 0,
+            halts: 0,
+            is_leaving: false,
+            is_stopping: false,
+            is_evacuating: false,
+            reported_busy: String::new(),
+            is_halting: false,
+            is_evicted: false,
+            handled_evictions: 0,
+        };
+        state.apply_cib(&node);
+        let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
+        Ok(Arc::new(Self { node, codec, dlm, store, orphans, unmounter, state, changed }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait<'a>(&self, state: MutexGuard<'a, State>, timeout: Duration) -> MutexGuard<'a, State> {
+        self.changed.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Runs recurring monitors, delayed attributes and date rules on time, until the shutdown flag is set.
+    pub fn keep_time(self: &Arc<Self>, shutdown: &AtomicBool) {
+        let mut state = self.state();
+        while !shutdown.load(Relaxed) {
+            if state.cib.refresh(&self.node) {
+                state.apply_cib(&self.node);
+            }
+            if state.session.as_ref().is_some_and(|session| !session.is_capable()) {
+                state.executor.expire_failures(now());
+            }
+            if self.start_jobs(&mut state) {
+                self.changed.notify_all();
+            }
+            let timer: Option<Duration> = state.executor.deadline().map(|at| at.since(now().monotonic));
+            state = self.wait(state, timer.map_or(POLL_INTERVAL, |timer| timer.min(POLL_INTERVAL)));
+        }
+    }
+
+    fn store_cib(&self, state: &mut State, text: &str) -> Result<(), CibError> {
+        let element: Element = Element::parse(text)?;
+        self.store.write(text)?;
+        (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
+        state.apply_cib(&self.node);
+        Ok(())
+    }
+
+    /// Tells the coordinator whenever this node's lockspaces or their use have changed.
+    pub fn report_lockspaces(&self, shutdown: &AtomicBool) {
+        let (_, mut before) = self.dlm.reports();
+        while !shutdown.load(Relaxed) {
+            let now = self.dlm.wait_for_new_reports(&before, POLL_INTERVAL);
+            if now != before {
+                self.state().session.iter_mut().for_each(Session::queue_lockspaces);
+                self.changed.notify_all();
+            }
+            before = now;
+        }
+    }
+}
+
+impl State {
+    fn apply_cib(&mut self, node: &Node) {
+        node.configure(self.cib.configuration());
+        node.set_findings(self.cib.findings().to_vec());
+        self.executor.configure(Arc::clone(self.cib.configuration()), now());
+    }
+
+    fn queue_report(&mut self) {
+        self.session.iter_mut().for_each(Session::queue_report);
+    }
+}

@@ -1,0 +1,174 @@
+//! What a node stops by itself: when it has no quorum, and when it returns after the others went on without it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use cluster_controller::{Extent, Halt, Task, kept_without_quorum, limits, primitive_id};
+use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
+use cluster_model::{Call, Configuration, NoQuorumPolicy, Takeover};
+
+use super::ResourceService;
+use crate::node::MembershipStatus;
+use crate::resources::message::wire_view_id;
+use crate::resources::now;
+
+const POLL: Duration = Duration::from_millis(20);
+
+impl ResourceService {
+    /// Stops what runs here when the others may go on without this node, and ends the sessions of earlier views.
+    pub fn guard(self: &Arc<Self>, shutdown: &AtomicBool) {
+        let mut before: MembershipStatus = self.node.membership();
+        while !shutdown.load(Relaxed) {
+            // A new view gets its write lease in less than this, even from a witness that waits for lost nodes.
+            let now: MembershipStatus = self.node.wait_for_membership_change(&before, self.node.token() * 2);
+            if now.view != before.view {
+                self.end_session_outside(wire_view_id(now.view));
+            }
+            if now.absence_states != before.absence_states {
+                self.state().queue_report();
+                self.changed.notify_all();
+            }
+            if now.evictions != self.state().handled_evictions {
+                self.recover_from_eviction(now.evictions);
+            }
+            if now == before && now.is_cut_off {
+                self.apply_no_quorum_policy();
+            }
+            if !now.is_cut_off {
+                self.state().is_halting = false;
+            }
+            before = now;
+        }
+    }
+
+    fn recover_from_eviction(self: &Arc<Self>, evictions: u64) {
+        let mut state = self.state();
+        (state.is_stale, state.is_evicted) = (true, true);
+        drop(state);
+        self.dlm.abandon();
+        self.halt("this node was evicted", &|_| true, Extent::Stop, self.not_taken_over());
+        let mut state = self.state();
+        (state.is_evicted, state.handled_evictions) = (false, evictions);
+        state.queue_report();
+        self.changed.notify_all();
+    }
+
+    fn apply_no_quorum_policy(self: &Arc<Self>) {
+        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
+        let policy: NoQuorumPolicy = configuration.options.no_quorum_policy;
+        // As in Pacemaker, a node that has never had quorum only waits for it.
+        if policy == NoQuorumPolicy::Suicide
+            && self.node.write_lease_deadline_ns().is_some()
+            && let Err(why) = self.node.fence_self()
+        {
+            tracing::error!(
+                why = why.to_string(),
+                "cannot fence this node for no-quorum-policy=suicide, so it stops its resources instead; check the fence device"
+            );
+        }
+        let extent: Extent = if policy == NoQuorumPolicy::Demote { Extent::Demote } else { Extent::Stop };
+        self.halt(
+            "quorum was lost",
+            &|membership| membership.is_cut_off,
+            extent,
+            kept_without_quorum(&configuration),
+        );
+    }
+
+    /// The resources that have waited for this node to be fenced. They keep running, as after a crash of the daemon.
+    fn not_taken_over(self: &Arc<Self>) -> BTreeSet<String> {
+        let configuration: Arc<Configuration> = Arc::clone(self.state().cib.configuration());
+        let takeover: Takeover<'_> = Takeover::new(&configuration);
+        if takeover.not_taken_over(|_| false).is_empty() {
+            return BTreeSet::new();
+        }
+        let Some(others) = self.reports_of_others() else { return BTreeSet::new() };
+        let may_have =
+            |own: &Instance, level: Level| own.at_most() >= level && own.condition != Condition::Unknown;
+        let full = limits(&configuration)
+            .filter(|limit| limit.is_reached(others.iter(), |own| may_have(own, limit.level)));
+        let elsewhere: BTreeSet<&str> = full.map(|limit| limit.id).collect();
+        takeover.not_taken_over(|id| elsewhere.contains(id)).into_iter().map(str::to_owned).collect()
+    }
+
+    /// `None` if the coordinator has not heard from all members within a token.
+    fn reports_of_others(self: &Arc<Self>) -> Option<Vec<Report>> {
+        let began: Instant = Instant::now();
+        while began.elapsed() < self.node.token() {
+            if let Reply::Status(mut status) = self.handle_request(Request::Status)
+                && self.node.membership().members.keys().eq(status.reports.keys())
+            {
+                status.reports.remove(self.node.own_name());
+                return Some(status.reports.into_values().collect());
+            }
+            std::thread::sleep(POLL);
+        }
+        None
+    }
+
+    /// Probes everything that may run here, and takes it down in its order, except for the `kept` primitives. Until a
+    /// promoted instance has been told to let go, the halt ends as soon as it does not apply any more.
+    pub(super) fn halt(
+        self: &Arc<Self>,
+        why: &str,
+        still_applies: &dyn Fn(&MembershipStatus) -> bool,
+        extent: Extent,
+        kept: BTreeSet<String>,
+    ) {
+        let own_name: &str = self.node.own_name();
+        let mut notified: BTreeSet<String> = BTreeSet::new();
+        let mut state = self.state();
+        (state.is_halting, state.halts) = (true, state.halts + 1);
+        let mut halt: Halt = Halt::new(own_name, state.halts, extent, kept.clone());
+        while !notified.is_empty() || still_applies(&self.node.membership()) {
+            let is_due = |id: &&str| {
+                !notified.contains(*id) && !kept.contains(primitive_id(id)) && state.executor.is_managed(id)
+            };
+            let promoted: Option<String> =
+                state.executor.active(Level::Promoted).map(|(id, _)| id).find(is_due).map(str::to_owned);
+            if let Some(id) = promoted {
+                let call: Option<Call> = state.executor.notification(&id, "pre", "demote", own_name);
+                // The coordinator must not start anything here in the meantime.
+                state.is_leaving = true;
+                state.queue_report();
+                self.changed.notify_all();
+                drop(state);
+                // A disk that waits for a lost peer would keep its users from stopping.
+                call.map(|call| self.call_agent(call));
+                notified.insert(id);
+                state = self.state();
+                continue;
+            }
+            let tasks: Vec<Task> = halt.advance(&mut state.executor, now());
+            for (resource, action) in tasks.iter().filter_map(|task| task.resource().zip(task.action())) {
+                if ["stop", "demote"].contains(&action) {
+                    tracing::warn!(resource, why, "halting resources on this node: running {action}");
+                }
+            }
+            if halt.is_done() {
+                break;
+            }
+            if self.start_jobs(&mut state) {
+                self.changed.notify_all();
+            } else {
+                state = self.wait(state, self.node.token());
+            }
+        }
+        // What cannot be stopped goes on, and with it the need to stop it.
+        let remains: bool =
+            state.executor.report().iter().any(|(id, own)| halt.applies_to(&state.executor, id, own));
+        halt.end(&mut state.executor);
+        state.is_halting = remains && still_applies(&self.node.membership());
+        state.is_leaving = state.is_evacuating;
+        state.queue_report();
+        self.changed.notify_all();
+    }
+
+    /// Whether something runs here that has to be stopped.
+    pub fn is_halting(&self) -> bool {
+        self.state().is_halting
+    }
+}

@@ -1,0 +1,210 @@
+//! Resources as `lockstep status` shows them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_controller::{management, primitive_id};
+use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request, Status};
+use cluster_model::{Attributes, Configuration, Primitive, Resource, TargetRole};
+use observe::{Kind, Subject, condition, metric};
+
+use super::{ResourceService, State};
+
+/// How often the coordinator is asked what runs on the other nodes.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Surveys in a row that must miss a resource: one may fall between the stop and the start of a move.
+const MISSES_MIN: u32 = 2;
+
+/// What is known of the other nodes.
+#[derive(Default)]
+pub struct Survey {
+    own_name: String,
+    others: BTreeMap<String, Report>,
+    /// The same, and the last report of each node that has gone since.
+    last_seen: BTreeMap<String, Report>,
+    obstacles: BTreeMap<String, String>,
+    /// By primitive: how many surveys in a row have found it below its target role.
+    misses: BTreeMap<String, u32>,
+}
+
+/// A primitive's instances on all members, with the nodes' names.
+type Instances<'a> = Vec<(&'a str, &'a Instance)>;
+
+impl Survey {
+    pub fn new(own_name: &str) -> Self {
+        Self { own_name: own_name.to_owned(), ..Self::default() }
+    }
+
+    /// Remembers a status, and adds to it what was last seen on its unclean nodes and has not been taken over.
+    pub fn complete(&mut self, status: &mut Status) {
+        self.last_seen.extend(status.reports.clone());
+        for (node, shown) in &mut status.unclean {
+            for (id, Instance { level, fingerprint, .. }) in self.last_seen.get(node).into_iter().flatten() {
+                if *level > Level::Stopped && status.awaiting_fencing.contains(primitive_id(id)) {
+                    shown.insert(
+                        id.clone(),
+                        Instance { level: *level, fingerprint: *fingerprint, ..Instance::default() },
+                    );
+                }
+            }
+        }
+    }
+
+    fn instances<'a>(&'a self, own: &'a Report) -> BTreeMap<&'a str, Instances<'a>> {
+        let mut reports: BTreeMap<&str, &Report> =
+            self.others.iter().map(|(node, report)| (&**node, report)).collect();
+        reports.insert(&self.own_name, own);
+        let mut instances: BTreeMap<&str, Instances<'_>> = BTreeMap::new();
+        for (node, report) in reports {
+            report.iter().for_each(|(id, instance)| {
+                instances.entry(primitive_id(id)).or_default().push((node, instance))
+            });
+        }
+        instances
+    }
+}
+
+impl ResourceService {
+    /// A subject for each primitive. It waits for no other node.
+    pub fn report(&self) -> Vec<Subject> {
+        self.state().subjects()
+    }
+
+    /// Keeps track of what runs on the other nodes, for ever.
+    pub fn survey(self: &Arc<Self>) {
+        loop {
+            std::thread::sleep(SURVEY_INTERVAL);
+            let Status { mut reports, obstacles, .. } = match self.handle_request(Request::Status) {
+                Reply::Status(status) => *status,
+                _ => Status::default(),
+            };
+            let mut state = self.state();
+            let configuration: Arc<Configuration> = Arc::clone(state.cib.configuration());
+            self.node.set_priorities(priorities(&configuration, &reports));
+            reports.remove(self.node.own_name());
+            (state.survey.others, state.survey.obstacles) = (reports, obstacles);
+            let own: Report = state.executor.report();
+            let instances: BTreeMap<&str, Instances<'_>> = state.survey.instances(&own);
+            let missing = primitives(&configuration).filter(|(resource, primitive)| {
+                missing_level(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
+                    .is_some()
+            });
+            let count = |id: &str| state.survey.misses.get(id).map_or(1, |count| count.saturating_add(1));
+            state.survey.misses =
+                missing.map(|(_, primitive)| (primitive.id.clone(), count(&primitive.id))).collect();
+            state.publish();
+        }
+    }
+}
+
+impl State {
+    pub(super) fn publish(&self) {
+        observe::publish_all(Kind::Resource, self.subjects());
+    }
+
+    fn subjects(&self) -> Vec<Subject> {
+        let own: Report = self.executor.report();
+        let instances: BTreeMap<&str, Instances<'_>> = self.survey.instances(&own);
+        let describe = |(resource, primitive): (&Resource, &Primitive)| {
+            self.describe(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
+        };
+        primitives(self.cib.configuration()).map(describe).collect()
+    }
+
+    fn describe(
+        &self,
+        resource: &Resource,
+        primitive: &Primitive,
+        instances: &[(&str, &Instance)],
+    ) -> Subject {
+        let (id, configuration): (&str, &Configuration) = (&primitive.id, self.cib.configuration());
+        let mut subject: Subject = Subject::new(Kind::Resource, id, "stopped");
+        let mut places: Vec<String> = Vec::new();
+        for (level, word) in [(Level::Promoted, "promoted"), (Level::Started, "started")] {
+            let nodes = instances.iter().filter(|(_, instance)| instance.at_least() == level);
+            let mut nodes: Vec<&str> = nodes.map(|(node, _)| *node).collect();
+            nodes.dedup();
+            places.extend((!nodes.is_empty()).then(|| format!("{word} on {}", nodes.join(" "))));
+            subject.set(word, nodes.join(" "));
+        }
+        if !places.is_empty() {
+            subject.state = places.join(", ");
+        }
+        let is_on_paused_node = |(node, instance): &(&str, &Instance)| {
+            let attributes = || configuration.node_attributes(node, &Attributes::new(), false);
+            instance.level > Level::Stopped && management::is_node_in_maintenance(&attributes())
+        };
+        if configuration.options.is_in_maintenance {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "the cluster is in maintenance-mode");
+        } else if primitive.options.is_held {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "it is held because of an unsupported setting");
+        } else if primitive.options.is_in_maintenance || instances.iter().any(is_on_paused_node) {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "it or its node has maintenance=true");
+        } else if !primitive.options.is_managed {
+            subject.raise(&condition::RESOURCE_UNMANAGED, "it has is-managed=false");
+        } else if let Some(level) = missing_level(resource, primitive, instances)
+            && self.survey.misses.get(id) >= Some(&MISSES_MIN)
+        {
+            let why: String = self.survey.obstacles.get(id).map(|why| format!(": {why}")).unwrap_or_default();
+            subject
+                .raise(&condition::RESOURCE_STOPPED, format!("no member has it in the role {level:?}{why}"));
+        }
+        instances.iter().for_each(|(node, instance)| check_failure(&mut subject, node, instance));
+        let own = || instances.iter().filter(|(node, _)| *node == self.survey.own_name).map(|(_, own)| own);
+        subject.measure(&metric::RESOURCE_RUNNING, own().any(|own| own.at_least() > Level::Stopped));
+        subject.measure(&metric::RESOURCE_FAILURES, own().map(|own| own.failures).max().unwrap_or_default());
+        subject
+    }
+}
+
+fn primitives(configuration: &Configuration) -> impl Iterator<Item = (&Resource, &Primitive)> {
+    configuration
+        .resources
+        .iter()
+        .flat_map(|resource| resource.primitives().iter().map(move |own| (resource, own)))
+}
+
+/// The level that a primitive should have somewhere, if no node has it or is working on it.
+fn missing_level(
+    resource: &Resource,
+    primitive: &Primitive,
+    instances: &[(&str, &Instance)],
+) -> Option<Level> {
+    let is_promotable: bool =
+        resource.as_clone().is_some_and(|clone| clone.is_promotable && clone.promoted_max > 0);
+    let wanted: Level = match primitive.options.target_role {
+        TargetRole::Stopped => return None,
+        TargetRole::Unrestricted if is_promotable => Level::Promoted,
+        TargetRole::Unrestricted | TargetRole::Unpromoted => Level::Started,
+    };
+    let provides =
+        |(_, instance): &(&str, &Instance)| instance.at_least() >= wanted || instance.running.is_some();
+    (!instances.iter().any(provides)).then_some(wanted)
+}
+
+/// Each member's sum of the priorities of its active resources, which decides `priority-fencing-delay`. A promoted
+/// instance with a priority counts one more.
+fn priorities(configuration: &Configuration, reports: &BTreeMap<String, Report>) -> BTreeMap<String, i64> {
+    let priority = |(id, instance): (&String, &Instance)| {
+        let own: i64 =
+            configuration.primitive(id).map_or(0, |primitive| primitive.options.priority.value().into());
+        own + i64::from(own != 0 && instance.level == Level::Promoted)
+    };
+    let total =
+        |report: &Report| report.iter().filter(|(_, own)| own.level > Level::Stopped).map(priority).sum();
+    reports.iter().map(|(node, report)| (node.clone(), total(report))).collect()
+}
+
+/// Leaves out the agent's output, which may quote secret parameters.
+fn check_failure(subject: &mut Subject, node: &str, instance: &Instance) {
+    let Some(failure) = &instance.failure else { return };
+    let outcome: String =
+        failure.status.map_or("timed out".to_owned(), |status| format!("failed with status {status}"));
+    let code = match instance.condition {
+        Condition::Stuck => &condition::RESOURCE_BLOCKED,
+        _ => &condition::RESOURCE_FAILED,
+    };
+    subject.raise_for(code, node, format!("{} on {node} {outcome}", failure.operation.name()));
+}

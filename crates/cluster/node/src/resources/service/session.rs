@@ -1,0 +1,302 @@
+//! The connection to the coordinator. A node obeys only the coordinator of its own view, and one at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use cluster_controller::{Origin, Task, Ticket};
+use cluster_manager_api::{Level, Reply, Request};
+use cluster_model::{Attributes, Call};
+
+use super::{ResourceService, State};
+use crate::channel::{self, ChannelHalf};
+use crate::node::MembershipStatus;
+use crate::resources::message::{
+    Absent, Command, CoordinatorMessage, MemberMessage, WireViewId, wire_view_id,
+};
+use crate::resources::now;
+
+/// A member may install a view this much later than its coordinator.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The sending thread is woken for each message, so this only bounds a missed wake-up.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Session {
+    number: u64,
+    view: WireViewId,
+    stream: TcpStream,
+    /// The coordinator is later than release 0.1.0.
+    is_capable: bool,
+    /// The number of the coordinator's last numbered message.
+    received: u64,
+    /// The number of its last lockspace update.
+    lockspaces_received: u64,
+    outbox: VecDeque<Outgoing>,
+    /// The local clients that wait for a reply, by request id.
+    clients: BTreeMap<u64, Sender<Reply>>,
+    last_request_id: u64,
+}
+
+/// Reports are composed when they are sent, so any number of changes cost one message.
+enum Outgoing {
+    Report,
+    Lockspaces,
+    Message(MemberMessage),
+}
+
+impl Session {
+    pub fn is_capable(&self) -> bool {
+        self.is_capable
+    }
+
+    /// A queued report keeps its place, so that it precedes the requests that were made after a change.
+    pub fn queue_report(&mut self) {
+        if !self.outbox.iter().any(|outgoing| matches!(outgoing, Outgoing::Report)) {
+            self.outbox.push_back(Outgoing::Report);
+        }
+    }
+
+    pub fn queue_lockspaces(&mut self) {
+        if !self.outbox.iter().any(|outgoing| matches!(outgoing, Outgoing::Lockspaces)) {
+            self.outbox.push_back(Outgoing::Lockspaces);
+        }
+    }
+
+    /// Forwards a client's request. The receiver fails if the session ends first.
+    pub fn ask(&mut self, request: Request) -> Receiver<Reply> {
+        let (client, reply) = channel();
+        self.last_request_id += 1;
+        self.clients.insert(self.last_request_id, client);
+        self.outbox.push_back(Outgoing::Message(MemberMessage::Request(self.last_request_id, request)));
+        reply
+    }
+
+    fn acknowledge(&mut self, number: u64, result: Result<(), String>) {
+        self.received = number;
+        if let Err(why) = result {
+            self.outbox.push_front(Outgoing::Message(MemberMessage::Refused { number, why }));
+        }
+        self.queue_report();
+    }
+}
+
+impl ResourceService {
+    /// Accepts connections from other nodes, until the shutdown flag is set.
+    pub fn listen(self: &Arc<Self>, listener: &TcpListener, shutdown: &AtomicBool) {
+        for stream in listener.incoming() {
+            if shutdown.load(Relaxed) {
+                return;
+            }
+            let Ok(stream) = stream else { continue };
+            if !stream.peer_addr().is_ok_and(|caller| self.node.is_node(caller.ip())) {
+                continue;
+            }
+            let service: Arc<Self> = Arc::clone(self);
+            std::thread::spawn(move || {
+                if let Err(why) = service.serve(stream) {
+                    tracing::debug!(%why, "the coordinator's connection has closed");
+                }
+            });
+        }
+    }
+
+    fn serve(self: &Arc<Self>, stream: TcpStream) -> io::Result<()> {
+        let (to, mut from) = channel::accept(stream, &self.codec)?;
+        let view: WireViewId = match from.receive()? {
+            CoordinatorMessage::Hello(view) => view,
+            CoordinatorMessage::Fencer(message) => return self.node.serve_fencer(message, to),
+            _ => return Ok(()),
+        };
+        from.clear_read_timeout()?;
+        let mut membership: MembershipStatus = self.node.membership();
+        if wire_view_id(membership.view) != view {
+            membership = self.node.wait_for_membership_change(&membership, VIEW_TIMEOUT);
+        }
+        if wire_view_id(membership.view) != view {
+            return Ok(());
+        }
+        let number: u64 = self.begin_session(view, to.clone_stream()?);
+        let service: Arc<Self> = Arc::clone(self);
+        std::thread::spawn(move || service.send_outbox(number, to));
+        while from.receive().is_ok_and(|message| self.handle_message(number, message)) {}
+        self.end_session_if(|session| session.number == number);
+        Ok(())
+    }
+
+    fn begin_session(&self, view: WireViewId, stream: TcpStream) -> u64 {
+        let mut state = self.state();
+        state.end_session();
+        state.sessions += 1;
+        let membership: MembershipStatus = self.node.membership();
+        // The first report must already say so, or the coordinator would count on what is about to be stopped.
+        state.is_evicted |= membership.evictions != state.handled_evictions;
+        state.executor.set_coordinator(membership.is_coordinator, now());
+        let cib = MemberMessage::StoredCib { cib: state.cib.text().to_owned(), is_stale: state.is_stale };
+        state.session = Some(Session {
+            number: state.sessions,
+            view,
+            stream,
+            is_capable: false,
+            received: 0,
+            lockspaces_received: 0,
+            outbox: VecDeque::from([Outgoing::Message(cib), Outgoing::Report, Outgoing::Lockspaces]),
+            clients: BTreeMap::new(),
+            last_request_id: 0,
+        });
+        self.changed.notify_all();
+        state.sessions
+    }
+
+    /// Ends the session unless it belongs to this view.
+    pub(super) fn end_session_outside(&self, view: WireViewId) {
+        self.end_session_if(|session| session.view != view);
+    }
+
+    fn end_session_if(&self, is_over: impl Fn(&Session) -> bool) {
+        let mut state = self.state();
+        if state.session.as_ref().is_some_and(is_over) {
+            state.end_session();
+        }
+        self.changed.notify_all();
+    }
+
+    fn send_outbox(&self, number: u64, mut to: ChannelHalf) {
+        let mut state = self.state();
+        while let Some(session) = state.session.as_mut().filter(|session| session.number == number) {
+            let (received, lockspaces_received): (u64, u64) = (session.received, session.lockspaces_received);
+            let message: MemberMessage = match session.outbox.pop_front() {
+                None => {
+                    state = self.wait(state, IDLE_TIMEOUT);
+                    continue;
+                }
+                Some(Outgoing::Message(message)) => message,
+                Some(Outgoing::Lockspaces) => {
+                    let (incarnation, reports) = self.dlm.reports();
+                    MemberMessage::Lockspaces { number: lockspaces_received, incarnation, reports }
+                }
+                Some(Outgoing::Report) => MemberMessage::Report {
+                    number: received,
+                    report: state.executor.report(),
+                    is_leaving: state.is_leaving,
+                    is_evicted: state.is_evicted,
+                    absence_states: Some(self.node.membership().absence_states),
+                    attributes: Some(state.executor.attributes()),
+                    pending: Some(state.executor.pending(Origin::Session(number))),
+                },
+            };
+            drop(state);
+            if to.send(&message).is_err() {
+                return self.end_session_if(|session| session.number == number);
+            }
+            state = self.state();
+        }
+    }
+
+    /// Returns false if the session or its view is over.
+    fn handle_message(self: &Arc<Self>, number: u64, message: CoordinatorMessage) -> bool {
+        let mut guard = self.state();
+        let state: &mut State = &mut guard;
+        let view: WireViewId = wire_view_id(self.node.membership().view);
+        let Some(session) = state.session.as_mut().filter(|own| (own.number, own.view) == (number, view))
+        else {
+            return false;
+        };
+        let origin: Origin = Origin::Session(number);
+        match message {
+            CoordinatorMessage::Hello(_) | CoordinatorMessage::Fencer(_) => return false,
+            CoordinatorMessage::Capable => session.is_capable = true,
+            CoordinatorMessage::StoreCib(cib) => self.receive_cib(state, cib),
+            CoordinatorMessage::Task { number, task } => {
+                state.executor.submit(Ticket { origin, number }, task, now());
+                session.acknowledge(number, Ok(()));
+            }
+            CoordinatorMessage::Execute { number, command: Command { resource, operation, .. } } => {
+                let task: Task =
+                    Task::Run { resource, action: operation.name().to_owned(), meta: Attributes::new() };
+                state.executor.submit(Ticket { origin, number }, task, now());
+                session.acknowledge(number, Ok(()));
+            }
+            CoordinatorMessage::CleanUp(resource) => {
+                state.executor.clean_up(resource.as_deref(), now());
+                session.acknowledge(session.received + 1, Ok(()));
+            }
+            CoordinatorMessage::SetAttribute { number, update } => {
+                session.acknowledge(
+                    number,
+                    state.executor.set_attribute(update, now()).map_err(|why| why.to_string()),
+                );
+            }
+            CoordinatorMessage::Fail { number, resource } => {
+                let refusal =
+                    || format!("`{resource}` is not active on {}, or is busy", self.node.own_name());
+                session.acknowledge(
+                    number,
+                    state.executor.fail(&resource, now()).then_some(()).ok_or_else(refusal),
+                );
+            }
+            CoordinatorMessage::PeerChanged { resource, node, is_up } => {
+                let action: &str = if is_up { "start" } else { "stop" };
+                if let Some(call) = state.executor.notification(&resource, "post", action, &node) {
+                    // It bypasses the resource's queue, where an action may be hanging on the lost peer.
+                    let service: Arc<Self> = Arc::clone(self);
+                    std::thread::spawn(move || service.call_agent(call));
+                }
+            }
+            CoordinatorMessage::AnnounceAddresses => {
+                let calls =
+                    state.executor.active(Level::Started).map(|(_, own)| own.call("monitor", Duration::ZERO));
+                for call in calls.filter(|call: &Call| call.agent.name == "IPaddr2") {
+                    std::thread::spawn(move || cluster_agents::announce(&call));
+                }
+            }
+            CoordinatorMessage::Lockspaces(update) => {
+                session.lockspaces_received = update.number;
+                self.dlm.apply_update(update);
+                session.queue_lockspaces();
+            }
+            CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited }) => {
+                self.node.merge_absences(absence_states, unmanaged, awaited)
+            }
+            CoordinatorMessage::Reply(request_id, reply) => {
+                // The client may have given up.
+                let _ = session.clients.remove(&request_id).map(|client| client.send(reply));
+            }
+        }
+        self.start_jobs(state);
+        self.changed.notify_all();
+        true
+    }
+
+    fn receive_cib(&self, state: &mut State, cib: String) {
+        match self.store_cib(state, &cib) {
+            Ok(()) => {
+                if let Some(session) = &mut state.session {
+                    session
+                        .outbox
+                        .push_back(Outgoing::Message(MemberMessage::StoredCib { cib, is_stale: false }));
+                }
+            }
+            // The new CIB is not acknowledged, so the coordinator does not rely on it.
+            Err(why) => tracing::error!(
+                why = why.to_string(),
+                "cannot save the CIB; resource management waits until it is saved. Check /var/lib/pacemaker/cib"
+            ),
+        }
+    }
+}
+
+impl State {
+    /// Dropping the session fails the requests that wait for a reply.
+    fn end_session(&mut self) {
+        if let Some(ended) = self.session.take() {
+            let _ = ended.stream.shutdown(Shutdown::Both);
+            self.executor.withdraw(Origin::Session(ended.number));
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! What really runs on the nodes, and the checks that each agent call must pass.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_controller::{limits, primitive_id};
+use cluster_manager_api::Level;
+use cluster_model::{Call, Configuration, Outcome, exit_code};
+
+/// An instance from the beginning of its start to the end of its stop.
+#[derive(Clone, Copy, Debug)]
+struct Instance {
+    /// It counts as promoted from the beginning of its promotion to the end of its demotion.
+    level: Level,
+    /// Its monitor fails.
+    is_broken: bool,
+}
+
+#[derive(Default)]
+pub struct Agents {
+    /// By node and resource.
+    instances: BTreeMap<(String, String), Instance>,
+    /// The next call of each of these actions fails, on whatever node.
+    doomed: BTreeSet<&'static str>,
+    /// The source and the target of each migration that has begun, until the source is stopped.
+    migrations: BTreeMap<String, (String, String)>,
+}
+
+impl Agents {
+    pub fn doom(&mut self, action: &'static str) {
+        self.doomed.insert(action);
+    }
+
+    pub fn end_failures(&mut self) {
+        self.doomed.clear();
+    }
+
+    /// Breaks one of the instances, and returns its node and id.
+    pub fn break_instance(&mut self, choice: u64) -> Option<(String, String)> {
+        let count: u64 = self.instances.len().max(1) as u64;
+        let (key, instance) = self.instances.iter_mut().nth((choice % count) as usize)?;
+        instance.is_broken = true;
+        Some(key.clone())
+    }
+
+    pub fn power_off(&mut self, node: &str) {
+        self.instances.retain(|(own, _), _| own != node);
+    }
+
+    pub fn level(&self, node: &str, id: &str) -> Level {
+        self.instances
+            .get(&(node.to_owned(), id.to_owned()))
+            .map_or(Level::Stopped, |instance| instance.level)
+    }
+
+    /// The nodes on which instances of a primitive have at least this level.
+    pub fn nodes(&self, primitive: &str, level: Level) -> Vec<&str> {
+        let instances = self
+            .instances
+            .iter()
+            .filter(|((_, id), own)| primitive_id(id) == primitive && own.level >= level);
+        instances.map(|((node, _), _)| node.as_str()).collect()
+    }
+
+    /// Applies the beginning of a call.
+    ///
+    /// # Errors
+    /// What the call violates.
+    pub fn begin(&mut self, node: &str, call: &Call, configuration: &Configuration) -> Result<(), String> {
+        let id: &str = &call.resource;
+        let key: (String, String) = (node.to_owned(), id.to_owned());
+        let level: Level = match call.action.as_str() {
+            "start" | "migrate_from" => Level::Started,
+            "promote" if self.level(node, id) == Level::Stopped => {
+                return Err(format!("{id} is promoted on {node} before its start"));
+            }
+            "promote" => Level::Promoted,
+            "migrate_to" => {
+                self.migrations.insert(id.to_owned(), (node.to_owned(), call.meta["migrate_target"].clone()));
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let instance: &mut Instance =
+            self.instances.entry(key).or_insert(Instance { level, is_broken: false });
+        instance.level = instance.level.max(level);
+        let source =
+            self.migrations.get(id).filter(|(_, target)| call.action == "migrate_from" && target == node);
+        let is_other = |other: &str| source.is_none_or(|(source, _)| source != other);
+        let mut nodes: Vec<&str> = self.nodes(primitive_id(id), level);
+        nodes.retain(|other| is_other(other));
+        let Some(limit) =
+            limits(configuration).find(|limit| limit.id == primitive_id(id) && limit.level == level)
+        else {
+            return Ok(());
+        };
+        let copies: usize = self.instances.keys().filter(|(other, own)| own == id && is_other(other)).count();
+        // Pacemaker may start an anonymous instance before the one that it replaces has stopped.
+        let is_limited: bool = level == Level::Promoted
+            || configuration.locate(id).is_some_and(|(own, _)| own.as_clone().is_none());
+        if is_limited && nodes.len() > limit.max || !limit.is_anonymous && copies > 1 {
+            return Err(format!("{id} is {level:?} twice: on {nodes:?}"));
+        }
+        Ok(())
+    }
+
+    /// Checks the beginning of a call against pairs of a base, its dependent, and whether the base must be promoted.
+    ///
+    /// # Errors
+    /// What the call violates.
+    pub fn check_order(
+        &self,
+        node: &str,
+        call: &Call,
+        dependencies: &[(String, String, bool)],
+    ) -> Result<(), String> {
+        let id: &str = primitive_id(&call.resource);
+        for (base, dependent, needs_promoted) in dependencies {
+            let needed: Level = if *needs_promoted { Level::Promoted } else { Level::Started };
+            if call.action == "start" && id == dependent && self.level(node, base) < needed {
+                return Err(format!("{dependent} starts on {node}, where {base} is not {needed:?}"));
+            }
+            let lowers: bool = call.action == "stop" || call.action == "demote" && *needs_promoted;
+            if lowers && id == base && self.nodes(dependent, Level::Started).contains(&node) {
+                return Err(format!("{} of {base} on {node}, where {dependent} is active", call.action));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the end of a call.
+    pub fn end(&mut self, node: &str, call: &Call) -> Outcome {
+        let key: (String, String) = (node.to_owned(), call.resource.clone());
+        let is_doomed: bool = self.doomed.remove(call.action.as_str());
+        let exit_code: i32 = match (call.action.as_str(), self.instances.get_mut(&key)) {
+            ("notify", _) => exit_code::SUCCESS,
+            ("monitor", None) => exit_code::NOT_RUNNING,
+            (_, instance) if is_doomed => {
+                instance.into_iter().for_each(|instance| instance.is_broken = true);
+                exit_code::GENERIC
+            }
+            ("monitor", Some(Instance { level: Level::Promoted, is_broken: true })) => {
+                exit_code::FAILED_PROMOTED
+            }
+            ("monitor", Some(Instance { is_broken: true, .. })) => exit_code::GENERIC,
+            ("monitor", Some(Instance { level: Level::Promoted, .. })) => exit_code::RUNNING_PROMOTED,
+            ("stop", _) => {
+                self.instances.remove(&key);
+                self.migrations.retain(|id, (source, _)| (&*source, id) != (&key.0, &key.1));
+                exit_code::SUCCESS
+            }
+            ("demote", Some(instance)) => {
+                instance.level = Level::Started;
+                exit_code::SUCCESS
+            }
+            (_, Some(_)) => exit_code::SUCCESS,
+            (_, None) => exit_code::NOT_RUNNING,
+        };
+        // The second member of a group can reload.
+        let restart_parameters: Option<Vec<String>> =
+            primitive_id(&call.resource).ends_with("-1").then(Vec::new);
+        Outcome { exit_code, restart_parameters, ..Outcome::default() }
+    }
+}
