@@ -76,6 +76,7 @@ pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
         configuration.nodes = cluster::nodes(&mut reader, section);
         let names: resources::Names<'_> = resources::read(&mut reader, section, &mut configuration);
         constraints::read(&mut reader, section, names, &mut configuration);
+        cluster::warn_of_leased_storage(&mut reader, &configuration);
         configuration.fence_levels = fencing::topology(&mut reader, section, &configuration);
     }
     configuration.valid_until_s = reader.valid_until_s();

@@ -23,6 +23,15 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "If it is not set and there is no fence device, resources still start. Pacemaker starts none, and its `crm_verify` \
          demands a device or `stonith-enabled=false`.",
     ),
+    (
+        "no-quorum-policy",
+        "Under every policy, a node without quorum stops `ocf:lockstep:drbd`, and whatever depends on it or on GFS2. The lock \
+         manager and GFS2 wait for quorum.",
+    ),
+    (
+        "constraints",
+        "One that names a resource inside a clone applies to the clone, even before the resource has run.",
+    ),
     ("notify", "`ocf:lockstep:drbd` is notified even if its clone does not ask for it."),
     (
         "role of rsc_location",

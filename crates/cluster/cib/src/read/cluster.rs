@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use cluster_model::{ClusterOptions, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Score};
+use cluster_model::{
+    ClusterOptions, Configuration, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Score, Takeover,
+};
 use support::Risk;
 
 use super::ACCEPTS_DATA_LOSS;
@@ -74,6 +76,20 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
     };
     health(reader, &pairs, &mut options);
     (options, pairs.flag(reader, ACCEPTS_DATA_LOSS) == Some(true))
+}
+
+/// The quorate nodes take over a mirror without fencing, so no policy can keep it running on the others.
+pub fn warn_of_leased_storage(reader: &mut Reader<'_>, configuration: &Configuration) {
+    let policy: &str = match configuration.options.no_quorum_policy {
+        NoQuorumPolicy::Freeze => "freeze",
+        NoQuorumPolicy::Ignore => "ignore",
+        _ => return,
+    };
+    if !Takeover::new(configuration).needing_write_lease().is_empty() {
+        reader.remark(format!(
+            "no-quorum-policy={policy}: a node without quorum still stops ocf:lockstep:drbd, and whatever depends on it or on GFS2"
+        ));
+    }
 }
 
 fn health<'a>(reader: &mut Reader<'a>, pairs: &Pairs<'a>, options: &mut ClusterOptions) {

@@ -162,6 +162,41 @@ fn a_new_setting_is_refused_and_a_stored_one_holds_what_it_affects() {
 }
 
 #[test]
+fn the_scheduler_leaves_held_resources_as_they_are() {
+    let status = r#"<cib have-quorum="1"><status>
+        <node_state id="1" uname="a" in_ccm="true" crmd="online" join="member" expected="member"><lrm><lrm_resources>
+          <lrm_resource id="db" class="ocf" provider="heartbeat" type="Dummy">
+          <lrm_rsc_op id="db_last_0" operation="start" call-id="1" transition-key="1:1:0:u"/></lrm_resource>
+        </lrm_resources></lrm></node_state>
+        <node_state id="2" uname="b" in_ccm="true" crmd="online" join="member" expected="member"/></status></cib>"#;
+    let status = cluster_cib::read_status(&Element::parse(status).unwrap()).unwrap();
+    let text = "property stonith-enabled=false\nnode 1: a attributes standby=on\nprimitive db Dummy meta container=x";
+    let stored = updated(cib(BASE), text);
+    let changes = |reading: cluster_cib::Reading| {
+        let lines = cluster_scheduler::summary(
+            &cluster_scheduler::schedule(&reading.configuration, &status, 0).changes,
+        );
+        lines
+            .iter()
+            .map(|line| line.split_whitespace().take(2).collect::<Vec<_>>().join(" "))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(changes(read(&stored)), ["Start other"]);
+    assert_eq!(
+        changes(cluster_cib::read_without_holds(&stored, &crate::now())),
+        ["Move db", "Start web", "Start other"]
+    );
+}
+
+#[test]
+fn ignoring_quorum_is_remarked_on_only_with_leased_storage() {
+    for (agent, count) in [("ocf:lockstep:drbd", 1), ("ocf:linbit:drbd", 0)] {
+        let text = format!("property no-quorum-policy=ignore\nprimitive disk {agent}\nms disks disk");
+        assert_eq!(read(&cib(&text)).warnings.len(), count, "{agent}");
+    }
+}
+
+#[test]
 fn a_constraint_on_a_tag_holds_its_members() {
     let tag = "<tag id='t'><obj_ref id='db'/></tag>";
     check(&with_xml(&format!("{BASE}colocation c inf: t t"), "tags", tag), "only one side", "db web");
