@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use cluster_resources::status::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
+use cluster_model::exit_code::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
 
 use crate::daemon::RequestError;
 
