@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod agents;
+mod cluster;
 mod completion;
 mod manual;
 mod personality;

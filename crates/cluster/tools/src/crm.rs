@@ -1,8 +1,7 @@
-//! `crm`, the cluster manager's shell, and `crm_mon`.
+//! `crm`, the cluster manager's shell.
 
 mod arguments;
 mod configure;
-mod show;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -14,7 +13,7 @@ use cluster_resources::Role;
 use cluster_resources::admin::{Adjustment, Move, Request, Status};
 
 use crate::{CommandResult, old_manager as manager};
-use arguments::{Crm, CrmMon, Level, Node, Resource, Target};
+use arguments::{Crm, Level, Node, Resource, Target};
 
 /// How long `crm --wait` waits for the cluster to finish acting on a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -25,33 +24,15 @@ pub fn command_line() -> clap::Command {
     Crm::command()
 }
 
-/// The clap definition of `crm_mon`, for manual pages and completions.
-pub fn crm_mon_command_line() -> clap::Command {
-    CrmMon::command()
-}
-
 pub fn crm(args: Vec<OsString>) -> ExitCode {
     let line: Crm = cli::parse(args, 2);
     let done = match &line.level {
-        Level::Status => print_status(true),
+        Level::Status => crate::display::print_status().map_err(Into::into),
         Level::Configure { command } => configure::configure(command.as_ref(), line.i_accept_data_loss),
         Level::Resource(command) => resource(command),
         Level::Node(command) => node(command),
     };
     crate::exit_status("crm", if line.wait { done.and_then(|()| settle()) } else { done })
-}
-
-pub fn crm_mon(args: Vec<OsString>) -> ExitCode {
-    crate::pacemaker_exit_status("crm_mon", print_status(cli::parse::<CrmMon>(args, 2).inactive))
-}
-
-fn print_status(is_full: bool) -> CommandResult {
-    let status = manager::status()?;
-    print!(
-        "{}",
-        show::show(&status, &manager::cib(&status).unwrap_or_else(|_| cluster_cib::empty()), is_full)
-    );
-    Ok(())
 }
 
 fn settle() -> CommandResult {

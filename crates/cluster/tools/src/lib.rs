@@ -9,19 +9,25 @@ mod cibadmin;
 mod cman_tool;
 mod crm;
 mod crm_attribute;
+mod crm_mon;
 mod crm_node;
 mod crm_shadow;
+mod crm_simulate;
 mod crm_verify;
 mod crmadmin;
 mod daemon;
+pub mod display;
 mod dlm;
 mod dlm_tool;
+mod explain;
 mod fence_openstack;
 mod fencing;
 pub mod manager;
 pub mod ocf;
 mod old_manager;
 mod quorumtool;
+mod refused_options;
+mod simulation;
 mod stonith_admin;
 mod tool;
 
@@ -31,22 +37,25 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cluster_api::membership::{Reply, Request, Status};
-use control::{Client, PERMISSION_DENIED};
+use control::Client;
 
 pub use attrd_updater::{attrd_updater, command_line as attrd_updater_command_line};
 pub use cfgtool::{command_line as cfgtool_command_line, corosync_cfgtool};
 pub use cibadmin::{cibadmin, command_line as cibadmin_command_line};
 pub use cman_tool::{cman_tool, command_line as cman_tool_command_line};
-pub use crm::{command_line as crm_command_line, crm, crm_mon, crm_mon_command_line};
+pub use crm::{command_line as crm_command_line, crm};
 pub use crm_attribute::{
     command_line as crm_attribute_command_line, crm_attribute, crm_master, crm_standby,
     master_command_line as crm_master_command_line, standby_command_line as crm_standby_command_line,
 };
+pub use crm_mon::{command_line as crm_mon_command_line, crm_mon};
 pub use crm_node::{command_line as crm_node_command_line, crm_node};
 pub use crm_shadow::{command_line as crm_shadow_command_line, crm_shadow};
+pub use crm_simulate::{command_line as crm_simulate_command_line, crm_simulate};
 pub use crm_verify::{command_line as crm_verify_command_line, crm_verify};
 pub use crmadmin::{command_line as crmadmin_command_line, crmadmin};
 pub use dlm_tool::{command_line as dlm_tool_command_line, dlm_tool};
+pub use explain::{command_line as explain_command_line, explain};
 pub use fence_openstack::{command_line as fence_openstack_command_line, fence_openstack};
 pub use quorumtool::{command_line as quorumtool_command_line, corosync_quorumtool};
 pub use stonith_admin::{command_line as stonith_admin_command_line, stonith_admin};
@@ -55,9 +64,6 @@ pub use stonith_admin::{command_line as stonith_admin_command_line, stonith_admi
 type CommandResult<T = ()> = Result<T, Box<dyn Error>>;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Pacemaker's exit status `CRM_EX_INSUFFICIENT_PRIV`.
-const EXIT_INSUFFICIENT_PRIVILEGES: u8 = 4;
 
 /// Asks the local cluster daemon for the membership status. Returns `None` if it does not answer. A
 /// permission error is printed here, because the upstream tools' messages do not explain it.
@@ -72,13 +78,6 @@ fn status() -> Option<Status> {
         Ok(Reply::Status(status)) => Some(status),
         _ => None,
     }
-}
-
-/// Like [`exit_status`], but with Pacemaker's special exit status for a permission error.
-fn pacemaker_exit_status(program: &str, result: Result<(), impl Display>) -> ExitCode {
-    let is_denied = result.as_ref().is_err_and(|why| why.to_string().starts_with(PERMISSION_DENIED));
-    let status = exit_status(program, result);
-    if is_denied { EXIT_INSUFFICIENT_PRIVILEGES.into() } else { status }
 }
 
 fn exit_status(program: &str, result: Result<(), impl Display>) -> ExitCode {

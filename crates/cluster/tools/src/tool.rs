@@ -20,7 +20,7 @@ use cluster_cib::Element;
 use crate::daemon::{RequestError, connect};
 use crate::manager;
 pub use failure::Failure;
-pub use output::{Output, OutputOptions};
+pub use output::{Output, OutputOptions, api_result};
 
 /// Scripts compare this version, so it is that of the Pacemaker whose tools these follow.
 pub const PACEMAKER_VERSION: &str = "2.1.5";

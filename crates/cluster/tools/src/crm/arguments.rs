@@ -1,4 +1,4 @@
-//! The command lines of `crm` and `crm_mon`.
+//! The command line of `crm`.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -25,18 +25,6 @@ pub struct Crm {
     pub i_accept_data_loss: bool,
     #[command(subcommand)]
     pub level: Level,
-}
-
-/// Show nodes and resources once
-#[derive(Parser)]
-#[command(name = "crm_mon", args_override_self = true)]
-pub struct CrmMon {
-    /// Print once and exit (always the case; use `watch crm_mon` to repeat)
-    #[arg(short = '1', long)]
-    one_shot: bool,
-    /// Include inactive resources
-    #[arg(short = 'r', long)]
-    pub inactive: bool,
 }
 
 #[derive(Subcommand)]

@@ -4,6 +4,7 @@ pub const ERROR: u8 = 1;
 pub const UNIMPLEMENTED: u8 = 3;
 pub const INSUFFICIENT_PRIVILEGES: u8 = 4;
 pub const USAGE: u8 = 64;
+pub const NO_INPUT: u8 = 66;
 pub const CANNOT_CREATE: u8 = 73;
 pub const CONFIG: u8 = 78;
 pub const NOT_CONNECTED: u8 = 102;
@@ -27,7 +28,7 @@ pub fn describe(status: u8) -> &'static str {
         8 => "Promoted",
         9 => "Failed in promoted role",
         USAGE => "Incorrect usage",
-        66 => "Input file not available",
+        NO_INPUT => "Input file not available",
         CANNOT_CREATE => "Cannot create output file",
         CONFIG => "Invalid configuration",
         NOT_CONNECTED => "Not connected",

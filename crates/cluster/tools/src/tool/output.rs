@@ -79,7 +79,7 @@ impl Output {
 }
 
 /// The document that `--output-as=xml` prints around a tool's results.
-fn api_result(
+pub fn api_result(
     program: &str,
     args: &[OsString],
     results: Vec<Element>,

@@ -1,0 +1,46 @@
+//! Displays of a cluster's status, in the formats of Pacemaker 2.1, or of 1.1 for the tutorial.
+//!
+//! A [`Snapshot`] holds the cluster at one moment. A [`View`] of it, with [`Options`], yields text or XML.
+
+mod fencing;
+mod history;
+mod names;
+mod nodes;
+mod options;
+mod outline;
+mod pacemaker_1_1;
+mod reasons;
+mod resources;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod text;
+mod view;
+mod xml;
+
+pub use names::UnknownName;
+pub use options::{Options, Section};
+pub use outline::Item;
+pub use reasons::{DUE, reasons};
+pub use resources::{NodeName, natural_key};
+pub use snapshot::{LoadError, Snapshot, Source};
+pub use text::{one_line, status_text};
+pub use view::{View, base_name, primitives};
+pub use xml::status_xml;
+
+/// Prints the output of `crm status`.
+pub fn print_status() -> Result<(), LoadError> {
+    print(&status_text(&Snapshot::load_with_history()?, &Options::full()));
+    Ok(())
+}
+
+/// Writes to standard output, whose reader may have closed it.
+pub fn print(text: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
+}
+
+/// The output of `crm_resource --list`.
+pub fn resource_list(snapshot: &Snapshot) -> String {
+    let section: Option<Item> = snapshot.view(&Options::full()).resource_section(NodeName::Hidden);
+    section.map(|section| section.render(0)).unwrap_or_default()
+}
