@@ -27,6 +27,10 @@ use progress::Progress;
 /// The pause before an action is tried again whose failure has changed nothing.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
+/// A transition may leave work that only the next one sees, so the scheduler runs again after it. This many such
+/// runs in a row bound a placement that oscillates.
+const FOLLOW_UPS_MAX: u32 = 4;
+
 /// What the controller's caller must do.
 #[derive(Clone, Debug)]
 pub enum Order {
@@ -59,6 +63,10 @@ pub struct Controller {
     /// The components that were busy when the current transition was computed. It does not apply to them.
     frozen: HashSet<usize>,
     is_outdated: bool,
+    /// The current transition has issued a task.
+    has_acted: bool,
+    /// The number of transitions since the last unforeseen event.
+    follow_ups: u32,
     /// When the scheduler runs again although nothing has changed.
     recheck: Option<Instant>,
     /// The members that are being fenced.
@@ -82,6 +90,8 @@ impl Controller {
             transitions: 0,
             frozen: HashSet::new(),
             is_outdated: true,
+            has_acted: false,
+            follow_ups: 0,
             recheck: None,
             fencing: BTreeSet::new(),
             obstacles: BTreeMap::new(),
@@ -126,6 +136,7 @@ impl Controller {
         }
         if is_futile {
             // What depends on the failed action stays blocked until then.
+            self.follow_ups = FOLLOW_UPS_MAX;
             self.recheck_by(now.monotonic + RETRY_DELAY);
         } else if is_surprising {
             self.abort();
@@ -149,7 +160,7 @@ impl Controller {
     }
 
     fn abort(&mut self) {
-        self.is_outdated = true;
+        (self.is_outdated, self.follow_ups) = (true, 0);
         if let Some(mut transition) = self.current.take() {
             transition.abort();
             self.aborted.push(transition);
@@ -178,14 +189,25 @@ impl Controller {
         if is_due || !self.frozen.is_subset(&self.busy_components()) {
             self.abort();
         }
-        if self.is_outdated && self.members.values().all(Member::is_current) {
-            self.schedule(now, &mut orders);
-        }
-        if let Some(mut transition) = self.current.take() {
-            self.issue(&mut transition, &self.frozen.clone(), &mut orders);
-            self.current = Some(transition);
+        self.advance(now, &mut orders);
+        let is_finished: bool = self.has_acted && !self.is_in_transition();
+        if is_finished && self.follow_ups < FOLLOW_UPS_MAX {
+            (self.is_outdated, self.follow_ups) = (true, self.follow_ups + 1);
+            self.advance(now, &mut orders);
         }
         orders
+    }
+
+    fn advance(&mut self, now: Time, orders: &mut Vec<Order>) {
+        if self.is_outdated && self.members.values().all(Member::is_current) {
+            self.schedule(now, orders);
+        }
+        if let Some(mut transition) = self.current.take() {
+            let before: usize = orders.len();
+            self.issue(&mut transition, &self.frozen.clone(), orders);
+            self.has_acted |= orders.len() > before;
+            self.current = Some(transition);
+        }
     }
 
     fn busy_components(&self) -> HashSet<usize> {
@@ -218,7 +240,7 @@ impl Controller {
         self.recheck = timer.into_iter().chain(interval).min().map(|delay| now.monotonic + delay);
         self.transitions += 1;
         self.current = Some(Progress::new(self.transitions, actions));
-        (self.frozen, self.is_outdated) = (self.busy_components(), false);
+        (self.frozen, self.is_outdated, self.has_acted) = (self.busy_components(), false, false);
     }
 
     /// Absent nodes appear as cleanly down. What may still run on them is in `held`.

@@ -94,6 +94,10 @@ impl Agents {
             return Ok(());
         };
         let copies: usize = self.instances.keys().filter(|(other, own)| own == id && is_other(other)).count();
+        // An active fence device only monitors, so it moves without waiting for fencing.
+        if call.agent.class == "stonith" {
+            return Ok(());
+        }
         // Pacemaker may start an anonymous instance before the one that it replaces has stopped.
         let is_limited: bool = level == Level::Promoted
             || configuration.locate(id).is_some_and(|(own, _)| own.as_clone().is_none());
