@@ -12,7 +12,7 @@ use cluster_manager_api::{AttributeUpdate, Status};
 
 use crate::manager;
 use crate::tool::attribute_set::{increment, incremented};
-use crate::tool::{self, Failure, Output, OutputOptions};
+use crate::tool::{self, Failure, Output, OutputOptions, exit};
 
 /// Query and change transient node attributes
 #[derive(Debug, Parser)]
@@ -111,9 +111,10 @@ impl CommandLine {
     fn print(&self, name: &str, node: &str, output: &mut Output) -> Result<(), Failure> {
         let mut values: BTreeMap<String, String> = values(name)?;
         if values.is_empty() {
-            return Err(Failure::not_found(format!(
-                "Could not query value of {name}: attribute does not exist"
-            )));
+            return Err(Failure::new(
+                exit::CONFIG,
+                format!("Could not query value of {name}: attribute does not exist"),
+            ));
         } else if !self.all {
             values = [(node.to_owned(), values.remove(node).unwrap_or_default())].into();
         }

@@ -70,7 +70,7 @@ impl CommandLine {
                 .for_each(|node| output.line(format!("{} {} {}", node.id, node.name, state(node))));
         } else if self.partition {
             let members = status.nodes.iter().filter(|node| node.is_member);
-            output.line(Vec::from_iter(members.map(|node| node.name.as_str())).join(" "));
+            output.line(String::from_iter(members.map(|node| format!("{} ", node.name))));
         } else if self.quorum {
             output.line(u8::from(status.total_votes() >= status.needed_votes()).to_string());
         } else if self.cluster_id {
@@ -79,7 +79,9 @@ impl CommandLine {
             let id: u32 = self.name_for_id.unwrap_or(status.node);
             let node: Option<&NodeStatus> = status.nodes.iter().find(|node| node.id == id);
             output.line(
-                &node.ok_or_else(|| Failure::not_found(format!("there is no node with the id {id}")))?.name,
+                &node
+                    .ok_or_else(|| Failure::new(exit::NO_HOST, format!("there is no node with the id {id}")))?
+                    .name,
             );
         }
         Ok(())

@@ -18,11 +18,12 @@ mod text;
 mod view;
 mod xml;
 
+pub use history::{execution_name, format_iso_time, format_time};
 pub use names::UnknownName;
 pub use options::{Options, Section};
 pub use outline::Item;
 pub use reasons::{DUE, reasons};
-pub use resources::{NodeName, natural_key};
+pub use resources::{NodeName, is_promoted, natural_key};
 pub use snapshot::{LoadError, Snapshot, Source};
 pub use text::{one_line, status_text};
 pub use view::{View, base_name, primitives};
@@ -37,10 +38,4 @@ pub fn print_status() -> Result<(), LoadError> {
 /// Writes to standard output, whose reader may have closed it.
 pub fn print(text: &str) {
     let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
-}
-
-/// The output of `crm_resource --list`.
-pub fn resource_list(snapshot: &Snapshot) -> String {
-    let section: Option<Item> = snapshot.view(&Options::full()).resource_section(NodeName::Hidden);
-    section.map(|section| section.render(0)).unwrap_or_default()
 }

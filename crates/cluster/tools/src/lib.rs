@@ -9,14 +9,16 @@ mod cibadmin;
 mod cman_tool;
 mod crm;
 mod crm_attribute;
+mod crm_failcount;
 mod crm_mon;
 mod crm_node;
+mod crm_resource;
 mod crm_shadow;
 mod crm_simulate;
 mod crm_verify;
 mod crmadmin;
 mod daemon;
-pub mod display;
+mod display;
 mod dlm;
 mod dlm_tool;
 mod explain;
@@ -48,8 +50,10 @@ pub use crm_attribute::{
     command_line as crm_attribute_command_line, crm_attribute, crm_master, crm_standby,
     master_command_line as crm_master_command_line, standby_command_line as crm_standby_command_line,
 };
+pub use crm_failcount::{command_line as crm_failcount_command_line, crm_failcount};
 pub use crm_mon::{command_line as crm_mon_command_line, crm_mon};
 pub use crm_node::{command_line as crm_node_command_line, crm_node};
+pub use crm_resource::{command_line as crm_resource_command_line, crm_resource};
 pub use crm_shadow::{command_line as crm_shadow_command_line, crm_shadow};
 pub use crm_simulate::{command_line as crm_simulate_command_line, crm_simulate};
 pub use crm_verify::{command_line as crm_verify_command_line, crm_verify};

@@ -4,6 +4,7 @@ mod cluster;
 mod cluster_resources;
 mod daemon;
 mod device;
+mod front_ends;
 mod gfs2;
 mod hung_disk;
 mod power_cuts;

@@ -6,15 +6,21 @@ use std::fmt::Write;
 pub struct Item {
     text: String,
     children: Option<Vec<Item>>,
+    has_colon: bool,
 }
 
 impl Item {
     pub fn line(text: impl Into<String>) -> Self {
-        Self { text: text.into(), children: None }
+        Self { text: text.into(), children: None, has_colon: false }
     }
 
     pub fn list(heading: impl Into<String>, children: Vec<Self>) -> Self {
-        Self { text: heading.into(), children: Some(children) }
+        Self { text: heading.into(), children: Some(children), has_colon: true }
+    }
+
+    /// A list whose heading has no colon.
+    pub fn line_above(text: impl Into<String>, children: Vec<Self>) -> Self {
+        Self { has_colon: false, ..Self::list(text, children) }
     }
 
     /// A list that is left out if it is empty.
@@ -39,7 +45,7 @@ impl Item {
 
     fn write(&self, text: &mut String, depth: usize) {
         let bullet: &str = if depth == 0 { "" } else { "* " };
-        let colon: &str = if self.children.is_some() { ":" } else { "" };
+        let colon: &str = if self.has_colon { ":" } else { "" };
         let _ = writeln!(text, "{:1$}{bullet}{2}{colon}", "", depth * 2, self.text);
         self.children.iter().flatten().for_each(|child| child.write(text, depth + 1));
     }

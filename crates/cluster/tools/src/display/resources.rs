@@ -40,7 +40,7 @@ impl View<'_> {
         Some(Item::list(heading, items))
     }
 
-    fn resource(&self, resource: &ResourceState, node_name: NodeName, is_in_clone: bool) -> Option<Item> {
+    pub fn resource(&self, resource: &ResourceState, node_name: NodeName, is_in_clone: bool) -> Option<Item> {
         match resource.kind {
             ResourceKind::Primitive(_) => Some(Item::line(self.primitive_line(resource, node_name))),
             ResourceKind::Group => self.group(resource, node_name, is_in_clone),

@@ -128,7 +128,7 @@ impl View<'_> {
         element!("resources"; self.listed_resources().map(|resource| self.resource_xml(resource, false)))
     }
 
-    fn resource_xml(&self, resource: &ResourceState, is_in_clone: bool) -> Element {
+    pub fn resource_xml(&self, resource: &ResourceState, is_in_clone: bool) -> Element {
         let target_role: Option<&String> = self.resource_options(&resource.name).meta.get("target-role");
         let place = |node: &NodeState| {
             element!("node", "name" = node.name, "id" = node.id, "cached" = node.is_online)

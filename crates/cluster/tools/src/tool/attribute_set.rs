@@ -15,7 +15,6 @@ pub struct Selector<'a> {
 }
 
 /// What [`Selector::update`] has written.
-#[expect(dead_code, reason = "for crm_resource")]
 pub struct Updated {
     pub id: String,
     /// The id of the set, if the pair is new.

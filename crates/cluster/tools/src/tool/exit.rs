@@ -5,6 +5,7 @@ pub const UNIMPLEMENTED: u8 = 3;
 pub const INSUFFICIENT_PRIVILEGES: u8 = 4;
 pub const USAGE: u8 = 64;
 pub const NO_INPUT: u8 = 66;
+pub const NO_HOST: u8 = 68;
 pub const CANNOT_CREATE: u8 = 73;
 pub const CONFIG: u8 = 78;
 pub const NOT_CONNECTED: u8 = 102;

@@ -1,0 +1,238 @@
+//! The commands that make the running cluster act: cleanup, refresh, fail, restart, delete and wait.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use cluster_cib::{Element, find_resource};
+use cluster_manager_api::{Request, Status};
+use cluster_model::NodeStatus;
+
+use super::arguments::CommandLine;
+use super::{Context, moving};
+use crate::daemon::RequestError;
+use crate::display::{Snapshot, base_name};
+use crate::manager;
+use crate::tool::{self, Failure, Output, exit};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Selects failures. A criterion that is `None` matches all.
+pub struct FailureFilter<'a> {
+    pub primitives: Option<Vec<&'a str>>,
+    pub node: Option<&'a str>,
+    /// The operation's name and interval.
+    pub operation: Option<(&'a str, Duration)>,
+}
+
+impl FailureFilter<'_> {
+    fn matches(&self, node: &str, id: &str, key: &str) -> bool {
+        self.node.is_none_or(|wanted| wanted.eq_ignore_ascii_case(node))
+            && self.primitives.as_ref().is_none_or(|wanted| wanted.contains(&base_name(id)))
+            && self.operation.is_none_or(|(name, interval)| key == format!("{name}_{}", interval.as_millis()))
+    }
+
+    /// The selected fail counts of a node, each with its resource's id.
+    pub fn counts<'n>(&self, node: &'n NodeStatus) -> impl Iterator<Item = (&'n str, &'n str)> {
+        node.attributes.iter().filter_map(move |(name, count)| {
+            let name: &str = name.strip_prefix("fail-count-")?;
+            let (id, key): (&str, &str) = name.split_once('#').unwrap_or((name, ""));
+            self.matches(&node.name, id, key).then_some((id, count.as_str()))
+        })
+    }
+}
+
+/// Sends a request, unless a file stands in for the cluster.
+fn send(request: &Request) -> Result<(), Failure> {
+    match manager::file() {
+        Some(path) => eprintln!("Dry run: the cluster is not told, because the CIB is {}", path.display()),
+        None => drop(manager::call(request)?),
+    }
+    Ok(())
+}
+
+/// Forgets the history of the resources that have a selected failure, on the members where they have it.
+pub fn clean_up(snapshot: &Snapshot, filter: &FailureFilter<'_>) -> Result<(), Failure> {
+    let mut failed: BTreeSet<(&str, &str)> = BTreeSet::new();
+    for node in snapshot.status().nodes.iter().filter(|node| node.has_controller) {
+        failed.extend(filter.counts(node).map(|(id, _)| (base_name(id), node.name.as_str())));
+        for action in snapshot.state().failed_actions.iter().filter(|action| action.node == node.name) {
+            let key: String = format!("{}_{}", action.record.action, action.record.interval_ms);
+            failed.extend(
+                filter
+                    .matches(&node.name, &action.resource, &key)
+                    .then(|| (base_name(&action.resource), node.name.as_str())),
+            );
+        }
+    }
+    failed.into_iter().try_for_each(|(id, node)| {
+        send(&Request::CleanUp { resource: Some(id.to_owned()), node: Some(node.to_owned()) })
+    })
+}
+
+/// `--cleanup` and `--refresh`.
+pub fn forget(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
+    let line: &CommandLine = context.line;
+    let id: Option<&str> =
+        context.id().ok().map(|id| context.top(id).filter(|_| !line.force).map_or(id, |top| top.id()));
+    let primitives: Option<Vec<&str>> =
+        id.map(|id| match context.snapshot.configuration().primitives_of(id) {
+            [] => vec![id],
+            configured => configured.iter().map(|primitive| primitive.id.as_str()).collect(),
+        });
+    let node: Option<&str> = context.node();
+    let operation: Option<(&str, Duration)> =
+        line.operation.as_deref().map(|name| (name, line.interval.unwrap_or_default()));
+    let filter: FailureFilter<'_> = FailureFilter { primitives, node, operation };
+    if line.command.refresh {
+        send(&Request::CleanUp { resource: id.map(str::to_owned), node: node.map(str::to_owned) })?;
+    } else {
+        clean_up(&context.snapshot, &filter)?;
+    }
+    let Some(primitives) = &filter.primitives else {
+        context.inform(output, format!("Cleaned up all resources on {}", node.unwrap_or("all nodes")));
+        return Ok(());
+    };
+    let nodes = context
+        .snapshot
+        .state()
+        .nodes
+        .iter()
+        .filter(|own| own.is_online && node.is_none_or(|name| name == own.name));
+    for node in nodes {
+        primitives.iter().for_each(|id| context.inform(output, format!("Cleaned up {id} on {}", node.name)));
+    }
+    Ok(())
+}
+
+pub fn fail(context: &Context<'_>) -> Result<(), Failure> {
+    let id: &str = context.id()?;
+    if context.snapshot.configuration().primitive(id).is_none() {
+        return Err(Failure::usage(format!("only a primitive can fail, and {id} is none")));
+    }
+    let node: String = match (context.node(), &context.places(context.resource()?)[..]) {
+        (Some(node), _) | (None, &[(node, _)]) => node.to_owned(),
+        (None, _) => tool::node_name(None)?,
+    };
+    let is_unique: bool = context.clone_around(id).is_some_and(|clone| clone.is_unique);
+    send(&Request::Fail { resource: if is_unique { context.resource()? } else { id }.to_owned(), node })
+}
+
+pub fn delete(context: &Context<'_>) -> Result<(), Failure> {
+    fn remove(parent: &mut Element, tag: &str, id: &str) {
+        parent.children.retain(|child| child.name != tag || child.id() != id);
+        parent.children.iter_mut().for_each(|child| remove(child, tag, id));
+    }
+    let id: &str = context.id()?;
+    let tag: &str = context
+        .line
+        .resource_type
+        .as_deref()
+        .ok_or_else(|| Failure::not_found("You need to specify a resource type with -t"))?;
+    manager::transact(|cib| {
+        remove(cib.child_mut("configuration").child_mut("resources"), tag, id);
+        Ok(())
+    })
+}
+
+fn deadline(line: &CommandLine) -> Instant {
+    Instant::now() + line.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(DEFAULT_TIMEOUT)
+}
+
+/// Nothing ever happens to a file, so there is nothing to wait for.
+pub fn wait(line: &CommandLine) -> Result<(), Failure> {
+    if manager::file().is_some() { Ok(()) } else { settle(deadline(line), line.verbose > 0) }
+}
+
+fn settle(deadline: Instant, is_verbose: bool) -> Result<(), Failure> {
+    let mut shown: Vec<String> = Vec::new();
+    loop {
+        let status: Status = match manager::status() {
+            // The coordinator is changing.
+            Err(RequestError::Refused(_)) => Status::default(),
+            status => status?,
+        };
+        if manager::is_settled(&status) {
+            return Ok(());
+        }
+        let mut running: Vec<String> = Vec::new();
+        for (node, report) in &status.reports {
+            running.extend(
+                report
+                    .iter()
+                    .filter_map(|(id, own)| Some(format!("\n\t{} of {id} on {node}", own.running?.name()))),
+            );
+        }
+        if Instant::now() >= deadline {
+            return Err(Failure::new(
+                exit::TIMEOUT,
+                format!("Error performing operation: Timeout occurred{}", running.concat()),
+            ));
+        } else if is_verbose && running != shown && !running.is_empty() {
+            eprintln!("Waiting for:{}", running.concat());
+        }
+        shown = running;
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Sets the `target-role` of a resource, and of those in it that have their own, and returns the previous values.
+fn stop(cib: &mut Element, id: &str) -> Result<Vec<(String, Option<String>)>, Failure> {
+    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
+    let inner = find_resource(cib, id)?.descendants().into_iter().filter(|inner| inner.is_resource());
+    let roles: Vec<(String, Option<String>)> = inner
+        .map(|inner| (inner.id().to_owned(), role(inner)))
+        .filter(|(own, role)| own == id || role.is_some())
+        .collect();
+    for (id, _) in &roles {
+        find_resource(cib, id)?.set_pair("meta_attributes", "target-role", Some("Stopped"));
+    }
+    Ok(roles)
+}
+
+pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
+    let id: &str = context.id()?;
+    let is_running = |context: &Context<'_>| {
+        context.places(id).iter().any(|(node, _)| context.node().is_none_or(|wanted| wanted == *node))
+    };
+    if !is_running(context) {
+        let place: String = context.node().map_or("anywhere".to_owned(), |node| format!("on {node}"));
+        return Err(Failure::not_found(format!("{id} is not running {place} and so cannot be restarted")));
+    } else if manager::file().is_some() {
+        return Err(Failure::unsupported("--restart with a CIB file"));
+    } else if context.snapshot.instances(id).iter().any(|instance| !instance.is_managed) {
+        return Err(Failure::new(
+            exit::UNIMPLEMENTED,
+            format!("{id} is not managed and so cannot be restarted"),
+        ));
+    }
+    let ban: Option<(&str, &str)> =
+        context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
+    let roles: Vec<(String, Option<String>)> = manager::transact(|cib| match ban {
+        Some((clone, node)) => {
+            moving::add_ban(cib, clone, node);
+            Ok(Vec::new())
+        }
+        None => stop(cib, id),
+    })?;
+    let deadline: Instant = deadline(context.line);
+    let expect = |should_run: bool, verb: &str| {
+        settle(deadline, false)?;
+        match is_running(&Context::load(context.line)?) == should_run {
+            true => Ok(()),
+            false => Err(Failure::new(exit::ERROR, format!("{id} did not {verb}; see `crm status`"))),
+        }
+    };
+    let stopped: Result<(), Failure> = expect(false, "stop");
+    manager::transact(|cib| {
+        ban.inspect(|(clone, node)| moving::remove(cib, &moving::ban_id(clone, node)));
+        for (id, role) in &roles {
+            find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
+        }
+        Ok::<_, Failure>(())
+    })?;
+    stopped?;
+    expect(true, "start again")?;
+    context.inform(output, format!("Restarted {id}"));
+    Ok(())
+}
