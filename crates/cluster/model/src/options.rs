@@ -27,6 +27,8 @@ pub struct ClusterOptions {
     pub is_fencing_enabled: bool,
     /// Nodes can be fenced without a device in the CIB, by cluster.conf's methods. The daemon sets this.
     pub has_external_fencing: bool,
+    /// A healthy anonymous instance is never stopped only for another to start on its node. Pacemaker 2.1.5 does that.
+    pub keeps_instances: bool,
     /// `stonith-action`: `reboot` or `off`.
     pub fence_action: &'static str,
     /// `stonith-timeout`.
@@ -92,6 +94,7 @@ impl Default for ClusterOptions {
             probes_at_startup: true,
             is_fencing_enabled: true,
             has_external_fencing: false,
+            keeps_instances: false,
             fence_action: "reboot",
             fence_timeout: Duration::from_secs(60),
             fences_unseen_nodes: true,

@@ -36,6 +36,7 @@ pub fn properties<'a>(reader: &mut Reader<'a>, section: &'a Element) -> (Cluster
         ("start-failure-is-fatal", &mut options.is_start_failure_fatal),
         ("enable-startup-probes", &mut options.probes_at_startup),
         ("stonith-enabled fencing-enabled", &mut options.is_fencing_enabled),
+        ("have-watchdog", &mut options.has_external_fencing),
         ("startup-fencing", &mut options.fences_unseen_nodes),
         ("concurrent-fencing", &mut options.fences_concurrently),
     ] {

@@ -2,7 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use cluster_model::{Agent, AttributeSet, Configuration, Group, Primitive, Resource, ResourceOptions, Rule};
+use cluster_model::{
+    Agent, AttributeSet, CloneSet, Configuration, Group, Primitive, Resource, ResourceOptions, Rule,
+};
 use support::{Risk, Support};
 
 use super::meta::{self, CloneOptions};
@@ -136,7 +138,15 @@ impl<'a> Resources<'a, '_> {
         };
         let child: Resource = self.resource(child, &parent)?;
         options.notifies |= child.primitives().iter().any(|primitive| needs_notifications(&primitive.agent));
-        Some(Resource::Clone(own.into_clone(element, options, child)))
+        let mut clone: CloneSet = own.into_clone(element, options, child);
+        // Only these classes tell an agent which instance it is.
+        let is_numbered = |primitive: &Primitive| matches!(&*primitive.agent.class, "ocf" | "stonith");
+        if clone.is_unique && !clone.child.primitives().iter().all(is_numbered) {
+            let reason: String = "only clones of OCF and fence agents can be unique".to_owned();
+            self.reader.invalid(element, "globally-unique", Risk::Degraded, reason);
+            (clone.is_unique, clone.node_max) = (false, 1);
+        }
+        Some(Resource::Clone(clone))
     }
 
     fn group(&mut self, element: &'a Element, parent: &Parent<'a, '_>) -> Group {

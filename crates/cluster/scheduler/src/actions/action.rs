@@ -59,7 +59,7 @@ pub enum Reason {
     Fencing(String),
     Required(ActionId),
     Unrunnable(ActionId),
-    Unmigratable(ActionId),
+
     ColocatedWith(ResourceId),
 }
 

@@ -37,7 +37,9 @@ impl<'a> Plan<'a> {
     fn compare_history(&mut self, history: &History<'a>) {
         let History { resource, node, .. } = *history;
         let own: &Resource<'a> = &self.cluster[resource];
-        let is_active: bool = own.running_on.contains(&node);
+        // Old Pacemakers left histories under several instance numbers on a node.
+        let is_active: bool =
+            own.running_on.contains(&node) && own.history_id.is_none_or(|id| id == history.entry.id);
         if own.is_orphan && own.is_unique {
             return self.delete_history(resource, node);
         }

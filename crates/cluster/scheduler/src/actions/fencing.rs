@@ -2,7 +2,7 @@
 
 use cluster_model::Requires;
 
-use super::{ActionId, DEMOTE, Plan, Reason, START, STOP, Task};
+use super::{ActionId, DEMOTE, Phase, Plan, Reason, START, STOP, Step, Task};
 use crate::cluster::{Node, NodeId, Resource, ResourceId};
 use crate::ordering::Link;
 
@@ -96,8 +96,9 @@ impl<'a> Plan<'a> {
                     self.connect(fence, outer, Link::SEQUENCE);
                 }
             }
-            if task == STOP && self.cluster[primitive].options.notifies {
-                self.announce_fencing(primitive, node, fence);
+            if task == STOP {
+                let announcement: Task<'a> = Task::Announce(Phase::Post, Step::Stop);
+                self.order(fence, (self.cluster[primitive].root, announcement), Link::SEQUENCE);
             }
         }
     }

@@ -53,14 +53,20 @@ impl<'a> Plan<'a> {
         (begin, end)
     }
 
-    /// Tells the surviving instances that fencing has stopped this one.
-    pub(super) fn announce_fencing(&mut self, instance: ResourceId, node: NodeId, fence: ActionId) {
-        let (begin, end) = self.add_round(instance, Phase::Post, Step::Stop, fence);
-        self.connect(fence, begin, Link::REQUIRES_THEN);
-        let mut variables: Attributes = Attributes::new();
-        self.list(&mut variables, "stop", vec![(instance, Some(node))]);
-        let round: Round = Round::new(Phase::Post, Step::Stop, (begin, end), &Rc::new(variables));
-        for primitive in self.cluster.primitives(self.cluster[instance].root) {
+    /// If an order blocks the clone's stop, the surviving instances still learn what fencing has stopped.
+    fn announce_fencing(&mut self, clone: ResourceId, primitives: &[ResourceId], node: NodeId) {
+        let fence: ActionId = self.node_action(node, Task::Fence);
+        let mut lost: Entries = self.takers(primitives, Step::Stop);
+        lost.retain(|&(_, host)| host == Some(node));
+        if lost.is_empty() || !self[fence].is_required {
+            return;
+        }
+        let milestones: (ActionId, ActionId) = self.add_round(clone, Phase::Post, Step::Stop, fence);
+        self.connect(fence, milestones.0, Link::SEQUENCE);
+        let mut variables: Attributes = self.variables(clone, primitives);
+        self.list(&mut variables, "stop", lost);
+        let round: Round = Round::new(Phase::Post, Step::Stop, milestones, &Rc::new(variables));
+        for &primitive in primitives {
             self.notify(primitive, &round);
         }
     }
@@ -98,6 +104,14 @@ impl<'a> Plan<'a> {
                         self.notify(primitive, &round);
                     }
                 }
+            }
+        }
+        if self
+            .find(clone, Task::Announce(Phase::Post, Step::Stop), None)
+            .is_some_and(|own| !self[own].is_runnable)
+        {
+            for node in self.cluster[clone].running_on.clone() {
+                self.announce_fencing(clone, &primitives, node);
             }
         }
     }

@@ -53,6 +53,9 @@ impl<'a> Assigner<'_, 'a> {
         let mut instances: Vec<ResourceId> = self[clone].children.clone();
         instances.sort_by_cached_key(|&instance| self.rank(instance));
         self.distribute(clone, set, &instances);
+        if !set.is_unique && self.configuration.options.keeps_instances {
+            self.undo_shuffles(&instances);
+        }
         if set.is_promotable {
             self.choose_roles(clone, set);
         }
@@ -131,6 +134,27 @@ impl<'a> Assigner<'_, 'a> {
         }
     }
 
+    /// Anonymous instances are interchangeable. One that is healthy keeps its node if any instance gets that node.
+    fn undo_shuffles(&mut self, instances: &[ResourceId]) {
+        for &instance in instances {
+            let [node] = self[instance].running_on[..] else { continue };
+            let is_pinned = |one: ResourceId| {
+                self[one].is_orphan
+                    || self[one].running_on.iter().any(|&own| self.location(one) == Some(own))
+                    || self.any_in(one, |part| !part.is_managed || part.is_failed)
+            };
+            let heir: Option<ResourceId> =
+                instances.iter().copied().find(|&other| self.location(other) == Some(node));
+            if let Some(heir) = heir.filter(|&heir| !is_pinned(instance) && !is_pinned(heir)) {
+                for (one, other) in self.family(instance).into_iter().zip(self.family(heir)) {
+                    if let Ok([one, other]) = self.resources.get_disjoint_mut([one.0, other.0]) {
+                        one.swap_assignment(other);
+                    }
+                }
+            }
+        }
+    }
+
     /// With `only`, the instance gets that node or stays unassigned.
     fn place_instance(&mut self, spread: &mut Spread, instance: ResourceId, only: Option<NodeId>) -> bool {
         self.inherit_colocations(spread, instance);
@@ -174,16 +198,15 @@ impl<'a> Assigner<'_, 'a> {
 
     fn ban_unsuitable_nodes(&mut self, spread: &Spread, instance: ResourceId) {
         for node in self.node_ids() {
-            let (score, cause): (Score, Cause<'a>) = match self[spread.clone].scores.get(node) {
-                _ if self[instance].scores.get(node).is_none() => continue,
-                _ if self[instance].is_orphan => (Score::MINUS_INFINITY, Cause::CloneMax),
-                _ if !self[node].is_available() => (Score::MINUS_INFINITY, Cause::NodeState),
-                None => (Score::MINUS_INFINITY, Cause::Clone),
-                Some(score) if score < Score::ZERO => (score, Cause::Clone),
-                _ if spread.counts[node.0] >= spread.node_max => (Score::MINUS_INFINITY, Cause::CloneNodeMax),
-                _ => continue,
+            let cause: Cause<'a> = match () {
+                () if self[instance].scores.get(node).is_none() => continue,
+                () if self[instance].is_orphan => Cause::CloneMax,
+                () if !self[node].is_available() => Cause::NodeState,
+                () if !self[spread.clone].scores.permits(node) => Cause::Clone,
+                () if spread.counts[node.0] >= spread.node_max => Cause::CloneNodeMax,
+                () => continue,
             };
-            self.add_score(instance, node, score, cause);
+            self.ban(instance, node, cause);
         }
     }
 }

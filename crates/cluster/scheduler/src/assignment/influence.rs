@@ -117,7 +117,9 @@ impl<'a> Assigner<'_, 'a> {
             steps.push(Step::Leave(resource));
             if budget > 0 {
                 let before: usize = steps.len();
-                self.push_neighbours(&mut steps, resource, factor.signum(), how);
+                let last: Option<&ResourceId> =
+                    self[resource].children.last().filter(|_| member.is_some() && !how.follows_primaries);
+                self.push_neighbours(&mut steps, *last.unwrap_or(&resource), factor.signum(), how);
                 budget = budget.saturating_sub(steps.len() - before);
                 self.influence_steps = self.influence_steps.saturating_sub(steps.len() - before);
             }

@@ -1,5 +1,6 @@
 //! A resource, or an instance of one, in the working model.
 
+use std::mem::swap;
 use std::time::Duration;
 
 use cluster_model::{Agent, CloneSet, Group, Operation, Primitive, Requires, ResourceOptions, Role, Score};
@@ -171,6 +172,16 @@ impl<'a> Resource<'a> {
         if !self.demands.contains(&demand) {
             self.demands.push(demand);
         }
+    }
+
+    pub fn swap_assignment(&mut self, other: &mut Self) {
+        swap(&mut self.stage, &mut other.stage);
+        swap(&mut self.node, &mut other.node);
+        swap(&mut self.next_role, &mut other.next_role);
+        swap(&mut self.scores, &mut other.scores);
+        swap(&mut self.notes, &mut other.notes);
+        swap(&mut self.primaries, &mut other.primaries);
+        swap(&mut self.dependents, &mut other.dependents);
     }
 
     pub fn block(&mut self) {

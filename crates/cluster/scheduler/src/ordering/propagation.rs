@@ -117,23 +117,15 @@ impl<'a> Propagation<'_, 'a> {
     fn prevent_migration(&mut self, action: ActionId, cause: ActionId) {
         if self.plan[action].is_migratable {
             self.plan[action].is_migratable = false;
-            if self.plan[action].is_runnable && self.plan[action].resource != self.plan[cause].resource {
-                self.plan[action].reason = Some(Reason::Unmigratable(cause));
-            }
+            self.explain(action, Some(cause), Reason::Unrunnable);
             self.changed(action);
         }
     }
 
-    /// A reason names another resource. That an action cannot run matters more than why it is required.
+    /// The first reason that names another resource is kept.
     fn explain(&mut self, action: ActionId, cause: Option<ActionId>, reason: fn(ActionId) -> Reason) {
         if let Some(cause) = cause.filter(|&cause| self.plan[cause].resource != self.plan[action].resource) {
-            let own: &mut Option<Reason> = &mut self.plan[action].reason;
-            if matches!(
-                (&*own, reason(cause)),
-                (None, _) | (Some(Reason::Required(_)), Reason::Unrunnable(_))
-            ) {
-                *own = Some(reason(cause));
-            }
+            self.plan[action].reason.get_or_insert(reason(cause));
         }
     }
 

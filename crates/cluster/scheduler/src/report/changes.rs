@@ -40,12 +40,16 @@ pub fn list(plan: &Plan<'_>, primitives: &[ResourceId]) -> Vec<Change> {
 /// The lines after `  * `, with Pacemaker's column widths. Like Pacemaker, it leaves out shutdowns.
 pub fn summary(changes: &[Change]) -> Vec<String> {
     let (mut id_width, mut details_width): (usize, usize) = (5, 5);
+    for change in changes {
+        if let Change::Resource { resource, details, .. } = change {
+            id_width = if resource.len() > id_width { resource.len() + 2 } else { id_width };
+            details_width = details_width.max(details.len());
+        }
+    }
     let line = |change: &Change| match change {
         Change::Fence { node, action, reason } => Some(format!("Fence ({action}) {node} '{reason}'")),
         Change::Shutdown { .. } => None,
         Change::Resource { verb, resource, details, reason, is_blocked } => {
-            id_width = if resource.len() > id_width { resource.len() + 2 } else { id_width };
-            details_width = details_width.max(details.len());
             let remark: String = match (reason, is_blocked) {
                 (Some(reason), true) => format!("  due to {reason} (blocked)"),
                 (Some(reason), false) => format!("  due to {reason}"),
@@ -155,11 +159,10 @@ fn wording(plan: &Plan<'_>, reason: &Reason) -> String {
         Reason::ColocatedWith(resource) => return format!("colocation with {}", plan.cluster[*resource].id),
         Reason::Required(action) => ("required", &plan[*action]),
         Reason::Unrunnable(action) => ("unrunnable", &plan[*action]),
-        Reason::Unmigratable(action) => ("unmigrateable", &plan[*action]),
     };
     match (action.resource, action.task) {
         (Some(resource), task) => format!("{adjective} {} {}", plan.cluster[resource].id, task.name()),
-        (None, Task::Enough(order, _)) => format!("{adjective} one-or-more:{order}"),
+        (None, Task::Enough(order, _)) => format!("{adjective} clone-one-or-more:{order}"),
         (None, task) => format!("{adjective} {}", task.name()),
     }
 }
