@@ -59,10 +59,7 @@ fn parts(cib: &Element) -> Vec<Part> {
         parts.push(Part::Node { id: id(node), name: node.get("uname").unwrap_or_default().to_owned() });
     }
     for tag in REMOVABLE_ELEMENTS {
-        // Without `stonith-enabled`, fencing would be enabled although there may be no device.
-        let removable = all
-            .iter()
-            .filter(|own| own.name == *tag && !is_used(own) && own.get("name") != Some("stonith-enabled"));
+        let removable = all.iter().filter(|own| own.name == *tag && !is_used(own) && !is_essential(own));
         parts.extend(removable.map(|own| Part::Element(own.name.clone(), id(own))));
     }
     for element in &all {
@@ -70,6 +67,12 @@ fn parts(cib: &Element) -> Vec<Part> {
         parts.extend(names.map(|name| Part::Attribute(id(element), (*name).to_owned())));
     }
     parts
+}
+
+/// Whether the status, or the absence of fence devices, would make no sense without a pair in this element.
+fn is_essential(element: &Element) -> bool {
+    let mut names = element.descendants().into_iter().filter_map(|inner| inner.get("name"));
+    names.any(|name| ["stonith-enabled", "promotable", "globally-unique"].contains(&name))
 }
 
 fn remove(cib: &mut Element, part: &Part) {
