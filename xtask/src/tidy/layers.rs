@@ -39,7 +39,6 @@ const LAYERS: &[(Layer, &[&str])] = &[
         &[
             "cluster-controller",
             "cluster-engine",
-            "cluster-resources",
             "cluster-scheduler",
             "drbd-engine",
             "gluster-client",
@@ -200,8 +199,7 @@ fn violation(from: &str, to: &str) -> Option<&'static str> {
     if upper <= Layer::Engine && product(to).is_some() && product(from) != product(to) {
         return Some("an engine or a protocol uses only its own product's crates");
     }
-    // `cluster-resources` also holds the model of the CIB, which the tools need.
-    if lower == Layer::Engine && to != "cluster-resources" && !ENGINE_DRIVERS.contains(&(from, to)) {
+    if lower == Layer::Engine && !ENGINE_DRIVERS.contains(&(from, to)) {
         return Some("only the daemon that drives an engine links it; clients use the product's `api` crate");
     }
     if product(from).is_none() && product(to).is_some() && !CROSS_PRODUCT.contains(&from) {

@@ -19,7 +19,6 @@ mod redact;
 mod repair;
 mod status;
 pub mod table;
-mod unpack;
 mod upgrade;
 mod value;
 
@@ -32,7 +31,6 @@ pub use read::{ACCEPTS_DATA_LOSS, Reading, read, read_without_holds};
 pub use redact::{HIDDEN, redact};
 pub use repair::{duplicate_id, repair};
 pub use status::{StatusError, check_schedulable, read_status, write_status};
-pub use unpack::{UnpackedCib, unpack};
 pub use value::{duration, is_yes, score};
 
 /// Pacemaker refuses a configuration with a greater one than its own: this one is of 1.1.16 and all that came after it.

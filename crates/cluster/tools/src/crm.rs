@@ -1,19 +1,26 @@
 //! `crm`, the cluster manager's shell.
 
+mod agents;
 mod arguments;
 mod configure;
+mod edit;
+mod node;
+mod resource;
+mod session;
+mod shell;
+mod spelling;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
-use cluster_cib::{Element, find_resource, unpack};
-use cluster_resources::Role;
-use cluster_resources::admin::{Adjustment, Move, Request, Status};
+use cluster_manager_api::{Adjustment, Request};
+use jiff::Zoned;
 
-use crate::{CommandResult, old_manager as manager};
-use arguments::{Crm, Level, Node, Resource, Target};
+use crate::{CommandResult, manager};
+use arguments::Crm;
+use shell::Shell;
 
 /// How long `crm --wait` waits for the cluster to finish acting on a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -25,131 +32,57 @@ pub fn command_line() -> clap::Command {
 }
 
 pub fn crm(args: Vec<OsString>) -> ExitCode {
-    let line: Crm = cli::parse(args, 2);
-    let done = match &line.level {
-        Level::Status => crate::display::print_status().map_err(Into::into),
-        Level::Configure { command } => configure::configure(command.as_ref(), line.i_accept_data_loss),
-        Level::Resource(command) => resource(command),
-        Level::Node(command) => node(command),
+    let line: Crm = cli::parse(arguments::without_load_format(args), 2);
+    let mut shell: Shell = Shell::new(line.options);
+    let done: CommandResult = match (&line.level, &line.file) {
+        (Some(level), None) if level.entered().is_none() => shell.run(level).and_then(|()| shell.commit()),
+        (Some(level), Some(_)) if level.entered().is_none() => Err("give either --file or a command".into()),
+        (level, file) => {
+            session::run(shell, level.as_ref().and_then(|level| level.entered()), file.as_deref())
+        }
     };
-    crate::exit_status("crm", if line.wait { done.and_then(|()| settle()) } else { done })
+    crate::exit_status("crm", if line.options.wait { done.and_then(|()| settle()) } else { done })
 }
 
+/// Waits until the cluster has nothing left to do. A CIB file has no cluster.
 fn settle() -> CommandResult {
-    let began = Instant::now();
-    while !manager::is_settled(&manager::status()?) {
+    let began: Instant = Instant::now();
+    while manager::file().is_none() && !manager::is_settled(&manager::status()?) {
         if began.elapsed() > SETTLE_TIMEOUT {
-            return Err(format!(
-                "the cluster has not settled after {} s; see `crm status`",
-                SETTLE_TIMEOUT.as_secs()
-            )
-            .into());
+            let seconds: u64 = SETTLE_TIMEOUT.as_secs();
+            return Err(format!("the cluster has not settled after {seconds} s; see `crm status`").into());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
+/// Makes a change that needs only the role `operate`.
 fn adjust(adjustment: Adjustment) -> CommandResult {
+    if manager::file().is_some() {
+        return Ok(manager::change(|cib| {
+            let nodes = cib.child_mut("configuration").child_mut("nodes").all("node");
+            let nodes: Vec<String> = nodes.filter_map(|node| node.get("uname")).map(str::to_owned).collect();
+            cluster_cib::adjust(cib, &adjustment, &nodes)
+        })?);
+    }
     manager::call(&Request::Adjust(adjustment))?;
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
-        manager::findings(&unpack(&cib)).for_each(|finding| eprintln!("WARNING: {finding}"));
+        manager::findings(&cluster_cib::read(&cib, &Zoned::now()))
+            .for_each(|finding| eprintln!("WARNING: {finding}"));
     }
     Ok(())
 }
 
-/// Stops a resource, and restores the target roles that it and its members had.
-fn restart(id: &str) -> CommandResult {
-    let mut before: Element = manager::cib(&manager::status()?)?;
-    let resource: &Element = find_resource(&mut before, id)?;
-    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
-    // Setting a group's role replaces those of its members, so members with roles of their own are restarted directly.
-    let inner: Vec<&Element> =
-        resource.descendants().into_iter().skip(1).filter(|inner| inner.is_resource()).collect();
-    let targets: Vec<&Element> = match inner.iter().any(|inner| role(inner).is_some()) {
-        true => inner.into_iter().filter(|inner| inner.name == "primitive").collect(),
-        false => vec![resource],
-    };
-    let set =
-        |target: &Element, role: Option<String>| adjust(Adjustment::TargetRole(target.id().to_owned(), role));
-    targets.iter().try_for_each(|target| set(target, Some("Stopped".to_owned())))?;
-    settle()?;
-    targets.iter().try_for_each(|target| set(target, role(target)))
-}
-
-fn resource(command: &Resource) -> CommandResult {
-    let target =
-        |id: &str, role: Option<&str>| adjust(Adjustment::TargetRole(id.into(), role.map(Into::into)));
-    let manage = |id: &str, is_managed| adjust(Adjustment::Managed(id.into(), is_managed));
-    let relocate = |id: &str, place| adjust(Adjustment::Move(id.into(), place));
-    match command {
-        Resource::Start(Target { id }) => target(id, Some("Started")),
-        Resource::Stop(Target { id }) => target(id, Some("Stopped")),
-        Resource::Promote(Target { id }) => target(id, Some("Master")),
-        Resource::Demote(Target { id }) => target(id, Some("Slave")),
-        Resource::Manage(Target { id }) => manage(id, true),
-        Resource::Unmanage(Target { id }) => manage(id, false),
-        Resource::Restart(Target { id }) => restart(id),
-        Resource::Move { target: Target { id }, node: Some(node) } => {
-            relocate(id, Some(Move::To(node.clone())))
-        }
-        Resource::Move { target: Target { id }, node: None } => {
-            let node = nodes_of(&manager::status()?, id)?.into_iter().next();
-            relocate(
-                id,
-                Some(Move::From(
-                    node.ok_or_else(|| format!("`{id}` is not running: name the destination node"))?,
-                )),
-            )
-        }
-        Resource::Clear(Target { id }) => relocate(id, None),
-        Resource::Cleanup { resource, node } => {
-            manager::call(&Request::CleanUp { resource: resource.clone(), node: node.clone() })?;
-            Ok(())
-        }
-        Resource::Status(Target { id }) => {
-            let nodes = nodes_of(&manager::status()?, id)?;
-            match &nodes[..] {
-                [] => println!("resource {id} is NOT running"),
-                _ => nodes.iter().for_each(|node| println!("resource {id} is running on: {node}")),
-            }
-            Ok(())
-        }
-    }
-}
-
-/// The nodes on which a resource runs. For a group, those of its last member.
-fn nodes_of(status: &Status, id: &str) -> CommandResult<Vec<String>> {
-    let mut cib = manager::cib(status)?;
-    let found = find_resource(&mut cib, id)?;
-    let inner = found.descendants().into_iter().rfind(|element| element.name == "primitive");
-    let inner = inner.ok_or_else(|| format!("`{id}` contains no primitive"))?.id();
-    let runs =
-        status.reports.iter().filter(|(_, report)| report.get(inner).is_some_and(|i| i.role > Role::Stopped));
-    Ok(runs.map(|(node, _)| node.clone()).collect())
-}
-
-fn node(command: &Node) -> CommandResult {
-    let set = |standby: bool, node: &Option<String>| {
-        let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let node = node.clone().unwrap_or(own);
-        adjust(Adjustment::Standby(node, standby))
-    };
-    match command {
-        Node::Standby { node } => set(true, node),
-        Node::Online { node } => set(false, node),
-        Node::Fence { node } => {
-            manager::call(&Request::Fence { node: node.clone() })?;
-            Ok(())
-        }
-        Node::Show => {
-            let status = manager::status()?;
-            for node in &status.nodes {
-                let absent = if status.unclean.contains_key(node) { "UNCLEAN (offline)" } else { "OFFLINE" };
-                println!("{node}: {}", if status.reports.contains_key(node) { "online" } else { absent });
-            }
-            Ok(())
-        }
+/// Runs one of Pacemaker's tools in this process, for the commands that crm shell also leaves to them. The tool
+/// prints its own error.
+fn delegate(
+    tool: fn(Vec<OsString>) -> ExitCode,
+    arguments: impl IntoIterator<Item = String>,
+) -> CommandResult {
+    match tool(arguments.into_iter().map(OsString::from).collect()) == ExitCode::SUCCESS {
+        true => Ok(()),
+        false => Err("the command failed".into()),
     }
 }

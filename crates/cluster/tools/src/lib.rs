@@ -26,7 +26,6 @@ mod fence_openstack;
 mod fencing;
 pub mod manager;
 pub mod ocf;
-mod old_manager;
 mod quorumtool;
 mod refused_options;
 mod simulation;

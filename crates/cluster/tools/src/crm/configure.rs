@@ -1,116 +1,200 @@
 //! `crm configure`: shows and changes the CIB in the crm shell's syntax.
 
+use std::fmt::Display;
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
-use cluster_cib::{ACCEPTS_DATA_LOSS, Element, crm, unpack};
-use conf::Sources;
+use cluster_cib::crm::{self, Position};
+use cluster_cib::{Element, Reading};
+use conf::{FileId, Sources};
+use jiff::Zoned;
+use tempfile::NamedTempFile;
 
 use super::arguments::{Configure, Method};
-use crate::CommandResult;
-use crate::old_manager::{self as manager, change};
+use super::edit::Edit;
+use super::shell::Shell;
+use crate::display::{self, Snapshot};
+use crate::{CommandResult, manager};
 
-/// Runs a `crm configure` subcommand. Without one, it reads statements from standard input.
-pub fn configure(command: Option<&Configure>, accepts_data_loss: bool) -> CommandResult {
-    // The acceptance is stored as a property, so that `crm status` keeps showing it.
-    let accepted =
-        if accepts_data_loss { format!("\n\nproperty {ACCEPTS_DATA_LOSS}=true\n") } else { String::new() };
-    let current = || manager::cib(&manager::status()?);
-    match command {
-        None => {
-            let mut bytes: Vec<u8> = Vec::new();
-            std::io::stdin().read_to_end(&mut bytes)?;
-            update("standard input", conf::decode(&bytes) + &accepted)
+pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
+    let edit: Edit = match command {
+        Configure::Show(selection) => {
+            return render(&shell.preview()?, &selection.words).map(|text| display::print(&text));
         }
-        Some(Configure::Show { ids }) if *ids == ["xml"] => {
-            print!("{}", current()?);
-            Ok(())
+        Configure::Save { words } => return save(&shell.preview()?, words),
+        Configure::Verify => return verify(shell),
+        Configure::Commit => return shell.commit(),
+        Configure::Refresh => {
+            shell.keep_pending(0);
+            return Ok(());
         }
-        Some(Configure::Show { ids }) => {
-            let text = crm::show(&current()?, &borrowed(ids));
-            match &ids[..] {
-                [missing, ..] if text.is_empty() => {
-                    Err(format!("there is no object `{missing}` in the configuration").into())
-                }
-                _ => {
-                    print!("{text}");
-                    Ok(())
+        Configure::Edit(selection) => return edit(shell, &selection.words),
+        Configure::Load { method: Method::Update, file } => Edit::Update(parse(file, &read_file(file)?)?),
+        Configure::Load { method: Method::Replace, file } => Edit::Replace(parse(file, &read_file(file)?)?),
+        Configure::Delete { ids, .. } => Edit::Delete(ids.clone()),
+        Configure::Erase { nodes } => {
+            refuse_if_running(shell, |_| nodes.is_none())?;
+            Edit::Erase { nodes: nodes.is_some() }
+        }
+        Configure::Rename { old, new } => {
+            refuse_if_running(shell, |id| id == old)?;
+            Edit::Rename { old: old.clone(), new: new.clone() }
+        }
+        Configure::Modgroup { group, action, member, side, neighbour } => {
+            let (group, member): (String, String) = (group.clone(), member.clone());
+            let position: Position = match (side.as_deref(), neighbour.clone()) {
+                (Some("before"), Some(neighbour)) => Position::Before(neighbour),
+                (_, Some(neighbour)) => Position::After(neighbour),
+                (_, None) => Position::Last,
+            };
+            match (action.as_str(), side) {
+                ("add", _) => Edit::AddMember { group, member, position },
+                (_, None) => Edit::RemoveMember { group, member },
+                (_, Some(side)) => {
+                    return Err(format!("unexpected word `{side}`: only `add` takes a position").into());
                 }
             }
         }
-        Some(Configure::Save { file }) => {
-            let text = crm::show(&current()?, &[]);
-            // The configuration contains the fence devices' passwords.
-            let saved =
-                std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
-            saved
-                .and_then(|mut saved| saved.write_all(text.as_bytes()))
-                .map_err(|why| format!("{file}: {why}").into())
-        }
-        Some(Configure::Load { method, file }) => {
-            let text =
-                conf::decode(&std::fs::read(file).map_err(|why| format!("{file}: {why}"))?) + &accepted;
-            if *method == Method::Update { update(file, text) } else { replace(file, text) }
-        }
-        Some(Configure::Edit) => edit(&crm::show(&current()?, &[]), &accepted),
-        Some(Configure::Verify) => {
-            let unpacked = unpack(&current()?);
-            unpacked.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
-            let findings: Vec<String> = manager::findings(&unpacked).collect();
-            if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }
-        }
-        Some(Configure::Delete { ids }) => Ok(change(|cib| crm::delete(cib, &borrowed(ids)))?),
-        Some(Configure::Statement(statement)) => {
-            let is_xml: bool = statement.first().is_some_and(|keyword| keyword == "xml");
-            let word = |word: &String| if is_xml { word.replace('\n', " ") } else { crm::quoted(word) };
-            let text: String = statement.iter().map(|own| word(own) + " ").collect();
-            update("this command", text + &accepted)
-        }
+        Configure::Monitor { resource, times } => monitor(resource, times),
+        Configure::Statement(words) => Edit::Define(statement(words)?),
+    };
+    shell.stage(edit);
+    Ok(())
+}
+
+/// The keyword that `word` abbreviates; otherwise `word` itself.
+pub fn expand_keyword(word: &str) -> &str {
+    let mut candidates =
+        crm::KEYWORDS.iter().filter(|keyword| keyword.starts_with(word) && **keyword != "collocation");
+    match (candidates.next(), candidates.next()) {
+        (Some(keyword), None) => keyword,
+        _ => word,
     }
 }
 
-fn borrowed(ids: &[String]) -> Vec<&str> {
-    ids.iter().map(String::as_str).collect()
+/// The statement on a command line, whose words the shell has already unquoted.
+fn statement(words: &[String]) -> CommandResult<Vec<Element>> {
+    let Some((keyword, rest)) = words.split_first() else { return Ok(Vec::new()) };
+    let keyword: &str = expand_keyword(keyword);
+    let word = |word: &String| if keyword == "xml" { word.replace('\n', " ") } else { crm::quoted(word) };
+    let text: String = [vec![crm::quoted(keyword)], rest.iter().map(word).collect()].concat().join(" ");
+    parse("this command", text.as_bytes())
 }
 
-fn read(name: &str, text: String) -> CommandResult<Vec<Element>> {
-    let mut sources = Sources::new();
-    let file = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
+fn monitor(resource: &str, times: &str) -> Edit {
+    let (interval, timeout): (&str, Option<&str>) =
+        times.split_once(':').map_or((times, None), |(a, b)| (a, Some(b)));
+    let (id, role): (&str, Option<&str>) =
+        resource.split_once(':').map_or((resource, None), |(a, b)| (a, Some(b)));
+    let mut op: Element = Element::new("op").with("name", "monitor").with("interval", interval);
+    timeout.inspect(|timeout| op.set("timeout", *timeout));
+    role.inspect(|role| op.set("role", *role));
+    Edit::AddOperation { resource: id.to_owned(), op }
+}
+
+/// The cluster would stop a primitive whose id disappears.
+fn refuse_if_running(shell: &Shell, is_affected: impl Fn(&str) -> bool) -> CommandResult {
+    let snapshot: Snapshot = Snapshot::load()?;
+    let is_running =
+        |id: &&str| snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty());
+    let ids = snapshot.configuration().primitives().map(|primitive| primitive.id.as_str());
+    match ids.filter(|id| is_affected(id) && !shell.options().force).find(is_running) {
+        Some(id) => Err(format!("`{id}` is running: stop it first, or use `crm --force`").into()),
+        None => Ok(()),
+    }
+}
+
+/// A file, or standard input for `-`.
+pub fn read_file(name: &str) -> CommandResult<Vec<u8>> {
+    if name != "-" {
+        return Ok(std::fs::read(name).map_err(|why| format!("{name}: {why}"))?);
+    }
+    let mut bytes: Vec<u8> = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The statements in a text, or those that define the objects in an XML document.
+fn parse(name: &str, bytes: &[u8]) -> CommandResult<Vec<Element>> {
+    let text: String = conf::decode(bytes);
+    if text.trim_start().starts_with('<') {
+        return Ok(crm::statements_of(&Element::from_bytes(bytes).map_err(|why| format!("{name}: {why}"))?));
+    }
+    let mut sources: Sources = Sources::new();
+    let file: FileId = sources.add(Path::new(name), text).map_err(|why| format!("{name}: {why}"))?;
     crm::read(&sources, file).map_err(|why| why.render(&sources, false).into())
 }
 
-fn update(name: &str, text: String) -> CommandResult {
-    let statements = read(name, text)?;
-    Ok(change(|cib| crm::update(cib, statements))?)
+/// Whether the words of a selection ask for XML, and its selectors.
+fn selectors(words: &[String]) -> (bool, Vec<&str>) {
+    let is_xml: bool = words.first().is_some_and(|first| first == "xml");
+    (is_xml, words.iter().skip(is_xml.into()).map(String::as_str).collect())
 }
 
-/// Replaces the configuration with the statements in `text`. Parts of the CIB that the crm syntax cannot
-/// express are kept.
-fn replace(name: &str, text: String) -> CommandResult {
-    let statements = read(name, text)?;
-    Ok(change(|cib| crm::replace(cib, statements))?)
-}
-
-fn edit(before: &str, accepted: &str) -> CommandResult {
-    let file = tempfile::Builder::new().prefix("crm").suffix(".crm").tempfile()?;
-    std::fs::write(file.path(), before)?;
-    let editor =
-        ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok()).unwrap_or("vi".to_owned());
-    // Run the editor through the shell, because the variable may include arguments.
-    let line = format!("{editor} \"$1\"");
-    let edited = Command::new("sh").args(["-c", &line, "sh"]).arg(file.path()).status();
-    let edited = edited.map_err(|why| format!("{editor}: {why}"))?;
-    if !edited.success() {
-        return Err(format!("{editor}: {edited}; nothing has changed").into());
+fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
+    let (is_xml, selectors): (bool, Vec<&str>) = selectors(words);
+    match selectors.first() {
+        Some(missing) if !missing.contains([':', '*']) && crm::select(cib, &selectors).is_empty() => {
+            Err(format!("there is no object `{missing}` in the configuration").into())
+        }
+        _ if is_xml => Ok(crm::excerpt(cib, &selectors).to_string()),
+        _ => Ok(crm::show(cib, &selectors)),
     }
-    let after = conf::decode(&std::fs::read(file.path())?);
-    if after == before {
+}
+
+fn save(cib: &Element, words: &[String]) -> CommandResult {
+    let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
+    let text: String = render(cib, selection)?;
+    // The configuration contains the fence devices' passwords.
+    let saved = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
+    saved
+        .and_then(|mut saved| saved.write_all(text.as_bytes()))
+        .map_err(|why| format!("{file}: {why}").into())
+}
+
+fn verify(shell: &Shell) -> CommandResult {
+    let reading: Reading = cluster_cib::read(&shell.preview()?, &Zoned::now());
+    shell.check()?.iter().chain(&reading.warnings).for_each(|warning| eprintln!("WARNING: {warning}"));
+    let findings: Vec<String> = manager::findings(&reading).collect();
+    if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }
+}
+
+/// Only the objects that were shown are replaced, so that changes made meanwhile to others survive.
+fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
+    let cib: Element = shell.preview()?;
+    let (is_xml, selectors): (bool, Vec<&str>) = selectors(words);
+    let before: String = render(&cib, words)?;
+    let file: NamedTempFile =
+        tempfile::Builder::new().prefix("crm").suffix(if is_xml { ".xml" } else { ".crm" }).tempfile()?;
+    std::fs::write(file.path(), &before)?;
+    run_editor(file.path())?;
+    let after: Vec<u8> = std::fs::read(file.path())?;
+    if after == before.as_bytes() {
         return Ok(());
     }
-    replace("the edited text", after + accepted).map_err(|why| {
-        let kept = file.keep().map(|(_, path)| format!("\nthe edited text is saved in {}", path.display()));
-        format!("{why}{}", kept.unwrap_or_default()).into()
-    })
+    match parse("the edited text", &after) {
+        Ok(statements) => {
+            shell.stage(Edit::ReplaceSelected { names: crm::select(&cib, &selectors), statements })
+        }
+        Err(why) => return Err(with_saved_text(&why, file).into()),
+    }
+    shell.keep_on_failure(file);
+    Ok(())
+}
+
+fn run_editor(path: &Path) -> CommandResult {
+    let editor: String =
+        ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok()).unwrap_or("vi".to_owned());
+    // Run the editor through the shell, because the variable may include arguments.
+    let edited = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(path).status();
+    let edited: ExitStatus = edited.map_err(|why| format!("{editor}: {why}"))?;
+    if edited.success() { Ok(()) } else { Err(format!("{editor}: {edited}; nothing has changed").into()) }
+}
+
+/// Keeps the editor's file, and adds its name to an error.
+pub fn with_saved_text(why: &impl Display, file: NamedTempFile) -> String {
+    let kept = file.keep().map(|(_, path)| format!("\nthe edited text is saved in {}", path.display()));
+    format!("{why}{}", kept.unwrap_or_default())
 }

@@ -1,0 +1,120 @@
+//! `crm node`: standby, maintenance, attributes and fencing.
+
+use cluster_cib::{EditError, Element};
+use cluster_manager_api::{Adjustment, Request};
+
+use super::arguments::{Access, Attribute, Node};
+use super::{adjust, delegate};
+use crate::display::{self, Snapshot};
+use crate::{CommandResult, crm_attribute, manager};
+
+pub fn run(command: &Node) -> CommandResult {
+    match command {
+        Node::Standby(nodes) => standby(&nodes.names),
+        Node::Online(nodes) => or_local(&nodes.names).into_iter().try_for_each(online),
+        Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names), "true"),
+        Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names), "off"),
+        Node::Attribute(attribute) => access(attribute, "--type=nodes"),
+        Node::StatusAttr(attribute) => access(attribute, "--type=status"),
+        Node::Utilization(attribute) => access(attribute, "--utilization"),
+        Node::Fence { .. } if manager::file().is_some() => {
+            Err("fencing needs a running cluster, but the CIB is a file".into())
+        }
+        Node::Fence { node } => Ok(manager::call(&Request::Fence { node: node.clone() }).map(drop)?),
+        Node::Show { node } => show(node.as_deref()),
+    }
+}
+
+fn or_local(names: &[String]) -> Vec<String> {
+    match names {
+        [] => vec![rustix::system::uname().nodename().to_string_lossy().into_owned()],
+        _ => names.to_vec(),
+    }
+}
+
+fn standby(words: &[String]) -> CommandResult {
+    let (names, lifetime): (&[String], &str) = match words.split_last() {
+        Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),
+        _ => (words, "forever"),
+    };
+    or_local(names).into_iter().try_for_each(|node| match lifetime {
+        "reboot" => transient_standby(&node, "--update=on"),
+        _ => adjust(Adjustment::Standby(node, true)),
+    })
+}
+
+fn online(node: String) -> CommandResult {
+    adjust(Adjustment::Standby(node.clone(), false))?;
+    let snapshot: Snapshot = Snapshot::load()?;
+    let is_transient: bool =
+        snapshot.status().nodes.iter().any(|own| own.name == node && own.attributes.contains_key("standby"));
+    if is_transient { transient_standby(&node, "--delete") } else { Ok(()) }
+}
+
+fn transient_standby(node: &str, action: &str) -> CommandResult {
+    delegate(
+        crm_attribute,
+        ["--quiet", "--type=status", "--name=standby", action, "--node", node].map(str::to_owned),
+    )
+}
+
+fn set_maintenance(names: &[String], value: &str) -> CommandResult {
+    Ok(manager::change(|cib| {
+        let nodes: &mut Vec<Element> = &mut cib.child_mut("configuration").child_mut("nodes").children;
+        for name in names {
+            let node: Option<&mut Element> = nodes.iter_mut().find(|node| node.get("uname") == Some(name));
+            node.ok_or_else(|| EditError::NoNode(name.clone()))?.set_pair(
+                "instance_attributes",
+                "maintenance",
+                Some(value),
+            );
+        }
+        Ok(())
+    })?)
+}
+
+/// `kind` is the option of `crm_attribute` that selects the set.
+fn access(attribute: &Attribute, kind: &str) -> CommandResult {
+    let action: String = match (attribute.access, attribute.new_value()?) {
+        (_, Some(value)) => format!("--update={value}"),
+        (Access::Delete, None) => "--delete".to_owned(),
+        (_, None) => "--query".to_owned(),
+    };
+    delegate(
+        crm_attribute,
+        [
+            kind.to_owned(),
+            format!("--node={}", attribute.owner),
+            format!("--name={}", attribute.name),
+            action,
+        ],
+    )
+}
+
+fn show(only: Option<&str>) -> CommandResult {
+    // The daemon knows the nodes even while the cluster is forming and has no CIB.
+    let mut states: Vec<(String, bool, bool)> = match manager::file() {
+        Some(_) => Snapshot::load()?
+            .state()
+            .nodes
+            .iter()
+            .map(|node| (node.name.clone(), node.is_online, node.is_unclean))
+            .collect(),
+        None => {
+            let status: cluster_manager_api::Status = manager::status()?;
+            let state = |name: &String| {
+                (name.clone(), status.reports.contains_key(name), status.unclean.contains_key(name))
+            };
+            status.nodes.iter().map(state).collect()
+        }
+    };
+    states.retain(|(name, ..)| only.is_none_or(|only| only == name));
+    if let Some(name) = only.filter(|_| states.is_empty()) {
+        return Err(EditError::NoNode(name.to_owned()).into());
+    }
+    for (name, is_online, is_unclean) in states {
+        let absent: &str = if is_unclean { "UNCLEAN (offline)" } else { "OFFLINE" };
+        display::print(&format!("{name}: {}\n", if is_online { "online" } else { absent }));
+    }
+    Ok(())
+}

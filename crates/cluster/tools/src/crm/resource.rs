@@ -1,0 +1,202 @@
+//! `crm resource`: starts, stops and moves resources, and changes their attributes.
+
+use std::collections::BTreeSet;
+
+use cluster_cib::{EditError, Element, find_resource};
+use cluster_manager_api::{Adjustment, Move, Request};
+
+use super::arguments::{Access, Attribute, Relocation, Resource, Scope};
+use super::{adjust, delegate, settle};
+use crate::display::{self, Snapshot};
+use crate::{CommandResult, crm_failcount, crm_resource, manager};
+
+pub fn run(command: &Resource) -> CommandResult {
+    let target = |ids: &[String], role: &str| {
+        targets(ids)?.into_iter().try_for_each(|id| adjust(Adjustment::TargetRole(id, Some(role.to_owned()))))
+    };
+    let manage = |ids: &[String], is_managed: bool| {
+        targets(ids)?.into_iter().try_for_each(|id| adjust(Adjustment::Managed(id, is_managed)))
+    };
+    match command {
+        Resource::Start(named) => target(&named.ids, "Started"),
+        Resource::Stop(named) => target(&named.ids, "Stopped"),
+        Resource::Promote(named) => target(&named.ids, "Master"),
+        Resource::Demote(named) => target(&named.ids, "Slave"),
+        Resource::Manage(named) => manage(&named.ids, true),
+        Resource::Unmanage(named) => manage(&named.ids, false),
+        Resource::Restart(named) => restart(&targets(&named.ids)?),
+        Resource::Maintenance { target, state } => set_maintenance(&target.id, cluster_cib::is_yes(state)),
+        Resource::Move(relocation) => relocate(relocation, false),
+        Resource::Ban(relocation) => relocate(relocation, true),
+        Resource::Clear(target) => adjust(Adjustment::Move(target.id.clone(), None)),
+        Resource::Cleanup(scope) => clean_up(scope),
+        Resource::Failcount(attribute) => fail_count(attribute),
+        Resource::Param(attribute) => access(attribute, None),
+        Resource::Meta(attribute) => access(attribute, Some("--meta")),
+        Resource::Utilization(attribute) => access(attribute, Some("--utilization")),
+        Resource::Status { ids } if ids.is_empty() => delegate(crm_resource, ["--list".to_owned()]),
+        Resource::Status { ids } => print_locations(&Snapshot::load()?, ids),
+    }
+}
+
+/// The resources that `ids` name, with tags replaced by their resources.
+fn untagged(cib: &Element, ids: &[String]) -> Result<Vec<String>, EditError> {
+    let all: Vec<&Element> = cib.all("configuration").flat_map(Element::descendants).collect();
+    let is_resource = |id: &&str| all.iter().any(|element| element.is_resource() && element.id() == *id);
+    let mut resources: Vec<String> = Vec::new();
+    for id in ids {
+        let tag: Option<&&Element> = all.iter().find(|element| element.name == "tag" && element.id() == id);
+        let named: Vec<&str> = tag.map_or(vec![id], |tag| tag.children.iter().map(Element::id).collect());
+        let count: usize = resources.len();
+        resources.extend(named.into_iter().filter(is_resource).map(str::to_owned));
+        if resources.len() == count {
+            return Err(EditError::NoResource(id.clone()));
+        }
+    }
+    Ok(resources)
+}
+
+/// Like [`untagged`], with a clone in place of the resource that it clones: a stopped clone would keep that stopped.
+fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
+    let cib: Element = manager::query()?;
+    let mut clones: Vec<&Element> = cib.descendants();
+    clones.retain(|element| ["clone", "master"].contains(&element.name.as_str()));
+    let outermost = |id: String| {
+        let clone: Option<&&Element> =
+            clones.iter().find(|clone| clone.children.iter().any(|inner| inner.id() == id));
+        clone.map_or(id, |clone| clone.id().to_owned())
+    };
+    Ok(untagged(&cib, ids)?.into_iter().map(outermost).collect())
+}
+
+/// Stops resources, and restores the target roles that they and their members had.
+fn restart(ids: &[String]) -> CommandResult {
+    let mut cib: Element = manager::query()?;
+    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
+    let mut roles: Vec<(String, Option<String>)> = Vec::new();
+    for id in ids {
+        let resource: &Element = find_resource(&mut cib, id)?;
+        let inner: Vec<&Element> =
+            resource.descendants().into_iter().skip(1).filter(|inner| inner.is_resource()).collect();
+        // Setting a group's role replaces those of its members, so members with roles of their own are restarted directly.
+        let restarted: Vec<&Element> = match inner.iter().any(|inner| role(inner).is_some()) {
+            true => inner.into_iter().filter(|inner| inner.name == "primitive").collect(),
+            false => vec![resource],
+        };
+        roles.extend(restarted.into_iter().map(|own| (own.id().to_owned(), role(own))));
+    }
+    roles
+        .iter()
+        .try_for_each(|(id, _)| adjust(Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
+    settle()?;
+    roles.into_iter().try_for_each(|(id, role)| adjust(Adjustment::TargetRole(id, role)))
+}
+
+pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
+    fn clear_members(resource: &mut Element) {
+        for member in resource.children.iter_mut().filter(|child| child.is_resource()) {
+            member.set_pair("meta_attributes", "maintenance", None);
+            clear_members(member);
+        }
+    }
+    let ids: Vec<String> = targets(&[id.to_owned()])?;
+    Ok(manager::change(|cib| {
+        for id in &ids {
+            let resource: &mut Element = find_resource(cib, id)?;
+            resource.set_pair("meta_attributes", "maintenance", Some(&is_on.to_string()));
+            clear_members(resource);
+        }
+        Ok(())
+    })?)
+}
+
+fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
+    let (id, snapshot): (&str, Snapshot) = (&relocation.target.id, Snapshot::load()?);
+    let (mut node, mut options): (Option<&str>, Vec<String>) = (None, Vec::new());
+    for word in &relocation.words {
+        let is_node: bool = snapshot.configuration().node(word).is_some();
+        match word.as_str() {
+            "force" if !is_node => options.push("--force".to_owned()),
+            _ if !is_node && word.starts_with('P') => options.push(format!("--lifetime={word}")),
+            _ if node.is_none() => node = Some(word),
+            _ => {
+                return Err(format!(
+                    "unexpected word `{word}`: a lifetime such as PT10M, or `force`, is expected"
+                )
+                .into());
+            }
+        }
+    }
+    // An adjustment replaces all earlier ones. The bans of `crm resource ban`, which have a role, must survive a move.
+    let is_banned = |element: &Element| {
+        element.id().starts_with(&format!("cli-ban-{id}-on-")) && element.get("role").is_some()
+    };
+    if is_ban || !options.is_empty() || snapshot.cib().descendants().into_iter().any(is_banned) {
+        options.extend([if is_ban { "--ban" } else { "--move" }.to_owned(), format!("--resource={id}")]);
+        return delegate(crm_resource, options.into_iter().chain(node.map(|node| format!("--node={node}"))));
+    }
+    let place: Move = match node {
+        Some(node) => Move::To(node.to_owned()),
+        None => {
+            let not_running = || format!("`{id}` is not running: name the destination node");
+            Move::From(nodes_of(&snapshot, id)?.pop_first().ok_or_else(not_running)?)
+        }
+    };
+    adjust(Adjustment::Move(id.to_owned(), Some(place)))
+}
+
+fn clean_up(scope: &Scope) -> CommandResult {
+    if manager::file().is_some() {
+        return Err("a cleanup needs a running cluster, but the CIB is a file".into());
+    }
+    let [resource, node] =
+        [&scope.resource, &scope.node].map(|word| word.clone().filter(|word| word != "force"));
+    manager::call(&Request::CleanUp { resource, node })?;
+    Ok(())
+}
+
+fn fail_count(attribute: &Attribute) -> CommandResult {
+    let action: &str = match (attribute.access, attribute.new_value()?) {
+        (Access::Show, _) => "--query",
+        (_, None | Some("0")) => "--delete",
+        (_, Some(_)) => return Err("setting a fail count to anything but 0 is unsupported".into()),
+    };
+    delegate(
+        crm_failcount,
+        [action.to_owned(), format!("--resource={}", attribute.owner), format!("--node={}", attribute.name)],
+    )
+}
+
+/// `kind` is the option of `crm_resource` that selects another set than the parameters.
+fn access(attribute: &Attribute, kind: Option<&str>) -> CommandResult {
+    let action: &str = match attribute.access {
+        Access::Show => "get",
+        Access::Set => "set",
+        Access::Delete => "delete",
+    };
+    let mut arguments: Vec<String> =
+        vec![format!("--resource={}", attribute.owner), format!("--{action}-parameter={}", attribute.name)];
+    arguments.extend(attribute.new_value()?.map(|value| format!("--parameter-value={value}")));
+    delegate(crm_resource, arguments.into_iter().chain(kind.map(str::to_owned)))
+}
+
+fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
+    for id in untagged(snapshot.cib(), ids)? {
+        let nodes: BTreeSet<String> = nodes_of(snapshot, &id)?;
+        if nodes.is_empty() {
+            display::print(&format!("resource {id} is NOT running\n"));
+        }
+        nodes.iter().for_each(|node| display::print(&format!("resource {id} is running on: {node}\n")));
+    }
+    Ok(())
+}
+
+/// The nodes on which a resource runs. For a group, those of its last member.
+fn nodes_of(snapshot: &Snapshot, id: &str) -> Result<BTreeSet<String>, EditError> {
+    let last = snapshot
+        .configuration()
+        .primitives_of(id)
+        .last()
+        .ok_or_else(|| EditError::NoResource(id.to_owned()))?;
+    Ok(snapshot.instances(&last.id).into_iter().flat_map(|instance| instance.running_on.clone()).collect())
+}

@@ -1,0 +1,118 @@
+//! Runs commands, and holds the changes of the configuration that are not committed yet.
+
+use cluster_cib::{ACCEPTS_DATA_LOSS, EditError, Element, crm};
+use tempfile::NamedTempFile;
+
+use super::arguments::{Level, Maintenance, Options};
+use super::edit::Edit;
+use super::{agents, configure, node, resource, spelling};
+use crate::{CommandResult, display, manager};
+
+pub struct Shell {
+    options: Options,
+    pending: Vec<Edit>,
+    /// The file of the last `edit`. It is kept if the commit fails, so that the work is not lost.
+    edited: Option<NamedTempFile>,
+}
+
+impl Shell {
+    pub fn new(options: Options) -> Self {
+        Self { options, pending: Vec::new(), edited: None }
+    }
+
+    pub fn options(&self) -> Options {
+        self.options
+    }
+
+    /// A command outside `configure` first commits the pending changes.
+    pub fn run(&mut self, level: &Level) -> CommandResult {
+        if !matches!(level, Level::Configure { .. }) {
+            self.commit()?;
+        }
+        match level {
+            Level::Status => Ok(display::print_status()?),
+            Level::Configure { command } => {
+                command.iter().try_for_each(|command| configure::run(self, command))
+            }
+            Level::Resource { command } => command.iter().try_for_each(resource::run),
+            Level::Node { command } => command.iter().try_for_each(node::run),
+            Level::Ra { command } => command.iter().try_for_each(agents::run),
+            Level::Maintenance { command } => {
+                command.iter().try_for_each(|command| self.set_maintenance(command))
+            }
+        }
+    }
+
+    fn set_maintenance(&mut self, command: &Maintenance) -> CommandResult {
+        let (Maintenance::On { resource } | Maintenance::Off { resource }) = command;
+        let is_on: bool = matches!(command, Maintenance::On { .. });
+        if let Some(id) = resource {
+            return resource::set_maintenance(id, is_on);
+        }
+        self.stage(Edit::Define(vec![property("maintenance-mode", is_on)]));
+        self.commit()
+    }
+
+    pub fn stage(&mut self, edit: Edit) {
+        self.pending.push(edit);
+    }
+
+    pub fn keep_on_failure(&mut self, edited: NamedTempFile) {
+        self.edited = Some(edited);
+    }
+
+    pub fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Discards all pending changes after the first `count`.
+    pub fn keep_pending(&mut self, count: usize) {
+        self.pending.truncate(count);
+    }
+
+    /// The CIB as a commit would leave it.
+    pub fn preview(&self) -> CommandResult<Element> {
+        let mut cib: Element = manager::query()?;
+        self.apply(&mut cib)?;
+        Ok(cib)
+    }
+
+    /// Fails if a pending change is impossible, or misspells an agent or a parameter. Returns the warnings.
+    pub fn check(&self) -> CommandResult<Vec<String>> {
+        let before: Element = manager::query()?;
+        let mut after: Element = before.clone();
+        self.apply(&mut after)?;
+        Ok(spelling::check(&before, &after, self.options.force)?)
+    }
+
+    /// Stores the pending changes as one. They stay pending if that fails.
+    pub fn commit(&mut self) -> CommandResult {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        let stored: CommandResult = self.check().and_then(|warnings| {
+            warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+            Ok(manager::change(|cib| self.apply(cib))?)
+        });
+        match (stored, self.edited.take()) {
+            (Ok(()), _) => self.pending.clear(),
+            (Err(why), Some(file)) => return Err(configure::with_saved_text(&why, file).into()),
+            (Err(why), None) => return Err(why),
+        }
+        Ok(())
+    }
+
+    fn apply(&self, cib: &mut Element) -> Result<(), EditError> {
+        self.pending.iter().try_for_each(|edit| edit.apply(cib))?;
+        // The acceptance is stored as a property, so that `crm status` keeps showing it.
+        if self.options.i_accept_data_loss && !self.pending.is_empty() {
+            crm::update(cib, vec![property(ACCEPTS_DATA_LOSS, true)])?;
+        }
+        Ok(())
+    }
+}
+
+fn property(name: &str, value: bool) -> Element {
+    let pair: Element = Element::new("nvpair").with("name", name).with("value", value.to_string());
+    Element::new("cluster_property_set").with_children([pair])
+}

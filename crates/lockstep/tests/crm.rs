@@ -1,0 +1,157 @@
+//! `crm` on a CIB file.
+
+use std::io::Write;
+use std::process::{Command, Output, Stdio};
+
+use tempfile::NamedTempFile;
+
+/// The resource `running` is active on the node a.
+const CIB: &str = r#"<cib validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0" have-quorum="1" dc-uuid="1">
+<configuration><crm_config/><nodes><node id="1" uname="a"/><node id="2" uname="b"/></nodes>
+<resources><primitive id="running" class="ocf" provider="lockstep" type="anything"/></resources><constraints/></configuration>
+<status><node_state id="1" uname="a" in_ccm="true" crmd="online" join="member" expected="member"><lrm id="1"><lrm_resources>
+<lrm_resource id="running" class="ocf" provider="lockstep" type="anything">
+<lrm_rsc_op id="running_last_0" operation="start" interval="0" call-id="1" rc-code="0" op-status="0"/>
+</lrm_resource></lrm_resources></lrm></node_state>
+<node_state id="2" uname="b" in_ccm="true" crmd="online" join="member" expected="member"/></status></cib>"#;
+
+const ADDRESS: &str = "ocf:lockstep:IPaddr2 params ip=192.0.2.1";
+
+struct Cib(NamedTempFile);
+
+impl Cib {
+    fn new() -> Self {
+        let file: NamedTempFile = NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), CIB).unwrap();
+        Self(file)
+    }
+
+    fn output(&self, line: &str, input: &str, editor: &str) -> Output {
+        let mut command: Command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
+        command.arg("crm").args(line.split_whitespace()).env("CIB_file", self.0.path()).env("VISUAL", editor);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        child.wait_with_output().unwrap()
+    }
+
+    fn with_input(&self, line: &str, input: &str) -> String {
+        let output: Output = self.output(line, input, "false");
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.with_input(line, "")
+    }
+
+    /// Asserts that a command fails with this text, and changes nothing.
+    fn refuses(&self, line: &str, input: &str, reason: &str) {
+        let before: String = self.run("configure show");
+        let output: Output = self.output(line, input, "false");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(reason), "{line}: {error}");
+        assert_eq!(self.run("configure show"), before);
+    }
+
+    /// The statements of the selected objects, each on one line.
+    fn shown(&self, selectors: &str) -> String {
+        self.run(&format!("configure show {selectors}")).replace(" \\\n\t", " ").trim_end().to_owned()
+    }
+}
+
+#[test]
+fn a_misspelling_is_refused_only_when_it_is_new() {
+    let cib: Cib = Cib::new();
+    cib.refuses("configure primitive x ocf:lockstep:IPadr2", "", "did you mean `ocf:lockstep:IPaddr2`?");
+    cib.refuses("configure primitive x ocf:lockstep:IPaddr2 ipp=192.0.2.1", "", "did you mean `ip`?");
+    cib.run(&format!("-F configure primitive x {ADDRESS} nicc=eth0"));
+    cib.run("configure monitor x 10s:20s");
+    assert_eq!(
+        cib.shown("x"),
+        format!("primitive x {ADDRESS} nicc=eth0 op monitor interval=10s timeout=20s")
+    );
+    cib.refuses(&format!("configure primitive x {ADDRESS} nicc=eth0 cidr_netmas=8"), "", "`cidr_netmask`");
+}
+
+#[test]
+fn a_script_changes_levels_and_is_stored_whole_or_not_at_all() {
+    let cib: Cib = Cib::new();
+    let script: String = format!(
+        "conf\n group g x\n prim x {ADDRESS}\n primitive y {ADDRESS}\n verify\n commit\n modgroup g add y before x\n rename g site\n\
+         up\nconfigure tag both: site running\nres stop both\nnode\n standby b\nexit\nnode standby a\n"
+    );
+    cib.refuses("", &script.replace("add y", "add z"), "`z` does not exist");
+    cib.refuses("", &script.replace("modgroup", "modgrup"), "standard input:7");
+    cib.with_input("", &script);
+    assert_eq!(cib.shown("site"), "group site y x meta target-role=Stopped");
+    assert_eq!(cib.shown("type:node"), "node 1: a\nnode 2: b attributes standby=on");
+    cib.with_input("configure", "property batch-limit=1\ncommit\nexit\nproperty migration-limit=2\n");
+    assert!(cib.shown("type:property").ends_with("batch-limit=1 migration-limit=2"));
+}
+
+#[test]
+fn a_running_resource_is_neither_renamed_nor_erased_without_force() {
+    let cib: Cib = Cib::new();
+    assert_eq!(cib.run("resource locate running"), "resource running is running on: a\n");
+    cib.refuses("configure rename running other", "", "`running` is running");
+    cib.refuses("configure erase", "", "`running` is running");
+    cib.run("--force configure erase");
+    assert_eq!(cib.shown(""), "node 1: a\nnode 2: b");
+}
+
+#[test]
+fn a_ban_survives_a_move_until_it_is_cleared() {
+    let cib: Cib = Cib::new();
+    cib.run("resource ban running a");
+    cib.run("resource migrate running b");
+    assert!(cib.shown("cli-ban-*").ends_with("-inf: a") && cib.shown("cli-prefer-*").ends_with(" inf: b"));
+    cib.run("resource move running b PT1H");
+    assert!(cib.shown("cli-prefer-*").contains("date lt"));
+    cib.run("resource clear running");
+    assert_eq!(cib.shown("type:location"), "");
+}
+
+#[test]
+fn attributes_and_maintenance_are_set_where_they_belong() {
+    let cib: Cib = Cib::new();
+    let script: &str =
+        "configure clone all running\nresource stop all\nresource start running\nresource maintenance all
+        resource meta all set priority -5\nresource param running set binfile /bin/true\nnode maintenance a
+        node attribute b set site west\nnode utilization b set cpu 4\nmaintenance on";
+    cib.with_input("", script);
+    assert_eq!(cib.shown("all"), "clone all running meta target-role=Started maintenance=true priority=-5");
+    assert_eq!(cib.run("resource param running show binfile"), "/bin/true\n");
+    assert_eq!(
+        cib.shown("a b"),
+        "node 1: a attributes maintenance=true\nnode 2: b attributes site=west utilization cpu=4"
+    );
+    assert!(cib.shown("type:property").ends_with("maintenance-mode=true"));
+}
+
+#[test]
+fn editing_and_loading_touch_only_what_they_name() {
+    let cib: Cib = Cib::new();
+    cib.with_input("configure", &format!("primitive x {ADDRESS}\nprimitive y {ADDRESS}\ngroup g x y"));
+    let before: String = cib.run("configure show xml");
+    assert!(
+        cib.output("configure edit x g", "", "sed -i -e s/192.0.2.1/192.0.2.7/ -e /^group/d")
+            .status
+            .success()
+    );
+    assert_eq!(cib.shown("x y type:group").matches("192.0.2.7").count(), 1);
+    assert_eq!(cib.shown("type:group"), "");
+    cib.with_input("configure load xml replace -", &before);
+    assert_eq!(cib.shown("x g"), format!("primitive x {ADDRESS}\ngroup g x y"));
+}
+
+#[test]
+fn agents_are_listed_and_described() {
+    let cib: Cib = Cib::new();
+    assert!(
+        cib.run("ra classes").lines().any(|line| line.starts_with("ocf / ") && line.contains("lockstep"))
+    );
+    assert!(cib.run("ra list ocf lockstep").lines().any(|line| line == "IPaddr2"));
+    assert!(cib.run("ra info ocf:lockstep:IPaddr2").contains("\nip*"));
+    cib.refuses("ra info ocf:lockstep:IPadr2", "", "did you mean");
+}
