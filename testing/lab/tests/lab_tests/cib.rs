@@ -71,5 +71,5 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
 
     lab.inside("a", "crm -w configure primitive power stonith:fence_test op monitor interval=200ms");
     lab.inside("a", "crm status | grep 'power.*Started a' && touch /run/broken");
-    lab.wait_until(TIMEOUT, "a", "crm status | grep 'power start on a returned'");
+    lab.wait_until(TIMEOUT, "a", "crm status | grep 'power .* monitor on a returned'");
 }
