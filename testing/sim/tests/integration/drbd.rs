@@ -47,6 +47,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     4002980,
     // A Primary finished its resync and completed writes, and the source crashed before it had recorded the end.
     6121560,
+    // A source had agreed to a disconnect, and a late resync acknowledgement cleared the bit of a newer write.
+    11377424,
 
     // --- False or missed split brains ---
     // A source crashed before its sync UUID was durable.

@@ -18,15 +18,13 @@ use crate::resync::savings::Savings;
 use crate::time::Instant;
 
 impl Device {
-    /// Marks a range as in sync because the checksums of both nodes match.
+    /// Marks a range as in sync because the checksums of both nodes match. Does nothing after the resync was
+    /// aborted, because the range may have been written since the checksum was computed.
     pub(crate) fn equal_checksum(&mut self, now: Instant, range: SectorRange) {
-        let Some(disk) = &mut self.disk else { return };
+        let (Some(disk), Some(resync)) = (&mut self.disk, &mut self.resync) else { return };
         disk.bitmap.clear_range(range);
-        let left = disk.bitmap.count();
-        if let Some(resync) = &mut self.resync {
-            resync.record_progress(now, left);
-            resync.record_equal_checksum(range);
-        }
+        resync.record_progress(now, disk.bitmap.count());
+        resync.record_equal_checksum(range);
     }
 }
 

@@ -183,7 +183,8 @@ impl Resource {
             self.prepare_full_resync(volume);
         }
         let pulled_ahead = os.conn != C::Ahead && ns.conn == C::Ahead;
-        if os.conn > C::Connected && (ns.conn == C::Connected || pulled_ahead) {
+        // From here on writes set bits again, which a late acknowledgement of a resync block must not clear.
+        if os.conn > C::Connected && (matches!(ns.conn, C::Connected | C::TearDown) || pulled_ahead) {
             self.abort_resync(volume);
         }
         if is_verifying(os.conn) && !is_verifying(ns.conn) {

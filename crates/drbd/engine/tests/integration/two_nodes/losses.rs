@@ -74,6 +74,24 @@ fn a_demotion_ends_though_the_last_data_are_lost_meanwhile() {
     assert_eq!(pair.nodes[0].engine.role(), Role::Secondary);
 }
 
+/// A source that has agreed to a disconnect no longer replicates, but acknowledgements still arrive.
+#[test]
+fn a_late_resync_acknowledgement_does_not_clear_the_bit_of_a_newer_write() {
+    let mut pair: Pair = Pair::in_sync(1);
+    pair.run_command(1, AdminCommand::Invalidate { volume: 0 });
+    pair.until_holds(|pair| pair.state(1).0 == C::SyncTarget);
+    pair.command(1, AdminCommand::Disconnect { force: false });
+    while pair.state(0).0 != C::TearDown {
+        pair.step(0);
+    }
+    let out_of_sync = |pair: &Pair| pair.nodes[0].engine.status().devices[0].counters.out_of_sync_kib;
+    let before: u64 = out_of_sync(&pair);
+    let socket = pair.nodes[0].meta.expect("the sockets are still open");
+    let packet = Packet::RsWriteAck(BlockAck { sector: 0, block_id: u64::MAX, blksize: 4096, seq_num: 1 });
+    pair.handle(0, Event::Received { socket, volume: 0, packet, payload: None });
+    assert_eq!((pair.state(0).0, out_of_sync(&pair)), (C::TearDown, before));
+}
+
 /// Returns a diskless Primary that lost its peer while a flush waited for it. `policy` is the value of
 /// `on-no-data-accessible`.
 fn flush_without_data(policy: u32) -> Pair {
