@@ -98,6 +98,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Helper, "crm_master", cluster_tools::crm_master, cluster_tools::crm_master_command_line).linked("sbin"),
     row(Group::Helper, "attrd_updater", cluster_tools::attrd_updater, cluster_tools::attrd_updater_command_line).linked("sbin"),
     row(Group::Helper, "crmadmin", cluster_tools::crmadmin, cluster_tools::crmadmin_command_line).linked("sbin"),
+    row(Group::Helper, "crm_ticket", cluster_tools::crm_ticket, cluster_tools::crm_ticket_command_line).linked("sbin"),
     row(Group::Helper, "mount.fuse.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
     row(Group::Helper, "mount.fuseblk.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
     row(Group::Helper, "glusterfsd", gluster_node::glusterfsd, gluster_node::glusterfsd_command_line).linked("sbin"),

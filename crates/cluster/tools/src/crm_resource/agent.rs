@@ -68,8 +68,14 @@ pub fn list_providers(agent: Option<&str>, output: &mut Output) -> Result<(), Fa
 pub fn list_agents(wanted: &str, output: &mut Output) -> Result<(), Failure> {
     let (class, provider): (&str, Option<&str>) =
         wanted.split_once(':').map_or((wanted, None), |(class, provider)| (class, Some(provider)));
-    let agents: Vec<Agent> = cluster_agents::installed(class, provider);
-    if agents.is_empty() {
+    let mut agents: Vec<Agent> = cluster_agents::installed(class, provider);
+    let is_installed: bool = !agents.is_empty();
+    if provider == Some("lockstep") {
+        // pcs refuses a short name such as `Filesystem` if two providers list it.
+        let others: Vec<Agent> = cluster_agents::installed(class, None);
+        agents.retain(|own| others.iter().all(|other| other.name != own.name || other == own));
+    }
+    if !is_installed {
         let provider: String =
             provider.map(|provider| format!(" and provider '{provider}'")).unwrap_or_default();
         return Err(Failure::new(exit::ERROR, format!("No agents found for standard '{class}'{provider}")));

@@ -39,3 +39,4 @@ eventually serves drbd0
 pcs node unstandby drbd1
 shows 'Clone: WebData-clone' pcs config
 shows 'WebSite.*Started drbd0' pcs status --full
+lacks 'Unable to get' pcs status --full
