@@ -41,8 +41,8 @@ pub fn run(mut command: Command, call: &Call) -> (Outcome, Output) {
     prepare(&mut command, &call.agent);
     command.env("OCF_RESOURCE_INSTANCE", &call.resource);
     if call.agent.provider.as_deref() == Some("linbit") && tools::is_own("drbdadm") {
-        // LINBIT's agent, a bash script, loads the kernel module unless /proc/drbd exists. Lockstep's DRBD needs none.
-        command.env("BASH_FUNC_modprobe%%", "() { :; }");
+        // LINBIT's agent, a bash script, takes DRBD for stopped unless /proc/drbd exists.
+        command.env("BASH_FUNC_test%%", r#"() { [ "$*" = "-f /proc/drbd" ] || builtin test "$@"; }"#);
     }
     command.envs(call.meta.iter().map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)));
     command.env("OCF_RESKEY_CRM_meta_timeout", call.timeout.as_millis().to_string());

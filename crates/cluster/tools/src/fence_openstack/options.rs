@@ -44,7 +44,8 @@ pub struct Options {
     /// How to authenticate: password or v3applicationcredential
     #[arg(long)]
     auth_plugin: Option<String>,
-    /// Further settings of the account, such as application_credential_id=ID,application_credential_secret=SECRET
+    /// Further settings of the account as NAME=VALUE,NAME=VALUE, such as application_credential_id and
+    /// application_credential_secret
     #[arg(long)]
     auth_options: Option<String>,
     /// The OpenStack user
