@@ -71,6 +71,7 @@ impl Executor {
         let transient: Attributes = self.attributes.published();
         self.context = self.context.with(configuration, &transient, self.is_coordinator);
         for resource in self.resources.values_mut() {
+            self.is_changed |= resource.discard_stale_probe(&self.context);
             self.is_changed |= resource.arm_monitors(&self.context, now.monotonic);
         }
     }

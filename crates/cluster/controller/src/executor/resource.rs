@@ -281,6 +281,22 @@ impl LocalResource {
         is_due
     }
 
+    /// That an inactive resource was probed says nothing once it has been removed or has another agent. Returns
+    /// whether that is so.
+    pub fn discard_stale_probe(&mut self, context: &Context) -> bool {
+        let summary: &Instance = self.ledger.summary();
+        let is_inactive: bool = summary.at_most() == Level::Stopped && self.next_verb().is_none();
+        let configured: Option<&Primitive> =
+            context.configuration.primitive(&self.id).filter(|_| is_inactive);
+        let probed: Option<&Primitive> = self.started().map(Definition::primitive).filter(|_| is_inactive);
+        let is_stale: bool = configured.map(|own| &own.agent) != probed.map(|own| &own.agent);
+        if is_stale {
+            self.is_forgotten = true;
+            self.ledger.reset();
+        }
+        is_stale
+    }
+
     /// Makes the monitors fit the configuration and the resource's state. Returns whether the history has changed.
     pub fn arm_monitors(&mut self, context: &Context, now: Instant) -> bool {
         if self

@@ -100,3 +100,17 @@ fn a_halt_stops_in_order_despite_on_fail_block_and_leaves_what_is_kept() {
     assert!(halt.is_done());
     assert_eq!(calls, ["stop z", "stop y"]);
 }
+
+#[test]
+fn a_stopped_resource_is_probed_again_after_its_removal_or_with_another_agent() {
+    let text = |agent: &str| format!("primitive r ocf:test:{agent} meta target-role=Stopped");
+    let mut cluster = Cluster::new(&text("one"));
+    cluster.settle();
+    for between in [Some(""), None] {
+        between.iter().for_each(|text| cluster.configure(text));
+        cluster.settle();
+        cluster.configure(&text(if between.is_some() { "one" } else { "two" }));
+        assert_eq!(cluster.running(), ["probe r on a", "probe r on b"]);
+        cluster.settle();
+    }
+}

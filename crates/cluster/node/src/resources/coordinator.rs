@@ -253,6 +253,8 @@ impl Term<'_> {
         let patience: Duration = self.coordinator.node.token() * 2;
         matches!(configuration.options.no_quorum_policy, NoQuorumPolicy::Freeze | NoQuorumPolicy::Ignore)
             && self.cut_off_since.is_some_and(|since| since.elapsed() >= patience)
+            // A member says so while it takes DRBD down. The scheduler would stop what the policy keeps there.
+            && !self.followers.keys().any(|name| self.controller.latest(name).is_some_and(|own| own.is_leaving))
     }
 
     /// Does whatever can be done now.
