@@ -124,7 +124,9 @@ impl<'a> Plan<'a> {
     fn reload(&mut self, resource: ResourceId, node: NodeId) {
         let Resource { is_managed, is_failed, is_start_pending, .. } = self.cluster[resource];
         if !is_managed || is_failed {
-        } else if is_start_pending {
+            return;
+        }
+        if is_start_pending {
             self.want(resource, STOP, Some(node), true);
         } else {
             let reload: ActionId = self.want(resource, Task::Reload, Some(node), true);
@@ -145,8 +147,13 @@ impl<'a> Plan<'a> {
     fn delete_history(&mut self, resource: ResourceId, node: NodeId) {
         if !self.cluster[resource].is_failed && self.cluster[node].is_clean() {
             let delete: ActionId = self.want(resource, Task::DeleteHistory, Some(node), true);
-            self.order((resource, STOP), delete, Link::SEQUENCE);
-            self.order(delete, (resource, START), Link::SEQUENCE);
+            // Any instance of an anonymous clone may be the next to use this history.
+            for user in self.cluster.primitives(self.cluster.with_equals(resource)) {
+                if self.cluster[user].name == self.cluster[resource].name {
+                    self.order((user, STOP), delete, Link::SEQUENCE);
+                    self.order(delete, (user, START), Link::SEQUENCE);
+                }
+            }
         }
     }
 }

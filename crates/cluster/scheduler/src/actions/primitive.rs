@@ -89,11 +89,10 @@ impl<'a> Plan<'a> {
             ..Course::default()
         };
         let has_required_start = || self.all(resource, START).any(|start| self[start].is_required);
-        if moves {
-        } else if own.is_failed {
+        if !moves && own.is_failed {
             course.must_restart = own.needs_full_recovery;
             course.must_promote_again = own.next_role == Some(Role::Promoted);
-        } else {
+        } else if !moves {
             course.must_restart =
                 own.is_blocked || own.role > Role::Started && path.is_some() && has_required_start();
         }

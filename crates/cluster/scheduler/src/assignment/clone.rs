@@ -86,7 +86,8 @@ impl<'a> Assigner<'_, 'a> {
     fn colocation_score(&mut self, instance: ResourceId, node: NodeId) -> Score {
         let clone: ResourceId = self[instance].root;
         let mut scores: Scores = Scores::new(self.nodes.len(), None);
-        scores.set(node, Score::ZERO);
+        let is_leaving: bool = !self[node].is_online || self[node].is_shutting_down;
+        scores.set(node, if is_leaving { Score::MINUS_INFINITY } else { Score::ZERO });
         let how: Influence = Influence { is_binding: true, ..Influence::default() };
         for link in self[clone].primaries.clone() {
             scores = self.influenced(scores, self.colocations[link].primary, link, how);

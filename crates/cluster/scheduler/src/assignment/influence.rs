@@ -14,7 +14,7 @@ use crate::cluster::{Colocation, NodeId, ResourceId, Scores};
 /// followed this many colocations, only direct ones still have influence.
 pub const MAX_STEPS: usize = 1_000_000;
 /// The same limit for a single colocation.
-const MAX_STEPS_EACH: usize = 10_000;
+const MAX_STEPS_EACH: usize = 4_000;
 
 #[derive(Clone, Copy, Default)]
 pub struct Influence {

@@ -30,7 +30,10 @@ impl<'a> Assigner<'_, 'a> {
     }
 
     fn apply_location(&mut self, location: &'a Location) {
-        let Some(resource) = self.find(&location.resource) else { return };
+        let Some(resource) = self.find(&location.resource).filter(|_| location.role != Some(Role::Stopped))
+        else {
+            return;
+        };
         let scores: Vec<(NodeId, Score)> = self.evaluate_location(resource, &location.score);
         if location.role == Some(Role::Promoted) {
             let entries = scores.iter().map(|&(node, score)| (resource, node, score, &*location.id));
@@ -137,7 +140,7 @@ impl<'a> Assigner<'_, 'a> {
         }
         let contents = own.contents.iter().map(|&content| self.fail_count(content, node));
         let count: Score = contents.fold(self.fail_count(primitive, node), |sum, count| sum + count);
-        let scope: ResourceId = self.ban_scope(primitive);
+        let scope: ResourceId = self.with_equals(primitive);
         if count >= threshold && self[scope].scores.get(node) != Some(Score::MINUS_INFINITY) {
             self.ban(scope, node, Cause::Threshold(primitive, count));
         }

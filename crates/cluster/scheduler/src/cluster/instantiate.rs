@@ -10,10 +10,11 @@ use cluster_model::{
 
 use super::{Cause, Cluster, Detail, Kind, Node, Resource, ResourceId, Scores, Stage};
 
-/// The most instances that a clone gets, whatever its `clone-max`.
-const MAX_INSTANCES: usize = 512;
-/// Once the model is this large, further clones get at most one instance for each node.
-const MAX_RESOURCES: usize = 50_000;
+/// The most instances that a clone gets, whatever its `clone-max`, unless there are more nodes.
+const MAX_INSTANCES: usize = 256;
+/// Once the model has this many resources, or scores, further clones get a single instance.
+const MAX_RESOURCES: usize = 200_000;
+const MAX_SCORES: usize = 10_000_000;
 
 impl<'a> Cluster<'a> {
     /// Every resource is stopped at first.
@@ -118,10 +119,11 @@ impl<'a> Cluster<'a> {
     }
 
     fn instance_count(&mut self, clone: &CloneSet) -> usize {
-        let wanted: usize = clone.max.unwrap_or(self.nodes.len().max(1));
-        let room: usize =
-            MAX_RESOURCES.saturating_sub(self.resources.len()) / (clone.child.primitives().len() + 1);
-        let limit: usize = room.min(MAX_INSTANCES).max(self.nodes.len().max(1));
+        let node_count: usize = self.nodes.len().max(1);
+        let wanted: usize = clone.max.unwrap_or(node_count);
+        let room: usize = MAX_RESOURCES.min(MAX_SCORES / node_count).saturating_sub(self.resources.len());
+        let limit: usize =
+            (room / (clone.child.primitives().len() + 1)).clamp(1, MAX_INSTANCES.max(node_count));
         if wanted > limit {
             self.warn(format!("clone {} is limited to {limit} instances; lower its clone-max", clone.id));
         }

@@ -95,6 +95,9 @@ impl<'a> Propagation<'_, 'a> {
         then: ActionId,
         node: Option<NodeId>,
     ) {
+        if rule == Link::INVERSE && self.is_collective(first) {
+            self.hold_under_blocked(first, then);
+        }
         if let Some((first_clone, then_clone)) = self.interleaved_clones(first, then) {
             return self.interleave(rule, (first, first_clone), (then, then_clone));
         }
@@ -108,6 +111,34 @@ impl<'a> Propagation<'_, 'a> {
             {
                 self.apply(rule, first, outlook, own, node);
             }
+        }
+    }
+
+    /// What a blocked primitive of a group or a clone depends on must stay as it is. Pacemaker would stop it.
+    fn hold_under_blocked(&mut self, first: ActionId, then: ActionId) {
+        let Action { resource: Some(base), task: task @ (STOP | DEMOTE), .. } = self.plan[then] else {
+            return;
+        };
+        let lowest: Role = match step_of(self.plan[first].task) {
+            Some(Step::Stop) => Role::Started,
+            Some(Step::Demote) => Role::Promoted,
+            _ => return,
+        };
+        let cluster: &Cluster<'a> = &self.plan.cluster;
+        let dependents = self.plan[first].resource.into_iter().flat_map(|own| cluster.primitives(own));
+        let blocked = dependents.map(|own| &cluster[own]).filter(|own| own.is_blocked && own.role >= lowest);
+        let nodes: Vec<NodeId> = blocked.flat_map(|own| own.running_on.iter().copied()).collect();
+        if nodes.is_empty() {
+            return;
+        }
+        let is_local: bool = self.interleaved_clones(first, then).is_some();
+        let steps = cluster.primitives(base).into_iter().flat_map(|own| self.plan.all(own, task));
+        let is_held = |&own: &ActionId| {
+            !self.plan[own].is_pseudo
+                && self.plan[own].node.is_some_and(|node| !is_local || nodes.contains(&node))
+        };
+        for action in steps.filter(is_held).collect::<Vec<ActionId>>() {
+            self.prevent(action, Some(first));
         }
     }
 

@@ -31,6 +31,10 @@ impl<'a> Plan<'a> {
         if self.cluster.root(id).is_promotable() || role == Role::Promoted {
             self.order_own(id, DEMOTE, STOP, Link::DEMOTE_FIRST);
             self.order_own(id, START, PROMOTE, Link::NEEDS_FIRST);
+            // Pacemaker leaves this promotion to the next transition, and its dependents active in the meantime.
+            if self.cluster[id].next_role == Some(Role::Promoted) {
+                self.order_own(id, DEMOTE, PROMOTE, Link::REQUIRES_THEN);
+            }
         }
         if let Some(node) = node.filter(|_| requires == Requires::Unfencing) {
             let unfence: ActionId = self.node_action(node, Task::Unfence);

@@ -140,11 +140,16 @@ impl Graph {
 
 fn is_wanted(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
     let is_watching: bool = matches!(action.task, Task::Probe | Task::Recurring(..) | Task::Cancel(..));
-    let is_allowed: bool = is_watching || action.resource.is_none_or(|own| plan.cluster[own].is_managed);
+    let is_allowed: bool = is_watching || !is_unmanaged(plan, action);
     let has_node: bool = action.is_pseudo
         || action.resource.is_none()
         || action.node.is_some_and(|node| plan.cluster[node].is_clean());
     action.is_runnable && (action.is_required || action.is_kept) && is_allowed && has_node
+}
+
+/// An unmanaged group or clone may have managed primitives, which its milestones order.
+fn is_unmanaged(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
+    action.resource.is_some_and(|own| plan.cluster[own].is_primitive() && !plan.cluster[own].is_managed)
 }
 
 /// Whether `then` must wait. If `first` is not wanted, it then waits for ever.
@@ -165,7 +170,8 @@ fn holds(plan: &Plan<'_>, &Edge { first, then, link }: &Edge, is_first_wanted: b
             | Link::ONE_WAY
             | Link::SAME_NODE,
     );
-    !is_void && (is_first_wanted || is_binding && first.is_required && !first.is_runnable)
+    let is_missed: bool = first.is_required && (!first.is_runnable || !is_unmanaged(plan, first));
+    !is_void && (is_first_wanted || is_binding && is_missed)
 }
 
 fn kind(plan: &Plan<'_>, action: &actions::Action<'_>) -> ActionKind {

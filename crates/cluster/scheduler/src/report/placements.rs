@@ -147,8 +147,16 @@ fn why_unassigned(cluster: &Cluster<'_>, id: ResourceId) -> String {
             None => groups.push((text, vec![cluster[node].name])),
         }
     }
-    let parts: Vec<String> =
-        groups.iter().map(|(text, names)| format!("on {}, {text}", names.join(" and "))).collect();
+    let parts: Vec<String> = groups
+        .iter()
+        .map(|(text, names)| match names.split_last() {
+            _ if groups.len() == 1 => text.clone(),
+            Some((last, others)) if !others.is_empty() => {
+                format!("on {} and {last}, {text}", others.join(", "))
+            }
+            _ => format!("on {}, {text}", names.concat()),
+        })
+        .collect();
     if parts.is_empty() {
         "the cluster has no nodes".to_owned()
     } else {

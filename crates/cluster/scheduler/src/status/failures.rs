@@ -56,8 +56,8 @@ impl<'a> Recovery<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Any instance of an anonymous clone would fail alike, so a ban applies to the whole clone.
-    pub fn ban_scope(&self, resource: ResourceId) -> ResourceId {
+    /// The resource or, if it is one of the interchangeable instances of an anonymous clone, that clone.
+    pub fn with_equals(&self, resource: ResourceId) -> ResourceId {
         if self[resource].is_unique { resource } else { self[resource].root }
     }
 

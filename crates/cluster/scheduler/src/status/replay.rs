@@ -91,7 +91,7 @@ impl<'c, 'a> Replay<'c, 'a> {
         } else {
             self.role = Some(Role::Stopped);
             self.list_as_failed(record);
-            self.cluster.ban(self.cluster.ban_scope(self.resource), self.node, Cause::Failure(record));
+            self.cluster.ban(self.cluster.with_equals(self.resource), self.node, Cause::Failure(record));
         }
     }
 
@@ -206,7 +206,7 @@ impl<'c, 'a> Replay<'c, 'a> {
         }
         let is_absent: bool = is_probe(record) && code == INSTALLED;
         self.role = if is_absent { Some(Role::Stopped) } else { self.role.max(Some(Role::Started)) };
-        let scope: ResourceId = self.cluster.ban_scope(self.resource);
+        let scope: ResourceId = self.cluster.with_equals(self.resource);
         if response == Response::Stop || verdict == Verdict::FatalFailure {
             self.cluster.ban_everywhere(scope, Cause::Failure(record));
         } else if verdict == Verdict::HardFailure {
