@@ -22,6 +22,7 @@ mod program;
 mod race;
 mod report;
 mod rounds;
+mod scheduler;
 mod startup;
 mod store;
 mod uml;
@@ -72,6 +73,8 @@ enum Benchmark {
     Gfs2Shared,
     /// Measure failover time and the cost of an idle cluster
     Cluster,
+    /// Compare the time that `crm_simulate` takes for 32 nodes and 500 resources with Pacemaker's
+    Scheduler,
     /// Serve an in-memory file system until it is unmounted
     #[command(hide = true)]
     Floor { directory: PathBuf },
@@ -112,6 +115,7 @@ fn main() -> ExitCode {
         Benchmark::Gfs2 => ("gfs2", gfs2::run as _),
         Benchmark::Gfs2Shared => ("gfs2-shared", gfs2_shared::run as _),
         Benchmark::Cluster => ("cluster", cluster::run as _),
+        Benchmark::Scheduler => ("scheduler", scheduler::run as _),
         Benchmark::Floor { directory } => return exit_code("floor", gfs2::serve_floor(directory)),
         Benchmark::Files { directory, tree, directories, large_mib } => {
             let amount = gfs2::Scale {
