@@ -190,6 +190,7 @@ pub const NEEDS: &[Need] = &[
             "strace",
             "libcap2-bin",
             "groff-base",
+            "libxml2-utils",
             "zsh",
             "fish",
             "pcs",

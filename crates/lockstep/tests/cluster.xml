@@ -1,6 +1,8 @@
 <cib crm_feature_set="3.16.1" validate-with="pacemaker-3.7" epoch="5" num_updates="0" admin_epoch="0" have-quorum="1" dc-uuid="1">
   <configuration>
-    <crm_config/>
+    <crm_config>
+      <cluster_property_set id="options"><nvpair id="fence-timeout" name="stonith-timeout" value="30s"/></cluster_property_set>
+    </crm_config>
     <nodes>
       <node id="1" uname="alpha"/>
       <node id="2" uname="beta"/>

@@ -101,13 +101,20 @@ impl Cluster<'_> {
                 reasons.iter().find(|(id, _)| *id == primitive.id).map(|(_, reason)| reason);
             state += &self.situation(primitive, reason);
         }
+        for change in &self.transition.changes {
+            if let Change::Fence { node, action: "reboot" | "off", reason } = change {
+                state += &format!("The cluster first fences {node}: {reason}.\n");
+            }
+        }
         let mut paragraphs: Vec<String> = vec![state];
         // A group's first member chooses the node, and the others follow it if they can.
         let is_kept_out =
             |primitive: &Primitive| placements(&self.transition, primitive).all(|own| own.node.is_none());
-        let first_kept_out: Option<&&Primitive> = subject.iter().find(|primitive| is_kept_out(primitive));
+        let first_kept_out: Option<&Primitive> =
+            subject.iter().copied().find(|primitive| is_kept_out(primitive));
+        let leader: Option<&Primitive> = self.view.top(id).and_then(|top| top.primitives().first());
         let mut deciding: Vec<&Primitive> =
-            subject.first().into_iter().chain(first_kept_out).copied().collect();
+            [leader, subject.first().copied(), first_kept_out].into_iter().flatten().collect();
         deciding.dedup_by_key(|primitive| &primitive.id);
         paragraphs.extend(
             deciding.iter().flat_map(|primitive| scores::tables(&self.transition, &self.view, primitive)),

@@ -6,7 +6,7 @@ use jiff::{Timestamp, Zoned, tz::TimeZone};
 
 use super::options::Section;
 use super::outline::Item;
-use super::view::View;
+use super::view::{View, is_unable};
 
 /// What is shown of a primitive's history on one node.
 pub struct History<'a> {
@@ -19,6 +19,11 @@ pub struct History<'a> {
 }
 
 impl<'a> View<'a> {
+    pub fn has_history(&self) -> bool {
+        (self.options.has(Section::Operations) || self.options.has(Section::FailCounts))
+            && !self.status.nodes.is_empty()
+    }
+
     /// The histories on each online node. Without the section of operations, only those with failures.
     pub fn histories(&self) -> Vec<(&'a str, Vec<History<'a>>)> {
         let is_shown = |node: &&NodeStatus| {
@@ -43,12 +48,16 @@ impl<'a> View<'a> {
             resource.operations.iter().filter(|record| has_operations && !is_routine(record)).collect();
         // A pending operation has the call id -1, and is the latest.
         operations.sort_by_key(|record| (record.call_id < 0, record.call_id));
-        let failures: Option<&FailCount> =
-            self.state.fail_counts.iter().find(|count| count.node == node && count.resource == resource.id);
+        let id: &str = self.printable_id(&resource.id);
+        let failures: Option<&FailCount> = self
+            .state
+            .fail_counts
+            .iter()
+            .find(|count| count.node == node && self.printable_id(&count.resource) == id);
         let migration_threshold: Option<Score> =
             self.primitive(&resource.id).map(|primitive| primitive.options.migration_threshold);
         (!operations.is_empty() || failures.is_some() && !has_operations).then_some(History {
-            id: &resource.id,
+            id,
             migration_threshold,
             failures,
             operations,
@@ -76,8 +85,10 @@ impl<'a> View<'a> {
             details += &format!(" interval=\"{}ms\"", record.interval_ms);
         }
         if self.options.shows_timing {
-            details.extend(record.changed_s.map(|at_s| format!(" last-rc-change=\"{}\"", format_time(at_s))));
-            details += &format!(" exec-time=\"{}ms\" queue-time=\"0ms\"", record.took_ms);
+            if let Some(at_s) = record.changed_s {
+                details.extend((at_s > 0).then(|| format!(" last-rc-change=\"{}\"", format_time(at_s))));
+                details += &format!(" exec-time=\"{}ms\" queue-time=\"0ms\"", record.took_ms);
+            }
             details += &format!(" rc={} ({})", record.exit_code, exit_code::describe(record.exit_code));
         }
         let colon: &str = if details.is_empty() { "" } else { ":" };
@@ -85,7 +96,7 @@ impl<'a> View<'a> {
     }
 
     pub fn failed_actions(&self) -> impl Iterator<Item = &'a FailedAction> {
-        let failed = self.state.failed_actions.iter();
+        let failed = self.state.failed_actions.iter().filter(|failed| !is_unable(&failed.record));
         failed.filter(|failed| {
             self.options.shows_node(&failed.node) && self.is_primitive_selected(&failed.resource)
         })

@@ -5,7 +5,7 @@ use cluster_scheduler::{NodeState, ResourceState};
 
 use super::outline::Item;
 use super::resources::{NodeName, by_agent, node_list};
-use super::view::{View, health};
+use super::view::View;
 
 /// Attributes whose names start like these are the cluster's own bookkeeping.
 const HIDDEN_ATTRIBUTES: [&str; 6] =
@@ -33,7 +33,7 @@ impl<'a> View<'a> {
         let (mut online, mut offline): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
         for node in self.nodes() {
             let is_plain: bool =
-                !self.options.shows_detail && !self.options.groups_by_node && health(node) == "green";
+                !self.options.shows_detail && !self.options.groups_by_node && self.health(node) == "green";
             match self.node_word(node) {
                 "online" if is_plain => online.push(&node.name),
                 "OFFLINE" if is_plain => offline.push(&node.name),
@@ -63,8 +63,8 @@ impl<'a> View<'a> {
 
     fn node_item(&self, node: &NodeState, word: &str) -> Item {
         let mut line: String = format!("Node {}: {word}", self.node_label(&node.name));
-        if health(node) != "green" {
-            line += &format!(" (health is {})", health(node).to_uppercase());
+        if self.health(node) != "green" {
+            line += &format!(" (health is {})", self.health(node).to_uppercase());
         }
         if self.options.shows_detail {
             line.extend(feature_set(node).map(|version| format!(", feature set {version}")));
@@ -82,12 +82,16 @@ impl<'a> View<'a> {
         Item::list(line, vec![Item::list("Resources", lines.into_iter().map(Item::line).collect())])
     }
 
-    /// The primitive instances on a node that the resource filter lets through.
+    /// The primitive instances on a node that the resource filter lets through, in the order of its history.
     pub fn selected_on(&self, node: &str) -> Vec<&'a ResourceState> {
-        self.running_on(node)
-            .into_iter()
-            .filter(|primitive| self.is_primitive_selected(&primitive.id))
-            .collect()
+        let mut selected: Vec<&ResourceState> = self.running_on(node);
+        selected.retain(|primitive| self.is_primitive_selected(&primitive.id));
+        let histories =
+            || self.status.nodes.iter().filter(|own| own.name == node).flat_map(|own| &own.resources);
+        selected.sort_by_cached_key(|primitive| {
+            histories().position(|history| self.printable_id(&history.id) == self.printable_id(&primitive.id))
+        });
+        selected
     }
 
     /// The online nodes that have attributes to show.

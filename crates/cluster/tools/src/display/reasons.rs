@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use cluster_model::{CloneSet, Primitive, Role, TargetRole};
-use cluster_scheduler::{Placement, ResourceState, Transition, schedule};
+use cluster_scheduler::{Change, Placement, ResourceState, Transition, schedule};
 
 use super::outline::Item;
 use super::snapshot::Snapshot;
@@ -103,7 +103,14 @@ fn scheduled(transition: &Transition, instances: &[&ResourceState], shortfall: S
     let due: Vec<&str> = due.filter_map(|placement| placement.node.as_deref()).collect();
     if !due.is_empty() {
         let verb: &str = if shortfall == Shortfall::NotPromoted { "be promoted" } else { "start" };
-        return Some(format!("{DUE} {verb} on {}", due.join(", ")));
+        let fenced = transition.changes.iter().filter_map(|change| match change {
+            Change::Fence { node, action, .. } if *action != "on" => Some(node.as_str()),
+            _ => None,
+        });
+        let fenced: String = fenced.collect::<Vec<&str>>().join(", ");
+        let condition: String =
+            if fenced.is_empty() { fenced } else { format!(", after the fencing of {fenced}") };
+        return Some(format!("{DUE} {verb} on {}{condition}", due.join(", ")));
     }
     let is_relevant = |placement: &&&Placement| match shortfall {
         Shortfall::NotRunning => true,

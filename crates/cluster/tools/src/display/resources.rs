@@ -32,7 +32,7 @@ impl View<'_> {
         };
         let (counted, listed): (Vec<&ResourceState>, Vec<&ResourceState>) =
             self.listed_resources().partition(is_counted);
-        let mut items: Vec<Item> = self.counted_by_agent(&counted);
+        let mut items: Vec<Item> = self.counted_by_agent(&counted, self.options.shows_inactive);
         items.extend(listed.into_iter().filter_map(|resource| self.resource(resource, node_name, false)));
         if items.is_empty() {
             items.push(Item::line(if_empty));
@@ -54,7 +54,7 @@ impl View<'_> {
         let nodes: &[String] = &primitive.running_on;
         let node: Option<&String> =
             nodes.first().filter(|_| nodes.len() == 1 && node_name == NodeName::Shown);
-        let mut line: String = format!("{}\t({}):\t ", self.printable_id(primitive), agent(primitive));
+        let mut line: String = format!("{}\t({}):\t ", self.printable_id(&primitive.id), agent(primitive));
         if primitive.is_orphan {
             line += "ORPHANED ";
         }
@@ -101,17 +101,18 @@ impl View<'_> {
 
     fn group(&self, group: &ResourceState, node_name: NodeName, is_in_clone: bool) -> Option<Item> {
         let mut members: Vec<&ResourceState> = self.members(group, is_in_clone);
-        let all: usize = members.len();
+        let all: Vec<&ResourceState> = members.clone();
         members.retain(|member| self.options.shows_inactive || self.is_partly_active(member));
-        let hidden: usize = all - members.len();
+        let hidden: usize = all.len() - members.len();
         let inactive: String = format!("{} inactive", plural(hidden, "member"));
         let notes: String = flags(&[
-            (hidden > 0 && self.options.shows_detail, &inactive),
+            (hidden > 0, &inactive),
             (!group.is_managed, "unmanaged"),
             (self.is_disabled(group), "disabled"),
         ]);
         let items: Vec<Item> = match self.options.is_brief {
-            true => self.counted_by_agent(&members),
+            true if members.is_empty() => Vec::new(),
+            true => self.counted_by_agent(&all, true),
             false => {
                 members.iter().map(|member| Item::line(self.primitive_line(member, node_name))).collect()
             }
@@ -201,15 +202,14 @@ impl View<'_> {
     }
 
     /// One line for each agent and node, with the number of primitives that are active there.
-    fn counted_by_agent(&self, resources: &[&ResourceState]) -> Vec<Item> {
+    fn counted_by_agent(&self, resources: &[&ResourceState], shows_total: bool) -> Vec<Item> {
         let mut items: Vec<Item> = Vec::new();
         for (agent, members) in by_agent(resources) {
             let mut active: BTreeMap<&str, usize> = BTreeMap::new();
             for node in members.iter().flat_map(|member| &member.running_on) {
                 *active.entry(node).or_default() += 1;
             }
-            let total: String =
-                if self.options.shows_inactive { format!("/{}", members.len()) } else { String::new() };
+            let total: String = if shows_total { format!("/{}", members.len()) } else { String::new() };
             if active.is_empty() {
                 items.push(Item::line(format!("0{total}\t({agent}):\tActive")));
             }

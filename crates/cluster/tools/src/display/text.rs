@@ -30,12 +30,11 @@ pub fn status_text(snapshot: &Snapshot, options: &Options) -> String {
             section(Section::Resources, &|| view.resource_section(NodeName::Shown)),
         ]
     };
-    let has_history: bool = options.has(Section::Operations) || options.has(Section::FailCounts);
     let [failed_fencing, other_fencing] = fencing::sections(snapshot.fencing_history(), options);
     blocks.extend([
         section(Section::Reasons, &|| reasons::section(snapshot, &view)),
         section(Section::Attributes, &|| view.attribute_section()),
-        has_history.then(|| view.history_section().render(0)),
+        view.has_history().then(|| view.history_section().render(0)),
         section(Section::Failures, &|| view.failure_section(options.shows_detail)),
         failed_fencing.map(|item| item.render(0)),
         section(Section::Bans, &|| view.ban_section()),

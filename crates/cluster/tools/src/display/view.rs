@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use cluster_model::{
-    Configuration, ExecutionStatus, OperationRecord, Primitive, Resource, ResourceOptions, Role, Score,
-    Status, TargetRole, exit_code,
+    Configuration, ExecutionStatus, HealthStrategy, OperationRecord, Primitive, Resource, ResourceOptions,
+    Role, Score, Status, TargetRole, exit_code,
 };
 use cluster_scheduler::{ClusterState, NodeState, ResourceKind, ResourceState};
 
@@ -110,11 +110,10 @@ impl<'a> View<'a> {
     }
 
     /// The name under which a primitive instance is shown: only those of unique clones have a number.
-    pub fn printable_id<'r>(&self, primitive: &'r ResourceState) -> &'r str {
-        match self.top(&primitive.name).and_then(Resource::as_clone) {
-            Some(clone) if !clone.is_unique => &primitive.name,
-            _ => &primitive.id,
-        }
+    pub fn printable_id<'r>(&self, id: &'r str) -> &'r str {
+        let is_anonymous: bool =
+            self.top(id).and_then(Resource::as_clone).is_some_and(|clone| !clone.is_unique);
+        if is_anonymous { base_name(id) } else { id }
     }
 
     pub fn is_promotable(&self, resource: &ResourceState) -> bool {
@@ -204,12 +203,21 @@ impl<'a> View<'a> {
         let nodes = self.status.nodes.iter().filter(|own| node.is_none_or(|name| own.name == name));
         let histories =
             nodes.flat_map(|node| &node.resources).filter(|own| base_name(&own.id) == base_name(id));
-        let is_probe = |record: &&OperationRecord| record.action == "monitor" && record.interval_ms == 0;
-        let is_unable = |record: &&OperationRecord| {
-            matches!(record.exit_code, exit_code::INSTALLED | exit_code::ARGS)
-                || record.execution == ExecutionStatus::NotInstalled
-        };
-        Some(histories.flat_map(|own| &own.operations).filter(is_probe).find(is_unable)?.exit_code)
+        Some(histories.flat_map(|own| &own.operations).find(|record| is_unable(record))?.exit_code)
+    }
+
+    /// The worst of a node's health attributes, if the cluster heeds them: `red`, `yellow` or `green`.
+    pub fn health(&self, node: &NodeState) -> &'static str {
+        let is_heeded: bool = self.configuration.options.health_strategy != HealthStrategy::None;
+        let values = node.attributes.iter().filter(|(name, _)| is_heeded && name.starts_with("#health"));
+        let colors: Vec<String> = values
+            .map(|(_, value)| match Score::parse(value) {
+                Some(score) if score < Score::ZERO => "red".to_owned(),
+                Some(Score::ZERO) => "yellow".to_owned(),
+                _ => value.to_ascii_lowercase(),
+            })
+            .collect();
+        ["red", "yellow"].into_iter().find(|color| colors.iter().any(|own| own == color)).unwrap_or("green")
     }
 
     pub fn counts(&self) -> Counts {
@@ -223,15 +231,9 @@ impl<'a> View<'a> {
     }
 }
 
-/// The worst of a node's health attributes: `red`, `yellow` or `green`.
-pub fn health(node: &NodeState) -> &'static str {
-    let values = node.attributes.iter().filter(|(name, _)| name.starts_with("#health"));
-    let colors: Vec<String> = values
-        .map(|(_, value)| match Score::parse(value) {
-            Some(score) if score < Score::ZERO => "red".to_owned(),
-            Some(Score::ZERO) => "yellow".to_owned(),
-            _ => value.to_ascii_lowercase(),
-        })
-        .collect();
-    ["red", "yellow"].into_iter().find(|color| colors.iter().any(|own| own == color)).unwrap_or("green")
+/// Whether a probe found that the primitive cannot run on the node. That counts as stopped, not as a failure.
+pub fn is_unable(record: &OperationRecord) -> bool {
+    let lacks_something: bool = matches!(record.exit_code, exit_code::INSTALLED | exit_code::ARGS)
+        || record.execution == ExecutionStatus::NotInstalled;
+    record.action == "monitor" && record.interval_ms == 0 && lacks_something
 }

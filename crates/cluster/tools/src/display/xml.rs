@@ -9,7 +9,7 @@ use super::history::{History, action_name, execution_name, format_iso_time, form
 use super::nodes::{Ban, NodeAttribute, feature_set};
 use super::options::{Options, Section};
 use super::snapshot::Snapshot;
-use super::view::{Counts, View, health};
+use super::view::{Counts, View};
 
 /// An element from its attributes, of which those without a value are left out.
 macro_rules! element {
@@ -31,13 +31,12 @@ pub fn status_xml(snapshot: &Snapshot, options: &Options) -> Vec<Element> {
     let section = |section: Section, element: &dyn Fn() -> Option<Element>| {
         options.has(section).then(element).flatten()
     };
-    let has_history: bool = options.has(Section::Operations) || options.has(Section::FailCounts);
     let sections = [
         if_any(summary(snapshot, &view)),
         section(Section::Nodes, &|| Some(element!("nodes"; view.nodes().map(|node| view.node_xml(node))))),
         section(Section::Resources, &|| Some(view.resources_xml())),
         section(Section::Attributes, &|| if_any(attributes(&view))),
-        has_history.then(|| histories(&view)),
+        view.has_history().then(|| histories(&view)),
         section(Section::Failures, &|| if_any(element!("failures"; view.failed_actions().map(failure)))),
         if_any(fencing::xml(snapshot.fencing_history(), options)),
         section(Section::Bans, &|| if_any(element!("bans"; view.bans().iter().map(ban)))),
@@ -116,7 +115,7 @@ impl View<'_> {
             if self.options.groups_by_node { self.selected_on(&node.name) } else { Vec::new() };
         element!("node", "name" = node.name, "id" = node.id, "online" = node.is_online, "standby" = node.is_standby,
             "standby_onfail" = node.is_standby_on_fail, "maintenance" = node.is_in_maintenance,
-            "pending" = node.is_pending, "unclean" = node.is_unclean, "health" = health(node),
+            "pending" = node.is_pending, "unclean" = node.is_unclean, "health" = self.health(node),
             "feature_set" => feature_set(node), "shutdown" = node.is_shutting_down,
             "expected_up" = node.is_expected_up, "is_dc" = node.is_dc,
             "resources_running" = self.running_on(&node.name).len(),
@@ -129,12 +128,15 @@ impl View<'_> {
     }
 
     pub fn resource_xml(&self, resource: &ResourceState, is_in_clone: bool) -> Element {
-        let target_role: Option<&String> = self.resource_options(&resource.name).meta.get("target-role");
+        let configured =
+            |resource: &ResourceState| self.resource_options(&resource.name).meta.get("target-role");
+        let target_role: Option<&String> =
+            configured(resource).or_else(|| configured(resource.children.first()?));
         let place = |node: &NodeState| {
             element!("node", "name" = node.name, "id" = node.id, "cached" = node.is_online)
         };
         match &resource.kind {
-            ResourceKind::Primitive(agent) => element!("resource", "id" = self.printable_id(resource),
+            ResourceKind::Primitive(agent) => element!("resource", "id" = self.printable_id(&resource.id),
                 "resource_agent" = agent, "role" = self.role_word(resource), "target_role" => target_role,
                 "active" = self.is_partly_active(resource), "orphaned" = resource.is_orphan,
                 "blocked" = resource.is_blocked, "managed" = resource.is_managed, "failed" = resource.is_failed,
@@ -179,8 +181,9 @@ fn operation(record: &OperationRecord) -> Element {
     element!("operation_history", "call" = record.call_id, "task" = action_name(record), "rc" = record.exit_code,
         "rc_text" = exit_code::describe(record.exit_code),
         "interval" => (record.interval_ms > 0).then(|| format!("{}ms", record.interval_ms)),
-        "last-rc-change" => record.changed_s.map(format_time), "exec-time" = format!("{}ms", record.took_ms),
-        "queue-time" = "0ms")
+        "last-rc-change" => record.changed_s.filter(|at_s| *at_s > 0).map(format_time),
+        "exec-time" => record.changed_s.map(|_| format!("{}ms", record.took_ms)),
+        "queue-time" => record.changed_s.map(|_| "0ms"))
 }
 
 fn failure(failed: &FailedAction) -> Element {
@@ -190,7 +193,7 @@ fn failure(failed: &FailedAction) -> Element {
         "op_key" = operation_key(failed),
         "node" = failed.node,
         "exitstatus" = exit_code::describe(record.exit_code),
-        "exitreason" = if record.exit_reason.is_empty() { "none" } else { &record.exit_reason },
+        "exitreason" = record.exit_reason,
         "exitcode" = record.exit_code.max(0),
         "call" = record.call_id,
         "status" = execution_name(record.execution)
