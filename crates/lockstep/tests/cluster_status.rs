@@ -230,7 +230,7 @@ fn explain_tells_fencing_from_takeover_under_the_lease() {
     let files = Files::new();
     let parts = [
         "disk would be promoted on beta",
-        "web would start on beta",
+        "web would move to beta",
         "keeps quorum",
         "No fencing is needed for power, disk, ip and web",
         "alpha must be fenced before the takeover of mail",

@@ -183,12 +183,11 @@ impl Cluster<'_> {
         }
         let counts =
             self.view.state.fail_counts.iter().filter(|own| base_name(&own.resource) == primitive.id);
-        for count in counts.filter(|own| own.count.value() > 0) {
-            let (id, node): (&str, &str) = (&primitive.id, &count.node);
-            text += &format!(
-                "  Its fail count on {node} is {}; `crm resource cleanup {id}` clears it.\n",
-                count.count
-            );
+        let counts = counts.filter(|own| own.count.value() > 0);
+        let counts: Vec<String> = counts.map(|own| format!("{} on {}", own.count, own.node)).collect();
+        if !counts.is_empty() {
+            let (counts, id): (String, &str) = (counts.join(", "), &primitive.id);
+            text += &format!("  Fail count: {counts}. `crm resource cleanup {id}` clears it.\n");
         }
         text
     }

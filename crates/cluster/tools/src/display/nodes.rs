@@ -139,7 +139,7 @@ impl<'a> View<'a> {
         Item::list_if_any("Node Attributes", nodes.collect())
     }
 
-    /// The last constraint comes first, as in Pacemaker.
+    /// The last constraint and node come first, as in Pacemaker.
     pub fn bans(&self) -> Vec<Ban<'a>> {
         let is_selected = |location: &&Location| {
             let top: Option<&str> = self.top(&location.resource).map(|top| top.id());
@@ -148,7 +148,7 @@ impl<'a> View<'a> {
         };
         let locations = self.configuration.locations.iter().rev().filter(is_selected);
         let all = locations
-            .flat_map(|location| self.state.nodes.iter().filter_map(|node| self.ban(location, node)));
+            .flat_map(|location| self.state.nodes.iter().rev().filter_map(|node| self.ban(location, node)));
         all.filter(|ban| ban.id.starts_with(&self.options.ban_prefix)).collect()
     }
 

@@ -85,7 +85,7 @@ fn reported(snapshot: &Snapshot, primitive: &Primitive, instances: &[&ResourceSt
     }
     if daemon.awaiting_fencing.contains(&primitive.id) {
         let nodes: Vec<&str> = daemon.unclean.keys().map(String::as_str).collect();
-        return Some(format!("waiting for the fencing of {}", nodes.join(", ")));
+        return Some(format!("it waits for the fencing of {}", nodes.join(", ")));
     }
     daemon.coordinator.is_none().then(|| "the cluster has no coordinator (DC) yet".to_owned())
 }

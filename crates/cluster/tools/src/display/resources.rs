@@ -156,7 +156,8 @@ impl View<'_> {
         items.extend([("Promoted", promoted), (started_word, started)].into_iter().filter_map(node_list));
         let top: Option<&Resource> = self.top(&clone.id);
         let max: Option<usize> = top.and_then(|top| top.as_clone()?.max);
-        if self.options.shows_inactive && !is_unique && max.unwrap_or(self.state.nodes.len()) > active {
+        let has_lists: bool = !is_unique && !self.options.shows_detail;
+        if self.options.shows_inactive && has_lists && max.unwrap_or(self.state.nodes.len()) > active {
             items.extend(self.stopped_instances(clone));
         }
         let notes: String = flags(&[

@@ -91,7 +91,7 @@ fn resources_on_an_unclean_node_wait_for_fencing() {
     status.awaiting_fencing.extend(["ip", "web"].map(str::to_owned));
     let text = status_text(&snapshot(status), &Options::full());
     for line in
-        ["Node b: UNCLEAN (offline)", "Started b (UNCLEAN)", "* ip, web: waiting for the fencing of b\n"]
+        ["Node b: UNCLEAN (offline)", "Started b (UNCLEAN)", "* ip, web: it waits for the fencing of b\n"]
     {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }

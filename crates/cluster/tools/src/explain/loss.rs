@@ -127,8 +127,10 @@ impl Outcome {
         let is_restarted: bool =
             changes(&self.transition, primitive).any(|change| change.starts_with("restart"));
         let places: Vec<(&str, Role, bool)> = self.places(cluster, primitive);
+        let is_moved: bool = cluster.instances(primitive).iter().any(|own| own.role > Role::Stopped);
         let verb = |role: Role, is_new: bool| match role {
             Role::Promoted if is_new => "would be promoted on",
+            Role::Started if is_new && is_moved => "would move to",
             _ if is_new => "would start on",
             _ if is_restarted => "would restart on",
             Role::Promoted => "would stay promoted on",

@@ -238,7 +238,8 @@ impl Term<'_> {
         }
         let mut obstacles: BTreeMap<String, String> = self.controller.obstacles().clone();
         for id in self.controller.blocked_by_holds() {
-            obstacles.entry(id).or_insert_with(|| waiting.clone());
+            // This outranks the obstacle of a clone instance that has no node.
+            obstacles.insert(id, waiting.clone());
         }
         obstacles
     }
