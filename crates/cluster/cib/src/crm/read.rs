@@ -72,6 +72,9 @@ pub fn read_lines(lines: &[Line]) -> Result<Vec<Element>, Diagnostic> {
         if let Some(word) = words.iter().find(|word| word.text.contains(conf::NOT_UTF8)) {
             return Err(word.error("a word that is not UTF-8", "only comments may have another encoding"));
         }
+        if let Some(word) = words.iter().find(|word| word.text.contains("\x1b[")) {
+            return Err(word.error("the text has a terminal's colour codes", "save it without them"));
+        }
         let element: Element = statement(words)?;
         let is_named: bool = matches!(section_of(&element.name), Some("resources" | "constraints" | "tags"));
         if is_named && !ids.insert(element.id().to_owned()) {
@@ -192,7 +195,7 @@ fn container(tag: &str, keyword: &Word, words: &[Word]) -> Result<Element, Diagn
     let mut element: Element = Element::new(tag).with("id", id.id()?);
     sections(&mut element, "meta_attributes", rest)?;
     match (tag, members) {
-        (_, []) => return Err(id.lacks("its members")),
+        (_, []) => return Err(id.lacks("a member")),
         ("clone", [_, more, ..]) => {
             return Err(more.error("more than one resource in a clone", "put them into a group first"));
         }
@@ -207,7 +210,7 @@ fn tag(keyword: &Word, words: &[Word]) -> Result<Element, Diagnostic> {
     let (name, members) = words.split_first().ok_or_else(|| keyword.lacks("a name"))?;
     let name: Word = name.part(name.text.strip_suffix(':').unwrap_or(&name.text));
     if members.is_empty() {
-        return Err(name.lacks("its members"));
+        return Err(name.lacks("a member"));
     }
     let references = members.iter().map(|member| Ok(Element::new("obj_ref").with("id", member.id()?)));
     let children: Vec<Element> = references.collect::<Result<_, Diagnostic>>()?;

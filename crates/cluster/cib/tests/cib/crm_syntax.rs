@@ -101,6 +101,7 @@ fn mistakes_are_refused_by_name() {
         ("primitive x Dummy params a=1 a=2", "`a` is given twice"),
         ("primitive x Dummy params a=1 $id-ref=y", "`$id-ref` is misplaced"),
         ("primitive x Dummy params a=r\u{fffd}seau", "not UTF-8"),
+        ("primitive x Dummy params a=\x1b[31m1\x1b[0m", "colour codes"),
         ("location l x rule 1: a is b", "`is` is not a comparison"),
         ("location l x rule 1: a eq 1 and b eq 2 or c eq 3", "`and` and `or` in one rule"),
         ("location l x rule 1: a eq 1 and", "`and` without an expression"),
@@ -109,7 +110,7 @@ fn mistakes_are_refused_by_name() {
         ("order o ( a b ] c", "unexpected `]`"),
         ("order o ( a b c", "`(` is not closed"),
         ("order o ( a b ) sequential=true c", "`sequential` has no set"),
-        ("tag t:", "`t` without its members"),
+        ("tag t:", "`t` without a member"),
     ] {
         let why: String = statements(text).expect_err(text);
         assert!(why.contains(named), "{why}");

@@ -31,8 +31,13 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
             return Ok(());
         }
         Configure::Edit(selection) => return edit(shell, &selection.words),
-        Configure::Load { method: Method::Update, file } => Edit::Update(parse(file, &read_file(file)?)?),
-        Configure::Load { method: Method::Replace, file } => Edit::Replace(parse(file, &read_file(file)?)?),
+        Configure::Load { method, file } => {
+            let statements: Vec<Element> = parse(file, &read_file(file)?)?;
+            if statements.is_empty() {
+                eprintln!("WARNING: {file} defines nothing");
+            }
+            if *method == Method::Update { Edit::Update(statements) } else { Edit::Replace(statements) }
+        }
         Configure::Delete { ids, .. } => Edit::Delete(ids.clone()),
         Configure::Erase { nodes } => {
             refuse_if_running(shell, |_| nodes.is_none())?;
